@@ -179,6 +179,7 @@ pub async fn run(
     let mut takers = JoinSet::new();
     let cut_off = CancellationToken::new();
     let idle = Arc::new(Idle::new());
+    let asking = Arc::default();
     for number in 0..options.at_once.max(1) {
         let taker = Taker {
             number,
@@ -190,6 +191,7 @@ pub async fn run(
             stop: stop.clone(),
             cut_off: cut_off.clone(),
             idle: idle.clone(),
+            asking: Arc::clone(&asking),
         };
         takers.spawn(taker.run());
     }
@@ -279,6 +281,8 @@ struct Taker {
     stop: CancellationToken,
     cut_off: CancellationToken,
     idle: Arc<Idle>,
+    /// Held by the one taker that keeps asking a worker that is not ready: an answer may cost a call to the store.
+    asking: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Taker {
@@ -328,10 +332,13 @@ impl Taker {
 
     /// The next event, and how long it was in coming. May be dropped while it waits.
     async fn next(&self) -> Result<(Delivery, Duration), BusError> {
-        while !self.worker.ready(&self.out).await {
-            // It waits for others, with work of its own perhaps.
-            self.idle.touch();
-            tokio::time::sleep(READY_EVERY).await;
+        if !self.worker.ready(&self.out).await {
+            let _turn = self.asking.lock().await;
+            while !self.worker.ready(&self.out).await {
+                // It waits for others, with work of its own perhaps.
+                self.idle.touch();
+                tokio::time::sleep(READY_EVERY).await;
+            }
         }
         let asked = tokio::time::Instant::now();
         let role = self.worker.role();

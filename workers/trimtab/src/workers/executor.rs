@@ -67,8 +67,6 @@ pub struct Executor {
     stuck: AtomicBool,
     /// An act was begun by this process, and what came of it could not be recorded.
     left_open: AtomicBool,
-    /// When a task of this process last found that nothing may be taken: the others need not ask as well.
-    must_wait: Mutex<Option<tokio::time::Instant>>,
 }
 
 /// How far an act is.
@@ -149,7 +147,7 @@ impl Executor {
         })?;
         let source = source("executor", &parts.instance);
         let (intents, stuck, left_open) = (Mutex::new(intents), AtomicBool::new(false), AtomicBool::new(false));
-        Ok(Executor { source, parts, intents, stuck, left_open, must_wait: Mutex::default() })
+        Ok(Executor { source, parts, intents, stuck, left_open })
     }
 
     fn now_ms(&self) -> i64 {
@@ -752,8 +750,6 @@ fn judge(
     Ended { status, reasons, before: Some(before), after, unloaded, freed_bytes }
 }
 
-/// How long one task's finding that nothing may be taken holds for the others: less than they wait between two questions.
-const WAIT_AGAIN: Duration = Duration::from_millis(400);
 /// Why nothing is done about what is not valid now.
 const EXPIRED: &str = "it is not valid at this moment; the next scan decides anew";
 /// When a decision is looked at again whose scan has not ended.
@@ -780,20 +776,10 @@ impl Worker for Executor {
                 self.left_open.store(true, Ordering::Relaxed);
                 return false;
             }
-            if lock(&self.must_wait).is_some_and(|since| since.elapsed() < WAIT_AGAIN) {
-                return false;
-            }
-            let may = match self.may_act().await {
-                Ok(may) => may,
-                Err(e) => {
-                    warn!(error = %e, "cannot see whether a scan goes on");
-                    false
-                }
-            };
-            if !may {
-                *lock(&self.must_wait) = Some(tokio::time::Instant::now());
-            }
-            may
+            self.may_act().await.unwrap_or_else(|e| {
+                warn!(error = %e, "cannot see whether a scan goes on");
+                false
+            })
         }
         .boxed()
     }
