@@ -14,6 +14,10 @@ use std::sync::{Mutex, PoisonError};
 use trimtab_simulation::mutants::{MUTANTS, Mutant};
 use trimtab_simulation::{Fault, Ran, each, run};
 
+/// With the system's allocator a sixth of a run is spent in it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     if std::env::args().nth(1).is_some_and(|arg| arg == "mutants") {
         return mutants(&std::env::args().nth(2).unwrap_or_default());

@@ -77,26 +77,28 @@ fn policy() -> Policy {
     POLICY.clone()
 }
 
-/// The keys of the roles. They stand in no log: what a key is changes nothing of what happens.
-struct Keys {
-    decider: String,
-    executor: String,
+/// The key of a role. It stands in no log: what a key is changes nothing of what happens.
+struct Key {
+    seed: String,
+    public: String,
 }
 
-fn keys() -> &'static Keys {
-    static KEYS: LazyLock<Keys> = LazyLock::new(|| {
-        let seed = || Signer::ephemeral().seed().expect("a new key has a seed");
-        Keys { decider: seed(), executor: seed() }
-    });
-    &KEYS
-}
+static DECIDERS: LazyLock<Key> = LazyLock::new(Key::new);
+static EXECUTORS: LazyLock<Key> = LazyLock::new(Key::new);
 
-fn signer(seed: &str) -> Signer {
-    Signer::from_seed(seed).expect("a seed of ours")
-}
+impl Key {
+    fn new() -> Key {
+        let signer = Signer::ephemeral();
+        Key { seed: signer.seed().expect("a new key has a seed"), public: signer.public_key() }
+    }
 
-fn trusted(seed: &str) -> Trusted {
-    Trusted::new([signer(seed).public_key()]).expect("a key of ours")
+    fn signer(&self) -> Signer {
+        Signer::from_seed(&self.seed).expect("a seed of ours")
+    }
+
+    fn trusted(&self) -> Trusted {
+        Trusted::new([self.public.clone()]).expect("a key of ours")
+    }
 }
 
 /// A process over all its lives.
@@ -246,7 +248,7 @@ impl Process {
                 cluster: TARGET.to_owned(),
                 inventory: client.clone(),
                 policy: policy(),
-                caps,
+                caps: Caps { max_acts: self.world.lock().scanners_caps, ..caps },
                 follow: None,
                 store: store.clone(),
                 clock: clock.clone(),
@@ -256,7 +258,7 @@ impl Process {
             start(Arc::new(Scanner::new(parts)), 2);
         }
         if self.does.includes(Does::Decider) {
-            let signer = signer(&keys().decider);
+            let signer = DECIDERS.signer();
             start(Arc::new(Decider::new(policy(), signer, clock.clone(), &self.name, metrics.clone())), 4);
         }
         if let Some(journal) = journal.clone().filter(|_| self.does.includes(Does::Executor)) {
@@ -270,8 +272,8 @@ impl Process {
                 scans: scans.clone(),
                 activity,
                 journal,
-                trusted: trusted(&keys().decider),
-                signer: signer(&keys().executor),
+                trusted: DECIDERS.trusted(),
+                signer: EXECUTORS.signer(),
                 clock: clock.clone(),
                 instance: self.name.to_string(),
             };
@@ -281,7 +283,7 @@ impl Process {
         }
         if let Some(journal) = journal.filter(|_| self.does.includes(Does::Audit)) {
             let outcomes = self.does == Does::Audit;
-            let audit = Audit::new(journal, outcomes, trusted(&keys().executor), scans.clone(), metrics.clone(), None)?;
+            let audit = Audit::new(journal, outcomes, EXECUTORS.trusted(), scans.clone(), metrics.clone(), None)?;
             start(Arc::new(audit), 4);
         }
         if self.does.includes(Does::Trigger) {

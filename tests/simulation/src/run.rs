@@ -22,6 +22,8 @@ use crate::world::{FAULTY, Fault, State, WHOLE, Weather, World};
 
 /// Fewer acts than this of a scan are a limit that holds things back.
 const FEW: u64 = 8;
+/// A limit that holds nothing back.
+const PLENTY: u64 = 30;
 
 /// What came of a run.
 #[derive(Debug, Clone, Default)]
@@ -139,7 +141,8 @@ async fn whole(seed: u64, folder: &Path) -> (World, Vec<Process>) {
     users::settle(&mut world.lock());
     {
         let mut state = world.lock();
-        state.caps = if state.rng.u8(0..8) == 0 { state.rng.u64(2..FEW) } else { 30 };
+        state.caps = if state.rng.u8(0..8) == 0 { state.rng.u64(2..FEW) } else { PLENTY };
+        state.scanners_caps = if state.rng.bool() { state.caps } else { PLENTY };
     }
     world.lock().say("seed", format_args!("{seed}: {weather:?}"));
     let processes = processes(&world, folder);

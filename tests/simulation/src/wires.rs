@@ -64,23 +64,8 @@ impl SimBus {
             };
             let kind = trimtab::worker::short(&event.kind);
             state.say(&self.0.name, format_args!("publishes {kind} {} {}{how}", event.id, event.subject));
-            if let Ok(Body::Outcome(outcome)) = event.body() {
-                let why = outcome.reasons.first().map_or("", |reason| reason.says.as_str());
-                let (status, freed) = (outcome.status.name(), &outcome.freed);
-                let gone = outcome.reasons.first().is_some_and(|reason| reason.rule == "gone");
-                if gone && outcome.status == Status::Skipped {
-                    must_have_gone(&mut state, &outcome.subject, "skipped");
-                }
-                state.say(&self.0.name, format_args!("  {} {status}, freed {freed:?}: {why}", outcome.verdict));
-            }
-            if let Ok(Body::ScanReport(report)) = event.body() {
-                ends(&mut state, &report);
-            }
-            if let Ok(Body::Notice(notice)) = event.body()
-                && notice.announced == Announced::Cleared
-                && notice.says.contains("does not exist")
-            {
-                must_have_gone(&mut state, &notice.subject, "cleared");
+            if Role::of(event) == Some(Role::Audit) {
+                reported(&mut state, &self.0.name, event);
             }
             way
         };
@@ -106,6 +91,28 @@ impl SimBus {
                 Ok(published)
             }
         }
+    }
+}
+
+/// Holds what is told to the audit against the truth.
+fn reported(state: &mut State, who: &str, event: &Event) {
+    match event.body() {
+        Ok(Body::Outcome(outcome)) => {
+            let why = outcome.reasons.first().map_or("", |reason| reason.says.as_str());
+            let (status, freed) = (outcome.status.name(), &outcome.freed);
+            let gone = outcome.reasons.first().is_some_and(|reason| reason.rule == "gone");
+            if gone && outcome.status == Status::Skipped {
+                must_have_gone(state, &outcome.subject, "skipped");
+            }
+            state.say(who, format_args!("  {} {status}, freed {freed:?}: {why}", outcome.verdict));
+        }
+        Ok(Body::ScanReport(report)) => ends(state, &report),
+        Ok(Body::Notice(notice))
+            if notice.announced == Announced::Cleared && notice.says.contains("does not exist") =>
+        {
+            must_have_gone(state, &notice.subject, "cleared");
+        }
+        _ => {}
     }
 }
 
@@ -255,7 +262,7 @@ impl SimStore {
 
     async fn call<T>(&self, verb: &str, key: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
         // `gate.<scan>` of every scan is one kind of call.
-        let label = format!("{verb} {}", key.split(['.', '/']).next().unwrap_or_default());
+        let label = [verb, key.split(['.', '/']).next().unwrap_or_default()].join(" ");
         self.0.call(&label, work, failed(&label)).await
     }
 }

@@ -181,6 +181,8 @@ pub(crate) struct State {
     pub(crate) excused: BTreeSet<String>,
     /// Acts that a scan may have carried out.
     pub(crate) caps: u64,
+    /// Acts that a scan may propose: more than `caps` where only the executors were given a lower limit so far.
+    pub(crate) scanners_caps: u64,
     /// Acts that the targets carried out.
     pub(crate) acts: u64,
     /// Subscribers that were moved.
@@ -229,6 +231,7 @@ impl World {
             intents: BTreeSet::new(),
             excused: BTreeSet::new(),
             caps: 0,
+            scanners_caps: 0,
             acts: 0,
             moved: 0,
         };

@@ -6,6 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use trimtab_simulation::{Fault, each, run};
 
+/// With the system's allocator a sixth of a run is spent in it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Ten thousand clusters, each with its own faults. `TRIMTAB_SEEDS` says how many instead.
 #[test]
 fn every_promise_is_kept_with_every_seed() {
