@@ -12,6 +12,8 @@ mod pages;
 mod rights;
 #[path = "nats_cli/shipped.rs"]
 mod shipped;
+#[path = "nats_cli/webhooks.rs"]
+mod webhooks;
 
 use std::collections::BTreeMap;
 use std::path::Path;

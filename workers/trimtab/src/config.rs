@@ -620,6 +620,21 @@ pub struct HttpConfig {
     pub token_file: Option<PathBuf>,
 }
 
+impl HttpConfig {
+    /// The token that webhooks ask for, if there is one.
+    ///
+    /// # Errors
+    /// When its file cannot be read, or is empty.
+    pub fn token(&self) -> Result<Option<String>, ConfigError> {
+        let Some(file) = &self.token_file else { return Ok(None) };
+        let token = secret(file)?;
+        if token.is_empty() {
+            return Err(ConfigError(format!("http.token_file {} is empty: write a token into it", file.display())));
+        }
+        Ok(Some(token))
+    }
+}
+
 /// The console, on the HTTP server's address.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{Query, State};
+use axum::extract::{Query, Request, State};
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use trimtab_events::{Protection, Scope, Trigger};
 use trimtab_targets::Class;
 
-use crate::console::{self, Console};
+use crate::console::{self, Console, bearer, same};
 use crate::openmetrics;
 use crate::telemetry::Telemetry;
 use crate::triggers::{Triggers, scopes_of};
@@ -71,15 +72,18 @@ const MAX_BODY: usize = 1024 * 1024;
 
 /// The routes.
 pub fn routes(served: Served) -> Router {
+    let guard = middleware::from_fn_with_state(served.token.clone(), guard);
     let mut router = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics));
-    if served.triggers.is_some() {
-        router = router.route("/v1/scans", post(scans)).route("/v1/trims", post(trims));
+    if let Some(triggers) = &served.triggers {
+        router = router
+            .route("/v1/scans", post(scans).route_layer(guard.clone()).with_state(triggers.clone()))
+            .route("/v1/trims", post(trims).route_layer(guard.clone()).with_state(triggers.clone()));
     }
-    if served.wishes.is_some() {
-        router = router.route("/v1/protections", post(protections));
+    if let Some(wishes) = &served.wishes {
+        router = router.route("/v1/protections", post(protections).route_layer(guard).with_state(wishes.clone()));
     }
     let console = served.console.clone();
     let router = router.layer(axum::extract::DefaultBodyLimit::max(MAX_BODY)).with_state(served);
@@ -151,19 +155,23 @@ fn refused(e: &Failure) -> Response {
     problem(status, &e.to_string())
 }
 
-/// Whether a call carries the token, where one is set. Compared in a time that does not depend on where they differ.
-fn allowed(served: &Served, headers: &HeaderMap) -> bool {
-    let Some(token) = &served.token else { return true };
-    let given = headers.get("authorization").and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let given = given.strip_prefix("Bearer ").unwrap_or_default();
-    let same = given.bytes().zip(token.bytes()).fold(0, |acc, (a, b)| acc | (a ^ b));
-    given.len() == token.len() && same == 0
+/// In front of every webhook: the token where one is set, and otherwise anybody but a browser.
+async fn guard(State(token): State<Option<String>>, request: Request, next: Next) -> Response {
+    let headers = request.headers();
+    match token {
+        Some(token) if !bearer(headers).is_some_and(|given| same(given.as_bytes(), token.as_bytes())) => {
+            problem(StatusCode::UNAUTHORIZED, "this call needs the token as a bearer")
+        }
+        // Any site can have a browser post to loopback, under a name of the site's own too. A browser names an origin in each POST, and
+        // no page of ours calls a webhook.
+        None if headers.contains_key("origin") => {
+            problem(StatusCode::FORBIDDEN, "a web page may not call this: use the console, or set http.token_file")
+        }
+        _ => next.run(request).await,
+    }
 }
 
-async fn scans(State(served): State<Served>, headers: HeaderMap, body: Bytes) -> Response {
-    let Some(triggers) = served.triggers.as_ref().filter(|_| allowed(&served, &headers)) else {
-        return problem(StatusCode::UNAUTHORIZED, "this call needs the token as a bearer");
-    };
+async fn scans(State(triggers): State<Triggers>, body: Bytes) -> Response {
     let (scopes, trigger) = match scopes_of(&body) {
         Ok(found) => found,
         Err(e) => return refused(&e),
@@ -195,10 +203,7 @@ struct Protect {
     remove: bool,
 }
 
-async fn protections(State(served): State<Served>, headers: HeaderMap, body: Bytes) -> Response {
-    let Some(wishes) = served.wishes.as_ref().filter(|_| allowed(&served, &headers)) else {
-        return problem(StatusCode::UNAUTHORIZED, "this call needs the token as a bearer");
-    };
+async fn protections(State(wishes): State<Wishes>, body: Bytes) -> Response {
     let asked: Protect = match serde_json::from_slice(&body) {
         Ok(asked) => asked,
         Err(e) => {
@@ -215,10 +220,7 @@ async fn protections(State(served): State<Served>, headers: HeaderMap, body: Byt
     }
 }
 
-async fn trims(State(served): State<Served>, headers: HeaderMap, body: Bytes) -> Response {
-    let Some(triggers) = served.triggers.as_ref().filter(|_| allowed(&served, &headers)) else {
-        return problem(StatusCode::UNAUTHORIZED, "this call needs the token as a bearer");
-    };
+async fn trims(State(triggers): State<Triggers>, body: Bytes) -> Response {
     let trim: Trim = match serde_json::from_slice(&body) {
         Ok(trim) => trim,
         Err(e) => return problem(StatusCode::BAD_REQUEST, &format!("expected {{\"topic\": \"persistent://…\"}}: {e}")),

@@ -374,15 +374,18 @@ impl Process {
             return Ok(());
         };
         let (listener, got) = http::listen(address).await?;
+        let token = self.config.http.token()?;
+        // Where people have to say who they are, loopback proves nothing: that is where a proxy in front of the console comes from.
+        let open = token.is_some() || (got.ip().is_loopback() && !self.config.console.asks_who());
+        let serves = match (triggers.is_some() || journal.is_some(), open) {
+            (true, true) => "health, metrics and webhooks",
+            (true, false) => "health and metrics (no webhooks without http.token_file)",
+            (false, _) => "health and metrics",
+        };
         match &console {
-            Some(_) => {
-                info!(address = %got, "the console is at http://{got}/; health, metrics and webhooks are there, too")
-            }
-            None => info!(address = %got, "health, metrics and webhooks"),
+            Some(_) => info!(address = %got, "the console is at http://{got}/; {serves} are there, too"),
+            None => info!(address = %got, "{serves}"),
         }
-        let token = self.config.http.token_file.as_deref().map(secret).transpose()?;
-        // A configuration may open the address to others for the console alone, which asks who they are.
-        let open = token.is_some() || got.ip().is_loopback();
         let wishes = journal.filter(|_| open).map(|journal| Wishes::new(self.activity(), journal));
         let served = Served { registry, checks, triggers: triggers.filter(|_| open), wishes, token, console };
         self.tellers.spawn(http::serve(listener, served, self.ended.clone()));

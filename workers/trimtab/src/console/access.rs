@@ -174,7 +174,7 @@ impl Access {
     /// Who asks, if anybody we know.
     pub(super) fn who(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<Who> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        if let Some(token) = text("authorization").and_then(|value| value.strip_prefix("Bearer ")) {
+        if let Some(token) = bearer(headers) {
             return self.owner(token).map(|named| Who { name: named.name.clone(), grade: named.grade, session: None });
         }
         if let Some(id) = text("cookie").and_then(|cookies| cookie(cookies)) {
@@ -331,8 +331,13 @@ fn cookie(cookies: &str) -> Option<&str> {
     cookies.split(';').filter_map(|pair| pair.trim().split_once('=')).find(|(name, _)| *name == COOKIE).map(|(_, v)| v)
 }
 
+/// The token that a request carries as a bearer.
+pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
+    headers.get("authorization")?.to_str().ok()?.strip_prefix("Bearer ")
+}
+
 /// Compared in a time that does not depend on where they differ.
-fn same(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |acc, (a, b)| acc | (a ^ b)) == 0
 }
 

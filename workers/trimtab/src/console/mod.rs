@@ -40,6 +40,7 @@ use trimtab_events::Scope;
 use trimtab_targets::Class;
 
 pub use access::{Access, Grade, new_token};
+pub(crate) use access::{bearer, same};
 pub use api::openapi;
 pub use approve::Hands;
 
