@@ -11,9 +11,10 @@ const SUBJECT: &str = "persistent://a/b/c";
 const SAME: (&str, &str) = ("sec-fetch-site", "same-origin");
 
 /// Everything that changes something, with fields that would do it.
-const ACTIONS: [(&str, &[(&str, &str)]); 8] = [
+const ACTIONS: [(&str, &[(&str, &str)]); 9] = [
     ("/protect", &[("subject", SUBJECT)]),
     ("/look", &[]),
+    ("/record/check", &[]),
     ("/scans/confirm", &[("id", "01890000-0000-7000-8000-000000000001")]),
     ("/scans/stop", &[("id", "01890000-0000-7000-8000-000000000001")]),
     ("/dead/retry", &[("id", "1")]),
@@ -134,4 +135,13 @@ async fn a_wish_is_noted_once_and_taken_back_by_name() {
     }
     assert!(ground.activity.protections().await.unwrap().is_empty());
     assert_eq!(ground.kinds().len(), 3, "each in the record, but what was taken back already");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_form_leads_to_no_other_site() {
+    let ground = Ground::start().await;
+    for back in ["https://evil.example", "//evil.example", "/\\evil.example", "/\t/evil.example", "/\n/evil.example"] {
+        let answer = ground.post("/record/check", &[("back", back)]).await;
+        assert_eq!(answer.header("location"), "/acts?done=checked", "{back:?}");
+    }
 }

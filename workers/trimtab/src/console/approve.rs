@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use axum::extract::{Form, State as Extracted};
+use axum::extract::State as Extracted;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, response::IntoResponse};
@@ -224,9 +224,8 @@ impl Console {
 pub(super) async fn approve(
     Extracted(console): Extracted<Arc<Console>>,
     Extension(who): Extension<Who>,
-    Form(fields): Form<Vec<(String, String)>>,
+    fields: Fields,
 ) -> Result<Response, Refusal> {
-    let fields = Fields::own(&console, &who, fields)?;
     let (plan, digest) = (fields.one("plan")?.to_owned(), fields.one("digest")?.to_owned());
     let confirmed = fields.some("although") == Some("yes");
     let gone = |says: &str| Refusal::new(StatusCode::CONFLICT, says);

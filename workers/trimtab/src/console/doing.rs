@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{Form, State};
+use axum::extract::{Form, FromRequest, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use trimtab_bus::Published;
@@ -26,18 +26,25 @@ pub(super) fn goto(page: &str) -> Redirect {
 /// The fields of a form that is one of ours.
 pub(super) struct Fields(Vec<(String, String)>);
 
-impl Fields {
-    /// Checks that the form came from a page that this person was given.
-    pub(super) fn own(console: &Console, who: &Who, fields: Vec<(String, String)>) -> Result<Fields, Refusal> {
-        let fields = Fields(fields);
-        match console.parts.access.own_form(who, fields.some("form").unwrap_or_default()) {
+/// A form is refused unless it came from a page that this person was given.
+impl FromRequest<Arc<Console>> for Fields {
+    type Rejection = Refusal;
+
+    async fn from_request(request: Request, console: &Arc<Console>) -> Result<Fields, Refusal> {
+        let who = request.extensions().get::<Who>().cloned();
+        let Form(pairs) =
+            Pairs::from_request(request, console).await.map_err(|e| Refusal::new(e.status(), e.body_text()))?;
+        let fields = Fields(pairs);
+        match who.is_some_and(|who| console.parts.access.own_form(&who, fields.some("form").unwrap_or_default())) {
             true => Ok(fields),
             false => {
                 Err(Refusal::new(StatusCode::FORBIDDEN, "the form is not one of this session; load the page again"))
             }
         }
     }
+}
 
+impl Fields {
     pub(super) fn some(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
     }
@@ -56,8 +63,10 @@ impl Fields {
 
     /// Where to go afterwards: a page of ours.
     fn back<'a>(&'a self, or: &'a str) -> &'a str {
+        // Browsers drop tabs and line ends from an address, and read a backslash as a slash.
+        let plain = |byte: u8| byte.is_ascii_graphic() && byte != b'\\';
         self.some("back")
-            .filter(|back| back.starts_with('/') && !back.starts_with("//") && !back.contains('\\'))
+            .filter(|back| back.starts_with('/') && !back.starts_with("//") && back.bytes().all(plain))
             .unwrap_or(or)
     }
 }
@@ -71,12 +80,7 @@ async fn note(console: &Console, kind: RecordKind, id: String, body: serde_json:
 type Pairs = Form<Vec<(String, String)>>;
 
 /// Asks for a new plan. Changes nothing but what is shown, so it is not in the record.
-pub(super) async fn look(
-    State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
-    Form(fields): Pairs,
-) -> Done {
-    Fields::own(&console, &who, fields)?;
+pub(super) async fn look(State(console): State<Arc<Console>>, _ours: Fields) -> Done {
     if !console.looker.can_look() {
         return Err(Refusal::new(StatusCode::CONFLICT, "this console makes no plans"));
     }
@@ -85,12 +89,7 @@ pub(super) async fn look(
 }
 
 /// Has the record read again, whole. Changes nothing but what is known of it, so it is not in it.
-pub(super) async fn check(
-    State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
-    Form(fields): Pairs,
-) -> Done {
-    let fields = Fields::own(&console, &who, fields)?;
+pub(super) async fn check(State(console): State<Arc<Console>>, fields: Fields) -> Done {
     console.check_record().await?;
     Ok(goto(fields.back("/acts?done=checked")))
 }
@@ -99,9 +98,8 @@ pub(super) async fn check(
 pub(super) async fn choose(
     State(console): State<Arc<Console>>,
     Extension(who): Extension<Who>,
-    Form(fields): Pairs,
+    fields: Fields,
 ) -> Done {
-    let fields = Fields::own(&console, &who, fields)?;
     let plan = fields.one("plan")?;
     let Some(index) = console.looker.present().filter(|index| index.scan.id.to_string() == plan) else {
         return Err(Refusal::new(
@@ -118,9 +116,8 @@ pub(super) async fn choose(
 pub(super) async fn confirm(
     State(console): State<Arc<Console>>,
     Extension(who): Extension<Who>,
-    Form(fields): Pairs,
+    fields: Fields,
 ) -> Done {
-    let fields = Fields::own(&console, &who, fields)?;
     let scan = fields.id()?;
     let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| Refusal::absent("such scan"))?;
     // What was read before the button was pressed is what is confirmed; a second press changes nothing.
@@ -137,12 +134,7 @@ pub(super) async fn confirm(
 }
 
 /// Closes the gate of a scan or an approved plan.
-pub(super) async fn stop(
-    State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
-    Form(fields): Pairs,
-) -> Done {
-    let fields = Fields::own(&console, &who, fields)?;
+pub(super) async fn stop(State(console): State<Arc<Console>>, Extension(who): Extension<Who>, fields: Fields) -> Done {
     let scan = fields.id()?;
     let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| Refusal::absent("such scan"))?;
     if gate.closed().is_none() {
@@ -163,9 +155,8 @@ pub(super) async fn stop(
 pub(super) async fn protect(
     State(console): State<Arc<Console>>,
     Extension(who): Extension<Who>,
-    Form(fields): Pairs,
+    fields: Fields,
 ) -> Done {
-    let fields = Fields::own(&console, &who, fields)?;
     let remove = fields.some("remove") == Some("yes");
     let bad = |says: String| Refusal::new(StatusCode::BAD_REQUEST, says);
     let until_ms = match fields.some("until").map(str::trim).filter(|until| !until.is_empty()) {
@@ -192,12 +183,7 @@ pub(super) async fn protect(
 }
 
 /// Puts an event that was given up back into its queue.
-pub(super) async fn retry(
-    State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
-    Form(fields): Pairs,
-) -> Done {
-    let fields = Fields::own(&console, &who, fields)?;
+pub(super) async fn retry(State(console): State<Arc<Console>>, Extension(who): Extension<Who>, fields: Fields) -> Done {
     let id = fields.one("id")?;
     note(&console, RecordKind::Letter, id.to_owned(), serde_json::json!({ "by": who.name, "what": "put back" }))
         .await?;
@@ -214,9 +200,8 @@ pub(super) async fn retry(
 pub(super) async fn forget(
     State(console): State<Arc<Console>>,
     Extension(who): Extension<Who>,
-    Form(fields): Pairs,
+    fields: Fields,
 ) -> Done {
-    let fields = Fields::own(&console, &who, fields)?;
     let id = fields.one("id")?;
     note(&console, RecordKind::Letter, id.to_owned(), serde_json::json!({ "by": who.name, "what": "took away" }))
         .await?;
@@ -242,9 +227,8 @@ pub(super) async fn log_in(State(console): State<Arc<Console>>, Form(fields): Pa
 pub(super) async fn log_out(
     State(console): State<Arc<Console>>,
     Extension(who): Extension<Who>,
-    Form(fields): Pairs,
+    _ours: Fields,
 ) -> Result<Response, Refusal> {
-    Fields::own(&console, &who, fields)?;
     with_cookie(&console.parts.access.log_out(&who), "/login")
 }
 
