@@ -264,15 +264,16 @@ async fn a_story_goes_from_the_sighting_to_the_bytes() {
     write(RecordKind::Intent, decided, &subject, json!({"decision": decision, "before": before, "evidence": {}})).await;
     let mut body = outcome(&subject, decided, 7).body;
     body["scan"] = decision["scan"].clone();
+    // Its executor began before the intent was written, as each does.
+    (body["started_ms"], body["ended_ms"]) = (json!(super::ground::NOW_MS - 20), json!(super::ground::NOW_MS + 900));
     (body["status"], body["before"], body["after"]) = (json!("done"), before.clone(), before);
     write(RecordKind::Outcome, decided, &subject, body).await;
     ground.until("/api/v1/acts", |answer| answer.body.contains("\"done\"")).await;
     let encoded: String = subject.bytes().map(|b| format!("%{b:02X}")).collect();
     let story = ground.get(&format!("/api/v1/stories?about={encoded}")).await.json();
-    let steps: BTreeSet<&str> =
+    let steps: Vec<&str> =
         story["steps"].as_array().unwrap().iter().map(|step| step["step"].as_str().unwrap()).collect();
-    for step in ["seen", "decided", "approved", "intended", "called", "verified", "freed"] {
-        assert!(steps.contains(step), "{step}: {story:#}");
-    }
+    let of_the_act: Vec<&str> = steps.into_iter().filter(|step| *step != "approved").collect();
+    assert_eq!(of_the_act, ["seen", "decided", "intended", "called", "verified", "freed"], "{story:#}");
     assert!(story.to_string().contains("alice approved"));
 }

@@ -65,8 +65,8 @@ pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &st
     let story = json(&format!("/api/v1/stories?about={encoded}"));
     let steps: Vec<&str> =
         story["steps"].as_array().unwrap().iter().map(|step| step["step"].as_str().unwrap()).collect();
-    for step in ["seen", "decided", "approved", "intended", "called", "verified", "freed"] {
-        assert!(steps.contains(&step), "{step}: {steps:?}");
-    }
+    assert!(steps.contains(&"approved"), "{steps:?}");
+    let of_the_act: Vec<&str> = steps.into_iter().filter(|step| *step != "approved").collect();
+    assert_eq!(of_the_act, ["seen", "decided", "intended", "called", "verified", "freed"]);
     assert!(console.stop().unwrap().success());
 }

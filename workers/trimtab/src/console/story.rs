@@ -1,5 +1,7 @@
 //! Records as steps of a story: seen, decided, intended, called, verified, freed.
 
+use std::collections::HashMap;
+
 use serde_json::Value;
 use trimtab_events::Reason;
 
@@ -72,8 +74,22 @@ fn state(of: &Value) -> String {
     format!("{}, {}", ledgers(&of["ledgers"]), show_bytes(of["bytes"].as_i64().unwrap_or(0)))
 }
 
-/// The steps that a record tells of.
-pub(super) fn steps(record: &Record, file: &str) -> Vec<Step> {
+/// The steps that these records tell of, each with the name of its journal, in order of time.
+pub(super) fn timeline(records: &[(Record, String)]) -> Vec<Step> {
+    let (mut all, mut intended) = (Vec::new(), HashMap::new());
+    for (record, file) in records {
+        let act = (&record.id, scan_of(record));
+        all.extend(steps(record, file, intended.get(&act).copied()));
+        if record.kind == RecordKind::Intent {
+            intended.insert(act, record.at_ms);
+        }
+    }
+    all.sort_by_key(|step| step.at_ms);
+    all
+}
+
+/// The steps that a record tells of; `intended_ms` is when the intent of its act was written, where that is known.
+fn steps(record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
     let Record { seq, at_ms, kind, body, id, .. } = record;
     let step = |at_ms: i64, step: &str, says: String, facts: Vec<Fact>, reasons: Vec<Reason>| Step {
         at_ms,
@@ -130,7 +146,9 @@ pub(super) fn steps(record: &Record, file: &str) -> Vec<Step> {
             if acted {
                 let called = facts(body, &[("executor", "executor"), ("unloaded", "closed again")]);
                 let says = format!("{} was called for", text(&body["verdict"]));
-                all.push(step(body["started_ms"].as_i64().unwrap_or(*at_ms), "called", says, called, Vec::new()));
+                // An outcome says when its executor began to look again. The call came later, right after the intent.
+                let called_ms = body["started_ms"].as_i64().max(intended_ms).unwrap_or(*at_ms);
+                all.push(step(called_ms, "called", says, called, Vec::new()));
             }
             let ended_ms = body["ended_ms"].as_i64().unwrap_or(*at_ms);
             let shown = vec![fact("before", state(&body["before"])), fact("after", state(&body["after"]))];

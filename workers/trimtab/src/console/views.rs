@@ -886,15 +886,12 @@ impl Console {
             })
             .await?;
         let mut traces: Vec<TraceView> = Vec::new();
-        let mut steps = Vec::new();
-        for (record, file) in &found {
-            let Record { trace_id, .. } = record;
+        for (Record { trace_id, .. }, _) in &found {
             if !trace_id.is_empty() && traces.iter().all(|trace| trace.id != *trace_id) {
                 traces.push(TraceView { id: trace_id.clone(), link: self.trace_link(trace_id) });
             }
-            steps.extend(super::story::steps(record, file));
         }
-        steps.sort_by_key(|step| step.at_ms);
+        let steps = super::story::timeline(&found);
         Ok(StoryView { about: about.to_owned(), steps, cut, traces, item })
     }
 }
