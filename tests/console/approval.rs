@@ -94,7 +94,10 @@ async fn exactly_what_was_shown_is_handed_over_once() {
     }
     let digest = shown.field("digest");
     let approve = [("plan", id), ("digest", digest.as_str())];
+    let outdated = async || ground.get("/").await.body.contains("its figures are from before that");
+    assert!(!outdated().await);
     assert_eq!(ground.post("/plan/approve", &approve).await.header("location"), "/acts?done=approved");
+    assert!(outdated().await, "the overview offers again what was approved");
     assert_eq!(ground.post("/plan/approve", &approve).await.status, 409, "twice is once");
     let gate = ground.scans.gate(id.parse().unwrap()).await.unwrap().unwrap();
     assert!(gate.closed().is_none() && gate.confirmed_by.is_some_and(|by| by.contains("on this machine")));

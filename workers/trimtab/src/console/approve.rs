@@ -119,6 +119,11 @@ impl Approved {
 pub(super) struct State(Mutex<Option<Approved>>);
 
 impl State {
+    /// Who approved this plan, if it is the one that was approved last.
+    pub(super) fn by(&self, plan: Uuid) -> Option<String> {
+        self.last().filter(|last| last.plan == plan).map(|last| last.by)
+    }
+
     fn last(&self) -> Option<Approved> {
         self.last_or(None)
     }

@@ -23,7 +23,7 @@ use sha2::{Digest, Sha256};
 
 use super::access::{Grade, Who};
 use super::hear::Hearing;
-use super::views::{LookingView, SumView};
+use super::views::LookingView;
 use super::{Console, Refusal};
 use crate::clock::timestamp;
 use crate::config::show_bytes;
@@ -226,27 +226,6 @@ fn tag(status: &str) -> Markup {
         _ => "tag act",
     };
     html! { span class=(class) { (status) } }
-}
-
-/// Bars as long as their bytes.
-fn bars(sums: &[SumView], link: impl Fn(&SumView) -> String, of: impl Fn(&SumView) -> i64) -> Markup {
-    let most = sums.iter().map(&of).max().unwrap_or(0).max(1);
-    html! {
-        ul class="bars" {
-            @for sum in sums {
-                @let width = 1000.0 * of(sum).max(0) as f64 / most as f64;
-                li {
-                    div class="label" {
-                        a href=(link(sum)) { @if sum.name.is_empty() { "(no reason given)" } @else { (sum.name) } }
-                        span { (bytes(of(sum))) " · " (count(sum.items, "item", "items")) }
-                    }
-                    svg class="bar" viewBox="0 0 1000 1" preserveAspectRatio="none" aria-hidden="true" {
-                        rect width=(format!("{width:.1}")) height="1" {}
-                    }
-                }
-            }
-        }
-    }
 }
 
 fn looking(console: &Console, who: &Who, looking: &LookingView) -> Markup {

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use trimtab_events::Verdict;
 
 use super::acts::acts_table;
-use super::{Answer, Here, bars, bytes, count, escaped, hearing_note, looking, story_of, unsigned, when};
+use super::{Answer, Here, bytes, count, escaped, hearing_note, looking, story_of, unsigned, when};
 use crate::console::access::Who;
 use crate::console::api::ListQuery;
 use crate::console::treemap::{Area, squarified};
@@ -31,6 +31,11 @@ pub(in crate::console) async fn overview(
         }
         @if attention.marked > 0 {
             p class="note" { (count(attention.marked, "subscriber is", "subscribers are")) " in the grace period. " a href="/marks" { "See which, and protect" } }
+        }
+        @if let Some(by) = plan.as_ref().and_then(|plan| console.approving.by(plan.scan.id)) {
+            p class="note warn" {
+                (by) " approved this plan: its figures are from before that. " a href="/acts" { "See what came of it" } ", or look again for what is left."
+            }
         }
         @match &plan {
             Some(plan) => (plan.shown.get_or_init(|| plan_summary(&PlanView::of(plan)))),
@@ -90,27 +95,68 @@ fn plan_summary(plan: &PlanView) -> Markup {
                 p class="quiet small" { (count(plan.unknown, "of them is", "of them are")) " kept because something about them could not be learned." }
             }
             (treemap(&plan.namespaces))
-            div class="narrow" { (bars(&largest, |sum| format!("/plan?acts=true&namespace={}", escaped(&sum.name)), |sum| sum.bytes)) }
+            div class="narrow" { (bars(&largest, "acts=true&namespace", Measure::Freed)) }
             p class="quiet small" { "As seen at " (when(plan.now_ms)) " of " code { (plan.cluster) } ", " (plan.scope) "." }
         }
         div class="grid" {
             section class="card" {
                 h2 { "Why it may go" }
                 @if acting.is_empty() { p class="quiet" { "Nothing may go." } }
-                (bars(&acting, |sum| format!("/plan?acts=true&reason={}", escaped(&sum.name)), |sum| sum.bytes))
+                (bars(&acting, "acts=true&reason", Measure::Freed))
             }
             section class="card" {
                 h2 { "What would be done" }
                 @let verdicts: Vec<SumView> = plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
-                (bars(&verdicts, |sum| format!("/plan?verdict={}", escaped(&sum.name)), |sum| sum.bytes))
+                (bars(&verdicts, "verdict", Measure::Freed))
             }
             @if !held.is_empty() {
                 section class="card" {
                     h2 { "Held back by cursors" }
-                    (bars(&held, |sum| format!("/plan?acts=false&namespace={}", escaped(&sum.name)), |sum| sum.held_bytes))
+                    (bars(&held, "namespace", Measure::Held))
                 }
             }
         }
+    }
+}
+
+/// What the length of a bar says.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Measure {
+    /// Bytes that would go.
+    Freed,
+    /// Bytes that cursors hold. Sums do not count the items that these are in.
+    Held,
+}
+
+/// Sums as bars, each of which leads to the plan's list with its name as the value of `filter`.
+fn bars(sums: &[SumView], filter: &str, measure: Measure) -> Markup {
+    let of = |sum: &SumView| if measure == Measure::Held { sum.held_bytes } else { sum.bytes };
+    let most = sums.iter().map(of).max().unwrap_or(0).max(1);
+    html! {
+        ul class="bars" {
+            @for sum in sums {
+                @let width = 1000.0 * of(sum).max(0) as f64 / most as f64;
+                li {
+                    div class="label" {
+                        a href=(format!("/plan?{filter}={}", escaped(&sum.name))) { @if sum.name.is_empty() { "(no reason given)" } @else { (sum.name) } }
+                        span { (bytes(of(sum))) @if measure == Measure::Freed { " · " (count(sum.items, "item", "items")) } }
+                    }
+                    svg class="bar" viewBox="0 0 1000 1" preserveAspectRatio="none" aria-hidden="true" {
+                        rect width=(format!("{width:.1}")) height="1" {}
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A namespace's name in at most `room` letters. Its tenant goes first, since neighbours share that.
+fn shortened(name: &str, room: usize) -> String {
+    let own = name.rsplit('/').next().unwrap_or(name);
+    match [name, own].into_iter().find(|text| text.chars().count() <= room) {
+        Some(whole) => whole.to_owned(),
+        None if room < 4 => String::new(),
+        None => own.chars().take(room - 1).chain(['…']).collect(),
     }
 }
 
@@ -124,15 +170,8 @@ fn treemap(sums: &[SumView]) -> Markup {
     }
     let sizes: Vec<f64> = shown.iter().map(|sum| sum.bytes as f64).collect();
     let areas = squarified(&sizes, Area { x: 0.0, y: 0.0, width: WIDTH, height: HEIGHT });
-    // What fits at this size of letters.
-    let fitting = |text: &str, width: f64, letter: f64| -> String {
-        let room = ((width - 16.0) / letter).max(0.0) as usize;
-        match text.chars().count() {
-            n if n <= room => text.to_owned(),
-            _ if room < 4 => String::new(),
-            _ => text.chars().take(room - 1).chain(['…']).collect(),
-        }
-    };
+    // How many letters of this width fit.
+    let room = |area: &Area, letter: f64| ((area.width - 16.0) / letter).max(0.0) as usize;
     html! {
         svg class="treemap wide" viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) role="group" aria-label="Reclaimable bytes by namespace" {
             @for (index, (sum, area)) in shown.iter().zip(&areas).enumerate() {
@@ -142,15 +181,23 @@ fn treemap(sums: &[SumView]) -> Markup {
                     rect class=(format!("t{}", index % 8)) x=(format!("{:.1}", area.x)) y=(format!("{:.1}", area.y))
                         width=(format!("{:.1}", area.width)) height=(format!("{:.1}", area.height)) {}
                     @if area.height > 26.0 {
-                        text x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 21.0)) { (fitting(&sum.name, area.width, 8.6)) }
+                        text x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 21.0)) { (shortened(&sum.name, room(area, 8.6))) }
                     }
-                    @if area.height > 46.0 {
-                        text class="size" x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 39.0)) {
-                            (fitting(&bytes(sum.bytes), area.width, 7.4))
-                        }
+                    @let size = bytes(sum.bytes);
+                    @if area.height > 46.0 && size.len() <= room(area, 7.4) {
+                        text class="size" x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 39.0)) { (size) }
                     }
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_that_does_not_fit_keeps_what_tells_it_apart() {
+        let names = [11, 10, 5, 3].map(|room| super::shortened("acme/bücher", room));
+        assert_eq!(names, ["acme/bücher", "bücher", "büch…", ""]);
     }
 }
