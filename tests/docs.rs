@@ -1,7 +1,7 @@
 //! What the documentation says can be typed and written: each command is one, with flags that it has; each configuration loads.
 
 use clap::Command;
-use trimtab_tests::book::{blocks, files, read, trimtab};
+use trimtab_tests::book::{blocks, commands, files, read};
 
 /// What stands for something of the reader's, where a command takes only some things.
 const STANDS_FOR: [(&str, &str); 3] = [
@@ -21,23 +21,37 @@ fn fill(word: &str) -> String {
 fn every_command_in_a_block_is_one() {
     let mut seen = 0;
     for file in files() {
-        let text = read(&file);
-        let fenced = ["sh", ""].into_iter().flat_map(|language| blocks(&text, language));
-        let fenced: Vec<String> =
-            fenced.flat_map(|(_, block)| block.lines().map(str::to_owned).collect::<Vec<_>>()).collect();
-        let indented = text.lines().filter_map(|line| line.strip_prefix("    ")).map(str::to_owned);
-        for line in fenced.into_iter().chain(indented) {
-            let Some(args) = trimtab(&line) else { continue };
-            let args = std::iter::once("trimtab".to_owned()).chain(args.iter().map(|word| fill(word)));
+        for words in commands(&file) {
+            let args = std::iter::once("trimtab".to_owned()).chain(words.iter().map(|word| fill(word)));
             if let Err(e) = trimtab::cli::command().try_get_matches_from(args) {
                 let asked =
                     matches!(e.kind(), clap::error::ErrorKind::DisplayHelp | clap::error::ErrorKind::DisplayVersion);
-                assert!(asked, "{file}: {line}\n{e}");
+                assert!(asked, "{file}: {words:?}\n{e}");
             }
             seen += 1;
         }
     }
     assert!(seen > 40, "{seen} commands");
+}
+
+/// The text of all Rust files below a folder.
+fn sources(folder: &std::path::Path) -> String {
+    let text = |path: std::path::PathBuf| match path.extension() {
+        _ if path.is_dir() => sources(&path),
+        Some(extension) if extension == "rs" => std::fs::read_to_string(&path).expect("a source"),
+        _ => String::new(),
+    };
+    std::fs::read_dir(folder).expect("a folder").flatten().map(|entry| text(entry.path())).collect()
+}
+
+/// Commands are run where their system is booted anyway, so a new page would go unnoticed.
+#[test]
+fn every_page_with_commands_is_typed_by_some_test() {
+    let tests = sources(env!("CARGO_MANIFEST_DIR").as_ref());
+    // The quick start is typed section by section.
+    for file in files().iter().filter(|file| *file != "docs/quickstart.md" && !commands(file).is_empty()) {
+        assert!(tests.contains(&format!("types(&commands({file:?}))")), "no test has a `Typist` type {file}");
+    }
 }
 
 /// Text between single backticks, line by line.

@@ -26,10 +26,12 @@ mod reference;
 mod support;
 
 use support::{Batch, FIXTURE_NOW, differences, fixture, large_log_dir, log_dir, options, run_well};
+use trimtab_tests::book::commands;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
 use trimtab_tests::trimtab as binary;
+use trimtab_tests::typist::Typist;
 
 /// Segments of the fixture that are verified.
 const SEGMENTS: u64 = 72;
@@ -837,4 +839,23 @@ fn a_console_shows_how_far_it_is_and_what_came_of_it() {
     );
     assert!(console.stop().unwrap().success());
     ground.came_out_the_same();
+}
+
+/// What the documentation says can be typed, with workers and without.
+#[test]
+#[ignore = "needs nats-server"]
+fn what_the_documentation_says_about_recovery_can_be_typed() {
+    let top = tempfile::tempdir().unwrap();
+    let dir = top.path().join("data");
+    fs::create_dir(&dir).unwrap();
+    large_log_dir(&dir, "t", 2, 1, 2);
+    let (dir, properties) = (dir.display().to_string(), top.path().join("server.properties"));
+    fs::write(&properties, format!("log.dirs={dir}\n")).unwrap();
+    let nats = NatsRig::single().unwrap();
+    let typist = Typist::new(top.path()).fill("/var/lib/kafka/data", &dir).fill("DIR…", &dir).fill("URL", &nats.url());
+    let typist = typist.fill("/etc/kafka/server.properties", &properties.display().to_string());
+    let mut typist = typist.fill("/var/lib/trimtab", &top.path().display().to_string());
+    let keys = ["finisher", "worker"].map(|of| ["keys", "new", &format!("{of}.seed")].map(str::to_owned).to_vec());
+    typist.types(&keys);
+    typist.types(&commands("docs/recovery.md"));
 }

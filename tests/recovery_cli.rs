@@ -12,6 +12,7 @@ use trimtab_recovery::{DirState, Outcome, PartitionState, RunReport};
 use trimtab_tests::book::quickstart;
 use trimtab_tests::ports::Port;
 use trimtab_tests::trimtab::{Ended, begin, run, start};
+use trimtab_tests::typist::Typist;
 
 #[path = "recovery/reference.rs"]
 #[expect(dead_code, reason = "only the checksum is needed here")]
@@ -57,10 +58,7 @@ fn without_times(text: &str) -> String {
 fn the_quick_start_can_be_typed() {
     let ((_top, dir), state) = (fixture(), tempfile::tempdir().unwrap());
     let dir = dir.display().to_string();
-    for command in quickstart("Kafka", &[("LOG_DIR", &dir)]) {
-        let args: Vec<&str> = command.iter().map(String::as_str).collect();
-        let _ = run(state.path(), &args).exits(0);
-    }
+    Typist::new(state.path()).fill("LOG_DIR", &dir).types(&quickstart("Kafka"));
 }
 
 fn report(ended: &Ended) -> RunReport {

@@ -9,6 +9,7 @@ use trimtab_tests::book::quickstart;
 use trimtab_tests::hedwig::{Hands, HedwigRig, REGION, TOPICS};
 use trimtab_tests::java::Shift;
 use trimtab_tests::trimtab::run;
+use trimtab_tests::typist::Typist;
 use trimtab_tests::webhook::Webhook;
 
 const SOON: Duration = Duration::from_secs(15);
@@ -51,11 +52,8 @@ fn an_abandoned_subscriber_is_found_announced_and_moved() {
     let place = ["--from", &from, "--config", &config];
     // The quick start, with a state of its own. Before the first scan of this test: it does not touch anything.
     let elsewhere = tempfile::tempdir().unwrap();
-    for command in quickstart("Hedwig", &[("hedwig+zk://HOST:2181", &from)]) {
-        let args: Vec<&str> = command.iter().map(String::as_str).chain(["--config", &config]).collect();
-        let ended = run(elsewhere.path(), &args);
-        assert!([0, 4].contains(&ended.code), "{command:?}: {ended:?}");
-    }
+    let typist = Typist::new(elsewhere.path()).config(&text).allow(&[4]);
+    typist.fill("hedwig+zk://HOST:2181", &from).types(&quickstart("Hedwig"));
     let act = || {
         let ended = run(state, &[&["run", "--apply"][..], &place].concat());
         assert!([0, 4].contains(&ended.code), "{ended:?}");

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use trimtab_bus::{BusOptions, JetStream, NatsOptions};
+use trimtab_tests::book::commands;
 use trimtab_tests::cache;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::trimtab::{Ended, begin, binary, run};
+use trimtab_tests::typist::Typist;
 
 use crate::ground::{Ground, PATIENCE};
 
@@ -162,6 +164,15 @@ pub(crate) async fn an_abandoned_consumer_is_found_announced_moved_and_put_back(
     assert_eq!(ground.owed("LATE", "s", 99).await, (2..=100).collect::<Vec<u64>>());
     assert_eq!(ground.owed("WISH", "s", 100).await, (1..=100).collect::<Vec<u64>>());
 
+    // A reader types what the documentation says.
+    let typist = Typist::new(folder.path()).config(RULES).allow(&[4]).one_at_a_time();
+    let mut typist = typist
+        .fill("nats://HOST:4222", &operator.from)
+        .fill("ID", id)
+        .env("PATH", &cache::path_with_nats_server().unwrap());
+    typist.types(&commands("docs/jetstream.md"));
+    let shown = run(folder.path(), &["audit", "show", gone]).exits(0).out;
+
     // N-03: the servers lose everything that they stored. What was done is in a record of our own.
     ground = tokio::task::spawn_blocking(move || {
         ground.rig.kill9(0).unwrap();
@@ -284,19 +295,13 @@ async fn states(ground: &Ground, names: &[String]) -> Vec<(String, Value, Value)
 
 /// README's second example.
 pub(crate) async fn a_newcomer_sees_storage_come_back() {
-    let server = cache::nats_server().unwrap();
     let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).unwrap();
     assert!(readme.contains("-p trimtab -- demo"), "README shows it");
     let folder = tempfile::tempdir().unwrap();
-    let path = std::env::join_paths(
-        std::iter::once(server.parent().unwrap().to_owned())
-            .chain(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())),
-    )
-    .unwrap();
     // Built first: that is no part of the minute.
     let _ = binary();
     let begun = Instant::now();
-    let ended = begin(folder.path(), &["demo"], &[("PATH", path.to_str().unwrap())]).wait().exits(0);
+    let ended = begin(folder.path(), &["demo"], &[("PATH", &cache::path_with_nats_server().unwrap())]).wait().exits(0);
     println!("{}\nin {:.1} s", ended.out, begun.elapsed().as_secs_f64());
     for text in [
         "1980 messages",

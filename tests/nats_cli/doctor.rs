@@ -3,8 +3,9 @@
 use serde_json::Value;
 use trimtab_bus::conformance::event;
 use trimtab_bus::{Bus, Role};
-use trimtab_tests::book::quickstart;
+use trimtab_tests::book::{commands, quickstart};
 use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::typist::Typist;
 
 use crate::Ground;
 
@@ -52,15 +53,15 @@ fn what_is_missing_on_nats_is_told_with_what_to_do() {
 
 #[test]
 #[ignore = "needs nats-server"]
-fn the_quick_start_for_nats_can_be_typed() {
+fn what_the_documentation_says_about_nats_can_be_typed() {
     let ground = Ground::new();
     let url = ground.nats.url();
-    let seed = ground.state().join("decider.seed").display().to_string();
-    let fills = [("nats://HOST:4222", url.as_str()), ("decider.seed", &seed)];
+    let mut typist = Typist::new(ground.state()).fill("nats://HOST:4222", &url);
     for section in ["Many workers", "NATS JetStream"] {
-        for command in quickstart(section, &fills) {
-            let args: Vec<&str> = command.iter().map(String::as_str).collect();
-            let _ = run(ground.state(), &args).exits(0);
-        }
+        typist.types(&quickstart(section));
     }
+    let made = |name: &str| ground.state().join(name).exists();
+    // Nothing is configured that `doctor` could find right.
+    Typist::new(ground.state()).allow(&[1]).types(&commands("docs/installing.md"));
+    assert!(made("trimtab.1") && made("trimtab.toml"));
 }

@@ -10,12 +10,14 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 use trimtab_targets::bookkeeper::full_metadata;
 use trimtab_targets::pulsar::cursor_references;
+use trimtab_tests::book::commands;
 use trimtab_tests::formats::{ledger_of, ledger_path};
 use trimtab_tests::http;
 use trimtab_tests::java::{JavaClient, Shift, word};
 use trimtab_tests::mess::Mess;
 use trimtab_tests::pulsar::{Part, PulsarRig};
 use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::typist::Typist;
 use trimtab_tests::zk_proxy::{Op, ZkProxy};
 
 /// Seconds are enough here: the mess is months old, and what is younger is waited for. The rig's ZooKeeper has nobody else to serve.
@@ -247,7 +249,7 @@ fn exactly_the_orphans_go_and_every_owner_goes_on() {
     a_snapshot_says_the_same(&mut ground, &nobodys);
 
     let one = ledgers.orphans[1];
-    one_goes_and_comes_back(&mut ground, one);
+    let decision = one_goes_and_comes_back(&mut ground, one);
 
     // Everything else that is nobody's goes, in transactions, and nothing besides.
     let before = ground.ledgers();
@@ -283,6 +285,11 @@ fn exactly_the_orphans_go_and_every_owner_goes_on() {
     ground.step("the last two went");
 
     owners_go_on(&mut ground);
+
+    let typist = Typist::new(ground.state.path()).config(CONFIG).allow(&[4]).one_at_a_time();
+    let mut typist = typist.fill("zk://zk1:2181", &ground.from()).fill("ID", &decision);
+    typist.types(&commands("docs/orphans.md"));
+    ground.step("what the documentation says was typed");
 }
 
 /// The bookie compares its ledgers with the metadata, from beginning to end.
@@ -295,8 +302,8 @@ fn collect(ground: &mut Ground) {
     });
 }
 
-/// A plan for one owner's ledger is applied and taken back while the bookies have not collected it.
-fn one_goes_and_comes_back(ground: &mut Ground, one: i64) {
+/// A plan for one owner's ledger is applied and taken back while the bookies have not collected it. The decision.
+fn one_goes_and_comes_back(ground: &mut Ground, one: i64) -> String {
     let (from, plan) = (ground.from(), ground.state.path().join("plan.json"));
     let plan = plan.to_str().unwrap();
     let planned = ground.plan(&["--from", &from, "--topic", "persistent://attic/bare/never-was", "-o", plan]);
@@ -321,6 +328,7 @@ fn one_goes_and_comes_back(ground: &mut Ground, one: i64) {
     // Old enough to be seen by the next scan.
     ground.ripen();
     ground.step("one went and came back, readable");
+    decision.to_owned()
 }
 
 /// A file that trimtab took is planned like the cluster, and every kind of name is met in both.

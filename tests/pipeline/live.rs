@@ -5,14 +5,18 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use trimtab_targets::pulsar::managed_ledger_info;
-use trimtab_tests::book::quickstart;
+use trimtab_tests::book::{commands, quickstart};
+use trimtab_tests::cache::path_with_nats_server;
 use trimtab_tests::formats::Proto;
 use trimtab_tests::http::request;
 use trimtab_tests::java::JavaClient;
+use trimtab_tests::kafka::unpack;
 use trimtab_tests::mess::Mess;
+use trimtab_tests::nats::NatsRig;
 use trimtab_tests::now_ms;
 use trimtab_tests::ports::Port;
 use trimtab_tests::trimtab::{run, start};
+use trimtab_tests::typist::Typist;
 
 fn ids(client: &mut JavaClient, topic: &str) -> Vec<i64> {
     client.listed(&Mess::managed_ledger(topic)).unwrap().iter().map(|ledger| ledger.id).collect()
@@ -178,25 +182,40 @@ fn a_snapshot_is_planned_like_the_cluster_it_was_taken_of() {
     assert!(ended.err.contains("line"), "{ended:?}");
 }
 
-/// The last thing that is done to a mess: it is carried out.
-fn the_quick_start_can_be_typed(from: &str) {
+/// The last thing that is done to a mess: a reader types what the documentation says, and it is carried out.
+fn what_the_documentation_says_can_be_typed(from: &str, admin: &str) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let planned = run(state, &["plan", "--from", from, "--output", "json"]).json();
     let items = planned["items"].as_array().unwrap().iter();
     let due = items.filter(|item| item["verdict"] == "trim").map(|item| item["subject"].as_str().unwrap());
     let topic = due.min().expect("something is due");
-    let file = state.join("plan.json").display().to_string();
-    for section in ["Orphan ledgers of BookKeeper", "Pulsar"] {
-        for command in quickstart(section, &[("zk://HOST:2181", from), ("TOPIC", topic), ("plan.json", &file)]) {
-            let args: Vec<&str> = command.iter().map(String::as_str).collect();
-            let ended = run(state, &args);
-            // Of a mess not everything can be read.
-            assert!([0, 4].contains(&ended.code), "{command:?}: {ended:?}");
-        }
-    }
+    let nats = NatsRig::single().unwrap();
+    unpack("unclean-small.tar.zst", state);
+    let log_dir = state.join("unclean-small").display().to_string();
+    let snapshot = state.join("snapshot.jsonl.gz").display().to_string();
+    let _ = run(state, &["snapshot", "--from", from, "-o", &snapshot]);
+    let typist = || {
+        // Of a mess not everything can be read.
+        let typist = Typist::new(state).allow(&[4]).config("[caps]\nmax_share = 1.0\n");
+        let typist = typist.fill("zk://HOST:2181", from).fill("http://BROKER:8080", admin).fill("TOPIC", topic);
+        let typist = typist.fill("nats://HOST:4222", &nats.url()).fill("FILE", &snapshot);
+        typist.fill("/tmp/kafka/unclean-small", &log_dir).fill("2027-02-01T", "2999-02-01T")
+    };
+    typist().types(&quickstart("Orphan ledgers of BookKeeper"));
+    typist().types(&quickstart("Pulsar"));
     let story = run(state, &["audit", "show", topic]).exits(0);
     assert!(story.out.contains("freed"), "{story:?}");
+    let listed = run(state, &["audit", "list", "--output", "json"]).exits(0);
+    // Nothing is traced here; the id of a decision is looked for in the same way.
+    let act: Value = serde_json::from_str(listed.out.lines().next().unwrap()).unwrap();
+    let id = act["decision"].as_str().unwrap();
+    typist().fill("383423f2b0649fb61371cf3d63d32a50", id).types(&commands("docs/operating.md"));
+    let bundled = concat!(env!("CARGO_MANIFEST_DIR"), "/data/");
+    typist().fill("tests/data/", bundled).env("PATH", &path_with_nats_server().unwrap()).types(&commands("README.md"));
+    typist().one_at_a_time().types(&commands("docs/console.md"));
+    typist().types(&commands("docs/subscribers.md"));
+    typist().types(&commands("docs/runbook.md"));
 }
 
 #[test]
@@ -329,7 +348,7 @@ fn what_can_be_asked_for_over_http() {
     assert!(process.stop().unwrap().success());
 
     follows(&mess, &mut client);
-    the_quick_start_can_be_typed(&from);
+    what_the_documentation_says_can_be_typed(&from, &mess.rig.web());
 }
 
 /// Following the same cluster: a topic that nobody has loaded changes, falls due a few seconds later by time alone, and is trimmed by its

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use trimtab_recovery::{CutPolicy, Options, Outcome, Properties, RunReport, Settings, Stop, recover};
+use trimtab_tests::kafka::unpack;
 
 use crate::reference::crc32c;
 
@@ -75,13 +75,6 @@ pub fn fixture() -> (tempfile::TempDir, PathBuf) {
     unpack("unclean-small.tar.zst", top.path());
     let dir = top.path().join("unclean-small");
     (top, dir)
-}
-
-/// Unpacks a fixture into `to`.
-pub fn unpack(name: &str, to: &Path) {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/kafka").join(name);
-    let status = Command::new("tar").arg("--zstd").arg("-xSf").arg(&archive).arg("-C").arg(to).status();
-    assert!(status.expect("tar and zstd are installed").success(), "{}", archive.display());
 }
 
 /// Content of all files below a log dir, by path. Lines of the top checkpoints are sorted, since they have no order;

@@ -51,27 +51,37 @@ pub fn blocks(text: &str, language: &str) -> Vec<(usize, String)> {
 }
 
 /// The arguments of a line that has trimtab do something, if it is one: without comments, and without where its output goes.
-pub fn trimtab(line: &str) -> Option<Vec<String>> {
+fn trimtab(line: &str) -> Option<Vec<String>> {
     let line = line.split(" #").next().unwrap_or_default().split(" > ").next().unwrap_or_default().trim();
     let line = match line.strip_prefix("cargo run ") {
         Some(rest) => rest.split_once(" -p trimtab -- ")?.1,
         None => line.strip_prefix("trimtab ")?,
     };
-    Some(line.split_whitespace().map(str::to_owned).collect())
+    // No word of ours has a space in it.
+    Some(line.split_whitespace().map(|word| word.trim_matches('\'').to_owned()).collect())
 }
 
-/// The commands of a section of the quick start, each with what `fills` has for its placeholders.
+/// The commands of a text, from its first block to its last.
+fn commands_of(text: &str) -> Vec<Vec<String>> {
+    let mut all: Vec<(usize, String)> = ["sh", ""].into_iter().flat_map(|of| blocks(text, of)).collect();
+    all.extend((1..).zip(text.lines()).filter_map(|(at, line)| Some((at, line.strip_prefix("    ")?.to_owned()))));
+    all.sort();
+    all.iter().flat_map(|(_, block)| block.lines().filter_map(trimtab)).collect()
+}
+
+/// The commands of a page; there may be none.
+pub fn commands(file: &str) -> Vec<Vec<String>> {
+    commands_of(&read(file))
+}
+
+/// The commands of a section of the quick start.
 ///
 /// # Panics
 /// When there is no such section, or nothing in it.
-pub fn quickstart(section: &str, fills: &[(&str, &str)]) -> Vec<Vec<String>> {
+pub fn quickstart(section: &str) -> Vec<Vec<String>> {
     let text = read("docs/quickstart.md");
     let (_, rest) = text.split_once(&format!("\n## {section}\n")).unwrap_or_else(|| panic!("no section {section}"));
-    let section = rest.split("\n## ").next().unwrap_or_default();
-    let lines: Vec<String> =
-        blocks(section, "sh").iter().flat_map(|(_, block)| block.lines()).map(str::to_owned).collect();
-    assert!(!lines.is_empty(), "nothing to run");
-    let fill = |word: String| fills.iter().fold(word, |word, (from, to)| word.replace(from, to));
-    let command = |line: &String| trimtab(line).unwrap_or_else(|| panic!("{line}: not a command of ours"));
-    lines.iter().map(|line| command(line).into_iter().map(fill).collect()).collect()
+    let all = commands_of(rest.split("\n## ").next().unwrap_or_default());
+    assert!(!all.is_empty(), "nothing to type in {section}");
+    all
 }

@@ -154,6 +154,13 @@ pub fn nats_server() -> Result<PathBuf> {
     go_tool("nats-server", NATS_SERVER, "github.com/nats-io/nats-server/v2")
 }
 
+/// This process's `PATH`, with the folder of [`nats_server`] in front.
+pub fn path_with_nats_server() -> Result<String> {
+    let server = nats_server()?;
+    let folder = server.parent().context("nats-server is in no folder")?;
+    Ok(format!("{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default()))
+}
+
 /// The path of the `nats` command line.
 pub fn nats_cli() -> Result<PathBuf> {
     go_tool("nats", NATS_CLI, "github.com/nats-io/natscli/nats")

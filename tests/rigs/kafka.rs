@@ -331,6 +331,16 @@ impl Loader {
     }
 }
 
+/// Unpacks a captured log dir of `tests/data/kafka` into `to`.
+///
+/// # Panics
+/// When it cannot be unpacked.
+pub fn unpack(name: &str, to: &Path) {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/kafka").join(name);
+    let status = Command::new("tar").arg("--zstd").arg("-xSf").arg(&archive).arg("-C").arg(to).status();
+    assert!(status.expect("tar and zstd are installed").success(), "{}", archive.display());
+}
+
 /// Copies a folder, holes in files kept.
 pub fn copy(from: &Path, to: &Path) -> Result<()> {
     let mut command = Command::new("cp");

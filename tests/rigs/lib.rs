@@ -29,6 +29,7 @@ pub mod pulsar;
 pub mod roles;
 pub mod together;
 pub mod trimtab;
+pub mod typist;
 pub mod webhook;
 pub mod zk_liar;
 pub mod zk_proxy;

@@ -105,8 +105,16 @@ pub struct Running {
 /// When it cannot be started.
 pub fn begin(state: &Path, args: &[&str], env: &[(&str, &str)]) -> Running {
     let mut command = Command::new(binary());
-    command.args(args).arg("--state-dir").arg(state).stdin(Stdio::null()).env("NO_COLOR", "1");
-    command.envs(env.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.args(args).arg("--state-dir").arg(state).envs(env.iter().copied()).stdin(Stdio::null());
+    begin_as(command)
+}
+
+/// Begins a run that somebody else has put together.
+///
+/// # Panics
+/// When it cannot be started.
+pub fn begin_as(mut command: Command) -> Running {
+    command.env("NO_COLOR", "1").stdout(Stdio::piped()).stderr(Stdio::piped());
     Running { child: command.spawn().expect("starting trimtab") }
 }
 
