@@ -308,6 +308,10 @@ impl Growth {
         let (ledger, _) = last.split_once(':').context("not a position")?;
         let upto = json!({ "ledgerId": ledger.parse::<i64>()?, "entryId": 0 });
         self.rest("PUT", "persistent/attic/offload/t/offload", Some(upto))?;
+        // The broker makes the replicator's cursor in its own time, at what is the topic's end by then.
+        self.until("replicating", |g| {
+            Ok(g.client.run("ls /managed-ledgers/attic/repl/persistent/t")?.contains("pulsar.repl.far"))
+        })?;
         self.client.run_all(["produce attic/repl/t 20 1000", "consume attic/repl/t s 20"])?;
         self.until("offloaded", |g| {
             let url = "persistent/attic/offload/t/offload";
