@@ -1,4 +1,5 @@
-# The trimtab image: one static binary and certificates, nothing else; a user with no rights, a root that can be read only.
+# The trimtab image: one static binary and certificates, nothing else; a user with no rights, a root that can be read only
+# (with something writable at /tmp).
 #
 #   docker build -f Containerfile -t trimtab .        or: podman build -t trimtab .
 

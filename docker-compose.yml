@@ -21,6 +21,8 @@ x-trimtab: &trimtab
     dockerfile: Containerfile
   restart: unless-stopped
   read_only: true
+  # plans and surveys of ledgers are spooled there
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   # longer than a worker may need to finish or hand back what it holds

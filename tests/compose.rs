@@ -69,6 +69,7 @@ fn services_are_pinned_and_watched_and_open_to_nobody_else() {
         if image == "trimtab" {
             assert_eq!(service["build"]["dockerfile"], "Containerfile", "{name}");
             assert_eq!(service["read_only"], true, "{name}");
+            assert_eq!(service["tmpfs"][0], "/tmp", "{name}");
         } else {
             if image.starts_with("trimtab-hedwig:") {
                 let context = service["build"]["context"].as_str().unwrap();

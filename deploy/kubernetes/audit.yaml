@@ -105,7 +105,11 @@ spec:
               readOnly: true
             - name: state
               mountPath: /var/lib/trimtab
+            - name: tmp
+              mountPath: /tmp
       volumes:
+        - name: tmp
+          emptyDir: {}
         - name: config
           configMap:
             name: trimtab

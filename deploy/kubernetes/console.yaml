@@ -113,7 +113,11 @@ spec:
               readOnly: true
             - name: state
               mountPath: /var/lib/trimtab
+            - name: tmp
+              mountPath: /tmp
       volumes:
+        - name: tmp
+          emptyDir: {}
         - name: config
           configMap:
             name: trimtab

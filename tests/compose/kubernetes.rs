@@ -290,6 +290,15 @@ fn scaling_looks_at_the_streams_and_consumers_that_there_are() {
     assert_eq!(scaled, stages, "one for each stage");
 }
 
+/// Their roots are read-only, and no plan is made without a temporary file.
+#[test]
+fn every_worker_has_room_for_temporary_files() {
+    for (role, pod) in roles().into_iter().filter(|(role, _)| *role != "admin") {
+        let writable = |mount: &Value| mount["mountPath"] == "/tmp" && mount["readOnly"] != true;
+        assert!(list(&container(pod)["volumeMounts"]).iter().any(writable), "{role}");
+    }
+}
+
 /// The probes ask for what the program answers.
 #[tokio::test]
 async fn probes_ask_for_what_there_is() {

@@ -152,6 +152,14 @@ fn a_run_that_ended_in_the_middle_of_a_scan_is_in_nobodys_way() {
 }
 
 #[test]
+fn a_plan_without_room_for_temporary_files_says_where_and_what_to_do() {
+    let folder = tempfile::tempdir().unwrap();
+    let snapshot = concat!(env!("CARGO_MANIFEST_DIR"), "/data/pulsar/metadata-small.jsonl.gz");
+    let ended = begin(folder.path(), &["plan", "--snapshot", snapshot], &[("TMPDIR", "/nowhere")]).wait().exits(1);
+    assert!(ended.err.contains("in /nowhere") && ended.err.contains("set TMPDIR"), "{ended:?}");
+}
+
+#[test]
 fn mistyped_configurations_are_refused_before_anything_happens() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("trimtab.toml");

@@ -165,8 +165,14 @@ impl Spool {
     ///
     /// # Errors
     /// When none can be made.
-    pub fn new() -> std::io::Result<Spool> {
-        Ok(Spool { file: BufWriter::new(tempfile::tempfile()?), count: 0, failed: None })
+    pub fn new() -> Result<Spool, Failure> {
+        let folder = std::env::temp_dir();
+        let file = tempfile::tempfile_in(&folder).map_err(|e| {
+            let place = folder.display();
+            let why = format!("making a temporary file for the plan in {place}: {e}; set TMPDIR to a writable folder");
+            Failure::new(Class::Transient, why)
+        })?;
+        Ok(Spool { file: BufWriter::new(file), count: 0, failed: None })
     }
 
     /// Adds an item. An error is told by whoever reads next.

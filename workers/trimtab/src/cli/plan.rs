@@ -62,7 +62,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     };
     // Before anything else: a server that goes away in the middle costs what it had not told yet, not the whole plan.
     let identity = planner.inventory.identity().await?;
-    let (mut spool, mut groups) = (Spool::new().context("making a temporary file for the plan")?, Groups::default());
+    let (mut spool, mut groups) = (Spool::new()?, Groups::default());
     let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
     let mut each = |item: PlanItem| {
         groups.add(&item);

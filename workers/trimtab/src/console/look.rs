@@ -153,7 +153,7 @@ impl Looker {
         let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
         let now_ms = self.now_ms.unwrap_or_else(|| self.clock.now_ms());
         let identity = planner.inventory.identity().await?;
-        let mut spool = Spool::new().map_err(io(&self.folder))?;
+        let mut spool = Spool::new()?;
         self.items.store(0, Ordering::Relaxed);
         let mut each = |item| {
             spool.push(&item);
