@@ -66,6 +66,7 @@ pub const MUTANTS: &[Mutant] = &[
                 "    Some(closed_ms).filter(|closed| *closed > 0)\n",
                 "    Some(closed_ms).filter(|closed| *closed > -1)\n",
             ),
+            ("policy/src/check.rs", "Some(info.closed_ms).filter(|closed| *closed > 0)", "Some(info.closed_ms)"),
         ],
     },
     Mutant {
