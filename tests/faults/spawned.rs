@@ -60,8 +60,7 @@ fn a_spawned_nats_server_ends_with_its_process() {
     let stage = Stage::new();
     let broker = stage.broker(Trims::of(&ground));
     let (from, url) = (ground.from(), broker.url());
-    let folder = cache::nats_server().unwrap().parent().unwrap().display().to_string();
-    let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
+    let path = cache::path_with_nats_server().unwrap();
     let env = [("PATH", path.as_str())];
     let args = ["run", "--apply", "--nats", "spawn", "--from", &from, "--admin", &url, "--max-share", "1"];
     let serving = [&args[..], &["--every", "1h"]].concat();
