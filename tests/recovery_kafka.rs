@@ -55,6 +55,14 @@ fn load<'a>(dir: &'a Path, now_ms: i64) -> Load<'a> {
     Load { dirs: vec![dir], threads: 1, now_ms, defaults: Vec::new(), topics: vec![DISORDER.to_owned()] }
 }
 
+/// Compares Kafka's result with ours. Kafka's marker holds a broker epoch; ours must be empty.
+fn differences_from_kafka(theirs: &Path, ours: &Path) -> Vec<String> {
+    assert_eq!(fs::read(ours.join(".kafka_cleanshutdown")).unwrap(), b"");
+    let mut different = differences(theirs, ours);
+    different.retain(|line| !line.starts_with(".kafka_cleanshutdown differs"));
+    different
+}
+
 /// Does the damage to two copies, has Kafka recover one and us the other, and compares.
 fn judge(loader: &mut Loader, source: &Path, now_ms: i64, case: &Case) -> Result<(), String> {
     let (name, expect, settings, act) = case;
@@ -91,7 +99,7 @@ fn judge(loader: &mut Loader, source: &Path, now_ms: i64, case: &Case) -> Result
                 return fail("both should recover");
             }
             let but: &[&str] = if let Expect::SameBut(but) = expect { but } else { &[] };
-            let mut different = differences(&theirs, &ours);
+            let mut different = differences_from_kafka(&theirs, &ours);
             different.retain(|line| !but.iter().any(|part| line.contains(part)));
             if different.is_empty() { Ok(()) } else { fail(&different.join(", ")) }
         }
@@ -202,7 +210,7 @@ fn random_damage_comes_out_as_from_kafka() {
                 refused += 1;
                 continue;
             }
-            (Loaded::Well { .. }, Outcome::Recovered) => differences(&theirs, &ours).join("; "),
+            (Loaded::Well { .. }, Outcome::Recovered) => differences_from_kafka(&theirs, &ours).join("; "),
             _ => format!("Kafka {verdict:?}, we {:?} {:?}", report.outcome, report.errors),
         };
         if !outcome.is_empty() {
@@ -335,7 +343,7 @@ fn killed_in_the_middle_of_load_nothing_is_recovered_twice() {
     let now = trimtab_tests::now_ms();
     run_well(&options(rig.log_dir(), now));
     Loader::start().unwrap().load(&Load { topics: Vec::new(), ..load(&theirs, now) }).unwrap();
-    assert_eq!(differences(&theirs, rig.log_dir()), Vec::<String>::new());
+    assert_eq!(differences_from_kafka(&theirs, rig.log_dir()), Vec::<String>::new());
     rig.start().unwrap();
     assert_eq!(recovered_lines(&rig.log_text().unwrap()), Vec::<&str>::new());
     let read = rig.client().unwrap().run("read load uncommitted").unwrap();

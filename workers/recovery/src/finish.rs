@@ -13,9 +13,10 @@ use crate::flush::flush;
 use crate::report::{DirReport, DirState, Outcome, PartitionReport, PartitionState, RunReport};
 use crate::run::model_of;
 
-/// Content of the marker. The epoch is always -1: a broker tells it to the controller as proof that it lost nothing, and
-/// after a crash that is not proven, even if recovery cut nothing (KIP-966).
-const MARKER: &str = r#"{"version":0,"brokerEpoch":-1}"#;
+/// The marker is empty so that no broker epoch can be read from it. A broker sends that epoch to the controller as proof
+/// that it lost nothing (KIP-966), which is not known after a crash. An epoch of -1 is not enough: the broker takes it
+/// for "none seen yet" and uses the epoch of its next log dir, which this run may not have been given.
+const MARKER: &str = "";
 
 /// The state of a dir with these partitions.
 pub(crate) fn dir_state(partitions: &[PartitionReport]) -> DirState {
