@@ -13,6 +13,8 @@ use trimtab_recovery::{CutPolicy, DirState, Options, Outcome, PartitionState, St
 #[path = "recovery/damage.rs"]
 #[expect(dead_code, reason = "what the tests against Kafka need")]
 mod damage;
+#[path = "recovery/epochs.rs"]
+mod epochs;
 #[path = "recovery/reference.rs"]
 mod reference;
 #[path = "recovery/support.rs"]

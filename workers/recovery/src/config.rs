@@ -35,6 +35,17 @@ pub struct TopicSettings {
     pub remote_storage: bool,
 }
 
+/// What the settings reveal about a topic's use of tiered storage.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Tiering {
+    Enabled,
+    /// The operator ruled it out with a flag.
+    DeclaredOff,
+    /// Off according to the metadata or the broker's settings.
+    Off,
+    Unknown,
+}
+
 /// A broker's `server.properties`.
 #[derive(Clone, Debug, Default)]
 pub struct Properties(HashMap<String, String>);
@@ -237,6 +248,23 @@ impl Settings {
             segment_index_bytes: Self::number(SEGMENT_INDEX, index, 10_485_760)?,
             remote_storage: system && remote.is_some_and(is_true),
         })
+    }
+
+    /// Unlike [`TopicSettings::remote_storage`], this does not take a missing setting for `false`.
+    pub(crate) fn tiering(&self, topic: &str) -> Tiering {
+        let is_false = |text: &str| text.trim().eq_ignore_ascii_case("false");
+        let flag = self.topics.get(topic).and_then(|settings| settings.get(REMOTE_STORAGE));
+        if self.topic_value(topic, REMOTE_STORAGE, REMOTE_STORAGE).is_some_and(is_true) {
+            Tiering::Enabled
+        } else if flag.or(self.defaults.get(REMOTE_STORAGE)).is_some_and(|text| is_false(text)) {
+            Tiering::DeclaredOff
+        } else if self.broker_value(REMOTE_SYSTEM, REMOTE_SYSTEM).is_some_and(is_false)
+            || self.cluster.as_ref().is_some_and(|cluster| cluster.has_topic(topic))
+        {
+            Tiering::Off
+        } else {
+            Tiering::Unknown
+        }
     }
 
     /// How long a producer without open transaction may be idle before it is dropped, in milliseconds.

@@ -3,6 +3,7 @@
 //! This is the broker's loading and recovery (Kafka 4.4) over a picture of the folder instead of the folder itself: cuts,
 //! indexes and snapshots only change the picture, and the result is a [`PartitionChange`] that `repair` carries out. No
 //! log data is read, but for producers of flushed segments whose snapshot is missing, and that may have been prepared.
+//! Flushed segments are also read when the leader epochs must be rebuilt.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 use crate::change::{Content, Cut, FoldInput, PartitionChange, Removed, SegmentChange};
 use crate::checkpoint::Epochs;
 use crate::control::Control;
+use crate::epoch_repair::read_epochs;
 use crate::error::{Error, Result};
 use crate::plan::{PartitionPlan, PlannedIndex, PlannedSegment};
 use crate::producers::{Producers, read_snapshot, read_snapshot_image};
@@ -57,7 +59,7 @@ pub fn fold_partition<'a>(
     control: &Control,
 ) -> Result<PartitionChange<'a>> {
     let snapshots = plan.snapshots.keys().map(|offset| (*offset, Snapshot::OnDisk)).collect();
-    let epochs = plan.epochs.clone();
+    let epochs = plan.epochs.clone().unwrap_or_default();
     let mut fold = Fold { plan, input, control, segments: Vec::new(), removed: Vec::new(), snapshots, epochs };
     for planned in &plan.segments {
         let segment = fold.enter(planned);
@@ -68,6 +70,9 @@ pub fn fold_partition<'a>(
         } else {
             fold.segments.push(segment);
         }
+    }
+    if plan.epochs.is_none() {
+        fold.rebuild_flushed_epochs()?;
     }
     let unflushed = fold.recover_unflushed()?;
     fold.finish(unflushed)
@@ -103,6 +108,17 @@ impl<'a> Fold<'a, '_> {
 
     fn refuse(&self, path: &std::path::Path, why: impl Into<String>) -> Error {
         Error::refused(path, why, "a broker does not start on it; restore the partition from a replica or move it away")
+    }
+
+    /// Reads the epochs of the flushed segments; step 4 adds the rest.
+    fn rebuild_flushed_epochs(&mut self) -> Result<()> {
+        // Segments that were recovered early have added their epochs out of order, which would hide older ones.
+        self.epochs.clear();
+        let first = self.plan.first_unflushed();
+        for segment in self.segments.iter().take_while(|segment| segment.base < first) {
+            read_epochs(&segment.path, segment.size, &mut self.epochs, self.control)?;
+        }
+        Ok(())
     }
 
     /// Step 4: recovers from the segment that holds the recovery point on. The first cut ends the log.

@@ -26,6 +26,7 @@ mod checkpoint;
 mod config;
 mod control;
 mod discover;
+mod epoch_repair;
 mod error;
 mod finish;
 mod flush;

@@ -35,6 +35,11 @@ impl ClusterSettings {
         self.get(TOPIC_RESOURCE, topic, key)
     }
 
+    /// Whether the metadata contains the topic.
+    pub(crate) fn has_topic(&self, topic: &str) -> bool {
+        self.topics.values().any(|name| name == topic)
+    }
+
     /// The dynamic setting of this node, else that of the cluster.
     pub(crate) fn broker(&self, key: &str) -> Option<&str> {
         self.get(BROKER_RESOURCE, &self.node_id, key).or_else(|| self.get(BROKER_RESOURCE, "", key))

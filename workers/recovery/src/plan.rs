@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 
 use crate::batch::be;
 use crate::checkpoint::{self, Epochs};
-use crate::config::TopicSettings;
+use crate::config::{Settings, TopicSettings};
 use crate::control::Control;
 use crate::discover::PartitionFolder;
+use crate::epoch_repair;
 use crate::error::{Error, Result};
 use crate::producers::ABORTED_ENTRY;
 use crate::repair::TEMPORARY;
@@ -79,7 +80,8 @@ pub struct PartitionPlan {
     pub(crate) orphans: Vec<String>,
     pub(crate) segments: Vec<PlannedSegment>,
     pub(crate) snapshots: BTreeMap<i64, String>,
-    pub(crate) epochs: Epochs,
+    /// `None` if the checkpoint is unreadable and must be rebuilt.
+    pub(crate) epochs: Option<Epochs>,
     pub(crate) has_epochs_file: bool,
     /// What the operator should know.
     pub warnings: Vec<String>,
@@ -92,6 +94,9 @@ pub(crate) struct PlanInput<'a> {
     pub(crate) settings: TopicSettings,
     pub(crate) recovery_point: i64,
     pub(crate) log_start: i64,
+    /// Whether `log_start` comes from a line in the checkpoint.
+    pub(crate) has_log_start: bool,
+    pub(crate) all_settings: &'a Settings,
     pub(crate) repair_checkpoints: bool,
 }
 
@@ -127,15 +132,15 @@ impl PartitionPlan {
             orphans: Vec::new(),
             segments: Vec::new(),
             snapshots: BTreeMap::new(),
-            epochs: Epochs::default(),
+            epochs: None,
             has_epochs_file: files.contains(EPOCHS_FILE),
             warnings: Vec::new(),
         };
         plan.check_metadata()?;
         plan.temporary_files(&mut files)?;
         let swapped = plan.unfinished_swap(&mut files, control)?;
-        plan.load_epochs(input.repair_checkpoints)?;
         plan.load_segments(&files, &swapped)?;
+        plan.load_epochs(input)?;
         Ok(plan)
     }
 
@@ -231,20 +236,13 @@ impl PartitionPlan {
         Ok(swapped)
     }
 
-    fn load_epochs(&mut self, repair: bool) -> Result<()> {
-        let bytes = checkpoint::read_if_there(&self.path.join(EPOCHS_FILE))?.unwrap_or_default();
-        match Epochs::parse(&bytes) {
-            Ok(epochs) => self.epochs = epochs,
-            Err(why) if repair => {
-                self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); treated as empty"));
-                self.epochs.clear();
-            }
+    fn load_epochs(&mut self, input: &PlanInput<'_>) -> Result<()> {
+        let path = self.path.join(EPOCHS_FILE);
+        match Epochs::parse(&checkpoint::read_if_there(&path)?.unwrap_or_default()) {
+            Ok(epochs) => self.epochs = Some(epochs),
             Err(why) => {
-                return Err(self.refuse(
-                    EPOCHS_FILE,
-                    format!("an unreadable checkpoint ({why}), which takes the log dir offline in a broker"),
-                    "--repair-checkpoints treats it as empty and refills it from the scanned segments",
-                ));
+                epoch_repair::check_allowed(input, self.segments.first().map(|segment| segment.base), &path, &why)?;
+                self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); rebuilding it from all segments"));
             }
         }
         Ok(())

@@ -343,6 +343,8 @@ impl Ours<'_> {
             settings: self.settings.topic(&folder.topic)?,
             recovery_point: run.dir.recovery_points.get(&key).copied().unwrap_or(0),
             log_start: run.dir.log_starts.get(&key).copied().unwrap_or(0),
+            has_log_start: run.dir.log_starts.contains_key(&key),
+            all_settings: self.settings,
             repair_checkpoints: self.options.repair_checkpoints,
         };
         let inputs = inputs(&input.settings, self.rules);

@@ -77,7 +77,7 @@ pub struct RecoverArgs {
     /// Drop cut data, as a broker does
     #[arg(long)]
     pub discard: bool,
-    /// Treat unreadable checkpoints as absent or empty, instead of refusing the log dir
+    /// Treat unreadable checkpoints as absent, and rebuild unreadable leader epochs unless the partition may be tiered
     #[arg(long)]
     pub repair_checkpoints: bool,
     /// Cut a segment at an offset that does not fit it, instead of refusing the partition
