@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 use crate::metadata::ClusterSettings;
+use crate::properties::{self, Entry};
 
 const INDEX_INTERVAL: &str = "index.interval.bytes";
 const SEGMENT_INDEX: &str = "segment.index.bytes";
@@ -46,9 +47,9 @@ pub(crate) enum Tiering {
     Unknown,
 }
 
-/// A broker's `server.properties`.
+/// A Java properties file, such as a broker's `server.properties`.
 #[derive(Clone, Debug, Default)]
-pub struct Properties(HashMap<String, String>);
+pub struct Properties(Vec<Entry>);
 
 impl Properties {
     /// Reads the file.
@@ -57,35 +58,28 @@ impl Properties {
     /// When the file cannot be read.
     pub fn read(path: &Path) -> Result<Self> {
         let bytes = std::fs::read(path).map_err(Error::io("read broker properties", path))?;
-        Ok(Self::parse(&String::from_utf8_lossy(&bytes)))
+        let text = properties::decode(&bytes).ok_or_else(|| {
+            Error::setting(path.display().to_string(), "a broker cannot read UTF-16; save the file as UTF-8")
+        })?;
+        Ok(Self::parse(&text))
     }
 
     /// Reads Java's property format: `key=value`, `key: value` or `key value`, comments with `#` or `!`, a backslash
     /// at the end of a line continues it, the usual escapes.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let mut out = HashMap::new();
-        let mut lines = text.lines();
-        while let Some(line) = lines.next() {
-            let mut logical = line.trim_start().to_owned();
-            if logical.is_empty() || logical.starts_with(['#', '!']) {
-                continue;
-            }
-            while logical.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1 {
-                logical.pop();
-                let Some(next) = lines.next() else { break };
-                logical.push_str(next.trim_start());
-            }
-            let (key, value) = split_property(&logical);
-            out.insert(key, value);
-        }
-        Self(out)
+        Self(properties::parse(text))
     }
 
-    /// The value of a key.
+    /// The last value assigned to a key.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str)
+        self.0.iter().rfind(|entry| entry.key == key).map(|entry| entry.value.as_str())
+    }
+
+    /// The line number, key and value of every assignment, in file order.
+    pub fn entries(&self) -> impl Iterator<Item = (usize, &str, &str)> {
+        self.0.iter().map(|entry| (entry.line, entry.key.as_str(), entry.value.as_str()))
     }
 
     /// `log.dirs`, else `log.dir`; empty when neither is set.
@@ -98,7 +92,7 @@ impl Properties {
     /// `metadata.log.dir`, if it is set.
     #[must_use]
     pub fn metadata_log_dir(&self) -> Option<PathBuf> {
-        self.get("metadata.log.dir").map(PathBuf::from)
+        self.get("metadata.log.dir").map(str::trim).map(PathBuf::from)
     }
 
     /// A whole number above zero; an error names the key.
@@ -113,46 +107,6 @@ impl Properties {
             Ok(0) | Err(_) => Err(Error::setting(format!("{key}={text}"), "not a whole number above zero")),
             Ok(n) => Ok(Some(n)),
         }
-    }
-}
-
-fn split_property(line: &str) -> (String, String) {
-    let mut key = String::new();
-    let mut chars = line.char_indices().peekable();
-    let mut rest = "";
-    while let Some((at, c)) = chars.next() {
-        match c {
-            '\\' => {
-                if let Some((_, escaped)) = chars.next() {
-                    key.push(unescape(escaped));
-                }
-            }
-            '=' | ':' | ' ' | '\t' => {
-                rest = &line[at..];
-                break;
-            }
-            c => key.push(c),
-        }
-    }
-    let rest = rest.trim_start();
-    let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start();
-    let mut value = String::new();
-    let mut chars = rest.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '\\' => value.extend(chars.next().map(unescape)),
-            c => value.push(c),
-        }
-    }
-    (key, value)
-}
-
-fn unescape(c: char) -> char {
-    match c {
-        't' => '\t',
-        'n' => '\n',
-        'r' => '\r',
-        c => c,
     }
 }
 

@@ -36,6 +36,7 @@ mod lock;
 mod metadata;
 mod plan;
 mod producers;
+mod properties;
 mod reader;
 mod repair;
 mod replay;

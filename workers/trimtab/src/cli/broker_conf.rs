@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use trimtab_recovery::Properties;
+
 use crate::config::{Config, ConfigError};
 
 /// Takes over what the file says.
@@ -10,16 +12,9 @@ use crate::config::{Config, ConfigError};
 /// # Errors
 /// When it cannot be read, or a value is not what its name asks for.
 pub(crate) fn apply(config: &mut Config, path: &Path) -> Result<(), ConfigError> {
-    let text =
-        std::fs::read_to_string(path).map_err(|e| ConfigError(format!("{} cannot be read: {e}", path.display())))?;
-    for (number, line) in (1..).zip(text.lines()) {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let Some((key, value)) = line.split_once(['=', ':']).map(|(key, value)| (key.trim(), value.trim())) else {
-            continue;
-        };
+    let properties = Properties::read(path).map_err(|e| ConfigError(e.to_string()))?;
+    for (number, key, value) in properties.entries() {
+        let value = value.trim();
         if !value.is_empty() {
             one(config, key, value)
                 .map_err(|why| ConfigError(format!("{} line {number}: {key}: {why}", path.display())))?;
@@ -29,7 +24,11 @@ pub(crate) fn apply(config: &mut Config, path: &Path) -> Result<(), ConfigError>
 }
 
 fn one(config: &mut Config, key: &str, value: &str) -> Result<(), String> {
-    let number = || value.parse::<i64>().map_err(|_| format!("{value:?} is not a number"));
+    let number = || {
+        value.parse::<i64>().map_err(|_| {
+            format!("{value:?} is not a whole number; write it without a unit, quotes or a comment, such as 60")
+        })
+    };
     let pulsar = &mut config.pulsar;
     match key {
         "fullScanTrimLedgerInterval" => {
