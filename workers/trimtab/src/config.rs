@@ -10,6 +10,7 @@ use trimtab_targets::Mode;
 use trimtab_targets::bookkeeper::Others;
 
 use crate::sightings::KEPT;
+use crate::values::{field, parse_size};
 
 /// Why a configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +26,7 @@ pub struct Config {
     /// Where the record and the embedded state are kept. Default: `$XDG_STATE_HOME/trimtab`.
     pub state_dir: Option<PathBuf>,
     /// Scan again after this time; once when absent.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::optional_duration")]
     pub every: Option<Duration>,
     /// Following changes between full scans.
     pub follow: FollowConfig,
@@ -50,7 +51,7 @@ pub struct Config {
     /// Which rule decides when a ledger is old enough: `broker` (default) or `pip219`.
     pub age_rule: AgeRule,
     /// How long a decision may be carried out. Default: 24 h.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::optional_duration")]
     pub decision_valid: Option<Duration>,
     /// The bus over NATS. Without an address everything runs in one process.
     pub nats: NatsConfig,
@@ -73,7 +74,7 @@ pub struct FollowConfig {
     /// Look only at what has changed or fallen due. To be set for all scanners of a target, or for none.
     pub enabled: bool,
     /// How long changes are collected before they are looked at.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub interval: Duration,
 }
 
@@ -128,18 +129,18 @@ pub struct BookkeeperConfig {
     /// Name of the target in events and records. Rules for the Pulsar cluster's name are heeded too.
     pub name: String,
     /// Ledgers younger than this may be in creation.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub min_age: Duration,
     /// How many scans must have seen a ledger unnamed and unchanged: 2 to 8.
     pub sightings: u32,
     /// How long after the first of them it may go.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub grace: Duration,
     /// Check that a topic does not exist by creating and deleting its node in the transaction that deletes a ledger. Whoever watches for
     /// new topics may see it for a moment. Otherwise ledgers of topics that do not exist are only reported.
     pub absent_topics: bool,
     /// The bookies' `gcWaitTime`: how long the data outlives its metadata at most.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub gc_wait: Duration,
     /// Roots of DistributedLog namespaces in the same BookKeeper.
     pub distributed_logs: Vec<String>,
@@ -197,7 +198,7 @@ pub struct HedwigConfig {
     /// Use the hubs' TLS ports and trust whoever answers, as Hedwig's own clients do.
     pub trust_anyone: bool,
     /// How long a topic must have had its owner, or none, before anything is attached.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub settle: Duration,
     /// Attachments started per second on each hub.
     pub attach_rate: f64,
@@ -321,14 +322,19 @@ pub struct PulsarConfig {
     /// PEM key of that certificate.
     pub key_file: Option<PathBuf>,
     /// The brokers' `defaultRetentionTimeInMinutes`.
+    #[serde(deserialize_with = "field::minutes")]
     pub default_retention_minutes: i64,
     /// The brokers' `defaultRetentionSizeInMB`.
+    #[serde(deserialize_with = "field::mebibytes")]
     pub default_retention_mib: i64,
     /// The brokers' `ttlDurationDefaultInSeconds`.
+    #[serde(deserialize_with = "field::seconds")]
     pub default_ttl_s: i64,
     /// The brokers' `managedLedgerOffloadDeletionLagMs`.
+    #[serde(deserialize_with = "field::milliseconds")]
     pub default_offload_deletion_lag_ms: i64,
     /// The brokers' `subscriptionExpirationTimeMinutes`.
+    #[serde(deserialize_with = "field::minutes")]
     pub default_subscription_expiration_minutes: i64,
     /// The brokers' `replicatorPrefix`.
     pub replicator_prefix: String,
@@ -393,7 +399,7 @@ pub struct JetStreamConfig {
     /// Who we are in each account. Without any: nobody, in the account that the servers put nobody into.
     pub accounts: Vec<JetStreamAccount>,
     /// How long a consumer is held and watched before it is acted on, at most 8 s.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub probe: Duration,
 }
 
@@ -445,10 +451,10 @@ pub struct Limits {
     /// Calls in flight for each broker, over all executors of a cluster together. At least one is.
     pub broker_concurrency: usize,
     /// How long one call to a broker may take.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub broker_timeout: Duration,
     /// How long the metadata may take to show an act before it counts as pending.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub settle: Duration,
     /// Acts that one executor carries out at once.
     pub acts_at_once: usize,
@@ -476,6 +482,7 @@ pub struct Caps {
     /// Acts.
     pub max_acts: u64,
     /// Bytes freed, one replica.
+    #[serde(deserialize_with = "field::bytes")]
     pub max_bytes: u64,
     /// Share of the topics, and of the bytes, that were seen: 0 to 1. Does not apply to a scan of one topic.
     pub max_share: f64,
@@ -483,7 +490,7 @@ pub struct Caps {
     pub max_shrink: f64,
     /// How far the target's clock may be from ours: ahead, as its newest node tells; behind, as a subscriber's node tells that was
     /// written since the last scan saw it.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::duration")]
     pub max_clock_skew: Duration,
 }
 
@@ -508,15 +515,15 @@ pub struct RuleText {
     /// `reclaim` (default: trim topics, consume for stale subscribers), `delete` (trim topics, delete stale subscribers), `report` or
     /// `keep`.
     pub action: Action,
-    /// Opt-out: who asked for it, and until when (RFC 3339).
+    /// Opt-out: who asked for it, and until when.
     pub protect: Option<ProtectText>,
     /// Keep ledgers at least this long after closing.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::optional_duration")]
     pub retention: Option<Duration>,
     /// Keep at least so much of a topic (`10GiB`).
     pub size: Option<String>,
     /// Expire messages older than this.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::optional_duration")]
     pub ttl: Option<Duration>,
     /// Let `ttl` expire what the target itself would keep.
     #[serde(rename = "override")]
@@ -527,14 +534,14 @@ pub struct RuleText {
     pub subscription: Vec<String>,
     /// A subscriber of which nothing has changed for longer is stale. Without it, and without an expiration in the target's own
     /// policies, nobody is.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::optional_duration")]
     pub stale_after: Option<Duration>,
     /// How many scans must have seen it unchanged. Default: 3.
     pub sightings: Option<u32>,
     /// What idleness is judged by: `history` (default), what our own scans saw; or `field`, the times that the system stores, which lie.
     pub trust: Trust,
     /// How long a stale subscriber is left alone after it was announced. Default: 24 h; `0s` acts without announcing.
-    #[serde(with = "humantime_serde")]
+    #[serde(with = "field::optional_duration")]
     pub grace: Option<Duration>,
     /// Allow acts on subscribers that their owner carries out whether the subscriber is back or not: all acts on JetStream's consumers.
     /// Without it they are only reported.
@@ -547,8 +554,8 @@ pub struct RuleText {
 pub struct ProtectText {
     /// Who asked.
     pub by: String,
-    /// Until when, RFC 3339.
-    #[serde(default)]
+    /// When the protection ends; see [`crate::values::parse_until`].
+    #[serde(default, deserialize_with = "field::until")]
     pub until: Option<jiff::Timestamp>,
 }
 
@@ -899,24 +906,7 @@ impl RuleText {
 /// # Errors
 /// When it is none.
 pub fn parse_bytes(text: &str) -> Result<i64, String> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: f64 = number.parse().map_err(|_| format!("{text:?} is not an amount of bytes such as 10MiB"))?;
-    let factor = match unit.trim() {
-        "" | "B" => 1.0,
-        "kB" | "KB" => 1e3,
-        "MB" => 1e6,
-        "GB" => 1e9,
-        "TB" => 1e12,
-        "KiB" => 1024.0,
-        "MiB" => 1024.0 * 1024.0,
-        "GiB" => 1024.0 * 1024.0 * 1024.0,
-        "TiB" => 1024.0 * 1024.0 * 1024.0 * 1024.0,
-        other => return Err(format!("{other:?} is not a unit of bytes; use B, KiB, MiB, GiB, TiB, kB, MB, GB or TB")),
-    };
-    let bytes = number * factor;
-    if bytes < 9e18 { Ok(bytes as i64) } else { Err(format!("{text:?} is too much")) }
+    parse_size(text)
 }
 
 /// An amount of bytes for a person.

@@ -30,6 +30,7 @@ pub mod sign;
 mod systemd;
 pub mod telemetry;
 pub mod triggers;
+pub mod values;
 mod watched;
 pub mod wishes;
 pub mod worker;

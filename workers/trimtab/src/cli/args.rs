@@ -11,7 +11,8 @@ use super::Usage;
 use super::broker_conf;
 use super::recover::RecoverArgs;
 use super::recovery::RecoveryArgs;
-use crate::config::{Config, RunMode, System, parse_bytes};
+use crate::config::{Config, RunMode, System};
+use crate::values::{parse_duration, parse_moment, parse_size, parse_until};
 
 /// Gives back the storage that log and ledger based messaging systems never reclaim by themselves.
 #[derive(Debug, Parser)]
@@ -95,7 +96,7 @@ pub enum Command {
     Scan(ScanArgs),
     /// Let a scan's decisions be carried out that a limit has stopped
     Confirm(ConfirmArgs),
-    /// Leave a topic or a subscriber alone, whatever the rules say; or list and take back such wishes
+    /// Protect a resource and everything below it from all actions; or list or remove protections
     Protect(ProtectArgs),
     /// Take an act back, while what it needs for that exists
     Undo(UndoArgs),
@@ -266,8 +267,9 @@ pub struct ScopeArgs {
     /// Only topics that match this glob over tenant/namespace/topic; may be repeated
     #[arg(long, value_name = "GLOB")]
     pub include: Vec<String>,
-    /// No topics that match this glob; may be repeated
-    #[arg(long, value_name = "GLOB")]
+    /// Skip this resource and everything below it: a name or glob as for `protect`, with or without its scheme
+    /// (acme/orders, 'persistent://acme/orders/paid-*'); may be repeated
+    #[arg(long, value_name = "NAME")]
     pub exclude: Vec<String>,
 }
 
@@ -308,14 +310,14 @@ impl CapArgs {
         caps.max_share = self.max_share.unwrap_or(caps.max_share);
         caps.max_shrink = self.max_shrink.unwrap_or(caps.max_shrink);
         if let Some(text) = &self.max_bytes {
-            let bytes = parse_bytes(text).map_err(|why| Usage(format!("--max-bytes: {why}")))?;
+            let bytes = parse_size(text).map_err(|why| Usage(format!("--max-bytes: {why}")))?;
             caps.max_bytes = u64::try_from(bytes).unwrap_or(0);
         }
         Ok(config.check()?)
     }
 }
 
-/// A point in time, RFC 3339.
+/// A point in time, in milliseconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment(pub i64);
 
@@ -323,10 +325,7 @@ impl std::str::FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Moment, String> {
-        let parsed: Result<jiff::Timestamp, _> = text.parse();
-        parsed
-            .map(|at| Moment(at.as_millisecond()))
-            .map_err(|e| format!("expected a time such as 2027-01-31T08:00:00Z: {e}"))
+        parse_moment(text).map(|at| Moment(at.as_millisecond()))
     }
 }
 
@@ -343,7 +342,7 @@ pub struct PlanArgs {
     #[command(flatten)]
     pub scope: ScopeArgs,
     /// The moment that ages count from (default: now; for a snapshot that says so, when it was taken)
-    #[arg(long, value_name = "RFC3339")]
+    #[arg(long, value_name = "TIME")]
     pub now: Option<Moment>,
     /// Show kept topics as well, with their reasons; with a topic, only that one
     #[arg(long, value_name = "TOPIC", num_args = 0..=1, default_missing_value = "")]
@@ -380,7 +379,7 @@ pub struct RunArgs {
     #[arg(long)]
     pub apply: bool,
     /// Again after this time (1h, 30min); once when absent
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub every: Option<Duration>,
     /// Between full scans (--every, 24h when absent) look only at what has changed or fallen due; with --apply
     #[arg(long)]
@@ -456,7 +455,7 @@ pub struct ConsoleArgs {
     #[arg(long)]
     pub apply: bool,
     /// Look again after this time; otherwise at the start and when somebody asks
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub every: Option<Duration>,
     /// Plan from a snapshot file instead of a live cluster; nothing can be approved then
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "apply"])]
@@ -511,13 +510,13 @@ pub struct RoleArgs {
     #[arg(long)]
     pub apply: bool,
     /// Scanners: scan again after this time
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub every: Option<Duration>,
     /// Scanners: between full scans (--every, 24h when absent) look only at what has changed or fallen due
     #[arg(long)]
     pub follow: bool,
     /// End, with exit code 0, once the queue of this role had nothing for so long: for workers that something starts when there is work
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub exit_when_idle: Option<Duration>,
     /// Name of this process in records (default: host and process id)
     #[arg(long, value_name = "NAME")]
@@ -597,19 +596,21 @@ pub struct ConfirmArgs {
 /// Arguments of `protect`.
 #[derive(Debug, ClapArgs)]
 pub struct ProtectArgs {
-    /// A topic (with all its subscribers), or one subscriber as plans and records name it: TOPIC?subscription=NAME
+    /// A name or glob, with or without its scheme; covers everything below it. Examples: acme/orders,
+    /// 'persistent://acme/orders/paid?subscription=billing', 'jetstream://$G/ORDERS', ledger/42
     #[arg(value_name = "SUBJECT", required_unless_present = "list")]
     pub subject: Option<String>,
-    /// Who asks for it; goes into the record
+    /// Who requests the change; written to the audit log
     #[arg(long, value_name = "NAME", required_unless_present = "list")]
     pub by: Option<String>,
-    /// Until when (default: until it is taken back)
-    #[arg(long, value_name = "RFC3339", conflicts_with = "remove")]
+    /// When the protection ends: a time (2030-06-30T08:00:00Z), or a date (2030-06-30), which lasts through that day in
+    /// every time zone. Default: never
+    #[arg(long, value_name = "TIME", conflicts_with = "remove", value_parser = |text: &str| parse_until(text).map(Moment))]
     pub until: Option<Moment>,
-    /// Take the wish back
+    /// Remove the protection
     #[arg(long)]
     pub remove: bool,
-    /// List the wishes, and what was announced to be acted on
+    /// List protections, and the resources that are marked for an action
     #[arg(long, conflicts_with_all = ["subject", "by", "remove"])]
     pub list: bool,
     /// The bus.
@@ -799,7 +800,7 @@ pub enum NatsCommand {
     /// Move to the dead letters what the servers stopped delivering because nobody ever settled it
     Bury {
         /// Again and again, at this distance, until stopped
-        #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         every: Option<Duration>,
     },
 }

@@ -76,7 +76,7 @@ impl Asker<'_> {
 }
 
 fn duration(text: &str) -> Result<(), String> {
-    humantime::parse_duration(text).map(drop).map_err(|e| format!("{e}; expected a time such as 90d, 24h or 30min"))
+    crate::values::parse_duration(text).map(drop)
 }
 
 fn file(text: &str) -> Result<(), String> {

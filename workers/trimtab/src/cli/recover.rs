@@ -28,6 +28,7 @@ use crate::http::{self, Served};
 use crate::metrics::RecoveryMetrics;
 use crate::recovery::{FOLDER, LogDirLane, OverBus, OverOptions, Place, Run, Segments, Teller, outcomes, this_host};
 use crate::sign::{Signer, Trusted};
+use crate::values::{Unit, parse_count, parse_duration, parse_moment};
 use crate::workers::source;
 
 /// How often a plain progress line is written when standard error is no terminal.
@@ -63,13 +64,13 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub threads: Option<u16>,
     /// Give up after this time, such as 10m [default: log.recovery.max.interval.ms, else never]
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub max_interval: Option<Duration>,
     /// Read only and tell what recovery would do
     #[arg(long)]
     pub check: bool,
     /// The time that idle producers are judged by [default: now]
-    #[arg(long, value_name = "RFC3339")]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub now: Option<jiff::Timestamp>,
     /// Keep cut data in this folder [default: DIR.trimtab-cut beside each log dir]
     #[arg(long, value_name = "DIR", conflicts_with = "discard")]
@@ -355,10 +356,10 @@ fn options(args: &RecoverArgs) -> Result<(Options, Option<Duration>)> {
     let metadata_dir = properties.metadata_log_dir();
     let mut settings = Settings::new(properties);
     for text in &args.topic {
-        settings.add_topic(text)?;
+        settings.add_topic(&convert_unit("--topic", text)?)?;
     }
     for text in &args.default {
-        settings.add_default(text)?;
+        settings.add_default(&convert_unit("--default", text)?)?;
     }
     let cut = match (&args.cut_dir, args.discard) {
         (Some(folder), _) => CutPolicy::Into(folder.clone()),
@@ -378,6 +379,17 @@ fn options(args: &RecoverArgs) -> Result<(Options, Option<Duration>)> {
         truncate_overflow: args.truncate_overflow,
     };
     Ok((options, limit))
+}
+
+/// Rewrites a size or duration in `key=value` as the plain number that Kafka uses.
+fn convert_unit(flag: &str, setting: &str) -> Result<String> {
+    let (key, value, unit) = match setting.split_once('=') {
+        Some((key, value)) if key.ends_with(".bytes") => (key, value, Unit::Bytes),
+        Some((key, value)) if key.ends_with(".ms") => (key, value, Unit::Milliseconds),
+        _ => return Ok(setting.to_owned()),
+    };
+    let count = parse_count(value, unit).map_err(|why| Usage(format!("{flag} {key}: {why}")))?;
+    Ok(format!("{key}={count}"))
 }
 
 /// SIGTERM and SIGINT end the run at its next read, with a report. Where signals cannot be watched they end the process,
