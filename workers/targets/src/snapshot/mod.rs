@@ -4,11 +4,13 @@
 //! `numChildren`; others are ignored. The first line of a file in *scan order* is the root node with `"order":"scan-1"`, its last the
 //! root node with `"end"` and the number of lines.
 
+mod contents;
 mod lines;
 mod out;
 
 use futures::stream::{self, BoxStream, StreamExt};
 
+pub use self::contents::Contents;
 pub use self::lines::Header;
 pub(crate) use self::lines::{Line, Lines, Node, header, invalid, parse_line};
 pub use self::out::SnapshotTotals;

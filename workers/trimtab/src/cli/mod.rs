@@ -7,6 +7,7 @@ mod console;
 mod dead;
 #[cfg(feature = "nats")]
 mod demo;
+mod detect;
 mod doctor;
 mod init;
 #[cfg(feature = "nats")]

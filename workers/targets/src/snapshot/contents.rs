@@ -1,0 +1,50 @@
+//! Finds out from node paths which systems a snapshot contains.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use memchr::memmem::Finder;
+
+use super::{Lines, parse_line};
+use crate::error::Result;
+
+/// The systems found in a snapshot. A dump of a shared ZooKeeper can contain several.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Contents {
+    /// The file contains Pulsar metadata.
+    pub pulsar: bool,
+    /// The Hedwig regions in the file.
+    pub hedwig_regions: BTreeSet<String>,
+}
+
+impl Contents {
+    /// Reads `file` until `enough` returns true or the file ends. Regions are expected below `hedwig_prefix`.
+    ///
+    /// # Errors
+    /// When the file cannot be read or is damaged.
+    pub fn read(file: &Path, hedwig_prefix: &str, enough: impl Fn(&Contents) -> bool) -> Result<Contents> {
+        let prefix = format!("{}/", hedwig_prefix.trim_end_matches('/'));
+        // Millions of ledger nodes can come first. Skip them without parsing their JSON.
+        let words = ["/managed-ledgers", "/policies", "/topics"].map(Finder::new);
+        let mut contents = Contents::default();
+        let mut lines = Lines::open(file)?;
+        while !enough(&contents) && lines.next_line()? {
+            if words.iter().all(|word| word.find(lines.bytes()).is_none()) {
+                continue;
+            }
+            let path = parse_line(lines.bytes()).map_err(|why| lines.error(why))?.path;
+            contents.pulsar |= is_within(&path, "/managed-ledgers") || is_within(&path, "/admin/policies");
+            if let Some((region, rest)) = path.strip_prefix(&prefix).and_then(|rest| rest.split_once('/'))
+                && is_within(rest, "topics")
+            {
+                contents.hedwig_regions.insert(region.to_owned());
+            }
+        }
+        Ok(contents)
+    }
+}
+
+fn is_within(path: &str, root: &str) -> bool {
+    path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}

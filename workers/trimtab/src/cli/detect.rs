@@ -1,0 +1,52 @@
+//! Selects the system and the Hedwig region from a snapshot file.
+
+use std::path::Path;
+
+use trimtab_targets::snapshot::Contents;
+
+use super::Usage;
+use crate::config::{Config, HedwigConfig, System};
+
+/// Sets `system` and `hedwig.region` from the snapshot, if they have their default values and the file does not contain
+/// that default. Call it before the policy or the target name is derived from `config`.
+///
+/// # Errors
+/// When the file cannot be read, contradicts the configuration, or has several regions and none is selected.
+pub(crate) fn detect_snapshot(config: &mut Config, file: &Path) -> anyhow::Result<()> {
+    let has_configured = |found: &Contents| match config.system {
+        System::Pulsar | System::Bookkeeper => found.pulsar,
+        System::Hedwig => found.hedwig_regions.contains(&config.hedwig.region),
+        System::JetStream => false,
+    };
+    let found = Contents::read(file, &config.hedwig.prefix, has_configured)?;
+    let regions: Vec<&str> = found.hedwig_regions.iter().map(String::as_str).collect();
+    // If nothing is recognised, the configured system's reader reports what is missing.
+    if has_configured(&found) || (!found.pulsar && regions.is_empty()) {
+        return Ok(());
+    }
+    let refuse = |why: String| Err(Usage(format!("snapshot {} {why}", file.display())).into());
+    let system = if regions.is_empty() { "pulsar" } else { "hedwig" };
+    let conflict = |why: &str| {
+        refuse(format!("contains {system} metadata, but {why}; use another file, or set system = {system:?}"))
+    };
+    match config.system {
+        System::JetStream => return conflict("system is \"jetstream\""),
+        System::Bookkeeper => return conflict("orphan ledgers (--kind orphan) can be found only for Pulsar"),
+        System::Hedwig if regions.is_empty() => {
+            return conflict(&format!("no Hedwig region below hedwig.prefix {:?}", config.hedwig.prefix));
+        }
+        System::Pulsar | System::Hedwig => {}
+    }
+    let region = &mut config.hedwig.region;
+    if !regions.contains(&region.as_str()) {
+        let hint = format!("set hedwig.region (or TRIMTAB_HEDWIG__REGION) to one of: {}", regions.join(", "));
+        if *region != HedwigConfig::default().region {
+            return refuse(format!("has no Hedwig region {region:?}; {hint}"));
+        }
+        let [only] = regions[..] else { return refuse(format!("has several Hedwig regions; {hint}")) };
+        only.clone_into(region);
+    }
+    eprintln!("Reading snapshot {} as Hedwig region {region}.", file.display());
+    config.system = System::Hedwig;
+    Ok(())
+}
