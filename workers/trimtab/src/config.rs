@@ -714,7 +714,7 @@ impl Config {
             })
             .collect();
         let environment = environment.source(Some(own.into_iter().collect()));
-        let built = sources.add_source(environment).build().map_err(|e| ConfigError(e.to_string()))?;
+        let built = sources.add_source(environment).build().map_err(|e| explain_syntax_error(&e))?;
         let mut config: Config = built.try_deserialize().map_err(|e| ConfigError(e.to_string()))?;
         // An empty variable is a list with nothing in it, not with one empty name.
         for list in [
@@ -860,6 +860,15 @@ impl Config {
     }
 }
 
+/// The TOML parser quotes the offending line, where a no-break space pasted from a web page is invisible.
+fn explain_syntax_error(error: &config::ConfigError) -> ConfigError {
+    let mut message = error.to_string();
+    if message.contains('\u{a0}') {
+        message.push_str("; the line contains a no-break space (U+00A0), replace it with a plain space");
+    }
+    ConfigError(message)
+}
+
 fn whole_seconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
 }
@@ -969,6 +978,7 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (text, named) in [
+            ("every =\u{a0}'1h'", "no-break space"),
             ("metadta_rate = 1", "metadta_rate"),
             ("[limits]\nmetadata_rate = \"x\"", "metadata_rate"),
             ("[[rules]]\nsize = \"10 XB\"", "XB"),

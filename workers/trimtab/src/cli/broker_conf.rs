@@ -12,7 +12,12 @@ use crate::config::{Config, ConfigError};
 /// # Errors
 /// When it cannot be read, or a value is not what its name asks for.
 pub(crate) fn apply(config: &mut Config, path: &Path) -> Result<(), ConfigError> {
-    let properties = Properties::read(path).map_err(|e| ConfigError(e.to_string()))?;
+    let properties = Properties::read(path).map_err(|error| match error {
+        trimtab_recovery::Error::Io { reason, .. } => {
+            ConfigError(format!("{} cannot be read: {reason}; check the path and its permissions", path.display()))
+        }
+        other => ConfigError(other.to_string()),
+    })?;
     for (number, key, value) in properties.entries() {
         let value = value.trim();
         if !value.is_empty() {
