@@ -102,20 +102,33 @@ pub fn maven_classpath(name: &str, pom: &str) -> Result<String> {
                 .is_ok_and(|cp| !cp.trim().is_empty() && cp.trim().split(':').all(|jar| Path::new(jar).is_file()))
         },
         |folder| {
-            fs::write(folder.join("pom.xml"), pom)?;
-            let flags = std::env::var("MVN_FLAGS").unwrap_or_default();
-            let mut mvn = Command::new("mvn");
-            mvn.args(["-q", "-B"])
-                .args(flags.split_whitespace())
-                .arg("-f")
-                .arg(folder.join("pom.xml"))
-                .arg("dependency:build-classpath")
-                .arg(format!("-Dmdep.outputFile={}", folder.join("classpath").display()));
-            run(&mut mvn, NEED_MAVEN).with_context(|| format!("resolving the class path of {name}"))?;
-            Ok(())
+            let output = format!("-Dmdep.outputFile={}", folder.join("classpath").display());
+            maven(name, pom, folder, &["dependency:build-classpath", &output])
         },
     )?;
     Ok(fs::read_to_string(folder.join("classpath")).context("reading the class path")?.trim().to_owned())
+}
+
+/// The class path of a pom that copies a fixed list of jars to `lib`.
+pub fn maven_jars(name: &str, pom: &str) -> Result<String> {
+    let folder = entry(
+        &format!("classpath/{name}-{}", key([pom])),
+        |folder| folder.join("lib").is_dir(),
+        |folder| maven(name, pom, folder, &["dependency:copy"]),
+    )?;
+    let jars = fs::read_dir(folder.join("lib"))?.map(|jar| Ok(jar?.path().display().to_string()));
+    let mut jars = jars.collect::<Result<Vec<_>>>()?;
+    jars.sort();
+    Ok(jars.join(":"))
+}
+
+fn maven(name: &str, pom: &str, folder: &Path, args: &[&str]) -> Result<()> {
+    fs::write(folder.join("pom.xml"), pom)?;
+    let flags = std::env::var("MVN_FLAGS").unwrap_or_default();
+    let mut mvn = Command::new("mvn");
+    mvn.args(["-q", "-B"]).args(flags.split_whitespace()).arg("-f").arg(folder.join("pom.xml")).args(args);
+    run(&mut mvn, NEED_MAVEN).with_context(|| format!("resolving the class path of {name}"))?;
+    Ok(())
 }
 
 /// A jar of our own classes: `sources` are (file name, text) pairs; `manifest` may be empty.

@@ -141,7 +141,7 @@ pub struct HedwigRig {
 
 /// Hedwig and our own classes.
 fn classpath() -> Result<String> {
-    let hedwig = cache::maven_classpath("hedwig", POM)?;
+    let hedwig = cache::maven_jars("hedwig", POM)?;
     let ours = cache::java_jar("hedwig-rig", &OURS, &hedwig, "")?;
     Ok(format!("{}:{hedwig}", ours.display()))
 }
