@@ -287,7 +287,8 @@ async fn wedged(rig: &mut HedwigRig, hands: &mut Hands, ours: &Ours) {
     let mut out = Vec::new();
     wire::put_frame(&about(1).attach(&[]), &mut out);
     slow.write_all(&out).await.unwrap();
-    let mut received = bytes::BytesMut::new();
+    // Megabytes are in flight, and the log is searched after each read. Small reads would not drain them in time.
+    let mut received = bytes::BytesMut::with_capacity(1 << 20);
     let frame = loop {
         slow.read_buf(&mut received).await.unwrap();
         if let Some(frame) = wire::take_frame(&mut received, wire::MAX_FRAME).unwrap() {
