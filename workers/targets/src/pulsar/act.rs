@@ -12,6 +12,7 @@ use super::attach::Binary;
 use super::inventory::PulsarInventory;
 use super::metadata::Hole;
 use super::names::TopicName;
+use super::preload::PreloadGuard;
 use super::subscriptions::{
     Acted, Consume, Delete, Outcome, Restore, Skip, Standing, Step, Steps, Subscriber, SubscriptionOptions,
     Subscriptions, Trim,
@@ -42,6 +43,7 @@ pub struct PulsarAct {
     pub(super) binary: Arc<Binary>,
     pub(super) inventory: Arc<PulsarInventory>,
     subscriptions: Subscriptions,
+    preload: PreloadGuard,
     options: ActOptions,
 }
 
@@ -55,7 +57,7 @@ impl PulsarAct {
     ) -> PulsarAct {
         let times = SubscriptionOptions { times: options.clone(), ..SubscriptionOptions::default() };
         let subscriptions = Subscriptions::new(admin.clone(), binary.clone(), inventory.clone(), times);
-        PulsarAct { admin, binary, inventory, subscriptions, options }
+        PulsarAct { admin, binary, inventory, subscriptions, preload: PreloadGuard::default(), options }
     }
 
     /// The topic's name, once the brokers that may own it are known.
@@ -118,6 +120,7 @@ impl PulsarAct {
             return Err(TargetError::new(Class::Invalid, what(), "it does not say of which topic"));
         };
         self.allow_registered().await?;
+        self.preload.prepare(self.inventory.zk(), &self.admin, &topic).await?;
         let subscriber = Subscriber {
             topic,
             subscription: consume.subscription.clone(),
@@ -243,6 +246,7 @@ impl PulsarAct {
             Some(seen) => *loaded(&seen) == Loaded::Yes,
             None => return Err(failed("the topic is gone")),
         };
+        self.preload.prepare(self.inventory.zk(), &self.admin, &topic).await?;
         let job = Restore {
             subscriber: Subscriber { topic, subscription: consume.subscription.clone(), cursor: *seen, loaded },
             left_at: undo.after.as_ref().and_then(|after| after.position),
@@ -277,6 +281,7 @@ impl Act for PulsarAct {
                 return self.on_subscriber(decision, seen, record, permit).await;
             }
             let name = self.reachable(decision).await?;
+            self.preload.prepare(self.inventory.zk(), &self.admin, &name).await?;
             let mut effect = Effect::default();
             let mut visited = false;
             let done = async {

@@ -14,6 +14,7 @@ mod inventory;
 pub(crate) mod metadata;
 pub(crate) mod names;
 mod policies;
+mod preload;
 mod scope;
 pub mod snapshot;
 mod subscribers;

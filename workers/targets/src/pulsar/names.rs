@@ -3,7 +3,7 @@
 use trimtab_events::TopicClass;
 
 const PARTITION: &str = "-partition-";
-const SYSTEM: [&str; 4] = [
+pub(super) const SYSTEM: [&str; 4] = [
     "__change_events",
     "__transaction_buffer_snapshot",
     "__transaction_buffer_snapshot_segments",
