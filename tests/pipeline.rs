@@ -6,6 +6,8 @@ mod console;
 mod kills;
 #[path = "pipeline/live.rs"]
 mod live;
+#[path = "pipeline/protections.rs"]
+mod protections;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use trimtab_events::{Body, Event, Plan, schema};
+use trimtab_events::{Body, Event, PlanDocument, schema};
 
 fn schemas() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../schemas")
@@ -53,7 +53,7 @@ fn errors(validator: &jsonschema::Validator, value: &Value) -> Vec<String> {
 /// Whether the types take it, and why not.
 fn parse(document: &Value) -> Result<(), String> {
     if document.get("format_version").is_some() {
-        return serde_json::from_value::<Plan>(document.clone()).map(|_| ()).map_err(|e| e.to_string());
+        return serde_json::from_value::<PlanDocument>(document.clone()).map(|_| ()).map_err(|e| e.to_string());
     }
     let event = Event::from_bytes(document.to_string().as_bytes()).map_err(|e| e.to_string())?;
     event.body().map(|_| ()).map_err(|e| e.to_string())

@@ -152,11 +152,15 @@ fn utf_16_broker_conf_is_refused() {
     assert!(error.contains("UTF-16"), "{error}");
 }
 
-#[test]
-fn snapshot_selects_its_system_and_only_region() {
+fn hedwig_without(path: &str) -> String {
     let mut text = String::new();
     flate2::read::GzDecoder::new(std::fs::File::open(HEDWIG).unwrap()).read_to_string(&mut text).unwrap();
-    let local: String = text.split_inclusive('\n').filter(|line| !line.contains("/hedwig/remote")).collect();
+    text.split_inclusive('\n').filter(|line| !line.contains(path)).collect()
+}
+
+#[test]
+fn snapshot_selects_its_system_and_only_region() {
+    let local = hedwig_without("/hedwig/remote");
     let fixture = Fixture::new();
     let local = fixture.write("local.jsonl", local);
     let subjects = |settings: &str, file: &str| -> Vec<Value> {
@@ -166,6 +170,7 @@ fn snapshot_selects_its_system_and_only_region() {
     };
     let expected = subjects("system = 'hedwig'\nhedwig.region = 'local'", HEDWIG);
     assert!(!expected.is_empty());
+    assert_eq!(subjects("", HEDWIG), expected, "only one region has hubs");
     assert_eq!(subjects("", &local), expected);
     assert_eq!(subjects("system = 'hedwig'", &local), expected);
     assert_eq!(subjects("hedwig.region = 'local'", HEDWIG), expected);
@@ -173,8 +178,10 @@ fn snapshot_selects_its_system_and_only_region() {
 
 #[test]
 fn snapshot_with_several_regions_or_of_another_system_is_refused() {
+    let fixture = Fixture::new();
+    let no_hubs = fixture.write("no-hubs.jsonl", hedwig_without("/hosts/"));
     for (config, file, hint) in [
-        ("", HEDWIG, "local, remote"),
+        ("", no_hubs.as_str(), "local, remote"),
         ("hedwig.region = 'east'", HEDWIG, "east"),
         ("system = 'bookkeeper'", HEDWIG, "system = \"hedwig\""),
         ("system = 'hedwig'", PULSAR, "system = \"pulsar\""),

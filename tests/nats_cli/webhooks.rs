@@ -8,7 +8,7 @@ use trimtab_tests::trimtab::{begin, start};
 
 use crate::{Ground, PATIENCE};
 
-const TOPIC: &str = "persistent://a/b/c";
+const TOPIC: &str = "jetstream://$G/ORDERS";
 /// What a scan, a trim and a protection are answered with when they are taken.
 const TAKEN: [u16; 3] = [202, 202, 200];
 

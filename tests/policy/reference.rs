@@ -189,7 +189,10 @@ fn judge(topic: &LedgerCandidate, asked: Option<&Asked>, now_ms: i64) -> Result<
     } else {
         let cursors = known_cursors(topic, list)?;
         let now = all.freed(cursors, None);
-        let later = ttl(policies, asked).map_or_else(|| now.clone(), |ttl| all.freed(cursors, Some(ttl)));
+        let retention_s = asked.and_then(|asked| asked.retention_s).unwrap_or(0);
+        let later = ttl(policies, asked)
+            .map(|ttl| ttl.max(retention_s))
+            .map_or_else(|| now.clone(), |ttl| all.freed(cursors, Some(ttl)));
         answer.verdict = if later.len() > now.len() { ExpireThenTrim } else { Trim };
         answer.copies = copies.into_iter().filter(|id| !later.contains(id)).collect();
         answer.bytes = all.bytes(&later);
@@ -214,7 +217,7 @@ fn judge(topic: &LedgerCandidate, asked: Option<&Asked>, now_ms: i64) -> Result<
     let gone = all.rows.iter().filter(|row| going.contains(&row.id));
     let left: i64 = all.rows.iter().filter(|row| !going.contains(&row.id)).map(|row| row.bytes).sum();
     let too_young = |row: &Row| asked.retention_s.is_some_and(|s| !older(row.closed_ms, i128::from(s), now_ms));
-    let too_much = asked.ttl_s.is_some() && !asked.overrides && own.len() > answer.ledgers.len();
+    let too_much = asked.ttl_s.is_some() && own.len() > answer.ledgers.len();
     let refused = answer.bytes < asked.min_reclaim_bytes
         || too_much
         || gone.into_iter().any(too_young)
@@ -228,7 +231,7 @@ fn ttl(policies: &Policies, asked: Option<&Asked>) -> Option<i64> {
         return own;
     };
     match own {
-        Some(own) if overrides => Some(own.min(wish)),
+        Some(_) if overrides => Some(wish),
         Some(own) => Some(own.max(wish)),
         None => overrides.then_some(wish),
     }

@@ -32,8 +32,8 @@ pub const MUTANTS: &[Mutant] = &[
             (EXECUTOR, "let again = Decision { id: decision.id, ..again };", "let again = decision.clone();"),
             (
                 EXECUTOR,
-                "check_any(&again, &seen, &parts.policy, context.now_ms) {",
-                "check_any(&again, &seen, &parts.policy, context.now_ms) && false {",
+                "check_any(&again, &seen, &policy, context.now_ms) {",
+                "check_any(&again, &seen, &policy, context.now_ms) && false {",
             ),
         ],
     },
@@ -134,18 +134,11 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         does: "does not heed a wish that came after the scan",
-        changes: &[
-            (
-                ACTIVITY,
-                "        Ok(wish.filter(|wish| wish.until_ms.is_none_or(|until| now_ms < until)))\n",
-                "        Ok(wish.filter(|_| now_ms < 0))\n",
-            ),
-            (
-                ACTIVITY,
-                "(subscriber.mark, subscriber.protected) = (mark, protected);",
-                "(subscriber.mark, subscriber.protected) = (mark, protected.filter(|_| false));",
-            ),
-        ],
+        changes: &[(
+            EXECUTOR,
+            "parts.policy.with_stored(parts.activity.load_protections().await?)",
+            "parts.policy.clone()",
+        )],
     },
     Mutant {
         does: "forgets what it has carried out",

@@ -154,11 +154,23 @@ impl KvStore {
     /// # Errors
     /// [`BusError::Refused`] when one exists and is not as it must be, naming each difference.
     pub async fn setup(&self, buckets: &[&str]) -> Result<()> {
+        self.ensure(buckets, true).await
+    }
+
+    /// Checks these buckets and the lease bucket without creating any.
+    ///
+    /// # Errors
+    /// [`BusError::Refused`] if a bucket is missing or has the wrong configuration.
+    pub async fn verify(&self, buckets: &[&str]) -> Result<()> {
+        self.ensure(buckets, false).await
+    }
+
+    async fn ensure(&self, buckets: &[&str], create: bool) -> Result<()> {
         for bucket in buckets {
             names::bucket(bucket)?;
         }
         for bucket in buckets.iter().chain([&LEASES]) {
-            ensure_stream(&self.inner.link, &config(bucket, self.inner.replicas), true, false).await?;
+            ensure_stream(&self.inner.link, &config(bucket, self.inner.replicas), create, false).await?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The store in one SQLite file, for everything in one process. `sqlite3 FILE 'select * from documents'` shows it.
 //!
-//! One process at a time: SQLite would let two write in turn, but leases and counters of two processes that do not know of
+//! One worker process at a time: SQLite would let two write in turn, but leases and counters of two processes that do not know of
 //! each other are a mistake in the set-up, and it is told as one.
 
 use std::fs::{File, OpenOptions, TryLockError};
@@ -56,7 +56,7 @@ struct Inner {
     connection: Mutex<Connection>,
     clock: fn() -> i64,
     /// Locked as long as it is open; the system frees it when the process dies, however it dies.
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl SqliteStore {
@@ -76,7 +76,20 @@ impl SqliteStore {
     pub fn open_with_clock(path: impl AsRef<Path>, clock: fn() -> i64) -> Result<SqliteStore> {
         let path = path.as_ref().to_path_buf();
         let lock = lock_beside(&path)?;
-        let connection = prepare(&path).map_err(|e| unusable(&path, &e))?;
+        SqliteStore::connect(path, clock, Some(lock))
+    }
+
+    /// Opens the file without the process lock, for commands that only read it or change protections. The caller must
+    /// not use leases.
+    ///
+    /// # Errors
+    /// As [`SqliteStore::open`], except that another process may have the file open.
+    pub fn open_shared(path: impl AsRef<Path>) -> Result<SqliteStore> {
+        SqliteStore::connect(path.as_ref().to_path_buf(), wall_clock_ms, None)
+    }
+
+    fn connect(path: PathBuf, clock: fn() -> i64, lock: Option<File>) -> Result<SqliteStore> {
+        let connection = prepare(&path, lock.is_some()).map_err(|e| unusable(&path, &e))?;
         Ok(SqliteStore { inner: Arc::new(Inner { path, connection: Mutex::new(connection), clock, _lock: lock }) })
     }
 
@@ -133,7 +146,7 @@ fn lock_beside(path: &Path) -> Result<File> {
     }
 }
 
-fn prepare(path: &Path) -> std::result::Result<Connection, Unusable> {
+fn prepare(path: &Path, exclusive: bool) -> std::result::Result<Connection, Unusable> {
     let mut connection = Connection::open(path)?;
     connection.busy_timeout(Duration::from_secs(5))?;
     let pragma = |name: &str| connection.pragma_query_value(None, name, |row| row.get::<_, i32>(0));
@@ -162,6 +175,9 @@ fn prepare(path: &Path) -> std::result::Result<Connection, Unusable> {
     let check: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
     if check != "ok" {
         return Err(Unusable::Damaged(check));
+    }
+    if !exclusive {
+        return Ok(connection);
     }
     if layout == FIRST_LAYOUT {
         renew(&mut connection)?;
@@ -196,8 +212,8 @@ impl From<rusqlite::Error> for Unusable {
 }
 
 /// What is lost with the file, in one place, because three messages end with it.
-const WITHOUT_IT: &str = "move it away to begin with an empty one: the next scan starts from the beginning, nothing else is \
-                          lost but what was noted about postponed work";
+const WITHOUT_IT: &str = "move it away to begin with an empty one: subscriber history starts over, and all stored \
+                          protections are lost, so add them again before you apply anything";
 
 fn unusable(path: &Path, error: &Unusable) -> BusError {
     let why = match error {

@@ -11,6 +11,7 @@ mod evidence;
 mod ids;
 mod jetstream;
 mod ledger;
+pub mod names;
 mod notice;
 mod orphan;
 mod outcome;
@@ -41,7 +42,7 @@ pub use orphan::{
     ledger_subject,
 };
 pub use outcome::{Outcome, Status, TopicState};
-pub use plan::{PLAN_FORMAT, Plan, PlanItem, PlanTotals};
+pub use plan::{PLAN_FORMAT, Plan, PlanDocument, PlanItem, PlanNotes, PlanTotals};
 pub use recovery::{
     FileSeen, RecoveryCut, RecoveryOutcome, RecoveryReport, RecoverySegment, RecoveryState, RecoveryWork, SegmentFound,
     SideFile, lane_of,

@@ -10,7 +10,6 @@ pub const PLAN_FORMAT: &str = "1.0";
 
 /// A plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct Plan {
     /// See [`PLAN_FORMAT`].
     pub format_version: String,
@@ -40,6 +39,40 @@ pub struct Plan {
     pub survey: Option<SurveyReport>,
     /// The items, by subject.
     pub items: Vec<PlanItem>,
+}
+
+/// A plan file: the plan and its optional fields.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Plan")]
+pub struct PlanDocument {
+    /// The optional fields.
+    #[serde(flatten)]
+    pub notes: PlanNotes,
+    /// The plan.
+    #[serde(flatten)]
+    pub plan: Plan,
+}
+
+/// The optional fields of a plan file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PlanNotes {
+    /// Rules, protections, exclusions and scopes that matched nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The number of user topics or subscribers that `max_share` refers to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_resources: Option<u64>,
+    /// Resources that identify the cluster, if `cluster` alone does not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fingerprint: Vec<String>,
+    /// The protections were read from NATS, so `apply` must read them there too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nats_store: bool,
+    /// The state directory that a saved plan read its protections from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_dir: Option<String>,
 }
 
 /// Totals of a plan.

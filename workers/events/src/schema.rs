@@ -3,7 +3,7 @@
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use crate::{Body, Event, Plan};
+use crate::{Body, Event, PlanDocument};
 
 /// File name and content of every generated document, in a fixed order.
 pub fn all() -> Vec<(String, Value)> {
@@ -12,7 +12,7 @@ pub fn all() -> Vec<(String, Value)> {
         Body::schemas(&settings).into_iter().map(|(name, schema)| (name.to_owned(), schema.to_value())).collect();
     let root = |schema: schemars::Schema| schema.to_value();
     files.push(("event.v1.json".into(), root(settings.clone().into_generator().into_root_schema_for::<Event>())));
-    files.push(("plan.v1.json".into(), root(settings.into_generator().into_root_schema_for::<Plan>())));
+    files.push(("plan.v1.json".into(), root(settings.into_generator().into_root_schema_for::<PlanDocument>())));
     files.push(("asyncapi.json".into(), asyncapi()));
     files
 }

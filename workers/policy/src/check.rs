@@ -105,7 +105,7 @@ fn is_last(topic: &LedgerCandidate, info: &LedgerInfo) -> bool {
 }
 
 /// Whether a ledger is still in the list after loading. What is open or not known counts as full.
-fn holds_something(topic: &LedgerCandidate, info: &LedgerInfo) -> bool {
+pub(crate) fn holds_something(topic: &LedgerCandidate, info: &LedgerInfo) -> bool {
     match &topic.last {
         LastLedger::Missing if is_last(topic, info) => false,
         LastLedger::Open if is_last(topic, info) => true,
@@ -190,7 +190,7 @@ fn entries_of(topic: &LedgerCandidate, id: i64) -> Option<i64> {
     }
 }
 
-fn closed_of(topic: &LedgerCandidate, id: i64) -> Option<i64> {
+pub(crate) fn closed_of(topic: &LedgerCandidate, id: i64) -> Option<i64> {
     let info = topic.ledgers.present()?.iter().find(|info| info.id == id)?;
     let closed_ms = match &topic.last {
         LastLedger::Closed { closed_ms, .. } if is_last(topic, info) && info.closed_ms <= 0 => *closed_ms,
@@ -201,7 +201,7 @@ fn closed_of(topic: &LedgerCandidate, id: i64) -> Option<i64> {
 }
 
 /// Bytes that are known to be in a ledger after loading.
-fn bytes_of(topic: &LedgerCandidate, info: &LedgerInfo) -> i64 {
+pub(crate) fn bytes_of(topic: &LedgerCandidate, info: &LedgerInfo) -> i64 {
     match &topic.last {
         _ if !holds_something(topic, info) => 0,
         LastLedger::Open if is_last(topic, info) => 0,

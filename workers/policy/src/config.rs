@@ -1,7 +1,8 @@
-//! What an operator can set. Rules are a list; the first that matches a topic wins as a whole.
+//! What an operator can set. [`crate::Policy`] determines which rule applies to a resource.
 
 use globset::{Candidate, GlobBuilder, GlobMatcher, GlobSet, GlobSetBuilder};
 use serde::{Deserialize, Serialize};
+use trimtab_events::names::Pattern;
 
 /// Why a policy cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -115,6 +116,63 @@ pub struct Rule {
     pub allow_unguarded: bool,
 }
 
+impl Rule {
+    pub(crate) fn is_for(&self, target: &str) -> bool {
+        self.target.as_deref().is_none_or(|own| own == target)
+    }
+
+    /// Whether the rule sets a positive `retention` or `size`.
+    pub(crate) fn retains(&self) -> bool {
+        self.retention_s > Some(0) || self.retention_bytes > Some(0)
+    }
+
+    /// Whether the rule has a setting that keeps data and none that deletes any.
+    pub(crate) fn only_keeps(&self) -> bool {
+        let limits = self.retains() || self.min_reclaim_bytes > 0 || self.ttl_s.is_some();
+        let keeps = self.protect.is_some() || matches!(self.action, Action::Keep | Action::Report) || limits;
+        keeps && !self.overrides && self.stale_after_s.is_none() && self.action != Action::Delete
+    }
+
+    /// One pattern for each combination of `match` and `subscription`.
+    pub(crate) fn patterns(&self) -> Result<Vec<Pattern>, PolicyError> {
+        let everything = ["**".to_owned()];
+        let mut patterns = Vec::new();
+        for text in if self.topics.is_empty() { &everything } else { self.topics.as_slice() } {
+            let pattern = match self.only_keeps() || self.protect.is_some() {
+                true => Pattern::parse(text).map_err(|e| PolicyError(format!("rule {}: {e}", self.name)))?,
+                false => Pattern::parse_lenient(text),
+            };
+            patterns.extend(self.subscriptions.iter().map(|name| pattern.clone().with_subscription(name)));
+            if self.subscriptions.is_empty() || pattern.subscription().is_some() {
+                patterns.push(pattern);
+            }
+        }
+        Ok(patterns)
+    }
+
+    /// Adopts the settings of `other` that keep more data. Never enables a deletion.
+    pub(crate) fn tighten(&mut self, other: &Rule) {
+        let before = self.clone();
+        if other.action == Action::Keep || (other.action == Action::Report && self.action != Action::Keep) {
+            self.action = other.action;
+        }
+        self.retention_s = self.retention_s.max(other.retention_s);
+        self.retention_bytes = self.retention_bytes.max(other.retention_bytes);
+        self.min_reclaim_bytes = self.min_reclaim_bytes.max(other.min_reclaim_bytes);
+        if self.ttl_s.is_some() || !self.overrides {
+            self.ttl_s = self.ttl_s.max(other.ttl_s);
+        }
+        if self.stale_after_s.is_some() {
+            self.stale_after_s = self.stale_after_s.max(other.stale_after_s);
+        }
+        if self.name.is_empty() {
+            self.name.clone_from(&other.name);
+        } else if *self != before {
+            self.name = format!("{} with {}", self.name, other.name);
+        }
+    }
+}
+
 /// What an operator can set about orphan ledgers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -195,6 +253,11 @@ impl Globs {
         self.each.is_empty()
     }
 
+    /// Whether the glob written as `text` matches any of the names.
+    pub(crate) fn glob_matches(&self, text: &str, names: &[&str]) -> bool {
+        self.each.iter().any(|(own, glob)| own == text && names.iter().any(|name| glob.is_match(name)))
+    }
+
     /// The first glob that matches any of the names.
     pub(crate) fn find(&self, names: &[&str]) -> Option<&str> {
         // The name of a topic that is no partition is given twice.
@@ -233,6 +296,11 @@ impl Compiled {
                 rule.name
             )));
         }
+        if let Some(target) = rule.target.as_ref().filter(|name| rule.only_keeps() && name.contains(char::is_uppercase))
+        {
+            let lower = target.to_lowercase();
+            return Err(PolicyError(format!("rule {}: target names are lower-case; write {lower:?}", rule.name)));
+        }
         if rule.stale_after_s == Some(0) {
             let why = "stale_after of 0 would take every subscriber for stale; leave it out for \"never\"";
             return Err(PolicyError(format!("rule {}: {why}", rule.name)));
@@ -244,8 +312,7 @@ impl Compiled {
 
     /// Whether it is about a topic of any of these names. Its subscriptions are not looked at.
     pub(crate) fn matches(&self, target: &str, names: &[&str]) -> bool {
-        self.rule.target.as_deref().is_none_or(|t| t == target)
-            && (self.topics.is_empty() || self.topics.find(names).is_some())
+        self.rule.is_for(target) && (self.topics.is_empty() || self.topics.find(names).is_some())
     }
 }
 

@@ -3,117 +3,16 @@
 use std::borrow::Cow;
 
 use trimtab_events::{
-    Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, Level, Loaded, Partition,
-    Policies, Reason, Retention, ScanRef, Verdict, decision_id,
+    Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, Level, Loaded, Policies,
+    Reason, Retention, ScanRef, Verdict, decision_id,
 };
 
-use crate::config::{Action, AgeRule, Compiled, Globs, OrphanRules, PolicyConfig, PolicyError, Rule, names_of};
+use crate::config::{Action, AgeRule, Rule};
+use crate::pinned::{broker_ttl, check_safe_to_load, expiry_ttl, pin_cursors};
+use crate::policy::Policy;
 use crate::rules::cursors::{self, Slowest};
 use crate::rules::exclude::{self, UNKNOWN, reason};
 use crate::rules::retention::{self, AfterLoad};
-
-/// A policy that was found to be valid.
-#[derive(Debug, Clone)]
-pub struct Policy {
-    config: PolicyConfig,
-    hash: String,
-    rules: Vec<Compiled>,
-    protect: Globs,
-}
-
-impl Policy {
-    /// Compiles a policy. `hash` names it in decisions: the same text must give the same hash.
-    ///
-    /// # Errors
-    /// When a glob or a value is not valid.
-    pub fn new(config: PolicyConfig, hash: impl Into<String>) -> Result<Policy, PolicyError> {
-        let rules =
-            config.rules.iter().enumerate().map(|(i, rule)| Compiled::new(i, rule)).collect::<Result<_, _>>()?;
-        let protect = Globs::new(&config.protect).map_err(|e| PolicyError(format!("protect: {e}")))?;
-        Ok(Policy { rules, protect, config, hash: hash.into() })
-    }
-
-    /// The hash given to [`Policy::new`].
-    pub fn hash(&self) -> &str {
-        &self.hash
-    }
-
-    /// The rule that applies to a topic, if any.
-    pub fn rule_for(&self, target: &str, subject: &str, partition: bool) -> Option<&Rule> {
-        let (name, base) = names_of(subject, partition);
-        let about = |compiled: &&Compiled| compiled.subscriptions.is_empty() && compiled.matches(target, &[name, base]);
-        self.rules.iter().find(about).map(|compiled| &compiled.rule)
-    }
-
-    /// The rule that applies to a subscriber of a topic, if any.
-    pub fn rule_for_subscriber(&self, target: &str, log: &str, partition: bool, subscription: &str) -> Option<&Rule> {
-        let (name, base) = names_of(log, partition);
-        let about = |compiled: &&Compiled| {
-            (compiled.subscriptions.is_empty() || compiled.subscriptions.find(&[subscription]).is_some())
-                && compiled.matches(target, &[name, base])
-        };
-        self.rules.iter().find(about).map(|compiled| &compiled.rule)
-    }
-
-    /// The age, in seconds, beyond which a rule lets messages of a log go that its owner would keep, and removes only when it is told to.
-    pub fn ages_out(&self, target: &str, log: &str) -> Option<i64> {
-        let rule = self.rule_for(target, log, false).filter(|rule| rule.overrides && rule.allow_unguarded)?;
-        Some(rule.ttl_s?.max(rule.retention_s.unwrap_or(0)))
-    }
-
-    /// Whether any rule says when a subscriber of a topic is stale.
-    pub fn judges_subscribers(&self, target: &str, log: &str, partition: bool) -> bool {
-        let (name, base) = names_of(log, partition);
-        self.rules.iter().any(|c| c.rule.stale_after_s.is_some() && c.matches(target, &[name, base]))
-    }
-
-    /// Whether any rule says when a subscriber is stale.
-    pub fn judges_any_subscriber(&self) -> bool {
-        self.config.rules.iter().any(|rule| rule.stale_after_s.is_some())
-    }
-
-    /// Why a topic is not to be touched, whatever its ledgers say.
-    pub(crate) fn protected(&self, target: &str, topic: &LedgerCandidate, now_ms: i64) -> Option<Reason> {
-        self.keeps_topic(target, &topic.subject, matches!(topic.partition, Partition::Of { .. }), now_ms)
-    }
-
-    /// Why nothing of a topic is to be touched. Whether it is a partition need not be known: what looks like one also matches by the
-    /// name without its number.
-    pub(crate) fn keeps(&self, target: &str, topic: &str, now_ms: i64) -> Option<Reason> {
-        self.keeps_topic(target, topic, true, now_ms)
-    }
-
-    fn keeps_topic(&self, target: &str, subject: &str, partition: bool, now_ms: i64) -> Option<Reason> {
-        let (name, base) = names_of(subject, partition);
-        if let Some(glob) = self.protect.find(&[name, base]) {
-            return Some(reason("protected", format!("protected by the pattern {glob:?}")));
-        }
-        let rule = self.rule_for(target, subject, partition)?;
-        if let Some(protect) = rule.protect.as_ref().filter(|p| p.until_ms.is_none_or(|until| now_ms < until)) {
-            return Some(reason("protected", format!("rule {} protects it for {}", rule.name, protect.by)));
-        }
-        (rule.action == Action::Keep).then(|| reason("rule", format!("rule {} keeps it", rule.name)))
-    }
-
-    /// The pattern that protects any of these names, if one does.
-    pub(crate) fn protecting(&self, names: &[&str]) -> Option<&str> {
-        self.protect.find(names)
-    }
-
-    /// How long a decision may be carried out, milliseconds.
-    pub(crate) fn valid_ms(&self) -> i64 {
-        self.config.valid_s.saturating_mul(1000)
-    }
-
-    /// When a ledger that nothing names may go.
-    pub fn orphans(&self) -> &OrphanRules {
-        &self.config.orphans
-    }
-
-    pub(crate) fn age_rule(&self) -> AgeRule {
-        self.config.age_rule
-    }
-}
 
 /// Where and when a decision is made.
 #[derive(Debug, Clone, Copy)]
@@ -137,6 +36,9 @@ struct Found {
     holder: Option<Holder>,
     revisit_ms: Option<i64>,
     reasons: Vec<Reason>,
+    /// What expiry would free if no cursor were pinned. The guards judge this too, so that a protection cannot turn a
+    /// refused action into a smaller one that passes.
+    unpinned: Vec<i64>,
     /// Only the verdict is wanted.
     silent: bool,
 }
@@ -250,7 +152,8 @@ fn judge(
         }
         Loaded::No | Loaded::LeftOver | Loaded::Unknown { .. } => {}
     }
-    let rule = policy.rule_for(context.target, &topic.subject, matches!(topic.partition, Partition::Of { .. }));
+    let rule = policy.topic_rule(context.target, topic, None);
+    let rule = rule.as_deref();
     let case = Case {
         topic,
         list,
@@ -259,7 +162,7 @@ fn judge(
         now_ms: context.now_ms,
     };
     let verdict = match policy.age_rule() {
-        AgeRule::Broker => broker(&case, policies, rule, found)?,
+        AgeRule::Broker => broker(&case, policies, rule, policy, context, found)?,
         AgeRule::Pip219 => pip219(&case, policies, found)?,
     };
     if verdict.acts() {
@@ -268,7 +171,8 @@ fn judge(
         }
         exclude::unread(&topic.partition)?;
         exclude::expires_unseen(verdict, policies)?;
-        guard(&case, policies, rule, found)?;
+        check_safe_to_load(topic, &[], policy, context)?;
+        guard(&case, rule, found)?;
     }
     Ok(verdict)
 }
@@ -295,24 +199,13 @@ fn slowest<'a>(
         .map_err(|(name, why)| unknown(format!("the position of cursor {name:?} is not known: {why}")))
 }
 
-/// The TTL that expiry would use: the target's own, or a rule's where that is allowed to be shorter.
-fn ttl_of(policies: &Policies, rule: Option<&Rule>) -> Option<i64> {
-    let own = Some(policies.ttl_s.value).filter(|ttl| *ttl > 0);
-    // Expiry takes seconds, and none is not a number of them.
-    let asked = rule.and_then(|rule| rule.ttl_s.map(|ttl| (ttl.max(1), rule.overrides)));
-    match (own, asked) {
-        (own, None) => own,
-        (Some(own), Some((asked, false))) => Some(own.max(asked)),
-        (None, Some((_, false))) => None,
-        (own, Some((asked, true))) => Some(own.map_or(asked, |own| own.min(asked))),
-    }
-}
-
 /// What the broker's own rules free.
 fn broker(
     case: &Case<'_>,
     policies: &Policies,
     rule: Option<&Rule>,
+    policy: &Policy,
+    context: &Context<'_>,
     found: &mut Found,
 ) -> Result<Verdict, exclude::Ruled> {
     let due = case.due();
@@ -325,16 +218,24 @@ fn broker(
     let cursors = cursors_of(case.topic)?;
     let slow = slowest(case, cursors, None)?;
     let now = case.freed(slow);
-    let ttl = ttl_of(policies, rule);
+    let ttl = expiry_ttl(case.topic, rule);
+    let pinned = pin_cursors(case.topic, policy, context);
     let after_expiry = match ttl {
-        Some(ttl) => case.freed(slowest(case, cursors, Some(ttl))?),
+        Some(ttl) => case.freed(slowest(case, &pinned, Some(ttl))?),
         None => now.clone(),
     };
+    found.unpinned = match pinned {
+        Cow::Owned(_) => case.freed(slowest(case, cursors, ttl)?),
+        Cow::Borrowed(_) => Vec::new(),
+    };
+    if found.unpinned.len() > now.len() {
+        exclude::expires_unseen(Verdict::ExpireThenTrim, policies)?;
+    }
     found.holder = holder(case, slow, &due, &after_expiry);
     found.dropped = case.after.dropped.clone();
     if after_expiry.len() > now.len() {
         let ttl = ttl.unwrap_or_default();
-        found.expire = expirable(cursors, ttl);
+        found.expire = expirable(&pinned, ttl);
         found.copies = copies(&after_expiry);
         take(case, found, after_expiry);
         found.because(policies, "ttl", || ttl_says(ttl, policies));
@@ -349,6 +250,13 @@ fn broker(
         take(case, found, now);
         found.because(policies, "retention", || says.to_owned());
         return Ok(Verdict::Trim);
+    }
+    // Name the protection if it is what prevents expiry.
+    if !found.unpinned.is_empty() {
+        let holds = policy.topic_holds(context.target, case.topic, context.now_ms);
+        if let Some(why) = slowest(case, &pinned, ttl)?.and_then(|slow| holds.reason(Some(&slow.cursor.name))) {
+            return Err((Verdict::Keep, why));
+        }
     }
     blocked(case, slow, &due, policies, found)
 }
@@ -502,7 +410,7 @@ fn pip219(case: &Case<'_>, policies: &Policies, found: &mut Found) -> Result<Ver
 
 /// What an operator's rule may still forbid. The owner trims by its own rules, all or nothing, so a rule that wants to keep
 /// any of it keeps the topic from being visited.
-fn guard(case: &Case<'_>, policies: &Policies, rule: Option<&Rule>, found: &mut Found) -> Result<(), exclude::Ruled> {
+fn guard(case: &Case<'_>, rule: Option<&Rule>, found: &mut Found) -> Result<(), exclude::Ruled> {
     let Some(rule) = rule else { return Ok(()) };
     let keep = |says: String| Err((Verdict::Keep, reason("rule", says)));
     if rule.action == Action::Report {
@@ -515,20 +423,21 @@ fn guard(case: &Case<'_>, policies: &Policies, rule: Option<&Rule>, found: &mut 
             rule.name, found.bytes, rule.min_reclaim_bytes
         ));
     }
-    let own_ttl = Some(policies.ttl_s.value).filter(|ttl| *ttl > 0);
+    let own_ttl = broker_ttl(case.topic);
     let cursors = cursors_of(case.topic)?;
     // The worst that a visit can do: the target's own TTL may be applied at loading.
     let most = match own_ttl {
         Some(ttl) => case.freed(slowest(case, cursors, Some(ttl))?),
         None => found.ledgers.clone(),
     };
-    if rule.ttl_s.is_some() && !rule.overrides && most.len() > found.ledgers.len() {
+    if rule.ttl_s.is_some() && most.len() > found.ledgers.len() {
         return keep(format!(
             "rule {}: the target's own TTL would free {most:?}, the rule only {:?}",
             rule.name, found.ledgers
         ));
     }
-    let going = if most.len() > found.ledgers.len() { &most } else { &found.ledgers };
+    let going =
+        [&found.ledgers, &found.unpinned].into_iter().fold(&most, |a, b| std::cmp::max_by_key(a, b, |ids| ids.len()));
     if let Some(id) = rule.retention_s.and_then(|seconds| {
         let young = |l: &&retention::Ledger| {
             going.contains(&l.id) && !cursors::old_enough(l.really_closed_ms, seconds, case.now_ms)

@@ -1,10 +1,11 @@
 //! When a topic is worth another look although nothing about it changes: the earliest moment at which time alone lets the rules answer
 //! otherwise.
 
-use trimtab_events::{Decision, Expire, LastLedger, LedgerCandidate, Loaded, Partition, Verdict};
+use trimtab_events::{Decision, Expire, LastLedger, LedgerCandidate, Loaded, Verdict};
 
-use crate::decide::{Context, Policy, decide};
+use crate::decide::{Context, decide};
 use crate::needs::{Needs, needs};
+use crate::policy::Policy;
 use crate::rules::exclude;
 use crate::rules::retention::AfterLoad;
 
@@ -60,7 +61,8 @@ fn answer(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> An
 /// Every moment at which a comparison with the present may turn.
 fn moments(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Vec<i64> {
     let Ok((policies, list)) = exclude::readable(topic) else { return Vec::new() };
-    let rule = policy.rule_for(context.target, &topic.subject, matches!(topic.partition, Partition::Of { .. }));
+    let rule = policy.topic_rule(context.target, topic, None);
+    let rule = rule.as_deref();
     let minutes = policies.retention.value.minutes;
     let ttl_s = policies.ttl_s.value.max(0);
     let retention_ms = (minutes >= 0).then(|| minutes.saturating_mul(60_000));
@@ -89,6 +91,7 @@ fn moments(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> V
         let lag_ms = Some(policies.offload_deletion_lag_ms).filter(|lag| *lag >= 0)?;
         offload.offloaded_ms.checked_add(lag_ms)?.checked_add(1)
     });
-    let protected = rule.and_then(|rule| rule.protect.as_ref()?.until_ms);
+    let holds = policy.topic_holds(context.target, topic, context.now_ms);
+    let protected = holds.0.iter().filter_map(|hold| hold.until_ms());
     sums.chain(offloaded).flatten().chain(times.iter().copied().filter(|_| minutes == 0)).chain(protected).collect()
 }

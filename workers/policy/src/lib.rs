@@ -9,20 +9,30 @@
 //! decision predicts exactly what the broker will free.
 
 mod check;
+mod check_kept;
 mod config;
+mod coverage;
 mod decide;
 mod due;
+mod lint;
 mod needs;
 mod orphan;
+mod pinned;
+mod policy;
+mod protections;
 pub mod rules;
 mod subscribers;
 
 pub use check::{Violation, check};
 pub use config::{Action, AgeRule, GRACE_S, OrphanRules, PolicyConfig, PolicyError, Protect, Rule, SIGHTINGS, Trust};
-pub use decide::{Context, Policy, decide};
+pub use coverage::Coverage;
+pub use decide::{Context, decide};
 pub use due::due;
 pub use needs::{Needs, needs};
 pub use orphan::{check_orphan, decide_orphan, reinstate_orphan};
+pub use pinned::annotate;
+pub use policy::Policy;
+pub use protections::{PROTECTED, StoredProtections, protection_of};
 pub use subscribers::{abridge, check_subscriber, decide_subscribers, holds, narrow, reinstate};
 
 use trimtab_events::{Candidate, Decision, Verdict};
@@ -55,6 +65,7 @@ pub fn act_on_any(
 }
 
 /// Checks a decision about a candidate of any kind, see [`check`], [`check_subscriber`] and [`check_orphan`].
+/// Also checks that it respects protections and the `retention` and `size` of rules.
 ///
 /// # Errors
 /// The first promise that it would break.
@@ -63,5 +74,6 @@ pub fn check_any(decision: &Decision, candidate: &Candidate, policy: &Policy, no
         Candidate::Ledger(topic) => check(decision, topic, now_ms),
         Candidate::Subscriber(log) => check_subscriber(decision, log, now_ms),
         Candidate::Orphan(ledger) => check_orphan(decision, ledger, policy.orphans(), now_ms),
-    }
+    }?;
+    check_kept::check_kept(decision, candidate, policy, now_ms)
 }

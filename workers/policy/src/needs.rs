@@ -1,9 +1,12 @@
 //! What else must be read before a topic can be decided. Metadata operations are counted and limited, so a topic of which
 //! nothing is old enough to matter costs one read.
 
-use trimtab_events::{CursorKind, LastLedger, LedgerCandidate, LedgerInfo, NOT_READ, Partition, Policies, Retention};
+use trimtab_events::{
+    CursorKind, LastLedger, LedgerCandidate, LedgerInfo, NOT_READ, Partition, Policies, Retention, TopicClass,
+};
 
-use crate::decide::{Context, Policy};
+use crate::decide::Context;
+use crate::policy::Policy;
 use crate::rules::cursors::old_enough;
 use crate::rules::exclude;
 use crate::rules::retention::{self, AfterLoad};
@@ -23,7 +26,11 @@ pub struct Needs {
 
 /// What of the parts marked as [`NOT_READ`](trimtab_events::NOT_READ) could change the decision. Reading the last ledger first may spare the cursors.
 pub fn needs(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Needs {
-    let nothing = Needs::default();
+    // A subscription's activity spans all partitions, including those that are protected or have nothing to free.
+    let in_group = topic.class == TopicClass::User
+        && matches!(&topic.partition, Partition::Of { index, count } if count.present().is_none_or(|count| index < count))
+        && topic.policies.present().is_some_and(|policies| judged(topic, policies, policy, context));
+    let nothing = Needs { cursors: in_group && topic.cursors.is_not_read(), subscribers: in_group, ..Needs::default() };
     let Ok((policies, list)) = exclude::readable(topic) else { return nothing };
     if policy.protected(context.target, topic, context.now_ms).is_some() {
         return nothing;
@@ -44,7 +51,7 @@ pub fn needs(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) ->
             });
         due || clock || !copies.is_empty()
     };
-    let subscribers = holds(list) && judged(topic, policies, policy, context);
+    let subscribers = in_group || (holds(list) && judged(topic, policies, policy, context));
     Needs {
         last: possible && last_unread,
         cursors: (possible || subscribers) && topic.cursors.is_not_read(),

@@ -9,7 +9,9 @@ use trimtab_events::{
 
 use crate::check::Violation;
 use crate::config::{Action, OrphanRules};
-use crate::decide::{Context, Policy};
+use crate::decide::Context;
+use crate::policy::Policy;
+use crate::protections::kept_by;
 use crate::rules::exclude::{UNKNOWN, reason};
 
 type Ruled = (Verdict, Reason);
@@ -82,7 +84,7 @@ fn judge(
     below_ceiling(ledger)?;
     old(ledger, rules, context.now_ms)?;
     closed(ledger)?;
-    ours_to_judge(owner, policy, context)?;
+    ours_to_judge(ledger, owner, policy, context)?;
     namespace(ledger)?;
     nothing_missing(ledger)?;
     checkable(ledger, rules)?;
@@ -209,17 +211,32 @@ fn closed(ledger: &OrphanCandidate) -> Result<(), Ruled> {
     }
 }
 
-fn ours_to_judge(owner: &LedgerOwner, policy: &Policy, context: &Context<'_>) -> Result<(), Ruled> {
+fn ours_to_judge(
+    ledger: &OrphanCandidate,
+    owner: &LedgerOwner,
+    policy: &Policy,
+    context: &Context<'_>,
+) -> Result<(), Ruled> {
     match owner.class {
         TopicClass::User => {}
         TopicClass::System => return keep("system-topic", "a system topic's: the broker keeps its own house there"),
         TopicClass::LegacyName => return keep("legacy-name", "of a topic with a name from before Pulsar 2.0"),
         TopicClass::UnknownName => return unknown("the form of its topic's name is not recognised"),
     }
-    if let Some(reason) = policy.keeps(context.target, &owner.topic, context.now_ms) {
+    let rule = policy.effective_rule(context.target, &owner.topic, true, None);
+    let protection = policy.orphan_protection(context.target, ledger, context.now_ms);
+    if let Some(reason) = protection.or_else(|| kept_by(rule.as_deref())) {
         return Err((Verdict::Keep, reason));
     }
-    match policy.rule_for(context.target, &owner.topic, true) {
+    let written_ms = times_of(ledger).into_iter().flatten().fold(ledger.clock.written_after_ms, i64::max);
+    let age_s = agreed_now(ledger, context.now_ms).saturating_sub(written_ms) / 1000;
+    match rule {
+        Some(rule) if rule.retention_s.is_some_and(|retention_s| age_s <= retention_s) => {
+            keep("rule", format!("the ledger is {age_s} s old, within the retention of rule {}", rule.name))
+        }
+        Some(rule) if rule.retention_bytes > Some(0) => {
+            keep("rule", format!("rule {} sets a size, and an orphan scan does not know the topic's size", rule.name))
+        }
         Some(rule) if rule.action == Action::Report => report("rule", format!("rule {} only reports", rule.name)),
         _ => Ok(()),
     }

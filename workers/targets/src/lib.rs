@@ -4,8 +4,8 @@
 
 pub mod bookkeeper;
 mod error;
+mod filter;
 mod finding;
-mod globs;
 pub mod hedwig;
 #[cfg(feature = "nats")]
 pub mod jetstream;

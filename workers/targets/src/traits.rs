@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use trimtab_events::names::Alias;
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Position, Scope, SurveyReport, TopicState, Verdict};
 
 use crate::error::{Class, Result, TargetError};
@@ -46,6 +47,36 @@ pub enum Item {
 pub trait Inventory: Send + Sync {
     /// What identifies the cluster, for plans and records.
     fn identity(&self) -> BoxFuture<'_, Result<String>>;
+    /// Tokens that no other cluster shares. Empty if the cluster has nothing to be recognised by.
+    fn fingerprint(&self) -> BoxFuture<'_, Result<Vec<String>>> {
+        Box::pin(async move {
+            let identity = self.identity().await?;
+            Ok(match identity.strip_prefix("snapshot ") {
+                // A snapshot identifies its cluster only if it recorded the `NAME ZXID@TIME` of a live target.
+                Some(source) => {
+                    source.strip_prefix("of ").filter(|id| id.contains('@')).map(str::to_owned).into_iter().collect()
+                }
+                None => vec![identity],
+            })
+        })
+    }
+
+    /// Whether an earlier fingerprint was taken from this cluster.
+    fn has_fingerprint<'a>(&'a self, fingerprint: &'a [String]) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move { Ok(self.fingerprint().await?.iter().any(|token| fingerprint.contains(token))) })
+    }
+
+    /// Other names of the target's top-level resources.
+    fn aliases(&self) -> Vec<Alias> {
+        Vec::new()
+    }
+
+    /// The inclusions and exclusions of a scope that have matched a resource. An inventory that does not track this
+    /// returns all of them, so that none is reported as a miss.
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        [scope.include.as_slice(), &scope.exclude].concat()
+    }
+
     /// The shards in a scope, in order.
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<Shard>>>;
     /// Everything in one shard that is also in the scope. An error ends it: the shard is to be scanned again.

@@ -5,6 +5,8 @@
 //! writes the shard's next generation beside the present one and switches to it when the shard was read completely; a crash leaves the
 //! present one. Losing it delays acts and does nothing else.
 
+mod protections;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -18,9 +20,10 @@ use trimtab_events::{
     Evidence, History, Mark, Protection, Stood, Subscriber, SubscriberCandidate, SubscriberClass, key_of,
     subscriber_subject,
 };
-use trimtab_policy::holds;
+use trimtab_policy::{StoredProtections, holds};
 use trimtab_targets::Class;
 
+pub(crate) use self::protections::Stored;
 use crate::worker::Failure;
 
 pub(crate) const PAGES: &str = "history";
@@ -213,10 +216,17 @@ impl Activity {
     }
 
     async fn all<T: for<'de> Deserialize<'de>>(&self, bucket: &str) -> Result<Vec<(String, T)>, Failure> {
+        self.list(bucket, &format!("{}/", self.target)).await
+    }
+
+    async fn list<T: for<'de> Deserialize<'de>>(
+        &self,
+        bucket: &str,
+        prefix: &str,
+    ) -> Result<Vec<(String, T)>, Failure> {
         let (mut all, mut after) = (Vec::new(), None::<String>);
-        let prefix = format!("{}/", self.target);
         loop {
-            let documents = self.store.list(bucket, &prefix, after.as_deref(), LISTED).await?;
+            let documents = self.store.list(bucket, prefix, after.as_deref(), LISTED).await?;
             let more = documents.len() == LISTED;
             after = documents.last().map(|document| document.key.clone());
             for document in documents {
@@ -239,67 +249,24 @@ impl Activity {
         Ok(())
     }
 
-    /// Wishes to be left alone, by the name of what is protected.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn protections(&self) -> Result<Vec<Protection>, Failure> {
-        Ok(self.all::<Protection>(PROTECTED).await?.into_iter().map(|(_, wish)| wish).collect())
-    }
-
-    /// Notes a wish to leave something alone: a topic, with all its subscribers, or one subscriber.
-    ///
-    /// # Errors
-    /// When the store cannot be written.
-    pub async fn protect(&self, wish: &Protection) -> Result<(), Failure> {
-        self.put(PROTECTED, &self.key(&wish.subject), wish, Expect::Anything).await
-    }
-
-    /// Takes such a wish back; whether there was one.
-    ///
-    /// # Errors
-    /// When the store cannot be written.
-    pub async fn unprotect(&self, subject: &str) -> Result<bool, Failure> {
-        let key = self.key(subject);
-        let there = self.store.get(PROTECTED, &key).await?.is_some();
-        self.store.delete(PROTECTED, &key, Expect::Anything).await?;
-        Ok(there)
-    }
-
-    /// The wish that covers any of these.
-    async fn protection(&self, subjects: &[&str]) -> Result<Option<Protection>, Failure> {
-        for subject in subjects {
-            if let Some((wish, _)) = self.document::<Protection>(PROTECTED, &self.key(subject)).await? {
-                return Ok(Some(wish));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Whether somebody asked to leave a topic alone.
-    ///
-    /// # Errors
-    /// When the store cannot be read.
-    pub async fn protects(&self, subject: &str, now_ms: i64) -> Result<Option<Protection>, Failure> {
-        let wish = self.protection(&[subject]).await?;
-        Ok(wish.filter(|wish| wish.until_ms.is_none_or(|until| now_ms < until)))
-    }
-
     /// Fills in what the store knows of the subscribers of a log that was read again: marks, wishes to be left alone, and what visits found.
     /// Histories are those of the decision.
     ///
     /// # Errors
     /// When the store cannot be read: nothing may be done then.
     pub async fn recall(&self, log: &mut SubscriberCandidate) -> Result<(), Failure> {
-        let (subject, whole) = (log.subject.clone(), log.whole().to_owned());
+        protections::attach(&self.load_protections().await?, log);
+        self.recall_marks(log).await
+    }
+
+    /// [`Activity::recall`] without protections.
+    pub(crate) async fn recall_marks(&self, log: &mut SubscriberCandidate) -> Result<(), Failure> {
         for index in 0..log.subscribers.len() {
-            let name = &log.subscribers[index].name;
-            let (part, remembered) = (subscriber_subject(&subject, name), remembered(log, name));
-            let mark = self.document::<Mark>(MARKS, &self.key(&remembered)).await?.map(|(mark, _)| mark);
-            let protected = self.protection(&[&part, &remembered, &subject, &whole]).await?;
-            let own = self.document::<Own>(OWN, &self.key(&remembered)).await?;
+            let key = self.key(&remembered(log, &log.subscribers[index].name));
+            let mark = self.document::<Mark>(MARKS, &key).await?.map(|(mark, _)| mark);
+            let own = self.document::<Own>(OWN, &key).await?;
             let subscriber = &mut log.subscribers[index];
-            (subscriber.mark, subscriber.protected) = (mark, protected);
+            subscriber.mark = mark;
             own.iter().for_each(|(own, _)| own.tell(subscriber));
         }
         Ok(())
@@ -401,6 +368,11 @@ impl Activity {
         Ok(self.all::<Mark>(MARKS).await?.into_iter().map(|(_, mark)| mark).collect())
     }
 
+    /// The marks of all targets and clusters in the store.
+    pub(crate) async fn all_marks(&self) -> Result<Vec<Mark>, Failure> {
+        Ok(self.list::<Mark>(MARKS, "").await?.into_iter().map(|(_, mark)| mark).collect())
+    }
+
     /// How much room the histories take.
     ///
     /// # Errors
@@ -426,9 +398,9 @@ impl Activity {
     /// When the store cannot be read.
     pub async fn begin(&self) -> Result<Watch, Failure> {
         let own = self.all::<Own>(OWN).await?.into_iter().map(|(_, own)| (short_key(&own.subject), own)).collect();
-        let wishes = self.protections().await?.into_iter().map(|wish| (wish.subject.clone(), wish)).collect();
+        let protections = self.load_protections().await?;
         let marks = self.marks().await?.into_iter().map(|mark| (short_key(&mark.subject), mark.subject)).collect();
-        Ok(Watch { activity: self.clone(), own: Arc::new(own), wishes: Arc::new(wishes), marks: Arc::new(marks) })
+        Ok(Watch { activity: self.clone(), own: Arc::new(own), protections, marks: Arc::new(marks) })
     }
 }
 
@@ -436,14 +408,14 @@ impl Activity {
 pub struct Watch {
     activity: Activity,
     own: Arc<HashMap<u64, Own>>,
-    wishes: Arc<HashMap<String, Protection>>,
+    pub(crate) protections: StoredProtections,
     marks: Arc<HashMap<u64, String>>,
 }
 
 impl Watch {
     /// The wish that covers a topic, if one does.
     pub fn wish(&self, subject: &str, now_ms: i64) -> Option<&Protection> {
-        self.wishes.get(subject).filter(|wish| wish.until_ms.is_none_or(|until| now_ms < until))
+        self.protections.find(subject, now_ms)
     }
 
     /// The memory of one shard. `record` says whether what is seen is remembered: only when the whole shard is read.
@@ -458,11 +430,12 @@ impl Watch {
         Ok(ShardWatch {
             activity,
             own: self.own.clone(),
-            wishes: self.wishes.clone(),
+            protections: self.protections.clone(),
             marks: self.marks.clone(),
             met: HashSet::new(),
             behind_s: 0,
             prefix,
+            inherited: None,
             record,
             new: Directory { generation: old.generation + 1, ..Directory::default() },
             old,
@@ -482,13 +455,15 @@ impl Watch {
 pub struct ShardWatch {
     activity: Activity,
     own: Arc<HashMap<u64, Own>>,
-    wishes: Arc<HashMap<String, Protection>>,
+    protections: StoredProtections,
     /// All marks of the target, and which of those with marks or notes of visits were met in this shard.
     marks: Arc<HashMap<u64, String>>,
     met: HashSet<u64>,
     /// How far the target's clock is behind ours at least, seconds.
     behind_s: u32,
     prefix: String,
+    /// Where `old` is stored, if it was inherited from another group.
+    inherited: Option<String>,
     record: bool,
     old: Directory,
     revision: Option<u64>,
@@ -511,10 +486,25 @@ impl ShardWatch {
         self
     }
 
-    fn page_key(&self, directory: &Directory, number: usize) -> String {
+    /// If this shard has no history yet, starts from the history of `group`. Plans from a snapshot, and all plans in
+    /// format 1, store Hedwig's history by region instead of by shard.
+    pub(crate) async fn inherit(&mut self, group: &str) -> Result<(), Failure> {
+        if self.revision.is_some() || !self.topic.is_empty() {
+            return Ok(());
+        }
+        let prefix = self.activity.key(group);
+        if prefix != self.prefix
+            && let Some((old, _)) = self.activity.document(PAGES, &format!("{prefix}/directory")).await?
+        {
+            (self.old, self.inherited) = (old, Some(prefix));
+        }
+        Ok(())
+    }
+
+    fn page_key(prefix: &str, directory: &Directory, number: usize) -> String {
         let Directory { generation, by, .. } = directory;
         let generation = if *by == 0 { generation.to_string() } else { format!("{generation}.{by}") };
-        format!("{}/{generation}/{number}", self.prefix)
+        format!("{prefix}/{generation}/{number}")
     }
 
     /// Fills in what is remembered of the subscribers of a log, and remembers what is seen now. Topics come in the same order in each
@@ -527,20 +517,13 @@ impl ShardWatch {
         if topic != self.topic {
             self.turn(topic).await?;
         }
+        protections::attach(&self.protections, log);
         for index in 0..log.subscribers.len() {
             let subject = remembered(log, &log.subscribers[index].name);
             let key = short_key(&subject);
             if self.marks.contains_key(&key) || self.own.contains_key(&key) {
                 self.met.insert(key);
             }
-            // Most have none, and there are as many names to make as subscribers.
-            log.subscribers[index].protected = if self.wishes.is_empty() {
-                None
-            } else {
-                let part = subscriber_subject(&log.subject, &log.subscribers[index].name);
-                let names = [&part, &subject, &log.subject, &self.topic];
-                names.into_iter().find_map(|name| self.wishes.get(name)).cloned()
-            };
             if log.subscribers[index].class != SubscriberClass::User {
                 continue;
             }
@@ -600,7 +583,8 @@ impl ShardWatch {
 
     /// Finds those whose marks or visits are noted, whom the old pages have and this scan has not met: what is noted of them can go.
     async fn look_for_gone(&mut self) -> Result<(), Failure> {
-        if self.marks.keys().chain(self.own.keys()).all(|key| self.met.contains(key)) {
+        // Inherited pages also list the subscribers of other shards.
+        if self.inherited.is_some() || self.marks.keys().chain(self.own.keys()).all(|key| self.met.contains(key)) {
             return Ok(());
         }
         for number in 0..self.old.firsts.len() {
@@ -725,7 +709,7 @@ impl ShardWatch {
             let page = BASE64.decode(&self.old.last).unwrap_or_default();
             return Ok(page.as_chunks::<ENTRY>().0.iter().map(Sighting::read).collect());
         }
-        let key = self.page_key(&self.old, number);
+        let key = Self::page_key(self.inherited.as_ref().unwrap_or(&self.prefix), &self.old, number);
         let Some(document) = self.activity.store.get(PAGES, &key).await? else {
             warn!(key, "a page of the history is lost: those on it are seen for the first time");
             return Ok(HashMap::new());
@@ -741,7 +725,8 @@ impl ShardWatch {
     async fn forget_pages(&self) -> Result<(), Failure> {
         let store = &self.activity.store;
         let pages = self.new.firsts.len().saturating_sub(1);
-        let mut keep: HashSet<String> = (0..pages).map(|number| self.page_key(&self.new, number)).collect();
+        let mut keep: HashSet<String> =
+            (0..pages).map(|number| Self::page_key(&self.prefix, &self.new, number)).collect();
         keep.insert(format!("{}/directory", self.prefix));
         let (prefix, mut after) = (format!("{}/", self.prefix), None::<String>);
         loop {
@@ -755,7 +740,7 @@ impl ShardWatch {
     }
 
     async fn write_page(&mut self) -> Result<(), Failure> {
-        let key = self.page_key(&self.new, self.new.firsts.len());
+        let key = Self::page_key(&self.prefix, &self.new, self.new.firsts.len());
         self.activity.store.put(PAGES, &key, &self.page, Expect::Anything).await?;
         self.new.firsts.push(std::mem::take(&mut self.page_first));
         self.page.clear();

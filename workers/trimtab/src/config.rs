@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use trimtab_events::names::Naming;
 use trimtab_policy::{Action, AgeRule, OrphanRules, Policy, PolicyConfig, Protect, Rule, Trust};
 use trimtab_targets::Mode;
 use trimtab_targets::bookkeeper::Others;
@@ -111,12 +112,20 @@ pub enum System {
 }
 
 impl System {
+    pub(crate) fn naming(self) -> Naming {
+        match self {
+            System::Pulsar | System::Bookkeeper => Naming::Pulsar,
+            System::Hedwig => Naming::Hedwig,
+            System::JetStream => Naming::JetStream,
+        }
+    }
+
     /// The one that a canonical name is of.
     pub fn of_subject(subject: &str) -> Option<System> {
-        match subject.split_once("://")?.0 {
-            "persistent" => Some(System::Pulsar),
-            "hedwig" => Some(System::Hedwig),
-            "jetstream" => Some(System::JetStream),
+        match Naming::split(subject.trim()).0? {
+            Naming::Pulsar => Some(System::Pulsar),
+            Naming::Hedwig => Some(System::Hedwig),
+            Naming::JetStream => Some(System::JetStream),
             _ => None,
         }
     }
@@ -819,6 +828,19 @@ impl Config {
         let text = serde_json::to_string(&config).map_err(|e| ConfigError(e.to_string()))?;
         let hash = trimtab_events::key_of("policy", &text);
         Policy::new(config, hash).map_err(|e| ConfigError(e.to_string()))
+    }
+
+    /// Switches to the system that a resource name shows. Pulsar names also select the ledgers of an orphan scan.
+    pub(crate) fn select_system_of(&mut self, name: &str) {
+        match (System::of_subject(name), self.system) {
+            (None, _) | (Some(System::Pulsar), System::Bookkeeper) => {}
+            (Some(system), _) => self.system = system,
+        }
+    }
+
+    /// Whether the store is on NATS servers that other processes share.
+    pub(crate) fn has_shared_store(&self) -> bool {
+        self.nats.url.as_deref().is_some_and(|url| url != "spawn")
     }
 
     /// The time between two full scans where changes are followed.

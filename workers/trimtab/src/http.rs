@@ -198,7 +198,7 @@ struct Protect {
     subject: String,
     by: String,
     #[serde(default)]
-    until: Option<jiff::Timestamp>,
+    until: Option<String>,
     #[serde(default)]
     remove: bool,
 }
@@ -207,12 +207,16 @@ async fn protections(State(wishes): State<Wishes>, body: Bytes) -> Response {
     let asked: Protect = match serde_json::from_slice(&body) {
         Ok(asked) => asked,
         Err(e) => {
-            let why =
-                format!("expected {{\"subject\": \"persistent://…\", \"by\": \"who\", \"until\": \"RFC 3339\"}}: {e}");
+            let why = format!(
+                "expected {{\"subject\": \"persistent://…\", \"by\": \"who\", \"until\": \"2030-06-30\"}}: {e}"
+            );
             return problem(StatusCode::BAD_REQUEST, &why);
         }
     };
-    let until_ms = asked.until.map(|until| until.as_millisecond());
+    let until_ms = match asked.until.as_deref().map(crate::values::parse_until).transpose() {
+        Ok(until_ms) => until_ms,
+        Err(why) => return problem(StatusCode::BAD_REQUEST, &format!("until: {why}")),
+    };
     let wish = Protection { subject: asked.subject, by: asked.by, until_ms };
     match wishes.note(&wish, asked.remove).await {
         Ok(()) => (StatusCode::OK, Json(json!({ "protected": !asked.remove }))).into_response(),

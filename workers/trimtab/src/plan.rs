@@ -6,23 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use tokio::task::JoinHandle;
 use tracing::warn;
 use trimtab_bus::Store;
+use trimtab_events::names::group_of;
 use trimtab_events::{
-    Candidate, Decision, LedgerCandidate, PLAN_FORMAT, Plan, PlanItem, PlanTotals, Proposed, ScanRef, ScanReport,
-    Scope, SubscriberCandidate, TopicClass, Verdict, split_subscriber,
+    Candidate, Decision, LedgerCandidate, PLAN_FORMAT, Plan, PlanDocument, PlanItem, PlanNotes, PlanTotals, Proposed,
+    ScanRef, ScanReport, Scope, Verdict,
 };
-use trimtab_policy::{Context, Policy, check_any, decide_any};
+use trimtab_policy::{Context, Coverage, Policy, protection_of};
 use trimtab_targets::bookkeeper::ALL_LEDGERS;
-use trimtab_targets::{Class, Inventory, Item, Reads, TargetError};
+use trimtab_targets::{Class, Inventory, Reads, TargetError};
 
-use crate::activity::{Activity, Cleared, ShardWatch, Watch};
+use crate::activity::{Activity, Watch};
 use crate::config::Caps;
+use crate::evaluate::{Evaluator, History, SHARD_TRIES, ScanPolicy};
 use crate::scans::over_caps;
 use crate::sightings::Sightings;
 use crate::worker::Failure;
-use crate::workers::{SHARD_TRIES, add_survey, count, count_log, count_orphan, count_subscriber, reads};
 
 /// What a plan is made from.
 pub struct Planning<'a> {
@@ -90,6 +90,18 @@ impl Planner {
         explain: bool,
         each: &mut dyn FnMut(PlanItem),
     ) -> Result<Planned, Failure> {
+        Ok(self.plan_with_notes(scan, scope, now_ms, explain, each).await?.0)
+    }
+
+    /// [`Planner::plan`], with the warnings and the other optional fields of the plan file.
+    pub(crate) async fn plan_with_notes(
+        &self,
+        scan: ScanRef,
+        scope: &Scope,
+        now_ms: i64,
+        explain: bool,
+        each: &mut dyn FnMut(PlanItem),
+    ) -> Result<(Planned, PlanNotes), Failure> {
         let watch = match &self.store {
             Some(store) => Some(Activity::new(store.clone(), &self.cluster).begin().await?),
             None => None,
@@ -105,7 +117,7 @@ impl Planner {
             watch: watch.as_ref().map(|watch| (watch, self.remember && scope.whole_namespaces())),
             sightings: sightings.filter(|_| self.orphans),
         };
-        Ok(planning.run(scan, each).await?)
+        Ok(planning.run_with_notes(scan, each).await?)
     }
 
     /// The plan but for its items. `identity` is the cluster's, read before.
@@ -139,6 +151,17 @@ impl Planner {
 
 /// Why `proposed`, all of a plan or a part of it, must not be carried out before a person has looked, if so.
 pub fn stopped(plan: &Plan, proposed: Proposed, scan: ScanRef, caps: &Caps) -> Option<String> {
+    exceeded_limit(plan, &PlanNotes::default(), proposed, scan, caps)
+}
+
+/// [`stopped`], with the same count of user resources as a scanner if the plan file has it.
+pub(crate) fn exceeded_limit(
+    plan: &Plan,
+    notes: &PlanNotes,
+    proposed: Proposed,
+    scan: ScanRef,
+    caps: &Caps,
+) -> Option<String> {
     let totals = &plan.totals;
     let report = ScanReport {
         topics: totals.topics,
@@ -150,7 +173,7 @@ pub fn stopped(plan: &Plan, proposed: Proposed, scan: ScanRef, caps: &Caps) -> O
     // Of a system whose logs are no candidates of their own, subscribers are what is acted on.
     let alone = totals.verdicts.is_empty();
     let parts = if alone { totals.subscribers.values().sum() } else { totals.topics };
-    over_caps(&report, parts, None, caps)
+    over_caps(&report, notes.user_resources.unwrap_or(parts), None, caps)
 }
 
 /// Items on disk: a plan of a large cluster does not fit in memory.
@@ -206,6 +229,11 @@ impl Spool {
     /// # Errors
     /// When it cannot be written, or the items cannot be read.
     pub fn write(&mut self, head: &Plan, out: &mut dyn Write) -> std::io::Result<()> {
+        self.write_document(&PlanDocument { notes: PlanNotes::default(), plan: head.clone() }, out)
+    }
+
+    /// [`Spool::write`], with the optional fields.
+    pub(crate) fn write_document(&mut self, head: &PlanDocument, out: &mut dyn Write) -> std::io::Result<()> {
         let text = serde_json::to_string(head)?;
         let open = text.strip_suffix("]}").ok_or_else(|| std::io::Error::other("a plan ends with its items"))?;
         out.write_all(open.as_bytes())?;
@@ -227,6 +255,17 @@ impl Planning<'_> {
     /// # Errors
     /// When the target cannot be read at all, or a snapshot is damaged. A live shard that cannot be read is a problem of the plan.
     pub async fn run(&self, scan: ScanRef, each: &mut dyn FnMut(PlanItem)) -> Result<Planned, TargetError> {
+        Ok(self.run_with_notes(scan, each).await?.0)
+    }
+
+    async fn run_with_notes(
+        &self,
+        scan: ScanRef,
+        each: &mut dyn FnMut(PlanItem),
+    ) -> Result<(Planned, PlanNotes), TargetError> {
+        let policy = ScanPolicy::new(self.policy, self.inventory, self.scope, self.watch.map(|(watch, _)| watch));
+        let policy = policy.map_err(|e| TargetError::new(Class::Invalid, "reading the scope", e))?;
+        let mut coverage = Coverage::default();
         let report = ScanReport::begun(scan, self.target, self.scope, self.now_ms);
         let mut planned = Planned { report, user_topics: 0, problems: Vec::new() };
         let shards = self.inventory.shards(self.scope).await?;
@@ -237,11 +276,14 @@ impl Planning<'_> {
             let before = planned.clone();
             loop {
                 let read = self
-                    .shard(&shard, scan, &mut planned, &mut |item| if whole { each(item) } else { items.push(item) })
+                    .shard(&shard, &policy, &mut planned, &mut |item| if whole { each(item) } else { items.push(item) })
                     .await;
                 tries += 1;
                 match read {
-                    Ok(()) => planned.report.shards += 1,
+                    Ok(matched) => {
+                        planned.report.shards += 1;
+                        coverage.merge(&matched);
+                    }
                     Err(e) if whole => return Err(e),
                     Err(e) => {
                         // Nothing is planned from a broken pass: what it found goes.
@@ -260,93 +302,58 @@ impl Planning<'_> {
             items.into_iter().for_each(&mut *each);
         }
         planned.report.operations = self.inventory.operations();
-        Ok(planned)
+        coverage.record_filters(&self.inventory.matched_filters(self.scope));
+        let mut notes = PlanNotes::default();
+        notes.warnings = coverage.warnings(&policy.effective, &planned.report);
+        notes.user_resources = Some(planned.user_topics);
+        Ok((planned, notes))
     }
 
     async fn shard(
         &self,
         shard: &str,
-        scan: ScanRef,
+        policy: &ScanPolicy,
         planned: &mut Planned,
         each: &mut (dyn FnMut(PlanItem) + '_),
-    ) -> Result<(), TargetError> {
+    ) -> Result<Coverage, TargetError> {
+        let scan = planned.report.scan;
         let context = Context { scan, target: self.target, now_ms: self.now_ms };
         let reads = |topic: &LedgerCandidate| {
-            let wanted = reads(topic, self.policy, self.target, self.now_ms);
+            let wanted = policy.reads(topic, scan, self.target, self.now_ms);
             if self.explain { Reads { subscribers: wanted.subscribers, ..Reads::ALL } } else { wanted }
         };
-        let mut watched = Watched { watch: self.watch, group: None, writing: None };
-        let sightings = self.sightings.as_ref();
-        let mut sightings =
-            sightings.map(|(store, record)| Sightings::new(store.clone(), self.target, scan.id, *record));
+        let history = self.watch.map(|(watch, record)| History::on_demand(watch, shard, record));
+        let sightings =
+            self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
+        let mut evaluator = Evaluator::new(policy, history, sightings);
         let mut items = self.inventory.scan(shard, self.scope, &reads);
         while let Some(item) = items.next().await {
-            let mut candidate = match item? {
-                Item::Candidate(candidate) => candidate,
-                Item::Problem(problem) => {
-                    planned.problem(problem);
-                    continue;
-                }
-                Item::Surveyed(survey) => {
-                    if let Some(sightings) = sightings.take() {
-                        sightings.finish().await.map_err(remembering)?;
-                    }
-                    for (shard, problem) in add_survey(&mut planned.report, *survey) {
-                        planned.problem(format!("{shard}: {problem}"));
-                    }
-                    continue;
-                }
-            };
-            if let (Candidate::Orphan(ledger), Some(sightings)) = (&mut candidate, &mut sightings) {
-                sightings.recall(ledger).await.map_err(remembering)?;
-            }
-            if let Candidate::Subscriber(log) = &mut candidate {
-                watched.see(log, self.now_ms, planned.problems.len()).await.map_err(remembering)?;
-                planned.user_topics += count_log(&mut planned.report, log);
-            }
-            for decision in decide_any(&candidate, self.policy, &context) {
-                if let (Candidate::Orphan(ledger), Some(sightings)) = (&candidate, &mut sightings) {
-                    sightings.note(ledger, &decision, self.now_ms);
-                }
-                self.item(&candidate, decision, planned, each);
+            let evaluated = evaluator.evaluate(item?, &mut planned.report, &context).await.map_err(remembering)?;
+            let Some((candidate, decisions)) = evaluated else { continue };
+            for item in decisions.into_iter().filter_map(|decision| self.item(&candidate, decision)) {
+                each(item);
             }
         }
-        watched.written().await.map_err(remembering)?;
-        watched.finish(planned.problems.len());
-        watched.written().await.map_err(remembering)
+        let summary = evaluator.finish().await.map_err(remembering)?;
+        planned.user_topics += summary.user_topics;
+        for (part, problem) in summary.problems {
+            planned.problem(part.map(|part| format!("{part}: {problem}")).unwrap_or(problem));
+        }
+        Ok(summary.coverage)
     }
 
-    fn item(
-        &self,
-        candidate: &Candidate,
-        decision: Decision,
-        planned: &mut Planned,
-        each: &mut (dyn FnMut(PlanItem) + '_),
-    ) {
+    /// The plan item for a decision, if the plan lists it.
+    fn item(&self, candidate: &Candidate, decision: Decision) -> Option<PlanItem> {
         let kind = match candidate {
-            Candidate::Ledger(topic) => {
-                count(&mut planned.report, topic, &decision);
-                planned.user_topics += u64::from(topic.class == TopicClass::User);
-                "topic"
-            }
-            Candidate::Subscriber(log) => {
-                count_subscriber(&mut planned.report, &decision);
-                if decision.subject == log.subject { "log" } else { "subscriber" }
-            }
-            Candidate::Orphan(ledger) => {
-                count_orphan(&mut planned.report, ledger, &decision);
-                "ledger"
-            }
+            Candidate::Ledger(_) => "topic",
+            Candidate::Subscriber(log) if decision.subject == log.subject => "log",
+            Candidate::Subscriber(_) => "subscriber",
+            Candidate::Orphan(_) => "ledger",
         };
         let acts = decision.verdict.acts();
-        if acts && let Err(violation) = check_any(&decision, candidate, self.policy, self.now_ms) {
-            planned.problem(format!("{}: left out, it would break a promise: {violation}", decision.subject));
-            return;
-        }
-        if !(acts || self.explain || matches!(decision.verdict, Verdict::Blocked | Verdict::Report)) {
-            return;
-        }
-        each(PlanItem {
+        let notable = matches!(decision.verdict, Verdict::Blocked | Verdict::Report)
+            || protection_of(decision.verdict, &decision.reasons).is_some();
+        (acts || notable || self.explain).then(|| PlanItem {
             kind: kind.to_owned(),
             subject: decision.subject.clone(),
             verdict: decision.verdict,
@@ -355,46 +362,7 @@ impl Planning<'_> {
             holder: decision.holder.clone(),
             reasons: decision.reasons.clone(),
             decision: acts.then_some(decision),
-        });
-    }
-}
-
-/// What is remembered of subscribers, namespace by namespace: a snapshot has them all in one.
-struct Watched<'a> {
-    watch: Option<(&'a Watch, bool)>,
-    /// The present namespace, its memory, and how many problems there were before it.
-    group: Option<(String, ShardWatch, usize)>,
-    /// The one before it, whose memory is being written: to wait for the disk each time would take longer than to read.
-    writing: Option<JoinHandle<Result<Vec<Cleared>, Failure>>>,
-}
-
-impl Watched<'_> {
-    async fn see(&mut self, log: &mut SubscriberCandidate, now_ms: i64, problems: usize) -> Result<(), Failure> {
-        let Some((watch, record)) = self.watch else { return Ok(()) };
-        let group = group_of(&log.subject);
-        if self.group.as_ref().is_none_or(|(present, ..)| present != group) {
-            self.written().await?;
-            let next = watch.shard(group, record).await?;
-            let group = group.to_owned();
-            self.finish(problems);
-            self.group = Some((group, next, problems));
-        }
-        match &mut self.group {
-            Some((_, watch, _)) => watch.see(log, now_ms).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Begins to write what was seen of the present namespace.
-    fn finish(&mut self, problems: usize) {
-        if let Some((_, watch, before)) = self.group.take() {
-            self.writing = Some(tokio::spawn(watch.finish(problems == before)));
-        }
-    }
-
-    async fn written(&mut self) -> Result<(), Failure> {
-        let Some(writing) = self.writing.take() else { return Ok(()) };
-        writing.await.map_err(|e| Failure::new(Class::Bug, e))?.map(|_| ())
+        })
     }
 }
 
@@ -405,16 +373,6 @@ pub(crate) fn group_of_item(item: &PlanItem) -> &str {
         None if item.kind == "ledger" => "(no owner)",
         owner => group_of(owner.map_or(item.subject.as_str(), |owner| owner.as_ref())),
     }
-}
-
-/// The part of a name that groups go by: `tenant/namespace`, a region, or a stream.
-fn group_of(subject: &str) -> &str {
-    if let Some(stream) = subject.strip_prefix("jetstream://") {
-        return split_subscriber(subject).map_or(stream, |(log, _)| &log["jetstream://".len()..]);
-    }
-    let name = subject.split_once("://").map_or(subject, |(_, rest)| rest);
-    let ends: Vec<usize> = name.match_indices('/').map(|(at, _)| at).take(2).collect();
-    ends.last().map_or(name, |end| &name[..*end])
 }
 
 fn remembering(failure: Failure) -> TargetError {

@@ -367,6 +367,33 @@ impl Scans {
         }
     }
 
+    /// Stores the warnings of a target's latest scan, as many as fit into one document.
+    pub(crate) async fn set_warnings(
+        &self,
+        target: &str,
+        scan: Uuid,
+        mut warnings: Vec<String>,
+    ) -> Result<(), Failure> {
+        if warnings.is_empty() {
+            return Ok(());
+        }
+        let (all, mut bytes) = (warnings.len(), 0);
+        warnings.retain(|warning| {
+            bytes += warning.len();
+            bytes < trimtab_bus::MAX_VALUE_BYTES / 4
+        });
+        if warnings.len() < all {
+            warnings.push(format!("{} more warnings are in the scanner's log", all - warnings.len()));
+        }
+        self.change(&warnings_key(target), |stored: &mut (Uuid, Vec<String>)| *stored = (scan, warnings.clone())).await
+    }
+
+    /// The warnings of a scan, until a later scan of the target replaces them.
+    pub(crate) async fn warnings(&self, target: &str, scan: Uuid) -> Result<Vec<String>, Failure> {
+        let stored = self.get::<(Uuid, Vec<String>)>(&warnings_key(target)).await?;
+        Ok(stored.filter(|((of, _), _)| *of == scan).map(|((_, warnings), _)| warnings).unwrap_or_default())
+    }
+
     /// Topics that the last complete scan of a scope saw.
     ///
     /// # Errors
@@ -670,6 +697,10 @@ fn tally_of(scan: Uuid) -> String {
     format!("tally/{scan}/")
 }
 
+fn warnings_key(target: &str) -> String {
+    format!("last/warnings/{target}")
+}
+
 fn last_key(target: &str, scope: &Scope) -> String {
     let scope = serde_json::to_string(scope).unwrap_or_default();
     format!("last/{}", key_of(target, &scope))
@@ -716,8 +747,9 @@ pub fn shrunk(report: &ScanReport, last_topics: Option<u64>, caps: &Caps) -> Opt
     })
 }
 
+/// At most 1: several actions can concern the same topic and the same bytes.
 fn share(part: u64, of: u64) -> f64 {
-    if of == 0 { 0.0 } else { part as f64 / of as f64 }
+    if of == 0 { 0.0 } else { part.min(of) as f64 / of as f64 }
 }
 
 fn percent(share: f64) -> String {

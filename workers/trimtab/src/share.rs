@@ -256,6 +256,11 @@ impl Share {
         some && Instant::now() < state.until
     }
 
+    /// How long ago the quota expired without being renewed.
+    pub(crate) fn expired_for(&self) -> Duration {
+        Instant::now().saturating_duration_since(self.state().until)
+    }
+
     /// What it could use, as far as the time since the last word tells: all, if somebody waits, and else twice what was used, in steps,
     /// so that shares do not change all the time.
     fn wants(&self) -> Wants {

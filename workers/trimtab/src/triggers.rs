@@ -8,13 +8,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_bus::Bus;
 use trimtab_events::{Event, ScanRequest, Scope, Trace, Trigger};
-use trimtab_targets::Class;
+use trimtab_targets::{Class, TargetError};
 use uuid::Uuid;
 
 use crate::clock::{Clock, timestamp};
 use crate::scans::Scans;
 use crate::worker::Failure;
 use crate::workers::source;
+
+/// Validates a scope with the names of one target.
+pub(crate) type ScopeCheck = Arc<dyn Fn(&Scope) -> Result<(), TargetError> + Send + Sync>;
 
 /// Asks for scans of one target.
 #[derive(Clone)]
@@ -24,13 +27,26 @@ pub struct Triggers {
     clock: Clock,
     source: String,
     ids: Arc<dyn Fn() -> Uuid + Send + Sync>,
+    check_scope: ScopeCheck,
 }
 
 impl Triggers {
     /// Asks over this bus.
     pub fn new(bus: Arc<dyn Bus>, target: &str, clock: Clock, instance: &str) -> Triggers {
         let (source, ids) = (source("trigger", instance), Arc::new(Uuid::now_v7));
-        Triggers { bus, target: target.to_owned(), clock, source, ids }
+        Triggers {
+            bus,
+            target: target.to_owned(),
+            clock,
+            source,
+            ids,
+            check_scope: Arc::new(trimtab_targets::pulsar::check_scope),
+        }
+    }
+
+    /// Validates scopes with `check_scope` instead of as Pulsar's.
+    pub(crate) fn with_scope_check(self, check_scope: ScopeCheck) -> Triggers {
+        Triggers { check_scope, ..self }
     }
 
     /// The same, with scans named by `ids`: none may come twice.
@@ -44,7 +60,7 @@ impl Triggers {
     /// When the scope is not valid, or the request could not be stored.
     pub async fn scan(&self, scope: Scope, trigger: Trigger) -> Result<Uuid, Failure> {
         // Whoever asks is told now; a scanner could only make it a dead letter.
-        trimtab_targets::pulsar::check_scope(&scope)?;
+        (self.check_scope)(&scope)?;
         let id = (self.ids)();
         info!(scan = %id, %scope, ?trigger, "a scan is asked for");
         let body = ScanRequest { id, target: self.target.clone(), scope, trigger };
@@ -139,6 +155,9 @@ fn scope_of_labels(labels: &std::collections::BTreeMap<String, String>) -> Optio
         |names: &[&str]| names.iter().find_map(|name| labels.get(*name)).filter(|value| !value.is_empty()).cloned();
     if let Some(topic) = label(&["topic", "pulsar_topic"]).filter(|topic| topic.matches('/').count() >= 2) {
         return Some(Scope { topic: Some(topic), ..Scope::default() });
+    }
+    if let (Some(account), Some(stream)) = (label(&["account"]), label(&["stream_name"])) {
+        return Some(Scope { topic: Some(format!("{account}/{stream}")), ..Scope::default() });
     }
     let namespace = label(&["namespace", "pulsar_namespace"]);
     let tenant = label(&["tenant", "pulsar_tenant"]);

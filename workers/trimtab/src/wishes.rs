@@ -1,64 +1,112 @@
-//! Wishes to be left alone.
+//! Validates, audits and stores changes to protections, for the command line, the webhook and the console.
 
 use std::sync::Arc;
 
-use trimtab_events::{OrphanCandidate, Protection, split_subscriber};
+use trimtab_events::Protection;
+use trimtab_events::names::Pattern;
 use trimtab_targets::Class;
-use trimtab_targets::pulsar::TopicName;
 
-use crate::activity::Activity;
+use crate::activity::{Activity, Stored};
+use crate::clock::Clock;
 use crate::journal::{Entry, Journal, RecordKind};
 use crate::worker::Failure;
 
-/// Notes wishes to be left alone, in the record and in the store.
+/// Every action reads all protections, so they must stay small.
+const MAX_FIELD_BYTES: usize = 4096;
+
+/// Adds and removes protections.
 #[derive(Clone)]
 pub struct Wishes {
     activity: Activity,
     journal: Arc<Journal>,
 }
 
+fn invalid(message: impl std::fmt::Display) -> Failure {
+    Failure::new(Class::Invalid, message)
+}
+
 impl Wishes {
-    /// Notes them here.
+    /// Uses this store and audit log.
     pub fn new(activity: Activity, journal: Arc<Journal>) -> Wishes {
         Wishes { activity, journal }
     }
 
-    /// Notes a wish, or takes it back. It is in the record before it counts.
+    /// Adds or removes a protection. The audit log is written first.
     ///
     /// # Errors
-    /// When it names nobody or nothing, when there is nothing to take back, or when the record or the store cannot be written.
-    pub async fn note(&self, wish: &Protection, remove: bool) -> Result<(), Failure> {
-        let invalid = |why: &str| Err(Failure::new(Class::Invalid, format!("protecting {:?}: {why}", wish.subject)));
-        if wish.by.trim().is_empty() {
-            return invalid("say who asks for it");
+    /// If the name is malformed, the owner is missing, the change would shorten another owner's protection, there is
+    /// nothing to remove, or the audit log or the store fails.
+    pub async fn note(&self, protection: &Protection, remove: bool) -> Result<(), Failure> {
+        if !remove && protection.subject.len().max(protection.by.len()) > MAX_FIELD_BYTES {
+            return Err(invalid(format!(
+                "the subject or owner of the protection is too long; use at most {MAX_FIELD_BYTES} bytes"
+            )));
         }
-        if !wish.subject.contains("://") {
-            return invalid(
-                "it is not a name as plans and records have it, such as persistent://tenant/namespace/topic",
-            );
+        if protection.by.trim().is_empty() {
+            return Err(invalid(format!("the protection of {:?} has no owner; set `by`", protection.subject)));
         }
-        if wish.subject.contains("?subscription=") && split_subscriber(&wish.subject).is_none() {
-            return invalid("the subscription's name is not percent-encoded as plans and records have it");
+        if remove { self.remove(protection).await } else { self.add(protection).await }
+    }
+
+    async fn add(&self, new: &Protection) -> Result<(), Failure> {
+        Pattern::parse_strict(&new.subject).map_err(invalid)?;
+        let end = |protection: &Protection| protection.until_ms.unwrap_or(i64::MAX);
+        let same =
+            |stored: &Stored| stored.target == self.activity.target() && stored.protection.subject == new.subject;
+        if let Some(Stored { protection: old, .. }) = self.activity.all_protections().await?.into_iter().find(same) {
+            // An end in the past is usually a mistyped year.
+            if end(&old) > end(new) && (old.by != new.by || end(new) <= Clock::system().now_ms()) {
+                return Err(invalid(format!(
+                    "{:?} is already protected for longer by {:?}; check the end date, or remove that protection first",
+                    old.subject, old.by
+                )));
+            }
+            // The first owner keeps the entry.
+            if end(&old) == end(new) {
+                return self.audit(new, false).await;
+            }
         }
+        self.audit(new, false).await?;
+        self.activity.protect(new).await
+    }
+
+    /// Removes one protection: the closest match among the spellings of the name.
+    async fn remove(&self, request: &Protection) -> Result<(), Failure> {
+        let (subject, target) = (&request.subject, self.activity.target());
+        let name = Pattern::parse_lenient(subject);
+        let mut found = self.activity.all_protections().await?;
+        found.retain(|one| Pattern::parse_lenient(&one.protection.subject).is_same_name(&name));
+        found.sort_by_key(|one| {
+            (
+                one.target != target,
+                !one.has_default_target(),
+                one.protection.subject != *subject,
+                one.protection.by != request.by,
+            )
+        });
+        let Some(stored) = found.first() else {
+            return Err(invalid(format!("no protection exists for {subject:?}; see `trimtab protect --list`")));
+        };
+        if stored.target != target && !stored.has_default_target() {
+            let owner = &stored.target;
+            return Err(invalid(format!(
+                "the protection of {subject:?} belongs to target {owner}; use that target's --config"
+            )));
+        }
+        let subject = &stored.protection.subject;
+        self.audit(&Protection { subject: subject.clone(), ..request.clone() }, true).await?;
+        self.activity.for_target(&stored.target).unprotect(subject).await.map(drop)
+    }
+
+    async fn audit(&self, protection: &Protection, remove: bool) -> Result<(), Failure> {
         let entry = Entry {
             kind: RecordKind::Protect,
-            id: self.activity.name(&wish.subject),
-            subject: wish.subject.clone(),
+            id: self.activity.name(&protection.subject),
+            subject: protection.subject.clone(),
             trace_id: String::new(),
-            body: serde_json::json!({ "by": wish.by, "until_ms": wish.until_ms, "remove": remove }),
+            body: serde_json::json!({ "by": protection.by, "until_ms": protection.until_ms, "remove": remove }),
         };
         self.journal.write(entry).await?;
-        match remove {
-            false => self.activity.protect(wish).await,
-            true if self.activity.unprotect(&wish.subject).await? => Ok(()),
-            true => invalid("nobody has asked to leave it alone"),
-        }
+        Ok(())
     }
-}
-
-/// The names under which somebody may have asked to leave a ledger alone: its topic, the partitioned topic, itself.
-pub(crate) fn wishes_about(ledger: &OrphanCandidate) -> Vec<String> {
-    let topic = ledger.owner().map(|owner| owner.topic.clone());
-    let base = topic.as_deref().and_then(TopicName::of_subject).map(|name| name.base_subject());
-    topic.into_iter().chain(base).chain([ledger.subject.clone()]).collect()
 }

@@ -5,6 +5,8 @@
 //! Whatever waits for several things looks at them in one order (`biased`), here and in the bus inside one process: a simulation that runs
 //! these on a virtual clock can be repeated step by step.
 
+mod failures;
+
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,6 +21,7 @@ use trimtab_bus::{Bus, BusError, Delivery, Published, Role};
 use trimtab_events::{Body, Event, Invalid};
 use trimtab_targets::{Class, TargetError};
 
+use self::failures::FailureCounts;
 use crate::journal::JournalError;
 use crate::metrics::Metrics;
 use crate::retry::Delays;
@@ -88,12 +91,20 @@ impl From<Invalid> for Failure {
 #[derive(Clone)]
 pub struct Out {
     bus: Arc<dyn Bus>,
+    /// If set, notices go straight to this worker and nothing is published.
+    audit: Option<Arc<dyn Worker>>,
 }
 
 impl Out {
     /// Outputs to this bus.
     pub fn new(bus: Arc<dyn Bus>) -> Out {
-        Out { bus }
+        Out { bus, audit: None }
+    }
+
+    /// For a command that exits after its actions: delivers each notice to `audit` before the action continues. Outcomes
+    /// are not published, since the executor has written them to the audit log and no other process trusts its key.
+    pub(crate) fn delivering_to(self, audit: Arc<dyn Worker>) -> Out {
+        Out { audit: Some(audit), ..self }
     }
 
     /// Publishes an event; it is stored when this returns.
@@ -101,7 +112,11 @@ impl Out {
     /// # Errors
     /// When it could not be stored.
     pub async fn emit(&self, event: &Event) -> Result<Published, Failure> {
-        Ok(self.bus.publish(event).await?)
+        let Some(audit) = &self.audit else { return Ok(self.bus.publish(event).await?) };
+        if let notice @ Body::Notice(_) = event.body()? {
+            audit.handle(event, notice, self).await?;
+        }
+        Ok(Published::Stored)
     }
 
     /// Publishes several events that do not depend on each other; all are stored when this returns.
@@ -142,7 +157,7 @@ pub trait Worker: Send + Sync + 'static {
 pub struct LoopOptions {
     /// Events handled at once.
     pub at_once: usize,
-    /// Tries before an event that keeps failing is given up.
+    /// Failures in this process after which an event is dead-lettered. Deferrals do not count.
     pub tries: u64,
     /// How often the bus is told that an event is still being handled.
     pub working_every: Duration,
@@ -180,6 +195,7 @@ pub async fn run(
     let cut_off = CancellationToken::new();
     let idle = Arc::new(Idle::new());
     let asking = Arc::default();
+    let failures = Arc::default();
     for number in 0..options.at_once.max(1) {
         let taker = Taker {
             number,
@@ -192,6 +208,7 @@ pub async fn run(
             cut_off: cut_off.clone(),
             idle: idle.clone(),
             asking: Arc::clone(&asking),
+            failures: Arc::clone(&failures),
         };
         takers.spawn(taker.run());
     }
@@ -283,6 +300,7 @@ struct Taker {
     idle: Arc<Idle>,
     /// Held by the one taker that keeps asking a worker that is not ready: an answer may cost a call to the store.
     asking: Arc<tokio::sync::Mutex<()>>,
+    failures: Arc<FailureCounts>,
 }
 
 impl Taker {
@@ -306,6 +324,7 @@ impl Taker {
                         continue;
                     }
                     let one = One {
+                        failures: self.failures.clone(),
                         worker: self.worker.clone(),
                         out: self.out.clone(),
                         options: self.options.clone(),
@@ -352,6 +371,7 @@ impl Taker {
 
 /// One event on its way.
 struct One {
+    failures: Arc<FailureCounts>,
     worker: Arc<dyn Worker>,
     out: Out,
     options: LoopOptions,
@@ -371,7 +391,7 @@ impl One {
                 Ok(body) => {
                     span = process_span(role, &event, tries);
                     let handled = self.work(&event, body, settle.as_ref()).instrument(span.clone()).await;
-                    self.settle(handled, &event, tries, settle).instrument(span.clone()).await
+                    self.settle(handled, &event, settle).instrument(span.clone()).await
                 }
             },
         };
@@ -407,9 +427,9 @@ impl One {
         &self,
         handled: Result<(), Failure>,
         event: &Event,
-        tries: u64,
         settle: Box<dyn trimtab_bus::Settle>,
     ) -> (&'static str, Result<(), BusError>) {
+        let tries = self.failures.record(event, &handled, self.options.tries);
         match handled {
             Ok(()) => ("done", settle.done().await),
             Err(Failure::Later { after, why }) => {

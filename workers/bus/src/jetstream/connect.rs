@@ -153,6 +153,7 @@ impl Health {
                     }
                 }
             }
+            async_nats::Event::Closed => tracing::debug!("the connection to NATS is closed"),
             other => tracing::warn!(event = %other, "the connection to NATS changed"),
         }
     }

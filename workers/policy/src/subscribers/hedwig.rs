@@ -4,16 +4,16 @@ use trimtab_events::{
     Consume, Evidence, HedwigRange, HedwigTopic, Holder, Position, Stale, SubscriberCandidate, Verdict,
 };
 
-use super::{Candidate, Judged, Prediction, grace_of, settle, stale};
+use super::{Candidate, Judged, Prediction, grace_of, limits, settle, stale};
 use crate::config::Action;
-use crate::decide::{Context, Policy};
+use crate::decide::Context;
 use crate::rules::exclude::{Ruled, UNKNOWN, reason};
 
 /// The order of the tests is that of the spec: the first that speaks ends the matter.
 pub(super) fn judge(
     log: &SubscriberCandidate,
     topic: &HedwigTopic,
-    policy: &Policy,
+    settings: &stale::Settings<'_>,
     context: &Context<'_>,
 ) -> Vec<Judged> {
     let all = |ruled: Ruled| log.subscribers.iter().map(|_| Judged::from(ruled.clone())).collect();
@@ -49,7 +49,7 @@ pub(super) fn judge(
             if ranges.is_empty() {
                 return Err((Verdict::Nothing, reason("no-ledgers", "the topic has no ranges of messages")));
             }
-            let rule = stale::touchable(log, subscriber, policy, context)?;
+            let rule = stale::touchable(log, index, settings, context)?;
             let stale = stale::stale(subscriber, None, rule, context)?;
             if rule.is_some_and(|rule| rule.action == Action::Delete) {
                 let says = "a hub deletes a subscriber whether it is online or not, so it is never asked to; use action = \"reclaim\"";
@@ -73,6 +73,9 @@ pub(super) fn judge(
                     topic.consume_interval
                 );
                 return Err((Verdict::Nothing, reason("gap-below-interval", says)));
+            }
+            if let Some(rule) = rule.filter(|rule| rule.retains()) {
+                limits::hedwig(topic, rule, context.now_ms)?;
             }
             let from = Position { ledger: ledger_of(ranges, consumed), entry: consumed };
             let consume = Consume {

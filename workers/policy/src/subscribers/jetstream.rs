@@ -12,9 +12,9 @@ use trimtab_events::{
 };
 
 use super::filters::{covers, overlap};
-use super::{Judged, grace_of, notice, stale};
+use super::{Judged, grace_of, limits, notice, stale};
 use crate::config::{Action, Rule, Trust};
-use crate::decide::{Context, Policy};
+use crate::decide::Context;
 use crate::rules::exclude::{Ruled, UNKNOWN, reason};
 
 /// How many consumers of one stream are acted on at once. Each decision names all those that it counts on.
@@ -23,7 +23,7 @@ const AT_ONCE: usize = 64;
 pub(super) fn judge(
     log: &SubscriberCandidate,
     stream: &JetStreamStream,
-    policy: &Policy,
+    settings: &stale::Settings<'_>,
     context: &Context<'_>,
 ) -> Vec<Judged> {
     if let Some(ruled) = whole(log, stream) {
@@ -32,7 +32,7 @@ pub(super) fn judge(
     let mut judged: Vec<Option<Judged>> = log.subscribers.iter().map(|_| None).collect();
     let mut found = Vec::new();
     for (index, consumer) in stream.consumers.iter().enumerate() {
-        match one(log, index, consumer, stream, policy, context) {
+        match one(log, index, consumer, stream, settings, context) {
             Ok(idle) => found.push(idle),
             Err(ruled) => judged[index] = Some(ruled.into()),
         }
@@ -167,6 +167,8 @@ struct Idle<'a> {
     consumer: &'a JetStreamConsumer,
     rule: Option<&'a Rule>,
     means: Means,
+    /// The highest sequence that the rule's `retention` and `size` allow it to pass.
+    bound: u64,
     /// Why nothing is done about it but saying so.
     only_told: Option<String>,
     stale: Stale,
@@ -179,7 +181,7 @@ fn one<'a>(
     index: usize,
     consumer: &'a Evidence<JetStreamConsumer>,
     stream: &JetStreamStream,
-    policy: &'a Policy,
+    settings: &'a stale::Settings<'_>,
     context: &Context<'_>,
 ) -> Result<Idle<'a>, Ruled> {
     let subscriber = &log.subscribers[index];
@@ -190,7 +192,7 @@ fn one<'a>(
             return Err((Verdict::Skip, reason(UNKNOWN, format!("its state is not known: {why}"))));
         }
     };
-    let rule = stale::touchable(log, subscriber, policy, context)?;
+    let rule = stale::touchable(log, index, settings, context)?;
     let keep = |rule: &'static str, says: String| Err((Verdict::Keep, reason(rule, says)));
     if let Some(label) = &consumer.keep {
         return keep("protected", format!("its label says trimtab.keep = {label:?}"));
@@ -217,6 +219,10 @@ fn one<'a>(
         return keep("activity", says.into());
     }
     let found = stale::stale(subscriber, None, rule, context)?;
+    let bound = match rule.filter(|rule| rule.retains()) {
+        Some(rule) => limits::jetstream(stream, consumer.floor, rule)?,
+        None => u64::MAX,
+    };
     let means = match rule.map(|rule| rule.action) {
         Some(Action::Delete) => Means::Delete,
         _ if consumer.deliver.movable() && stream.can_reset => Means::Reset,
@@ -224,7 +230,17 @@ fn one<'a>(
     };
     let stale = Stale { subscription: subscriber.name.clone(), progress: found.progress, history: found.history };
     let only_told = only_told(found.rule, means, stream);
-    Ok(Idle { index, name: &subscriber.name, consumer, rule: found.rule, means, only_told, stale, why: found.why })
+    Ok(Idle {
+        index,
+        name: &subscriber.name,
+        consumer,
+        rule: found.rule,
+        means,
+        bound,
+        only_told,
+        stale,
+        why: found.why,
+    })
 }
 
 /// Why nothing may be done about a stale consumer, if so.
@@ -478,7 +494,10 @@ impl<'a> Case<'a> {
         let idling = idling.map(|other| Other::of(other.name, other.consumer, other.only_told.is_none()));
         let staying: Vec<Other<'_>> = idling.chain(self.others.iter().copied()).collect();
         let filters = &idle.consumer.filters;
-        let end = self.stream.last.min(self.stream.until.unwrap_or(u64::MAX));
+        // A purge also removes the messages of the other stale consumers.
+        let affected = moved.iter().filter(|_| idle.means == Means::Purge);
+        let bound = affected.map(|other| other.bound).fold(idle.bound, u64::min);
+        let end = self.stream.last.min(self.stream.until.unwrap_or(u64::MAX)).min(bound);
         let (mut to, mut reach, mut in_hand) = (end, end, 0_u64);
         let mut lowest: Option<(u64, &Other<'_>)> = None;
         for other in &staying {

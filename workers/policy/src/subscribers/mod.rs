@@ -6,6 +6,7 @@ mod check;
 mod filters;
 mod hedwig;
 mod jetstream;
+mod limits;
 mod pulsar;
 mod stale;
 mod ttl;
@@ -18,16 +19,18 @@ use trimtab_events::{
 pub use check::check_subscriber;
 
 use crate::config::{Action, GRACE_S, Rule};
-use crate::decide::{Context, Policy};
+use crate::decide::Context;
+use crate::policy::Policy;
 use crate::rules::exclude::{Ruled, reason};
 
 /// Decides about every subscriber of a log, in their order, and then about the log itself where a rule says something of it. The same
 /// input gives the same answer.
 pub fn decide_subscribers(log: &SubscriberCandidate, policy: &Policy, context: &Context<'_>) -> Vec<Decision> {
+    let settings = stale::Settings::of(log, policy, context);
     let judged = match &log.log {
-        Log::Pulsar(topic) => pulsar::judge(log, topic, policy, context),
-        Log::Hedwig(topic) => hedwig::judge(log, topic, policy, context),
-        Log::JetStream(stream) => jetstream::judge(log, stream, policy, context),
+        Log::Pulsar(topic) => pulsar::judge(log, topic, &settings, policy, context),
+        Log::Hedwig(topic) => hedwig::judge(log, topic, &settings, context),
+        Log::JetStream(stream) => jetstream::judge(log, stream, &settings, context),
     };
     let decided = |subject: String, seen: Seen, judged: Judged| {
         let Judged { verdict, reasons, consume, ledgers, bytes, holder } = judged;

@@ -6,15 +6,18 @@ use trimtab_events::{
     SubscriberCandidate, Verdict,
 };
 
-use super::{Candidate, Judged, Prediction, grace_of, settle, stale};
+use super::{Candidate, Judged, Prediction, grace_of, limits, settle, stale};
 use crate::config::Action;
-use crate::decide::{Context, Policy};
+use crate::decide::Context;
+use crate::pinned::check_safe_to_load;
+use crate::policy::Policy;
 use crate::rules::exclude::{self, Ruled, UNKNOWN, reason};
 use crate::rules::retention::{self, AfterLoad};
 
 pub(super) fn judge(
     log: &SubscriberCandidate,
     topic: &LedgerCandidate,
+    settings: &stale::Settings<'_>,
     policy: &Policy,
     context: &Context<'_>,
 ) -> Vec<Judged> {
@@ -23,6 +26,9 @@ pub(super) fn judge(
         Ok(found) => found,
         Err(ruled) => return all(ruled),
     };
+    if let Some(reason) = policy.protected(context.target, topic, context.now_ms) {
+        return all((Verdict::Keep, reason));
+    }
     let cursors = match &topic.cursors {
         Evidence::Present(cursors) => cursors.as_slice(),
         Evidence::Absent => &[],
@@ -33,13 +39,17 @@ pub(super) fn judge(
     let mut judged: Vec<Option<Judged>> = log.subscribers.iter().map(|_| None).collect();
     let mut found = Vec::new();
     for (index, subscriber) in log.subscribers.iter().enumerate() {
-        let one = stale::touchable(log, subscriber, policy, context).and_then(|rule| {
+        let one = stale::touchable(log, index, settings, context).and_then(|rule| {
             let cursor = cursors.iter().find(|cursor| cursor.name == subscriber.name);
             let position = position_of(cursor)?;
-            let (to, messages) = behind(list, position)?;
+            let (mut to, mut messages) = behind(list, position)?;
             exclude::unread(&topic.partition)?;
             let level = policies.subscription_expiration_minutes.map(|setting| setting.level);
             let stale = stale::stale(subscriber, level, rule, context)?;
+            if let Some(rule) = rule.filter(|rule| rule.retains()) {
+                let first_kept = limits::pulsar(topic, list, rule, context.now_ms)?;
+                (to, messages) = behind(&list[..=first_kept], position).map_err(|_| limits::retained(rule, ""))?;
+            }
             let consume = Consume {
                 log: log.subject.clone(),
                 subscription: subscriber.name.clone(),
@@ -60,7 +70,14 @@ pub(super) fn judge(
             Err(ruled) => judged[index] = Some(ruled.into()),
         }
     }
-    let predict = |moved: &[&Candidate<'_>]| prediction(topic, list, policies, cursors, moved, context.now_ms);
+    let predict = |moved: &[&Candidate<'_>]| {
+        let predicted = prediction(topic, list, policies, cursors, moved, context.now_ms);
+        let names: Vec<&str> = moved.iter().map(|one| one.consume.subscription.as_str()).collect();
+        match predicted.because.is_none().then(|| check_safe_to_load(topic, &names, policy, context)) {
+            Some(Err(ruled)) => nothing(ruled, None),
+            _ => predicted,
+        }
+    };
     settle(log, &mut judged, found, context, &predict);
     let lost = || Judged::from((Verdict::Skip, reason(UNKNOWN, "it was not judged: kept")));
     judged.into_iter().map(|one| one.unwrap_or_else(lost)).collect()

@@ -1,11 +1,15 @@
 //! Whether one subscriber is stale: nothing of it has changed for longer than the limit, as far as we saw ourselves.
 
+use std::borrow::Cow;
+
 use trimtab_events::{
     Evidence, History, Level, Log, Partition, Reason, Subscriber, SubscriberCandidate, SubscriberClass, Verdict,
 };
 
-use crate::config::{Action, Rule, SIGHTINGS, Trust, names_of};
-use crate::decide::{Context, Policy};
+use crate::config::{Rule, SIGHTINGS, Trust};
+use crate::decide::Context;
+use crate::policy::Policy;
+use crate::protections::{Holds, PROTECTED, is_active, kept_by};
 use crate::rules::exclude::{Ruled, UNKNOWN, reason};
 
 /// The name of the rule that finds a subscriber stale.
@@ -19,16 +23,32 @@ pub(super) struct Found<'a> {
     pub(super) why: Reason,
 }
 
+/// The protections of a log and the effective rule of each subscriber.
+pub(super) struct Settings<'a> {
+    holds: Holds<'a>,
+    rules: Vec<Option<Cow<'a, Rule>>>,
+}
+
+impl<'a> Settings<'a> {
+    pub(super) fn of(log: &SubscriberCandidate, policy: &'a Policy, context: &Context<'_>) -> Settings<'a> {
+        let partition = is_partition(&log.log);
+        let rule = |one: &Subscriber| policy.effective_rule(context.target, &log.subject, partition, Some(&one.name));
+        let holds = policy.log_holds(context.target, log, context.now_ms);
+        Settings { holds, rules: log.subscribers.iter().map(rule).collect() }
+    }
+}
+
 /// Why a subscriber is not to be touched, whatever it holds: it is somebody else's, protected, or it cannot be seen.
 ///
 /// # Errors
 /// The verdict that ends the matter.
 pub(super) fn touchable<'a>(
     log: &SubscriberCandidate,
-    subscriber: &Subscriber,
-    policy: &'a Policy,
+    index: usize,
+    settings: &'a Settings<'_>,
     context: &Context<'_>,
 ) -> Result<Option<&'a Rule>, Ruled> {
+    let subscriber = &log.subscribers[index];
     match subscriber.class {
         SubscriberClass::User => {}
         SubscriberClass::System => {
@@ -39,28 +59,15 @@ pub(super) fn touchable<'a>(
             return Err((Verdict::Skip, reason("protected", says)));
         }
     }
-    let partition = is_partition(&log.log);
-    let (name, base) = names_of(&log.subject, partition);
-    if let Some(glob) = policy.protecting(&[name, base]) {
-        return Err((Verdict::Keep, reason("protected", format!("protected by the pattern {glob:?}"))));
+    let annotated = || {
+        let protection = subscriber.protected.as_ref().filter(|one| is_active(one.until_ms, context.now_ms))?;
+        Some(reason(PROTECTED, format!("protected by {}", protection.by.escape_debug())))
+    };
+    let rule = settings.rules[index].as_deref();
+    match settings.holds.reason(Some(&subscriber.name)).or_else(annotated).or_else(|| kept_by(rule)) {
+        Some(reason) => Err((Verdict::Keep, reason)),
+        None => Ok(rule),
     }
-    if let Some(wish) = subscriber.protected.as_ref().filter(|p| p.until_ms.is_none_or(|until| context.now_ms < until))
-    {
-        return Err((Verdict::Keep, reason("protected", format!("{} asked to leave it alone", wish.by))));
-    }
-    let rule = policy.rule_for_subscriber(context.target, &log.subject, partition, &subscriber.name);
-    if let Some(rule) = rule {
-        if let Some(protect) = rule.protect.as_ref().filter(|p| p.until_ms.is_none_or(|until| context.now_ms < until)) {
-            return Err((
-                Verdict::Keep,
-                reason("protected", format!("rule {} protects it for {}", rule.name, protect.by)),
-            ));
-        }
-        if rule.action == Action::Keep {
-            return Err((Verdict::Keep, reason("rule", format!("rule {} keeps it", rule.name))));
-        }
-    }
-    Ok(rule)
 }
 
 fn is_partition(log: &Log) -> bool {
@@ -119,10 +126,10 @@ pub(super) fn stale<'a>(
     let now = context.now_ms;
     let (history, basis) = match trust {
         Trust::History => {
-            let Some(history) = subscriber.history else {
+            let wanted = rule.and_then(|rule| rule.sightings).unwrap_or(SIGHTINGS);
+            let Some(history) = subscriber.history.filter(|history| history.sightings >= wanted.min(2)) else {
                 return keep("activity", "seen for the first time: nothing is known of its activity".into());
             };
-            let wanted = rule.and_then(|rule| rule.sightings).unwrap_or(SIGHTINGS);
             if history.sightings < wanted {
                 let says = format!("seen unchanged by {} scans, {wanted} are wanted", history.sightings);
                 return keep("activity", says);

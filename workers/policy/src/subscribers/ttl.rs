@@ -5,9 +5,11 @@ use trimtab_events::{
     Consume, Evidence, JetStreamStream, Position, Seen, StreamOwner, StreamRetention, SubscriberCandidate, Verdict,
 };
 
-use super::Judged;
+use super::{Judged, limits};
 use crate::config::{Action, Rule};
-use crate::decide::{Context, Policy};
+use crate::decide::Context;
+use crate::policy::Policy;
+use crate::protections::kept_by;
 use crate::rules::exclude::{Ruled, UNKNOWN, reason};
 
 /// Version of a stream: it changes with its beginning.
@@ -27,9 +29,9 @@ pub(super) fn judge(
     policy: &Policy,
     context: &Context<'_>,
 ) -> Option<Judged> {
-    let rule = policy.rule_for(context.target, &log.subject, false)?;
+    let rule = policy.effective_rule(context.target, &log.subject, false, None)?;
     let ttl_s = policy.ages_out(context.target, &log.subject)?;
-    Some(purge(log, stream, policy, rule, ttl_s, context).unwrap_or_else(Judged::from))
+    Some(purge(log, stream, policy, &rule, ttl_s, context).unwrap_or_else(Judged::from))
 }
 
 fn purge(
@@ -48,7 +50,8 @@ fn purge(
     if let Some(label) = &stream.keep {
         return keep("protected", format!("the stream's label says trimtab.keep = {label:?}"));
     }
-    if let Some(reason) = policy.keeps(context.target, &log.subject, context.now_ms) {
+    let protection = policy.protection(context.target, &log.subject, None, context.now_ms);
+    if let Some(reason) = protection.or_else(|| kept_by(Some(rule))) {
         return Err((Verdict::Keep, reason));
     }
     match stream.retention {
@@ -87,11 +90,7 @@ fn purge(
         return skip(UNKNOWN, "not every consumer is known: kept");
     }
     to = stream.rest.iter().filter_map(|rest| rest.floor).fold(to, u64::min);
-    if let Some(size) = rule.retention_bytes {
-        // How large the rest is nobody says, only that no message is larger than so much.
-        let may_go = stream.bytes.saturating_sub(size.unsigned_abs()) / stream.largest.max(1);
-        to = to.min(begin.saturating_add(may_go));
-    }
+    to = to.min(limits::size_bound(stream, rule));
     if old <= begin {
         return Err((Verdict::Nothing, reason("ttl", format!("nothing in it is older than {} s", aged.age_s))));
     }

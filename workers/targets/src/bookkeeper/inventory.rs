@@ -15,6 +15,7 @@ use super::referrers::Others;
 use super::scan::{Surveyed, survey};
 use super::snapshot::survey_snapshot;
 use crate::error::{Class, Result, TargetError};
+use crate::filter::FilterMatches;
 use crate::finding::{Finding, ZK_RIGHTS};
 use crate::pulsar::{ScopeFilter, TopicName, cluster_identity};
 use crate::snapshot::{Batches, Header, header, items};
@@ -43,6 +44,7 @@ impl Default for LedgerOptions {
 
 /// The ledgers of a live cluster.
 pub struct LedgerInventory {
+    matches: FilterMatches,
     zk: Zk,
     again: Zk,
     options: LedgerOptions,
@@ -51,7 +53,7 @@ pub struct LedgerInventory {
 impl LedgerInventory {
     /// Over a reader for scans, and another one, with sessions of its own, for the look before an act.
     pub fn new(zk: Zk, again: Zk, options: LedgerOptions) -> LedgerInventory {
-        LedgerInventory { zk, again, options }
+        LedgerInventory { zk, again, options, matches: FilterMatches::default() }
     }
 
     /// The reader that looks again, which also acts.
@@ -84,8 +86,8 @@ fn in_scope(filter: Option<&ScopeFilter>, candidate: &OrphanCandidate) -> bool {
     name.is_some_and(|name| filter.shard(&name.namespace) && filter.topic(&name))
 }
 
-fn filter_of(scope: &Scope) -> Result<Option<ScopeFilter>> {
-    if scope.is_all() { Ok(None) } else { ScopeFilter::new(scope).map(Some) }
+fn filter_of(scope: &Scope, matches: &FilterMatches) -> Result<Option<ScopeFilter>> {
+    if scope.is_all() { Ok(None) } else { ScopeFilter::new(scope).map(|filter| Some(filter.recording(matches))) }
 }
 
 /// Hands over what a survey found, its report last.
@@ -109,17 +111,21 @@ fn hand_over(surveyed: Surveyed, filter: Option<&ScopeFilter>, sink: Batches<'_>
 }
 
 impl Inventory for LedgerInventory {
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        self.matches.of(scope)
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         cluster_identity(&self.again).boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
-        futures::future::ready(filter_of(scope).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
+        futures::future::ready(filter_of(scope, &self.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
     }
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let surveyed = async move {
-            let filter = filter_of(scope)?;
+            let filter = filter_of(scope, &self.matches)?;
             let surveyed = survey(&self.zk, &self.options.root, &self.options.others, now_ms()).await?;
             Ok::<_, TargetError>(items(move |sink| hand_over(surveyed, filter.as_ref(), sink)))
         };
@@ -184,6 +190,7 @@ fn id_of(subject: &str) -> Result<i64> {
 
 /// The ledgers of a snapshot file of the whole tree.
 pub struct LedgerSnapshot {
+    matches: FilterMatches,
     path: PathBuf,
     options: LedgerOptions,
     now_ms: i64,
@@ -199,7 +206,14 @@ impl LedgerSnapshot {
     pub fn open(path: &Path, options: LedgerOptions, at_ms: Option<i64>) -> Result<LedgerSnapshot> {
         let header = header(path)?;
         let now_ms = at_ms.or(header.taken_ms).unwrap_or_else(now_ms);
-        Ok(LedgerSnapshot { path: path.to_owned(), options, now_ms, header, lines: Arc::default() })
+        Ok(LedgerSnapshot {
+            path: path.to_owned(),
+            options,
+            now_ms,
+            header,
+            lines: Arc::default(),
+            matches: FilterMatches::default(),
+        })
     }
 
     /// What its first line says.
@@ -209,16 +223,20 @@ impl LedgerSnapshot {
 }
 
 impl Inventory for LedgerSnapshot {
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        self.matches.of(scope)
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         futures::future::ready(Ok(self.header.identity(&self.path))).boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
-        futures::future::ready(filter_of(scope).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
+        futures::future::ready(filter_of(scope, &self.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
     }
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
-        let filter = match filter_of(scope) {
+        let filter = match filter_of(scope, &self.matches) {
             Ok(filter) => filter,
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };

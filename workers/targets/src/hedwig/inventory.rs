@@ -13,6 +13,7 @@ use super::scope::TopicFilter;
 use super::topic::{self, PARTS, Settings, Topic, TopicSubscriber};
 use super::znodes::{self, HubAddress, ZK_MANAGER};
 use crate::error::{Class, Result, TargetError};
+use crate::filter::FilterMatches;
 use crate::finding::{Finding, ZK_RIGHTS};
 use crate::zk::Zk;
 use crate::{Inventory, Item, ReadsOf};
@@ -33,6 +34,7 @@ pub enum Release {
 
 /// The live inventory.
 pub struct HedwigInventory {
+    matches: FilterMatches,
     zk: Zk,
     settings: Settings,
     /// First names of topics, as listed when the scan began; they are in one node, so listing them for each shard would be in vain.
@@ -53,7 +55,7 @@ struct Registered(Mutex<HashMap<String, Option<i64>>>);
 impl HedwigInventory {
     /// An inventory over a reader.
     pub fn new(zk: Zk, settings: Settings) -> HedwigInventory {
-        HedwigInventory { zk, settings, first_names: Mutex::new(None) }
+        HedwigInventory { zk, settings, first_names: Mutex::new(None), matches: FilterMatches::default() }
     }
 
     /// Where the region is.
@@ -356,6 +358,10 @@ impl Walk {
 }
 
 impl Inventory for HedwigInventory {
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        self.matches.of(scope)
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         async move {
             // What made the region's node, and when: the same region under whatever address.
@@ -385,7 +391,7 @@ impl Inventory for HedwigInventory {
 
     fn scan<'a>(&'a self, shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let opened = async move {
-            let filter = TopicFilter::new(scope, &self.settings)?;
+            let filter = TopicFilter::new(scope, &self.settings)?.recording(&self.matches);
             let number = u64::from_str_radix(shard, 16).ok().filter(|number| *number < SHARDS).ok_or_else(|| {
                 let why = format!("shards are 00 to {:02x}", SHARDS - 1);
                 TargetError::new(Class::Invalid, format!("reading shard {shard:?}"), why)

@@ -18,6 +18,7 @@ pub mod znodes;
 pub use act::{ActOptions, Collection, HedwigAct, Move, Outcome, Visit, collection};
 pub use client::{AttachError, Attached, Ending, First, HubOptions, Hubs};
 pub use inventory::{HedwigInventory, Release};
+pub use scope::check_scope;
 pub use snapshot::HedwigSnapshot;
 pub use tls::Trust;
 pub use topic::{Ledgers, Owner, Settings, Topic, TopicSubscriber};

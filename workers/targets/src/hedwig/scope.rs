@@ -1,19 +1,26 @@
 //! Which topics a scope covers.
 
-use globset::GlobSet;
 use trimtab_events::Scope;
+use trimtab_events::names::Naming;
 
 use super::topic::Settings;
 use crate::error::{Class, Result, TargetError};
-use crate::globs::globs;
+use crate::filter::{FilterMatches, NameFilter};
+
+/// Validates a scope for a region.
+///
+/// # Errors
+/// If the scope names a tenant, a namespace or another region, or has a malformed pattern.
+pub fn check_scope(scope: &Scope, settings: &Settings) -> Result<()> {
+    TopicFilter::new(scope, settings).map(|_| ())
+}
 
 /// A scope that was found to be valid.
 #[derive(Debug, Clone)]
 pub(super) struct TopicFilter {
     region: String,
     topic: Option<String>,
-    include: Option<GlobSet>,
-    exclude: Option<GlobSet>,
+    filter: NameFilter,
 }
 
 impl TopicFilter {
@@ -30,23 +37,25 @@ impl TopicFilter {
             ));
         }
         let topic = scope.topic.as_deref().map(|subject| {
-            settings.topic_of(subject).map(str::to_owned).ok_or_else(|| {
+            let full = Naming::Hedwig.path(subject).map(|path| format!("{}{path}", Naming::Hedwig.scheme()));
+            full.and_then(|full| settings.topic_of(&full).map(str::to_owned)).ok_or_else(|| {
                 invalid(format!(
                     "{subject:?} is not a topic of this region; expected hedwig://{}/topic",
                     settings.region
                 ))
             })
         });
-        let set = |texts: &[String]| {
-            let set = globs(texts).map_err(invalid)?;
-            Ok::<_, TargetError>((!texts.is_empty()).then_some(set))
-        };
         Ok(TopicFilter {
             region: settings.region.clone(),
             topic: topic.transpose()?,
-            include: set(&scope.include)?,
-            exclude: set(&scope.exclude)?,
+            filter: NameFilter::new(scope).map_err(invalid)?,
         })
+    }
+
+    /// Records the inclusions and exclusions that match in `matches`.
+    pub(crate) fn recording(mut self, matches: &FilterMatches) -> Self {
+        self.filter.matches = matches.clone();
+        self
     }
 
     /// The one topic that it covers, if it names one.
@@ -59,12 +68,7 @@ impl TopicFilter {
         if self.topic.as_deref().is_some_and(|only| only != name) {
             return false;
         }
-        if self.include.is_none() && self.exclude.is_none() {
-            return true;
-        }
-        let full = format!("{}/{name}", self.region);
-        self.include.as_ref().is_none_or(|set| set.is_match(&full))
-            && !self.exclude.as_ref().is_some_and(|set| set.is_match(&full))
+        self.filter.is_empty() || self.filter.admits(&format!("{}{}/{name}", Naming::Hedwig.scheme(), self.region))
     }
 }
 

@@ -16,6 +16,7 @@ use super::scope::TopicFilter;
 use super::topic::{self, PARTS, Settings, Topic};
 use super::znodes::{self, ZK_MANAGER};
 use crate::error::{Class, Result, TargetError};
+use crate::filter::FilterMatches;
 use crate::snapshot::{Batches, Header, Lines, Node, header, invalid, items, parse_line};
 use crate::{Inventory, Item, ReadsOf};
 
@@ -24,6 +25,7 @@ const BATCH: usize = 256;
 
 /// A snapshot file as an inventory. It has one shard, the whole file.
 pub struct HedwigSnapshot {
+    matches: FilterMatches,
     path: PathBuf,
     settings: Arc<Settings>,
     header: Header,
@@ -240,7 +242,13 @@ impl HedwigSnapshot {
     /// When it cannot be read, or its first line is not a node.
     pub fn open(path: &Path, settings: Settings) -> Result<HedwigSnapshot> {
         let header = header(path)?;
-        Ok(HedwigSnapshot { path: path.to_owned(), settings: Arc::new(settings), header, lines: Arc::default() })
+        Ok(HedwigSnapshot {
+            path: path.to_owned(),
+            settings: Arc::new(settings),
+            header,
+            lines: Arc::default(),
+            matches: FilterMatches::default(),
+        })
     }
 
     /// What its first line says.
@@ -331,6 +339,10 @@ impl HedwigSnapshot {
 }
 
 impl Inventory for HedwigSnapshot {
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        self.matches.of(scope)
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         futures::future::ready(Ok(self.header.identity(&self.path))).boxed()
     }
@@ -341,10 +353,11 @@ impl Inventory for HedwigSnapshot {
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let filter = match TopicFilter::new(scope, &self.settings) {
-            Ok(filter) => filter,
+            Ok(filter) => filter.recording(&self.matches),
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
         let this = HedwigSnapshot {
+            matches: self.matches.clone(),
             path: self.path.clone(),
             settings: self.settings.clone(),
             header: self.header.clone(),

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use trimtab_events::names::Alias;
 use trimtab_events::{Aged, Evidence, JetStreamConsumer, JetStreamStream, Subscriber};
 
 use super::names::is_token;
@@ -49,6 +50,8 @@ pub type Dial = Arc<dyn Fn() -> BoxFuture<'static, std::result::Result<Wire, Str
 #[derive(Clone)]
 pub struct Account {
     name: String,
+    /// The name in the account JWT, if the server identifies the account by its public key.
+    display_name: Option<String>,
     prefix: Arc<str>,
     wire: Wire,
     dial: Dial,
@@ -65,7 +68,7 @@ impl Account {
     /// When the servers do not say what it is called.
     pub async fn open(wire: Wire, dial: Dial, name: Option<String>, domain: Option<&str>) -> Result<Account> {
         let prefix = domain.map_or("$JS.API".to_owned(), |domain| format!("$JS.{domain}.API")).into();
-        let account = Account { name: name.clone().unwrap_or_default(), prefix, wire, dial };
+        let account = Account { name: name.clone().unwrap_or_default(), display_name: None, prefix, wire, dial };
         let Some(_) = name else {
             let what = "asking NATS what the account is called";
             let told = account.calls().raw("$SYS.REQ.USER.INFO", &Value::Null).await.map_err(|e| {
@@ -75,7 +78,8 @@ impl Account {
             let told: Value = serde_json::from_slice(&told).map_err(|e| TargetError::new(Class::Invalid, what, e))?;
             let name = told["data"]["account"].as_str().filter(|name| !name.is_empty());
             let name = name.ok_or_else(|| TargetError::new(Class::Invalid, what, "the answer does not name it"))?;
-            return Ok(Account { name: name.to_owned(), ..account });
+            let display_name = told["data"]["account_name"].as_str().filter(|other| *other != name).map(str::to_owned);
+            return Ok(Account { name: name.to_owned(), display_name, ..account });
         };
         Ok(account)
     }
@@ -83,6 +87,10 @@ impl Account {
     /// What it is called.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    pub(super) fn alias(&self) -> Option<Alias> {
+        Some(Alias { canonical: self.name.clone(), name: self.display_name.clone()? })
     }
 
     /// Whether the connection that all share stands.
@@ -163,7 +171,11 @@ impl Account {
     }
 
     /// A stream by itself.
-    async fn stream_info(&self, pace: &Pace, stream: &str) -> Result<Option<(JetStreamStream, Option<Ages>)>> {
+    pub(super) async fn stream_info(
+        &self,
+        pace: &Pace,
+        stream: &str,
+    ) -> Result<Option<(JetStreamStream, Option<Ages>)>> {
         let tail = format!("STREAM.INFO.{}", checked(stream)?);
         match self.read(pace, &tail, &Value::Null).await {
             Ok(answer) => self.described(&tail, &answer).map(Some),

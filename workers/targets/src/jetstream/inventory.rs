@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
+use trimtab_events::names::Alias;
 use trimtab_events::{Candidate, JetStreamStream, Log, Scope, SubscriberCandidate, split_subscriber};
 
 use super::account::{Account, Listed};
+use super::fingerprint;
 use super::names::StreamName;
 use super::scope::ScopeFilter;
 use crate::error::{Class, Result, TargetError};
+use crate::filter::FilterMatches;
 use crate::finding::Finding;
 use crate::pace::Pace;
 use crate::{Inventory, Item, ReadsOf, Shard};
@@ -19,6 +22,7 @@ pub type AgesOut = Arc<dyn Fn(&str) -> Option<i64> + Send + Sync>;
 
 /// The streams of some accounts.
 pub struct JetStreamInventory {
+    matches: FilterMatches,
     accounts: Vec<Account>,
     pace: Arc<Pace>,
     ages_out: AgesOut,
@@ -37,7 +41,12 @@ impl JetStreamInventory {
         }
         match accounts.windows(2).find(|two| two[0].name() == two[1].name()) {
             Some(two) => invalid(format!("two are called {:?}; give them names", two[0].name())),
-            None => Ok(JetStreamInventory { accounts, pace, ages_out: Arc::new(|_| None) }),
+            None => Ok(JetStreamInventory {
+                accounts,
+                pace,
+                ages_out: Arc::new(|_| None),
+                matches: FilterMatches::default(),
+            }),
         }
     }
 
@@ -82,6 +91,10 @@ pub(super) fn candidate(name: &StreamName, mut stream: JetStreamStream, consumer
 }
 
 impl Inventory for JetStreamInventory {
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        self.matches.of(scope)
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         let names: Vec<&str> = self.accounts.iter().map(Account::name).collect();
         let cluster = self.accounts.first().map(Account::cluster).unwrap_or_default();
@@ -89,9 +102,21 @@ impl Inventory for JetStreamInventory {
         futures::future::ready(Ok(identity)).boxed()
     }
 
+    fn aliases(&self) -> Vec<Alias> {
+        self.accounts.iter().filter_map(Account::alias).collect()
+    }
+
+    fn fingerprint(&self) -> BoxFuture<'_, Result<Vec<String>>> {
+        fingerprint::take(&self.accounts, &self.pace).boxed()
+    }
+
+    fn has_fingerprint<'a>(&'a self, fingerprint: &'a [String]) -> BoxFuture<'a, Result<bool>> {
+        fingerprint::matches(&self.accounts, &self.pace, fingerprint).boxed()
+    }
+
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<Shard>>> {
         async move {
-            let filter = ScopeFilter::new(scope)?;
+            let filter = ScopeFilter::new(scope)?.recording(&self.matches);
             let mut shards = Vec::new();
             for account in self.accounts.iter().filter(|account| filter.account(account.name())) {
                 for stream in account.streams(&self.pace).await? {

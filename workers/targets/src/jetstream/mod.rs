@@ -5,6 +5,7 @@
 
 mod account;
 mod act;
+mod fingerprint;
 mod hands;
 mod inventory;
 mod names;

@@ -1,11 +1,11 @@
 //! Which accounts and streams a scope covers: a tenant is an account, a namespace or a topic a stream.
 
-use globset::GlobSet;
 use trimtab_events::Scope;
+use trimtab_events::names::Naming;
 
 use super::names::StreamName;
 use crate::error::{Class, Result, TargetError};
-use crate::globs::globs;
+use crate::filter::{FilterMatches, NameFilter};
 
 /// Says what is wrong with a scope, before anybody scans it.
 ///
@@ -19,8 +19,7 @@ pub fn check_scope(scope: &Scope) -> Result<()> {
 pub(super) struct ScopeFilter {
     account: Option<String>,
     stream: Option<StreamName>,
-    include: Option<GlobSet>,
-    exclude: GlobSet,
+    filter: NameFilter,
 }
 
 impl ScopeFilter {
@@ -31,22 +30,23 @@ impl ScopeFilter {
                 "several topics by name are looked at in Pulsar only; name one, or give globs".to_owned(),
             ));
         }
-        let topic = scope.topic.as_deref().map(|topic| {
-            StreamName::of_subject(topic).ok_or_else(|| {
-                invalid(format!("{topic:?} is not a stream's name; expected jetstream://account/stream"))
-            })
+        let stream = scope.topic.as_deref().or(scope.namespace.as_deref()).map(|text| {
+            Naming::JetStream
+                .path(text)
+                .and_then(StreamName::of_plain)
+                .ok_or_else(|| invalid(format!("{text:?} is not a stream's name; expected jetstream://account/stream")))
         });
-        let namespace = scope.namespace.as_deref().map(|plain| {
-            StreamName::of_plain(plain)
-                .ok_or_else(|| invalid(format!("{plain:?} is not a stream's name; expected account/stream")))
-        });
-        let include = globs(&scope.include).map_err(invalid)?;
         Ok(ScopeFilter {
             account: scope.tenant.clone(),
-            stream: topic.or(namespace).transpose()?,
-            include: (!scope.include.is_empty()).then_some(include),
-            exclude: globs(&scope.exclude).map_err(invalid)?,
+            stream: stream.transpose()?,
+            filter: NameFilter::new(scope).map_err(invalid)?,
         })
+    }
+
+    /// Records the inclusions and exclusions that match in `matches`.
+    pub(crate) fn recording(mut self, matches: &FilterMatches) -> Self {
+        self.filter.matches = matches.clone();
+        self
     }
 
     pub(super) fn account(&self, name: &str) -> bool {
@@ -55,9 +55,6 @@ impl ScopeFilter {
     }
 
     pub(super) fn stream(&self, name: &StreamName) -> bool {
-        let plain = name.plain();
-        self.stream.as_ref().is_none_or(|only| only == name)
-            && self.include.as_ref().is_none_or(|set| set.is_match(&plain))
-            && !self.exclude.is_match(&plain)
+        self.stream.as_ref().is_none_or(|only| only == name) && self.filter.admits(&name.subject())
     }
 }

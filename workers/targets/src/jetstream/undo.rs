@@ -2,7 +2,7 @@
 //! stood. Messages that went are gone; it gets what is left of those that it had not taken.
 
 use serde_json::{Map, Value};
-use trimtab_events::{Consume, Decision, JetStreamStream, Verdict};
+use trimtab_events::{Consume, Decision, JetStreamStream, Log, SubscriberCandidate, Verdict};
 
 use super::act::JetStreamAct;
 use super::hands::Hands;
@@ -42,6 +42,11 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
     let hands = Hands::open(inventory.account(&name.account)?, inventory.pace(), &name).await?;
     hands.pace.one().await;
     let stream = hands.stream_info().await?;
+    if undo.evidence.iter().find_map(stream_created_ns).is_some_and(|created_ns| created_ns != stream.created_ns) {
+        let why = "the stream has another creation time than in the audit log, so this is another cluster or the stream \
+                   was recreated; check --from";
+        return Err(failed(Class::Invalid, why));
+    }
     let mut effect = Effect::default();
     effect.notes.push(match stream.first.checked_sub(was.floor + 1) {
         None | Some(0) => "nothing that it had not taken has gone by its place in the stream".to_owned(),
@@ -106,6 +111,12 @@ async fn make_again(hands: &Hands<'_>, was: Was, next: u64, consume: &Consume, e
         hands.reset(name, next).await?;
     }
     Ok(())
+}
+
+fn stream_created_ns(evidence: &Value) -> Option<i64> {
+    let log: SubscriberCandidate = serde_json::from_value(evidence.clone()).ok()?;
+    let Log::JetStream(stream) = log.log else { return None };
+    Some(stream.created_ns)
 }
 
 fn recorded(evidence: &Value, name: &str) -> Option<Was> {

@@ -21,6 +21,7 @@ use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
 use crate::bookkeeper::{Layout, layout_of};
 use crate::error::{Class, Result, TargetError};
+use crate::filter::FilterMatches;
 use crate::finding::Finding;
 use crate::zk::{Stat, Zk};
 use crate::{Changes, Inventory, Item, Reads, ReadsOf};
@@ -62,6 +63,7 @@ pub struct CursorNode {
 
 /// The live inventory.
 pub struct PulsarInventory {
+    matches: FilterMatches,
     zk: Zk,
     settings: Settings,
     ask: Option<Arc<dyn AskBrokers>>,
@@ -84,7 +86,14 @@ struct Open {
 impl PulsarInventory {
     /// An inventory over a reader.
     pub fn new(zk: Zk, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
-        PulsarInventory { zk, settings, ask, layout: OnceCell::new(), stored_policies: OnceCell::new() }
+        PulsarInventory {
+            zk,
+            settings,
+            ask,
+            layout: OnceCell::new(),
+            stored_policies: OnceCell::new(),
+            matches: FilterMatches::default(),
+        }
     }
 
     /// The reader.
@@ -687,6 +696,10 @@ fn unreadable(name: &TopicName, facts: &Namespace, settings: &Settings, error: &
 }
 
 impl Inventory for PulsarInventory {
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        self.matches.of(scope)
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         cluster_identity(&self.zk).boxed()
     }
@@ -726,7 +739,7 @@ impl Inventory for PulsarInventory {
     fn scan<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let whole = ScopeFilter::new(scope).is_ok_and(|filter| filter.whole_topics());
         let opened = async move {
-            let filter = ScopeFilter::new(scope)?;
+            let filter = ScopeFilter::new(scope)?.recording(&self.matches);
             let (mut names, mut odd) = (Vec::new(), Vec::new());
             let open = if let Some(topics) = filter.only_topics() {
                 names.extend(topics.iter().filter(|name| name.namespace == shard && filter.topic(name)).cloned());

@@ -1,8 +1,10 @@
 //! Names: one canonical form for every topic, and where its metadata lies. Unknown forms are recognised as such and kept.
 
 use trimtab_events::TopicClass;
+use trimtab_events::names::Naming;
 
 const PARTITION: &str = "-partition-";
+/// `__change_events` comes first: a broker reads it to load any of the others.
 pub(super) const SYSTEM: [&str; 4] = [
     "__change_events",
     "__transaction_buffer_snapshot",
@@ -56,7 +58,7 @@ impl TopicName {
 
     /// From a full name, `persistent://tenant/namespace/topic`, or the same without the domain.
     pub fn of_subject(subject: &str) -> Option<TopicName> {
-        let rest = subject.strip_prefix("persistent://").or_else(|| (!subject.contains("://")).then_some(subject))?;
+        let rest = Naming::Pulsar.path(subject)?;
         let mut parts = rest.splitn(3, '/');
         let (tenant, namespace, local) = (parts.next()?, parts.next()?, parts.next()?);
         if tenant.is_empty() || namespace.is_empty() || local.is_empty() {

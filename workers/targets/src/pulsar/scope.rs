@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
-use globset::GlobSet;
 use trimtab_events::Scope;
+use trimtab_events::names::Naming;
 
 use super::names::TopicName;
 use crate::error::{Class, Result, TargetError};
-use crate::globs::globs;
+use crate::filter::{FilterMatches, NameFilter};
 
 /// Says what is wrong with a scope, before anybody scans it.
 ///
@@ -26,8 +26,7 @@ pub(crate) struct ScopeFilter {
     /// In order of their namespaces; empty is all.
     topics: Vec<TopicName>,
     names: HashSet<String>,
-    include: Option<GlobSet>,
-    exclude: GlobSet,
+    filter: NameFilter,
 }
 
 impl ScopeFilter {
@@ -50,19 +49,25 @@ impl ScopeFilter {
         }
         topics.sort_by(|a, b| a.namespace.split('/').cmp(b.namespace.split('/')).then_with(|| a.local.cmp(&b.local)));
         topics.dedup();
-        if let Some(namespace) = scope.namespace.as_deref().filter(|ns| ns.split('/').count() != 2) {
-            return Err(invalid(format!("{namespace:?} is not a namespace; expected tenant/namespace")));
-        }
-        let include = globs(&scope.include).map_err(invalid)?;
+        let namespace = scope.namespace.as_deref().map(|text| {
+            let path = Naming::Pulsar.path(text).map(|path| path.trim_end_matches('/'));
+            let path = path.filter(|path| path.split('/').count() == 2).map(str::to_owned);
+            path.ok_or_else(|| invalid(format!("{text:?} is not a namespace; expected tenant/namespace")))
+        });
         Ok(ScopeFilter {
             tenant: scope.tenant.clone(),
-            namespace: scope.namespace.clone(),
+            namespace: namespace.transpose()?,
             topic: topic.transpose()?,
             names: topics.iter().map(TopicName::subject).collect(),
             topics,
-            include: (!scope.include.is_empty()).then_some(include),
-            exclude: globs(&scope.exclude).map_err(invalid)?,
+            filter: NameFilter::new(scope).map_err(invalid)?,
         })
+    }
+
+    /// Records the inclusions and exclusions that match in `matches`.
+    pub(crate) fn recording(mut self, matches: &FilterMatches) -> Self {
+        self.filter.matches = matches.clone();
+        self
     }
 
     /// The topics that it names, if it does, each once: those of a namespace together, in the order of namespaces.
@@ -80,15 +85,14 @@ impl ScopeFilter {
 
     /// Whether it takes namespaces whole or not at all.
     pub(crate) fn whole_namespaces(&self) -> bool {
-        self.topic.is_none() && self.topics.is_empty() && self.include.is_none() && self.exclude.is_empty()
+        self.topic.is_none() && self.topics.is_empty() && self.filter.is_empty()
     }
 
     /// Whether it takes partitioned topics whole or not at all.
     pub(crate) fn whole_topics(&self) -> bool {
         self.topics.is_empty()
             && self.topic.as_ref().is_none_or(|topic| topic.partition.is_none())
-            && self.include.is_none()
-            && self.exclude.is_empty()
+            && self.filter.is_empty()
     }
 
     pub(crate) fn shard(&self, shard: &str) -> bool {
@@ -101,11 +105,7 @@ impl ScopeFilter {
             self.topic.as_ref().is_none_or(|topic| {
                 topic.local == name.local || (topic.partition.is_none() && topic.local == name.base())
             }) && (self.names.is_empty() || self.names.contains(&name.subject()));
-        if self.include.is_none() && self.exclude.is_empty() {
-            return wanted;
-        }
-        let plain = name.plain();
-        wanted && self.include.as_ref().is_none_or(|set| set.is_match(&plain)) && !self.exclude.is_match(&plain)
+        wanted && (self.filter.is_empty() || self.filter.admits(&name.subject()))
     }
 }
 

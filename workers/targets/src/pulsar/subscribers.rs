@@ -82,7 +82,8 @@ pub(crate) fn subscribers_of(topic: &LedgerCandidate, group: &[LedgerCandidate],
 /// A topic as it travels when only its ledgers matter.
 pub(crate) fn without_details(mut topic: LedgerCandidate) -> LedgerCandidate {
     if let Evidence::Present(cursors) = &mut topic.cursors {
-        cursors.iter_mut().for_each(|cursor| cursor.detail = None);
+        // Expiry needs to know which subscriptions are replicated.
+        cursors.iter_mut().for_each(|cursor| drop(cursor.detail.take_if(|detail| !detail.replicated)));
     }
     topic
 }

@@ -16,6 +16,8 @@ pub struct Contents {
     pub pulsar: bool,
     /// The Hedwig regions in the file.
     pub hedwig_regions: BTreeSet<String>,
+    /// The regions in which a hub is registered.
+    pub regions_with_hubs: BTreeSet<String>,
 }
 
 impl Contents {
@@ -26,7 +28,7 @@ impl Contents {
     pub fn read(file: &Path, hedwig_prefix: &str, enough: impl Fn(&Contents) -> bool) -> Result<Contents> {
         let prefix = format!("{}/", hedwig_prefix.trim_end_matches('/'));
         // Millions of ledger nodes can come first. Skip them without parsing their JSON.
-        let words = ["/managed-ledgers", "/policies", "/topics"].map(Finder::new);
+        let words = ["/managed-ledgers", "/policies", "/topics", "/hosts/"].map(Finder::new);
         let mut contents = Contents::default();
         let mut lines = Lines::open(file)?;
         while !enough(&contents) && lines.next_line()? {
@@ -35,10 +37,13 @@ impl Contents {
             }
             let path = parse_line(lines.bytes()).map_err(|why| lines.error(why))?.path;
             contents.pulsar |= is_within(&path, "/managed-ledgers") || is_within(&path, "/admin/policies");
-            if let Some((region, rest)) = path.strip_prefix(&prefix).and_then(|rest| rest.split_once('/'))
-                && is_within(rest, "topics")
-            {
+            let Some((region, rest)) = path.strip_prefix(&prefix).and_then(|rest| rest.split_once('/')) else {
+                continue;
+            };
+            if is_within(rest, "topics") {
                 contents.hedwig_regions.insert(region.to_owned());
+            } else if rest.starts_with("hosts/") {
+                contents.regions_with_hubs.insert(region.to_owned());
             }
         }
         Ok(contents)

@@ -356,6 +356,9 @@ pub struct PlanArgs {
     /// Exit with 5 when there is something to reclaim
     #[arg(long)]
     pub detailed_exitcode: bool,
+    /// NATS servers that store the protections and history, as given to `protect`; default: the state directory
+    #[arg(long, value_name = "URL")]
+    pub nats: Option<String>,
 }
 
 /// Arguments of `apply`.
@@ -364,6 +367,9 @@ pub struct ApplyArgs {
     /// The plan
     #[arg(value_name = "FILE")]
     pub plan: PathBuf,
+    /// NATS servers that store the protections and history, as given to `protect`; default: the state directory
+    #[arg(long, value_name = "URL")]
+    pub nats: Option<String>,
     /// Where the target is.
     #[command(flatten)]
     pub source: SourceArgs,
@@ -569,6 +575,9 @@ pub struct SnapshotArgs {
 /// Arguments of `scan`.
 #[derive(Debug, ClapArgs)]
 pub struct ScanArgs {
+    /// The system to scan, if neither the configuration nor the scope shows it
+    #[arg(long, value_parser = ["pulsar", "hedwig", "bookkeeper", "jetstream"])]
+    pub system: Option<String>,
     /// What is looked at.
     #[command(flatten)]
     pub scope: ScopeArgs,

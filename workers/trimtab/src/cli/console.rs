@@ -8,12 +8,11 @@ use trimtab_bus::Role;
 use trimtab_events::Scope;
 
 use super::args::{ConsoleArgs, ConsoleCommand};
-use super::run::{Process, Source, Told, stop_on_signals};
+use super::process::{Process, Source, Told, stop_on_signals};
 use super::{Context, Exit, Usage, plan, roles, runtime};
 use crate::config::{Config, RunMode};
 use crate::console::{Grade, Hands, new_token};
 use crate::sign::{Signer, Trusted};
-use crate::workers::{Executor, ExecutorParts};
 
 /// Where it listens unless told otherwise.
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8222);
@@ -29,6 +28,9 @@ pub(crate) async fn run(context: &Context, args: ConsoleArgs) -> anyhow::Result<
     }
     let mut config = args.config(&context.global)?;
     config.http.listen.get_or_insert(LISTEN);
+    if let Some(file) = &args.snapshot {
+        super::detect::detect_snapshot(&mut config, file)?;
+    }
     serve(context, config, args.scope.scope(), args.snapshot).await
 }
 
@@ -42,11 +44,12 @@ pub(crate) async fn serve(
     let mut process = Process::open(config, runtime::instance()).await?;
     stop_on_signals(&process.stop);
     let config = process.config.clone();
-    let alone = config.nats.url.as_deref().is_none_or(|url| url == "spawn");
+    let alone = !config.has_shared_store();
     let journal = runtime::journal(&config, "console", process.clock.clone())?;
     let (source, hands, live) = match snapshot.as_deref() {
         Some(file) => {
             let (inventory, now_ms) = plan::from_file(&config, file, None)?;
+            process.select_cluster(inventory.as_ref(), false).await?;
             let source = Source { planner: Some(process.planner(inventory, false)?), now_ms, every: None };
             (source, Hands::None("this plan is from a snapshot; approve one of the cluster itself".to_owned()), None)
         }
@@ -55,6 +58,8 @@ pub(crate) async fn serve(
             // Executors of this process keep their record where those of `run` and `apply` do.
             let record = acts.then(|| runtime::journal(&config, "executor", process.clock.clone())).transpose()?;
             let live = runtime::live(&config, Some(record.clone().unwrap_or_else(|| journal.clone()))).await?;
+            process.exclusions.clone_from(&scope.exclude);
+            process.select_cluster(live.inventory.as_ref(), alone).await?;
             process.share(&live, "console", acts).await?;
             let hands = match record {
                 Some(record) => own_executor(&process, &live, record).await?,
@@ -87,26 +92,9 @@ async fn own_executor(
     let signer = Signer::ephemeral();
     // Takes outcomes from the bus, counts them, and tells owners what is announced.
     process.start_audit(journal.clone(), false, Trusted::new([signer.public_key()])?)?;
-    let parts = ExecutorParts {
-        target: config.target().to_owned(),
-        inventory: live.inventory.clone(),
-        act: live.act.clone(),
-        policy: config.policy()?,
-        caps: config.caps,
-        mode: config.mode.into(),
-        scans: process.scans.clone(),
-        activity: process.activity(),
-        journal: journal.clone(),
-        trusted: Trusted::default(),
-        signer,
-        clock: process.clock.clone(),
-        instance: process.instance.clone(),
-    };
-    let executor = Executor::new(parts)?;
     let out = process.out();
-    executor.close_open_intents(&out).await?;
-    let at_once = config.limits.acts_at_once;
-    Ok(Hands::Executor { executor: Arc::new(executor), out, at_once })
+    let executor = process.executor(live, journal, Trusted::default(), signer, &out).await?;
+    Ok(Hands::Executor { executor, out, at_once: config.limits.acts_at_once })
 }
 
 /// What carries out approved plans elsewhere, if anything.

@@ -43,7 +43,15 @@ pub(crate) fn detect_snapshot(config: &mut Config, file: &Path) -> anyhow::Resul
         if *region != HedwigConfig::default().region {
             return refuse(format!("has no Hedwig region {region:?}; {hint}"));
         }
-        let [only] = regions[..] else { return refuse(format!("has several Hedwig regions; {hint}")) };
+        // Every action needs a hub, so a plan for a region without one could not be applied.
+        let served: Vec<&str> =
+            regions.iter().copied().filter(|name| found.regions_with_hubs.contains(*name)).collect();
+        let ((&[only], _) | (_, &[only])) = (&regions[..], &served[..]) else {
+            return refuse(format!("has several Hedwig regions; {hint}"));
+        };
+        if regions.len() > 1 {
+            eprintln!("warning: only region {only} has a running hub; to read another region, {hint}");
+        }
         only.clone_into(region);
     }
     eprintln!("Reading snapshot {} as Hedwig region {region}.", file.display());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use futures::future::FutureExt;
 use trimtab_bus::{Connection, NatsOptions, Tls};
-use trimtab_targets::Pace;
 use trimtab_targets::jetstream::{Account, AgesOut, Dial, JetStreamAct, JetStreamInventory, Times, Wire};
+use trimtab_targets::{Inventory, Pace};
 
 use super::Usage;
 use super::runtime::nats::Login;
@@ -36,9 +36,9 @@ pub(super) async fn live(config: &Config) -> anyhow::Result<Live> {
         let opened = Account::open(wire(shared), dial, account.name.clone(), domain).await;
         accounts.push(opened.with_context(|| format!("reaching an account at {url}"))?);
     }
-    let (policy, target) = (config.policy()?, config.target().to_owned());
-    let ages_out: AgesOut = Arc::new(move |log| policy.ages_out(&target, log));
     let inventory = JetStreamInventory::new(accounts, pace.clone()).map_err(|e| Usage(e.to_string()))?;
+    let (policy, target) = (config.policy()?.with_aliases(inventory.aliases()), config.target().to_owned());
+    let ages_out: AgesOut = Arc::new(move |log| policy.age_to_read(&target, log));
     let inventory = Arc::new(inventory.with_ages(ages_out));
     let times = Times { probe: config.jetstream.probe, ..Times::default() };
     let act = Arc::new(JetStreamAct::new(inventory.clone(), times));

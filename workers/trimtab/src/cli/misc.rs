@@ -9,13 +9,15 @@ use std::time::Duration;
 use anyhow::Context as _;
 #[cfg(feature = "nats")]
 use tracing::warn;
-use trimtab_events::schema;
+use trimtab_events::names::{Naming, Pattern, partitioned_topic_of};
+use trimtab_events::{Scope, schema};
 
 use super::args::{
     CompletionsArgs, ConfigArgs, ConfigCommand, HealthArgs, KeysArgs, KeysCommand, ManArgs, NatsArgs, NatsCommand,
     SchemasArgs,
 };
 use super::{Context, Exit, Usage, command, init, runtime};
+use crate::clock::Clock;
 #[cfg(feature = "nats")]
 use crate::config::Config;
 use crate::sign::Signer;
@@ -24,14 +26,26 @@ use crate::sign::Signer;
 pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exit> {
     match &args.command {
         ConfigCommand::Init(args) => return init::init(args),
-        ConfigCommand::Check => println!("{}", serde_json::to_string_pretty(&context.global.config()?)?),
-        ConfigCommand::Explain { topic } => {
+        ConfigCommand::Check => {
             let config = context.global.config()?;
-            let policy = config.policy()?;
-            let name = trimtab_targets::pulsar::TopicName::of_subject(topic).ok_or_else(|| {
-                Usage(format!("{topic:?} is not a topic's name; expected persistent://tenant/namespace/topic"))
-            })?;
-            match policy.rule_for(config.target(), &name.subject(), name.partition.is_some()) {
+            println!("{}", serde_json::to_string_pretty(&config)?);
+            let targets = [&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name];
+            super::print_warnings(&config.policy()?.lint(&targets.map(String::as_str)));
+        }
+        ConfigCommand::Explain { topic } => {
+            let mut config = context.global.config()?;
+            config.select_system_of(topic);
+            let name = Pattern::parse(topic).map_err(|e| Usage(e.to_string()))?;
+            let naming = config.system.naming();
+            let subject = format!("{}{}", naming.scheme(), name.path());
+            let scope = Scope { topic: Some(subject.clone()), ..Scope::default() };
+            runtime::scope_check(&config)(&scope).map_err(|e| Usage(e.to_string()))?;
+            let (policy, target) = (config.policy()?, config.target());
+            if let Some(reason) = policy.protection(target, &subject, name.subscription(), Clock::system().now_ms()) {
+                eprintln!("{topic} is kept: {}", reason.says);
+            }
+            let partition = naming == Naming::Pulsar && partitioned_topic_of(&subject).is_some();
+            match &policy.effective_rule(target, &subject, partition, name.subscription()) {
                 Some(rule) => println!("{}", serde_json::to_string_pretty(rule)?),
                 None => println!("no rule applies: the target's own policies do"),
             }
@@ -104,7 +118,8 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
             }
             NatsCommand::Check => {
                 nats.verify().await?;
-                println!("The streams and consumers are as they must be.");
+                nats.store().verify(&BUCKETS).await?;
+                println!("The streams, consumers and buckets are as they must be.");
             }
             NatsCommand::Bury { every: None } => {
                 println!("{} events that nobody settled were moved to the dead letters.", nats.janitor_pass().await?);

@@ -1,5 +1,6 @@
 //! The command line. Reads arguments, wires the parts together, prints; decides nothing.
 
+mod apply;
 mod args;
 mod audit;
 mod broker_conf;
@@ -14,6 +15,8 @@ mod init;
 mod jetstream;
 mod misc;
 mod plan;
+mod planning;
+mod process;
 mod protect;
 mod recover;
 mod recovery;
@@ -70,6 +73,10 @@ fn over_a_limit(why: &str) -> String {
         "stopped before the first act: {why}. `trimtab plan` shows what it is about; a limit is raised in [caps] of the configuration, or \
          by the option of its name"
     )
+}
+
+fn print_warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
 impl From<Exit> for ExitCode {
@@ -139,7 +146,7 @@ impl Context {
 async fn dispatch(context: &Context, command: Command) -> anyhow::Result<Exit> {
     match command {
         Command::Plan(plan) => plan::plan(context, plan).await,
-        Command::Apply(apply) => plan::apply(context, apply).await,
+        Command::Apply(apply) => apply::apply(context, apply).await,
         Command::Recover(recover) => recover::run(context, recover).await.map(Exit::from_recovery),
         Command::Recovery(recovery) => recovery::run(context, recovery).await,
         Command::Snapshot(snapshot) => plan::snapshot(context, snapshot).await,

@@ -1,58 +1,82 @@
-//! `protect`: wishes to be left alone.
+//! `protect`: adds, removes and lists protections.
 
 use trimtab_events::Protection;
+use trimtab_events::names::Pattern;
 
 use super::args::ProtectArgs;
-use super::run::Process;
-use super::table::{print, table};
-use super::{Context, Exit, runtime};
+use super::process::Process;
+use super::runtime::{self, StoreAccess};
+use super::table::{print, printable, table};
+use super::{Context, Exit};
 use crate::clock::timestamp;
-use crate::config::System;
 use crate::wishes::Wishes;
 
 /// `protect`
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.bus.apply(&mut config);
-    // A wish that is noted for another system is heeded by nobody.
-    config.system = args.subject.as_deref().and_then(System::of_subject).unwrap_or(config.system);
-    let process = Process::open(config, runtime::instance()).await?;
-    let activity = process.activity();
-    let exit = match (args.subject, args.by) {
+    config.select_system_of(args.subject.as_deref().unwrap_or_default());
+    let process = Process::open_store(config, StoreAccess::Shared).await?;
+    match (args.subject, args.by) {
         (Some(subject), Some(by)) => {
-            let journal = runtime::journal(&process.config, "protect", process.clock.clone())?;
-            let wish = Protection { subject, by, until_ms: args.until.map(|until| until.0) };
-            Wishes::new(activity, journal).note(&wish, args.remove).await?;
-            let until = wish.until_ms.map_or(String::new(), |until| format!(" until {}", timestamp(until)));
-            match args.remove {
-                false => println!("{} is left alone{until}.", wish.subject),
-                true => println!("{} is judged by the rules again.", wish.subject),
-            }
-            Exit::Done
+            change(&process, &Protection { subject, by, until_ms: args.until.map(|until| until.0) }, args.remove)
+                .await?;
         }
-        _ => {
-            let (wishes, marks) = (activity.protections().await?, activity.marks().await?);
-            if context.json() {
-                println!("{}", serde_json::json!({ "protected": wishes, "marked": marks }));
-            } else {
-                let mut rows = table(&["", "SUBJECT", "BY", "UNTIL OR SINCE"], &[]);
-                for wish in wishes {
-                    let until = wish.until_ms.map_or("for ever".to_owned(), |until| timestamp(until).to_string());
-                    rows.add_row(["protected".to_owned(), wish.subject, wish.by, until]);
-                }
-                for mark in marks {
-                    rows.add_row([
-                        "marked".to_owned(),
-                        mark.subject,
-                        String::new(),
-                        timestamp(mark.marked_ms).to_string(),
-                    ]);
-                }
-                print(&rows);
-            }
-            Exit::Done
-        }
-    };
+        _ => list(context, &process).await?,
+    }
     process.finish().await;
-    Ok(exit)
+    Ok(Exit::Done)
+}
+
+async fn change(process: &Process, protection: &Protection, remove: bool) -> anyhow::Result<()> {
+    let journal = runtime::journal(&process.config, "protect", process.clock.clone())?;
+    Wishes::new(process.activity(), journal).note(protection, remove).await?;
+    let (subject, now_ms) = (printable(&protection.subject), process.clock.now_ms());
+    match protection.until_ms {
+        _ if remove => println!("Removed the protection of {subject}."),
+        Some(until) if until <= now_ms => {
+            eprintln!(
+                "warning: the protection of {subject} ended at {} and has no effect; give a later --until",
+                timestamp(until)
+            );
+        }
+        Some(until) => println!("Protected {subject} and everything below it until {}.", timestamp(until)),
+        None => println!("Protected {subject} and everything below it."),
+    }
+    let all = if protection.subject.contains("://") { "" } else { " (a name without a scheme applies to all targets)" };
+    println!("Target: {}{all}\nStore:  {}", process.config.cluster(), runtime::describe_store(&process.config)?);
+    if !remove {
+        println!("The name was not checked against the cluster; `trimtab plan` warns if it matches nothing.");
+    }
+    Ok(())
+}
+
+async fn list(context: &Context, process: &Process) -> anyhow::Result<()> {
+    let activity = process.activity();
+    let (mut all, marks) = (activity.all_protections().await?, activity.all_marks().await?);
+    all.sort_by(|one, other| one.protection.subject.cmp(&other.protection.subject));
+    if context.json() {
+        let protections: Vec<_> = all.iter().map(|stored| &stored.protection).collect();
+        println!("{}", serde_json::json!({ "protected": protections, "marked": marks }));
+        return Ok(());
+    }
+    let mut rows = table(&["", "SUBJECT", "BY", "UNTIL OR SINCE", "TARGET"], &[]);
+    for stored in all {
+        let Protection { subject, by, until_ms } = stored.protection;
+        let state = match until_ms {
+            Some(until) if until <= process.clock.now_ms() => "expired",
+            _ if Pattern::parse(&subject).is_err() => "malformed",
+            _ => "protected",
+        };
+        let until = until_ms.map_or("for ever".to_owned(), |until| timestamp(until).to_string());
+        rows.add_row(
+            [state, &subject, &by, &until, if subject.contains("://") { &stored.target } else { "all" }].map(printable),
+        );
+    }
+    for mark in marks {
+        rows.add_row(["marked", &mark.subject, "", &timestamp(mark.marked_ms).to_string(), ""].map(printable));
+    }
+    print(&rows);
+    println!("\nStore: {}", runtime::describe_store(&process.config)?);
+    Ok(())
 }

@@ -9,8 +9,8 @@ use tokio::sync::Semaphore;
 use trimtab_bus::Role;
 use trimtab_recovery::Properties;
 
+use super::process::{Process, Told, stop_on_signals};
 use super::recover::SharedArgs;
-use super::run::{Process, Told, stop_on_signals};
 use super::{Context, Exit, Usage, roles, runtime};
 use crate::metrics::RecoveryMetrics;
 use crate::workers::{RecoveryParts, RecoveryWorker};
@@ -43,7 +43,7 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
     let mut config = context.global.config()?;
     args.bus.apply(&mut config);
     config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file);
-    if config.nats.url.as_deref().is_none_or(|url| url == "spawn") {
+    if !config.has_shared_store() {
         anyhow::bail!(Usage(
             "`recovery` verifies for another process over NATS: give --nats URL. In one process, use `recover`"
                 .to_owned()

@@ -3,7 +3,7 @@
 use trimtab_bus::Role;
 
 use super::args::RoleArgs;
-use super::run::{Process, Told, stop_on_signals};
+use super::process::{Process, Told, stop_on_signals};
 use super::{Context, Exit, Usage, runtime};
 use crate::config::{Config, RunMode};
 use crate::sign::{Signer, Trusted};
@@ -29,7 +29,7 @@ pub(super) fn trusted(keys: &[String], role: &str, whom: &str) -> anyhow::Result
 /// Runs a role until it is told to stop.
 pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow::Result<Exit> {
     let config = args.config(&context.global)?;
-    if config.nats.url.as_deref().is_none_or(|url| url == "spawn") {
+    if !config.has_shared_store() {
         let why = format!(
             "`{}` works with other processes over NATS: give --nats URL. In one process, use `run`",
             role.name()
@@ -61,6 +61,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
         Role::Scanner => {
             let journal = config.pulsar.ask_brokers.then(|| runtime::journal(config, &file, clock)).transpose()?;
             let live = runtime::live(config, journal).await?;
+            process.select_cluster(live.inventory.as_ref(), true).await?;
             // Asking brokers is calling them.
             process.share(&live, role.name(), config.pulsar.ask_brokers).await?;
             process.start_scanner(&live)?;
@@ -86,6 +87,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
             let journal = runtime::journal(config, &file, clock)?;
             record = Some(journal.clone());
             let live = runtime::live(config, Some(journal.clone())).await?;
+            process.select_cluster(live.inventory.as_ref(), true).await?;
             process.share(&live, role.name(), true).await?;
             process.start_executor(&live, journal, trusted, signer).await?;
             target = Some(live);

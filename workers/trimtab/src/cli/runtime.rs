@@ -23,6 +23,7 @@ use crate::clock::Clock;
 use crate::config::{Config, System, ZkAccess, secret};
 use crate::journal::{Entry, Journal, RecordKind};
 use crate::share::{Limited, Paced};
+use crate::triggers::ScopeCheck;
 
 /// A live target, whatever system it is.
 pub(crate) struct Live {
@@ -54,6 +55,24 @@ pub(crate) async fn live(config: &Config, journal: Option<Arc<Journal>>) -> anyh
             anyhow::bail!(Usage("this build cannot reach NATS; build it with the feature nats".to_owned()))
         }
     }
+}
+
+/// Validates scopes with the names of the configured target.
+pub(crate) fn scope_check(config: &Config) -> ScopeCheck {
+    match config.system {
+        System::Hedwig => {
+            let settings = hedwig_settings(config);
+            Arc::new(move |scope| hedwig::check_scope(scope, &settings))
+        }
+        #[cfg(feature = "nats")]
+        System::JetStream => Arc::new(trimtab_targets::jetstream::check_scope),
+        _ => Arc::new(trimtab_targets::pulsar::check_scope),
+    }
+}
+
+/// The permanent identity in a fingerprint. JetStream has none: its actions and undos compare creation times instead.
+pub(crate) fn unique_identity(config: &Config, fingerprint: &[String]) -> Option<String> {
+    fingerprint.first().filter(|_| config.system != System::JetStream).cloned()
 }
 
 async fn ledgers(config: &Config) -> anyhow::Result<Live> {
@@ -345,14 +364,64 @@ fn bus_options(config: &Config) -> BusOptions {
     BusOptions { max_deliver: 1_000, queue_events: most, ..BusOptions::default() }
 }
 
-/// Opens the configured bus and store.
+/// How a command uses the state directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StoreAccess {
+    /// Takes the lock, as every command that scans or acts must.
+    Exclusive,
+    /// Changes protections, possibly while another process has the lock.
+    Shared,
+    /// Only reads, and does not create a missing SQLite store.
+    ReadOnly,
+}
+
+pub(crate) const STORE_FILE: &str = "state.db";
+
+fn open_local_store(config: &Config, access: StoreAccess) -> anyhow::Result<SqliteStore> {
+    let missing = |folder: std::path::PathBuf| matches!(folder.join(STORE_FILE).try_exists(), Ok(false));
+    if access == StoreAccess::ReadOnly && config.state_dir().map_or(true, missing) {
+        return Ok(SqliteStore::open_shared(":memory:")?);
+    }
+    let folder = config.state_dir()?;
+    std::fs::create_dir_all(&folder).with_context(|| format!("making the state folder {}", folder.display()))?;
+    let file = folder.join(STORE_FILE);
+    Ok(if access == StoreAccess::Exclusive { SqliteStore::open(file) } else { SqliteStore::open_shared(file) }?)
+}
+
+/// Where the configured store is, without credentials.
+pub(crate) fn describe_store(config: &Config) -> anyhow::Result<String> {
+    Ok(match config.nats.url.as_deref() {
+        None => config.state_dir()?.join(STORE_FILE).display().to_string(),
+        Some("spawn") => format!("NATS in {}", config.state_dir()?.join("nats").display()),
+        Some(urls) => format!("NATS at {}", without_credentials(urls)),
+    })
+}
+
+/// Removes `user:password@` from each URL of a comma-separated list.
+pub(crate) fn without_credentials(urls: &str) -> String {
+    let strip = |url: &str| match (url.split_once("://"), url.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
+        (None, Some((_, host))) => host.to_owned(),
+        (_, None) => url.to_owned(),
+    };
+    urls.split(',').map(strip).collect::<Vec<_>>().join(",")
+}
+
+/// Opens the configured bus and store for exclusive use.
 pub(crate) async fn wires(config: &Config, instance: &str) -> anyhow::Result<Wires> {
+    #[cfg(feature = "nats")]
+    if let Some(url) = &config.nats.url {
+        return nats::wires(config, url, instance).await;
+    }
+    store_only(config, instance, StoreAccess::Exclusive).await
+}
+
+/// Opens the configured store with an in-process bus. The streams on NATS, whose sizes depend on `max_acts`, are not checked.
+pub(crate) async fn store_only(config: &Config, instance: &str, access: StoreAccess) -> anyhow::Result<Wires> {
     let Some(url) = &config.nats.url else {
-        let folder = config.state_dir()?;
-        std::fs::create_dir_all(&folder).with_context(|| format!("making the state folder {}", folder.display()))?;
         return Ok(Wires {
             bus: Arc::new(InProcess::new(bus_options(config))),
-            store: Arc::new(SqliteStore::open(folder.join("state.db"))?),
+            store: Arc::new(open_local_store(config, access)?),
             #[cfg(feature = "nats")]
             nats: None,
             #[cfg(feature = "nats")]
@@ -360,7 +429,7 @@ pub(crate) async fn wires(config: &Config, instance: &str) -> anyhow::Result<Wir
         });
     };
     #[cfg(feature = "nats")]
-    return nats::wires(config, url, instance).await;
+    return nats::store_only(config, url, instance, access).await;
     #[cfg(not(feature = "nats"))]
     {
         let _ = instance;
@@ -377,20 +446,39 @@ pub(super) mod nats {
 
     use std::path::Path;
 
-    use trimtab_bus::{Credentials, JetStream, NatsOptions, Tls};
+    use trimtab_bus::{Credentials, InProcess, JetStream, KvStore, NatsOptions, Tls};
 
-    use super::super::spawn::Spawned;
-    use super::{Arc, Config, Usage, Wires, bus_options, secret};
+    use super::super::spawn::{Spawned, running_url};
+    use super::{Arc, Config, StoreAccess, Usage, Wires, bus_options, secret};
+
+    /// The address to connect to, and the server if this process had to start one.
+    async fn resolve(config: &Config, url: &str, access: StoreAccess) -> anyhow::Result<(String, Option<Spawned>)> {
+        if url != "spawn" {
+            return Ok((url.to_owned(), None));
+        }
+        let folder = config.state_dir()?.join("nats");
+        if access != StoreAccess::Exclusive
+            && let Some(url) = running_url(&folder)
+        {
+            return Ok((url, None));
+        }
+        let server = Spawned::start(&folder).await?;
+        Ok((server.url().to_owned(), Some(server)))
+    }
+
+    pub(super) async fn store_only(
+        config: &Config,
+        url: &str,
+        instance: &str,
+        access: StoreAccess,
+    ) -> anyhow::Result<Wires> {
+        let (url, server) = resolve(config, url, access).await?;
+        let store = Arc::new(KvStore::connect(&options(config, &url, instance)?).await?);
+        Ok(Wires { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
+    }
 
     pub(super) async fn wires(config: &Config, url: &str, instance: &str) -> anyhow::Result<Wires> {
-        let (server, url) = match url {
-            "spawn" => {
-                let server = Spawned::start(&config.state_dir()?.join("nats")).await?;
-                let url = server.url().to_owned();
-                (Some(server), url)
-            }
-            url => (None, url.to_owned()),
-        };
+        let (url, server) = resolve(config, url, StoreAccess::Exclusive).await?;
         let nats = Arc::new(JetStream::connect(options(config, &url, instance)?).await?);
         Ok(Wires { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
     }

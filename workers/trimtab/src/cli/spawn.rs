@@ -98,6 +98,12 @@ impl Spawned {
     }
 }
 
+/// The address of the server that another process runs in this directory, if any.
+pub(super) fn running_url(folder: &Path) -> Option<String> {
+    File::open(folder.join("lock")).ok()?.try_lock().err()?;
+    port_file(&folder.join("ports"))
+}
+
 /// The lock of a folder: this process, the shell and the server hold it together.
 async fn locked(folder: &Path) -> anyhow::Result<File> {
     let path = folder.join("lock");

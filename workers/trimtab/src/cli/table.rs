@@ -28,6 +28,11 @@ pub(crate) fn print(table: &Table) {
     }
 }
 
+/// Escapes control characters, which a terminal would interpret.
+pub(crate) fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+}
+
 /// What a plan has for one namespace.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
@@ -43,13 +48,26 @@ pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
     /// Bytes held, by whom; the largest ones.
     holders: Vec<(i64, String)>,
+    /// The first protected items, as lines, and the number of all of them.
+    protected: (Vec<String>, usize),
 }
 
 /// Holders that a plan for a person names.
 const HOLDERS: usize = 10;
 
+/// Protected items that the text output lists.
+const PROTECTED: usize = 20;
+
 impl Groups {
     pub(crate) fn add(&mut self, item: &PlanItem) {
+        if let Some(reason) = trimtab_policy::protection_of(item.verdict, &item.reasons) {
+            let (lines, count) = &mut self.protected;
+            *count += 1;
+            if lines.len() < PROTECTED {
+                lines.push(format!("{}: {}", printable(&item.subject), printable(&reason.says)));
+            }
+            return;
+        }
         self.note_holder(item);
         let group = self.groups.entry(group_of_item(item).to_owned()).or_default();
         *group.verdicts.entry(item.verdict).or_default() += 1;
@@ -102,6 +120,16 @@ impl Groups {
             for (bytes, who) in &self.holders {
                 println!("  {:>10}  {who}", show_bytes(*bytes));
             }
+        }
+    }
+
+    pub(crate) fn print_protected(&self) {
+        let (lines, count) = &self.protected;
+        if *count > 0 {
+            println!("\nKept by a protection:\n  {}", lines.join("\n  "));
+        }
+        if *count > lines.len() {
+            println!("  … and {} more; `plan --output json` lists all", count - lines.len());
         }
     }
 

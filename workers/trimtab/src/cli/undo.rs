@@ -18,7 +18,7 @@ use crate::journal::{self, Entry, Journal, RecordKind};
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
-    let (undo, outcome) = recorded(&audit::files(context, &args.file)?, args.decision)?;
+    let (undo, outcome, cluster) = recorded(&audit::files(context, &args.file)?, args.decision)?;
     // The record says what it is about.
     if undo.decision.target == config.bookkeeper.name && config.system == System::Pulsar {
         config.system = System::Bookkeeper;
@@ -33,6 +33,15 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     }
     let journal = runtime::journal(&config, "undo", Clock::system())?;
     let live = runtime::live(&config, Some(journal.clone())).await?;
+    if let Some(cluster) = cluster {
+        let identity = live.inventory.identity().await?;
+        if identity != cluster {
+            anyhow::bail!(Usage(format!(
+                "action {} ran on the cluster {cluster:?}, this is {identity:?}; check --from",
+                args.decision
+            )));
+        }
+    }
     // Naming the act is the switch.
     let Some(permit) = Permit::for_mode(Mode::Apply) else { anyhow::bail!("an undo is an act") };
     let note = Note { journal, decision: undo.decision.clone() };
@@ -66,10 +75,11 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     Ok(if effect.skipped.is_some() { Exit::Partial } else { Exit::Done })
 }
 
-/// What the records say of the last act of a decision.
-fn recorded(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome)> {
+/// What the records say of the last act of a decision, with the identity of its cluster.
+fn recorded(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome, Option<String>)> {
     let id = decision.to_string();
     let (mut undo, mut outcome): (Option<Undo>, Option<Outcome>) = (None, None);
+    let mut cluster = None;
     for file in files {
         journal::read(file, |record| {
             if record.id != id {
@@ -82,6 +92,7 @@ fn recorded(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome)
                     let evidence = vec![record.body["evidence"].clone()];
                     undo = decision.ok().map(|decision| Undo { decision, before, after: None, evidence });
                     outcome = None;
+                    cluster = record.body["cluster"].as_str().map(str::to_owned);
                 }
                 RecordKind::Evidence => {
                     if let Some(undo) = &mut undo {
@@ -102,7 +113,7 @@ fn recorded(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome)
         )));
     };
     undo.after.clone_from(&outcome.after);
-    Ok((undo, outcome))
+    Ok((undo, outcome, cluster))
 }
 
 /// What goes into the record about it.

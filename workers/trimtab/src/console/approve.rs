@@ -24,7 +24,7 @@ use crate::apply::carry_out;
 use crate::clock::timestamp;
 use crate::config::Caps;
 use crate::journal::{Entry, Record, RecordKind};
-use crate::plan::stopped;
+use crate::plan::exceeded_limit;
 use crate::scans::Gate;
 use crate::sign::Signer;
 use crate::telemetry;
@@ -207,7 +207,7 @@ impl Console {
         }
         // Executors keep these two whatever a person says.
         let bounds = Caps { max_share: 1.0, ..*caps };
-        if let Some(why) = stopped(head, selection.proposed, index.scan, &bounds) {
+        if let Some(why) = exceeded_limit(head, &index.notes, selection.proposed, index.scan, &bounds) {
             return never(format!("{why}; or leave some of it out"));
         }
         if let Hands::Signed { .. } = &self.parts.hands {
@@ -221,7 +221,7 @@ impl Console {
                 return never(format!("executors take nothing, since the last scan is stopped: {why}"));
             }
         }
-        Ok(Obstacles { never: None, limit: stopped(head, selection.proposed, index.scan, caps) })
+        Ok(Obstacles { never: None, limit: exceeded_limit(head, &index.notes, selection.proposed, index.scan, caps) })
     }
 }
 

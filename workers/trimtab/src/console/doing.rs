@@ -159,20 +159,13 @@ pub(super) async fn protect(
 ) -> Done {
     let remove = fields.some("remove") == Some("yes");
     let bad = |says: String| Refusal::new(StatusCode::BAD_REQUEST, says);
-    let until_ms = match fields.some("until").map(str::trim).filter(|until| !until.is_empty()) {
-        Some(until) => {
-            let day: jiff::civil::Date =
-                until.parse().map_err(|e| bad(format!("until is a day such as 2027-01-31: {e}")))?;
-            let begins = jiff::tz::TimeZone::UTC.to_timestamp(day.at(0, 0, 0, 0)).map_err(|e| bad(e.to_string()))?;
-            Some(begins.as_millisecond())
-        }
-        None => None,
-    };
+    let until = fields.some("until").map(str::trim).filter(|until| !until.is_empty());
+    let until_ms = until.map(crate::values::parse_until).transpose().map_err(|why| bad(format!("until: {why}")))?;
     if until_ms.is_some_and(|until| until <= console.parts.clock.now_ms()) {
-        return Err(bad("that day has begun already; a wish ends at the beginning of its day, UTC".to_owned()));
+        return Err(bad("until is in the past; enter the last day of the protection".to_owned()));
     }
     let subject = fields.one("subject")?.trim().to_owned();
-    let noted = console.parts.activity.protections().await?.iter().any(|wish| wish.subject == subject);
+    let noted = console.parts.activity.protections().await?.iter().any(|wish| wish.subject.trim() == subject);
     let wish = Protection { subject, by: who.name.clone(), until_ms };
     // Taken back twice is taken back.
     if !remove || noted {

@@ -11,7 +11,7 @@ use maud::Markup;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params, params_from_iter};
 use sha2::{Digest, Sha256};
-use trimtab_events::{Decision, Plan, PlanItem, Proposed, ScanRef, Verdict};
+use trimtab_events::{Decision, Plan, PlanItem, PlanNotes, Proposed, ScanRef, Verdict};
 use trimtab_targets::Class;
 
 use crate::journal::hex;
@@ -232,6 +232,8 @@ pub(super) struct Index {
     path: PathBuf,
     /// The plan but for its items.
     pub(super) head: Plan,
+    /// Its warnings and other optional fields.
+    pub(super) notes: PlanNotes,
     /// What its decisions are under.
     pub(super) scan: ScanRef,
     /// The plan's own file, for `trimtab apply`.
@@ -316,7 +318,7 @@ impl Index {
         }
         let summary = summary(&db, &sorts).map_err(failed)?;
         let (shown, pool) = (OnceLock::new(), Mutex::new(vec![db]));
-        Ok(Index { path: path.to_owned(), head, scan, file, summary, shown, sorts, pool })
+        Ok(Index { path: path.to_owned(), head, notes: PlanNotes::default(), scan, file, summary, shown, sorts, pool })
     }
 
     /// Removes an index's files. The plan's own file stays.

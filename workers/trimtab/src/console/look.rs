@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use trimtab_events::{ScanRef, Scope};
+use trimtab_events::{PlanDocument, ScanRef, Scope};
 use trimtab_targets::Class;
 use uuid::Uuid;
 
@@ -159,18 +159,20 @@ impl Looker {
             spool.push(&item);
             self.items.fetch_add(1, Ordering::Relaxed);
         };
-        let planned = planner.plan(scan, &self.scope, now_ms, false, &mut each).await?;
-        let head = planner.head(identity, self.scope.clone(), now_ms, &planned);
+        let (planned, notes) = planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
+        notes.warnings.iter().for_each(|warning| warn!("{warning}"));
+        let head = PlanDocument { notes, plan: planner.head(identity, self.scope.clone(), now_ms, &planned) };
         let file = self.folder.join(format!("plan-{}.json", scan.id));
         // Under its name only when it is whole.
         let half = self.folder.join("plan.new");
         let out = std::fs::File::create(&half).map_err(io(&half))?;
-        spool.write(&head, &mut BufWriter::new(&out)).map_err(io(&half))?;
+        spool.write_document(&head, &mut BufWriter::new(&out)).map_err(io(&half))?;
         out.sync_all().and_then(|()| std::fs::rename(&half, &file)).map_err(io(&file))?;
-        let index = {
+        let mut index = {
             let lines = spool.lines().map_err(io(&file))?;
-            Index::build(&file.with_extension("index"), file.clone(), head, scan, lines)?
+            Index::build(&file.with_extension("index"), file.clone(), head.plan, scan, lines)?
         };
+        index.notes = head.notes;
         info!(plan = %scan.id, items = self.items.load(Ordering::Relaxed), "the console has a plan");
         *self.present.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(index));
         self.tidy();

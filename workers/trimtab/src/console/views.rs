@@ -65,6 +65,7 @@ impl PlanView {
             expires_ms: head.expires_ms,
             complete: head.complete,
             problems: head.problems.clone(),
+            warnings: index.notes.warnings.clone(),
             topics: head.totals.topics,
             seen_bytes: head.totals.bytes,
             unknown: head.totals.unknown,
@@ -101,6 +102,8 @@ pub(super) struct PlanView {
     pub(super) complete: bool,
     /// What could not be read, the first of it.
     pub(super) problems: Vec<String>,
+    /// Rules, protections, exclusions and scopes that matched nothing.
+    pub(super) warnings: Vec<String>,
     /// Topics seen.
     pub(super) topics: u64,
     /// Bytes of all closed ledgers seen, one replica.
@@ -802,17 +805,14 @@ impl Console {
         let notices = self.blocking(move || records.last(RecordKind::Notice, 2_000)).await?;
         let mut protections = self.parts.activity.protections().await?;
         protections.sort_by(|a, b| a.subject.cmp(&b.subject));
+        let lookup = trimtab_policy::StoredProtections::new(protections.clone());
+        let lookup = lookup.map_err(|e| Failure::new(trimtab_targets::Class::Bug, e))?;
         let now = self.parts.clock.now_ms();
         let mut marks = Vec::new();
         for mark in self.parts.activity.marks().await? {
             let notice = notices.iter().rev().find(|(record, _)| record.subject == mark.subject);
             let of = |name: &str| notice.map_or(&serde_json::Value::Null, |(record, _)| &record.body[name]);
-            let log =
-                trimtab_events::split_subscriber(&mark.subject).map(|(log, _)| log.to_owned()).unwrap_or_default();
-            let wish = protections
-                .iter()
-                .filter(|wish| wish.until_ms.is_none_or(|until| now < until))
-                .find(|wish| wish.subject == mark.subject || wish.subject == log);
+            let wish = lookup.find(&mark.subject, now);
             marks.push(MarkView {
                 not_before_ms: of("not_before_ms").as_i64(),
                 says: of("says").as_str().unwrap_or_default().to_owned(),

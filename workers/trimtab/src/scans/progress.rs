@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 use trimtab_events::{ScanRef, ScanReport, Trigger};
+use trimtab_policy::Coverage;
 
 /// Shards in a page of the list, and in what is emitted at once.
 pub const SHARDS_PAGE: usize = 64;
@@ -43,6 +44,9 @@ pub struct Progress {
     pub shards: u32,
     /// The first so many of them were emitted.
     pub emitted: u32,
+    /// The patterns that the finished shards matched, if this scan tracks them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) coverage: Option<Coverage>,
     /// Those that are finished.
     done: Bits,
     /// Acts of which candidates were emitted, of shards that are not finished.
@@ -122,6 +126,7 @@ impl Progress {
             list: report.scan.fence,
             shards,
             emitted: shards.min(SHARDS_PAGE as u32),
+            coverage: None,
             done: Bits::default(),
             under_way: BTreeMap::new(),
             round: 0,

@@ -1,5 +1,8 @@
 //! Carries out decisions: looks again, decides again, sets aside a budget, records the intent, acts, and judges by looking once more.
 
+mod retry;
+mod verify;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,22 +12,23 @@ use futures::future::{BoxFuture, FutureExt};
 use tracing::{Instrument, Span, info, info_span, warn};
 use trimtab_bus::Role;
 use trimtab_events::{
-    Announced, Body, Candidate, Decision, Event, Notice, Outcome, Position, Reason, Status, SubscriberCandidate,
-    TopicState, Verdict, event_id, split_subscriber,
+    Announced, Body, Candidate, Decision, Event, Notice, Outcome, Reason, Status, SubscriberCandidate, TopicState,
+    Verdict, event_id,
 };
-use trimtab_policy::{Context, Policy, check_any, decide_any, narrow, reinstate, reinstate_orphan};
+use trimtab_policy::{
+    Context, PROTECTED, Policy, check_any, decide_any, narrow, protection_of, reinstate, reinstate_orphan,
+};
 use trimtab_targets::{Act, Class, Effect, Inventory, Mode, Permit, Record, TargetError};
 
+use self::verify::{RESTART, difference, freed, judge, state_of, state_of_gone, status_after_restart};
 use super::source;
 use crate::activity::Activity;
 use crate::clock::{Clock, timestamp};
 use crate::config::Caps;
 use crate::journal::{self, Entry, Journal, JournalError, RecordKind};
-use crate::metrics::BEYOND_RULE;
 use crate::scans::{LEADER_SILENCE_MS, Revisit, Scans};
 use crate::sign::{Signer, Trusted};
 use crate::telemetry;
-use crate::wishes::wishes_about;
 use crate::worker::{Failure, Out, Worker};
 
 /// What an executor is made of.
@@ -61,6 +65,8 @@ pub struct ExecutorParts {
 pub struct Executor {
     parts: ExecutorParts,
     source: String,
+    /// The identity of the cluster, if known.
+    cluster: Option<String>,
     /// Acts that are being carried out or are in the journal, by decision and scan.
     intents: Mutex<HashMap<String, Intent>>,
     /// The journal could not be written: nothing is taken until it can.
@@ -135,10 +141,21 @@ impl Executor {
     /// # Errors
     /// When the journal cannot be read.
     pub fn new(parts: ExecutorParts) -> Result<Executor, JournalError> {
+        Executor::for_cluster(parts, None)
+    }
+
+    /// An executor that records the cluster's identity with each intent, and ignores the open intents of other clusters.
+    pub(crate) fn for_cluster(mut parts: ExecutorParts, cluster: Option<String>) -> Result<Executor, JournalError> {
+        parts.policy = parts.policy.with_aliases(parts.inventory.aliases());
+        let is_own = |intent: &serde_json::Value| {
+            intent["decision"]["target"].as_str().is_none_or(|target| target == parts.target)
+                && intent["cluster"].as_str().zip(cluster.as_deref()).is_none_or(|(recorded, own)| recorded == own)
+        };
         let mut intents = HashMap::new();
         journal::read(parts.journal.path(), |record| match record.kind {
-            RecordKind::Intent => {
-                intents.entry(intent_of(&record.body)).or_insert(Intent::Open);
+            // An intent after an outcome is a retry.
+            RecordKind::Intent if is_own(&record.body) => {
+                intents.insert(intent_of(&record.body), Intent::Open);
             }
             RecordKind::Outcome => {
                 intents.insert(outcome_key(&record.body), Intent::Closed);
@@ -147,7 +164,7 @@ impl Executor {
         })?;
         let source = source("executor", &parts.instance);
         let (intents, stuck, left_open) = (Mutex::new(intents), AtomicBool::new(false), AtomicBool::new(false));
-        Ok(Executor { source, parts, intents, stuck, left_open })
+        Ok(Executor { source, cluster, parts, intents, stuck, left_open })
     }
 
     fn now_ms(&self) -> i64 {
@@ -295,42 +312,27 @@ impl Executor {
         };
         let mut decision = decision.clone();
         match &mut seen {
-            Candidate::Ledger(topic) => {
-                if let Some(wish) = parts.activity.protects(&topic.subject, self.now_ms()).await? {
-                    return Ok(Ended::skipped("protected", format!("{} asked to leave it alone", wish.by)));
-                }
-            }
-            Candidate::Subscriber(log) => {
-                if decision.subject == log.subject
-                    && let Some(wish) = parts.activity.protects(&log.subject, self.now_ms()).await?
-                {
-                    return Ok(Ended::skipped("protected", format!("{} asked to leave it alone", wish.by)));
-                }
-                self.remember(log, &mut decision).await?;
-            }
-            Candidate::Orphan(ledger) => {
-                for name in wishes_about(ledger) {
-                    if let Some(wish) = parts.activity.protects(&name, self.now_ms()).await? {
-                        return Ok(Ended::skipped("protected", format!("{} asked to leave {name} alone", wish.by)));
-                    }
-                }
-                reinstate_orphan(ledger, &decision);
-            }
+            Candidate::Ledger(_) => {}
+            Candidate::Subscriber(log) => self.remember(log, &mut decision).await?,
+            Candidate::Orphan(ledger) => reinstate_orphan(ledger, &decision),
         }
+        let policy = parts.policy.with_stored(parts.activity.load_protections().await?);
         let context = Context { scan: decision.scan, target: &parts.target, now_ms: self.now_ms() };
-        let again =
-            decide_any(&seen, &parts.policy, &context).into_iter().find(|again| again.subject == decision.subject);
+        let again = decide_any(&seen, &policy, &context).into_iter().find(|again| again.subject == decision.subject);
         let Some(again) = again else {
             return Ok(Ended::skipped("gone", "it does not exist any more"));
         };
         // The same act by the same name: a decision's own id tells of the version that was seen then, and the node may have been written since.
         let again = Decision { id: decision.id, ..again };
+        if let Some(protection) = protection_of(again.verdict, &again.reasons) {
+            return Ok(Ended::skipped(PROTECTED, &protection.says));
+        }
         if let Some(changed) = difference(&decision, &again) {
             let mut ended = Ended::skipped("changed", changed);
             ended.reasons.extend(again.reasons);
             return Ok(ended);
         }
-        if let Err(violation) = check_any(&again, &seen, &parts.policy, context.now_ms) {
+        if let Err(violation) = check_any(&again, &seen, &policy, context.now_ms) {
             warn!(subject = decision.subject, %violation, "a decision would break a promise; this is a bug in the rules");
             return Ok(Ended::skipped("check", format!("it would break a promise: {violation}")));
         }
@@ -357,11 +359,11 @@ impl Executor {
         self.act(&again, &seen, before, &permit).await
     }
 
-    /// Gives the subscribers of a log what is known of them: marks, wishes, and the histories of the decision where they have not moved
+    /// Gives the subscribers of a log what is known of them: marks, and the histories of the decision where they have not moved
     /// since, or only by our own acts on other partitions.
     async fn remember(&self, log: &mut SubscriberCandidate, decision: &mut Decision) -> Result<(), Failure> {
         narrow(log, decision);
-        self.parts.activity.recall(log).await?;
+        self.parts.activity.recall_marks(log).await?;
         for stale in decision.consume.iter_mut().flat_map(|consume| &mut consume.stale) {
             let now = log.subscribers.iter().find(|s| s.name == stale.subscription).and_then(|s| s.progress.present());
             let Some(now) = now.filter(|now| **now != stale.progress).cloned() else { continue };
@@ -392,7 +394,7 @@ impl Executor {
         };
         let own = consume.stale.iter().find(|stale| stale.subscription == consume.subscription);
         let progress = own.map(|stale| stale.progress.clone()).unwrap_or_default();
-        let mark = self.parts.activity.mark(log, &consume.subscription, &progress, self.now_ms()).await?;
+        let marked_ms = self.now_ms();
         let says = decision.reasons.first().map(|reason| reason.says.clone()).unwrap_or_default();
         let notice = Notice {
             scan: decision.scan.id,
@@ -400,8 +402,8 @@ impl Executor {
             subject: decision.subject.clone(),
             announced: Announced::Marked,
             says: says.clone(),
-            at_ms: mark.marked_ms,
-            not_before_ms: Some(mark.marked_ms.saturating_add(consume.grace_s.saturating_mul(1000))),
+            at_ms: marked_ms,
+            not_before_ms: Some(marked_ms.saturating_add(consume.grace_s.saturating_mul(1000))),
             bytes: decision.bytes,
             trace_id: telemetry::trace_id(&Span::current()),
         };
@@ -409,7 +411,12 @@ impl Executor {
         let trace = telemetry::trace_of(&Span::current());
         let now = timestamp(self.now_ms());
         let event = Event::new(id.to_string(), &self.source, &self.parts.target, now, trace, notice)?;
-        out.emit(&event).await?;
+        // The grace period must not start unless the notice is on its way.
+        if let Err(e) = out.emit(&event).await {
+            let says = format!("the grace period was not started, because the notice could not be sent: {e}");
+            return Ok(Ended { status: Status::Failed, ..Ended::skipped("notify", says) });
+        }
+        self.parts.activity.mark(log, &consume.subscription, &progress, marked_ms).await?;
         Ok(Ended {
             status: Status::Done,
             reasons: vec![reason("mark", says)],
@@ -428,7 +435,7 @@ impl Executor {
             id: decision.id.to_string(),
             subject: decision.subject.clone(),
             trace_id: telemetry::trace_id(&Span::current()),
-            body: serde_json::json!({ "decision": decision, "before": before, "evidence": evidence }),
+            body: serde_json::json!({ "decision": decision, "before": before, "evidence": evidence, "cluster": self.cluster }),
         };
         self.written(self.parts.journal.write(entry).await)?;
         lock(&self.intents).insert(intent_key(decision), Intent::Running);
@@ -616,138 +623,6 @@ fn intent_of(body: &serde_json::Value) -> String {
 fn outcome_key(body: &serde_json::Value) -> String {
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     format!("{}/{}", text(&body["decision"]), text(&body["scan"]["id"]))
-}
-
-/// Whether the metadata shows what was to be: the subscriber stands where it was to go or further (a hub or broker collects the ledgers
-/// in its own time), or is gone; without one, the ledgers are gone.
-fn shows(decision: &Decision, aim: Option<Position>, after: &TopicState) -> bool {
-    match (&decision.consume, decision.verdict) {
-        (Some(_), Verdict::DeleteSubscription) => after.position.is_none(),
-        (Some(consume), _) => after.position.is_some_and(|at| at >= aim.unwrap_or(consume.to)),
-        (None, _) => !decision.ledgers.iter().any(|id| after.ledgers.contains(id)),
-    }
-}
-
-/// Why the reasons of an outcome do not say what the calls answered.
-const RESTART: &str =
-    "its executor was stopped during the act, or could not read or record what came of it; this was read afterwards";
-
-/// What came of such an act, as far as the metadata tells.
-fn status_after_restart(decision: &Decision, before: Option<&TopicState>, after: Option<&TopicState>) -> Status {
-    let Some(after) = after else { return Status::Failed };
-    let changed = before.is_none_or(|before| before.ledgers != after.ledgers);
-    let shown = shows(decision, None, after);
-    if decision.consume.is_some() {
-        return if shown { Status::Done } else { Status::Failed };
-    }
-    // Where no ledger was to go, the visit shows in the list alone.
-    if shown && (changed || !decision.ledgers.is_empty()) { Status::Done } else { Status::Failed }
-}
-
-/// How a decision made now differs from the one that was to be carried out; none when it still says the same.
-fn difference(was: &Decision, is: &Decision) -> Option<String> {
-    if is.verdict != was.verdict {
-        let why = is.reasons.first().map_or("", |reason| reason.says.as_str());
-        return Some(format!("it was to be {}, by now it is {}: {why}", was.verdict, is.verdict));
-    }
-    if is.ledgers != was.ledgers {
-        return Some(format!("it was to free ledgers {:?}, by now that would be {:?}", was.ledgers, is.ledgers));
-    }
-    let bound = |d: &Decision| d.consume.as_ref().map(|consume| (consume.from, consume.to));
-    if bound(is) != bound(was) {
-        return Some(match (&was.consume, &is.consume) {
-            (Some(was), Some(is)) => {
-                format!(
-                    "it was to go from {} to {}, by now that would be from {} to {}",
-                    was.from, was.to, is.from, is.to
-                )
-            }
-            _ => "what is to be consumed has changed".to_owned(),
-        });
-    }
-    if is.expire != was.expire {
-        return Some("the subscriptions whose messages expire have changed".to_owned());
-    }
-    (is.offloaded_copies != was.offloaded_copies).then(|| "the copies in tiered storage have changed".to_owned())
-}
-
-/// A log's ledgers, and where the subscriber of the decision stands, for records.
-fn state_of(decision: &Decision, seen: &Candidate) -> TopicState {
-    match seen {
-        Candidate::Ledger(topic) => TopicState::of_topic(topic),
-        Candidate::Subscriber(log) => {
-            let name = split_subscriber(&decision.subject).map(|(_, name)| name).unwrap_or_default();
-            TopicState::of_subscriber(log, &name, decision.seen)
-        }
-        Candidate::Orphan(ledger) => TopicState::of_orphan(ledger),
-    }
-}
-
-/// What it is where nothing is there any more, and that is what was to be.
-fn state_of_gone(decision: &Decision) -> Option<TopicState> {
-    (decision.verdict == Verdict::DeleteOrphan).then(|| TopicState::of_gone(decision.seen))
-}
-
-/// Which ledgers are gone, and how many bytes that is.
-fn freed(before: Option<&TopicState>, after: Option<&TopicState>) -> (Vec<i64>, i64) {
-    let (Some(before), Some(after)) = (before, after) else { return (Vec::new(), 0) };
-    let gone = before.ledgers.iter().copied().filter(|id| !after.ledgers.contains(id)).collect::<Vec<_>>();
-    let bytes = if gone.is_empty() { 0 } else { (before.bytes - after.bytes).max(0) };
-    (gone, bytes)
-}
-
-fn judge(
-    decision: &Decision,
-    before: TopicState,
-    acted: Result<trimtab_targets::Effect, TargetError>,
-    after: Option<TopicState>,
-) -> Ended {
-    let mut reasons = Vec::new();
-    let (mut unloaded, mut pending, mut skipped, mut aim, mut freed_bytes) = (false, false, false, None, None);
-    let failed = match acted {
-        Ok(effect) => {
-            if let Some(why) = &effect.skipped {
-                reasons.push(reason(why.rule, why.says.clone()));
-                skipped = true;
-            }
-            reasons.extend(effect.notes.iter().map(|note| reason("call", note.clone())));
-            (unloaded, pending, aim, freed_bytes) = (effect.unloaded, effect.pending, effect.aim, effect.freed_bytes);
-            false
-        }
-        Err(e) => {
-            reasons.push(reason("call", e.to_string()));
-            true
-        }
-    };
-    let (gone, _) = freed(Some(&before), after.as_ref());
-    let beyond: Vec<i64> = gone
-        .iter()
-        .copied()
-        .filter(|id| !decision.ledgers.contains(id) && !decision.dropped_by_load.contains(id))
-        .collect();
-    if !beyond.is_empty() {
-        reasons.push(reason(BEYOND_RULE, format!("more was freed than predicted: {beyond:?}")));
-    }
-    let shown = after.as_ref().is_some_and(|after| shows(decision, aim, after));
-    let status = match (shown, failed, pending) {
-        _ if skipped => Status::Skipped,
-        _ if after.is_none() => {
-            reasons.push(reason("verify", "it does not exist any more"));
-            Status::Failed
-        }
-        (true, true, _) if decision.ledgers.is_empty() && decision.consume.is_none() => Status::Failed,
-        (true, _, _) => Status::Done,
-        (false, true, _) => Status::Failed,
-        (false, false, true) => Status::Pending,
-        (false, false, false) => Status::Failed,
-    };
-    if decision.verdict == Verdict::StartClock && status == Status::Done {
-        reasons.push(reason(
-            "start-clock",
-            "the retention time of its last ledger runs from now; a second visit frees it",
-        ));
-    }
-    Ended { status, reasons, before: Some(before), after, unloaded, freed_bytes }
 }
 
 /// Why nothing is done about what is not valid now.

@@ -13,26 +13,25 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use trimtab_bus::{BusError, Lease, Role, Store};
 use trimtab_events::{
     Announced, Body, Candidate, Decision, Event, LedgerCandidate, Notice, OrphanCandidate, Page, ScanRef, ScanReport,
-    ScanRequest, ScanShard, SubscriberCandidate, SubscriberClass, SurveyReport, TopicClass, Trace, Trigger, Verdict,
-    event_id, key_of,
+    ScanRequest, ScanShard, SubscriberCandidate, Trace, Trigger, Verdict, event_id, key_of,
 };
 use trimtab_policy::rules::exclude::UNKNOWN;
-use trimtab_policy::{Context, Policy, abridge, decide, decide_orphan, decide_subscribers, needs};
-use trimtab_targets::{Class, Inventory, Item, Reads, TargetError};
+use trimtab_policy::{Context, Coverage, Policy, abridge, annotate};
+use trimtab_targets::{Class, Inventory, Reads, TargetError};
 use uuid::Uuid;
 
 use super::source;
-use crate::activity::{Activity, Cleared, ShardWatch, Watch};
+use crate::activity::{Activity, Cleared, Watch};
 use crate::clock::{Clock, timestamp};
 use crate::config::Caps;
 use crate::due::{DueIndex, Noting, horizon_ms};
+use crate::evaluate::{Evaluator, History, SHARD_TRIES, ScanPolicy, Summary};
 use crate::metrics::Metrics;
 use crate::scans::{
     Gate, LEADER_SILENCE_MS, Leader, Merged, Part, Progress, SHARDS_PAGE, Scans, Whole, over_caps, shrunk, skewed,
 };
 use crate::sightings::Sightings;
 use crate::telemetry;
-use crate::wishes::wishes_about;
 use crate::worker::{Failure, Out, Worker};
 
 /// How long a lease lasts without renewal.
@@ -51,8 +50,6 @@ const ROOM: Duration = Duration::from_secs(10);
 const PAGE: usize = 32;
 /// Bytes of candidates in one page.
 const PAGE_BYTES: usize = 256 * 1024;
-/// Tries of one shard before it is reported as failed.
-pub(crate) const SHARD_TRIES: u64 = 3;
 
 /// What a scanner is made of.
 pub struct ScannerParts {
@@ -112,13 +109,9 @@ struct Scan {
     emitted: u64,
     /// Nothing more is emitted.
     full: bool,
-    user_topics: u64,
     page: u32,
     watch: Arc<Watch>,
-    /// The latest time that a node was written, as the target's clock says.
-    newest_ms: i64,
-    /// How far the target's clock is behind ours at least.
-    behind_ms: i64,
+    summary: Summary,
     /// What falls due in the present shard.
     due: Option<Noting>,
 }
@@ -136,6 +129,20 @@ struct Pages {
     ledgers: Filling<LedgerCandidate>,
     subscribers: Filling<SubscriberCandidate>,
     orphans: Filling<OrphanCandidate>,
+}
+
+impl Pages {
+    fn push(&mut self, candidate: Candidate, decisions: &[Decision], trace: Trace) {
+        let acts = decisions.iter().filter(|one| one.verdict.acts() && one.verdict != Verdict::Mark).count() as u64;
+        match candidate {
+            Candidate::Ledger(topic) => self.ledgers.push(topic.about_bytes(), *topic, acts, trace),
+            Candidate::Orphan(ledger) => self.orphans.push(ledger.about_bytes(), *ledger, acts, trace),
+            Candidate::Subscriber(mut log) => {
+                abridge(&mut log, decisions);
+                self.subscribers.push(log.about_bytes(), *log, acts, trace);
+            }
+        }
+    }
 }
 
 impl Scanner {
@@ -240,7 +247,14 @@ impl Scanner {
         let shards = self.while_leading(lease, scan, self.parts.inventory.shards(&request.scope)).await??;
         let count = u32::try_from(shards.len()).map_err(|e| Failure::new(Class::Bug, e))?;
         let report = ScanReport::begun(scan, &self.parts.target, &request.scope, now);
-        let progress = Progress::begun(request.trigger, report, count);
+        let mut progress = Progress::begun(request.trigger, report, count);
+        // Scans that trimtab starts by itself may name topics that were deleted since.
+        if !(request.trigger.follows() || request.trigger == Trigger::Revisit) {
+            progress
+                .coverage
+                .insert(Coverage::default())
+                .record_filters(&self.parts.inventory.matched_filters(&request.scope));
+        }
         let begun = self.while_leading(lease, scan, self.scans.begin(&progress, &shards)).await??;
         Ok(begun.then_some(progress))
     }
@@ -393,11 +407,9 @@ impl Scanner {
             others,
             emitted: 0,
             full: false,
-            user_topics: 0,
             page: 0,
             watch: self.watch(asked.scan).await?,
-            newest_ms: 0,
-            behind_ms: 0,
+            summary: Summary::default(),
             due: None,
         })))
     }
@@ -434,11 +446,12 @@ impl Scanner {
             due.finish().await?;
         }
         scan.report.operations = self.count_operations();
-        let Scan { user_topics, newest_ms, behind_ms, .. } = *scan;
+        let Summary { user_topics, newest_ms, behind_ms, .. } = scan.summary;
         let part = Part { report: scan.report.clone(), user_topics, newest_ms, behind_ms };
         let now = self.now_ms();
         let merged = self.scans.advance(asked.scan.id, |progress| {
             let merged = progress.merge(asked.index, &part, now);
+            progress.coverage.iter_mut().for_each(|all| all.merge(&scan.summary.coverage));
             (matches!(merged, Merged::In(_)), (merged, progress.clone()))
         });
         let gone = || Failure::new(Class::Gone, format!("scan {} has ended", asked.scan.id));
@@ -470,7 +483,7 @@ impl Scanner {
         for tries in 1.. {
             let Err(e) = self.shard(shard, scan, out).await? else { return Ok(()) };
             // Nothing is decided from a broken pass: its counts go, and the shard is read again from its beginning.
-            (scan.report, scan.user_topics, scan.emitted) = (before.clone(), 0, 0);
+            (scan.report, scan.emitted) = (before.clone(), 0);
             if e.class() != Class::Transient || tries == SHARD_TRIES {
                 return self.unread(shard, e.to_string(), scan).await;
             }
@@ -530,8 +543,10 @@ impl Scanner {
         let scope = scan.report.scope.clone();
         // Whether a subscriber is stale is seen over complete scans.
         let follows = scan.trigger.follows();
+        let (watch, scan_ref) = (scan.watch.clone(), scan.report.scan);
+        let policy = ScanPolicy::new(&parts.policy, parts.inventory.as_ref(), &scope, Some(&watch))?;
         let reads = |topic: &LedgerCandidate| {
-            let reads = reads(topic, &parts.policy, &parts.target, parts.clock.now_ms());
+            let reads = policy.reads(topic, scan_ref, &parts.target, parts.clock.now_ms());
             Reads { subscribers: reads.subscribers && !follows, ..reads }
         };
         scan.due = match parts.follow {
@@ -545,11 +560,10 @@ impl Scanner {
         let mut pages = Pages::default();
         // Whoever reads a part of a shard, or none of its subscribers, does not know what of the rest has changed.
         let whole = scope.whole_namespaces() && !follows;
-        let mut watch = scan.watch.shard(shard, whole).await?.under(scan.lease.fence);
+        let history = History::leased(&watch, shard, whole, scan.lease.fence).await?;
         // So whoever looks at some ledgers does not know which of the others are named by now.
-        let mut sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
-        let complete = scan.report.failed_shards.len();
-        let mut surveyed = None;
+        let sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
+        let mut evaluator = Evaluator::new(&policy, Some(history), Some(sightings));
         let mut items = parts.inventory.scan(shard, &scope, &reads);
         let mut renewed = tokio::time::Instant::now();
         while let Some(item) = items.next().await {
@@ -557,21 +571,38 @@ impl Scanner {
                 Ok(item) => item,
                 Err(e) => return Ok(Err(e)),
             };
-            let (topics, unknown) = (scan.report.topics, scan.report.unknown);
-            match item {
-                Item::Problem(problem) => {
-                    warn!(shard, problem, "a shard is not complete");
-                    scan.report.complete = false;
-                    scan.report.failed_shards.insert(shard.to_owned(), problem);
+            let ScanReport { topics, unknown, proposed, .. } = scan.report;
+            let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
+            let Some((mut candidate, decisions)) = evaluator.evaluate(item, &mut scan.report, &context).await? else {
+                continue;
+            };
+            let mut repeated = false;
+            match (&candidate, decisions.as_slice()) {
+                (Candidate::Ledger(topic), [decision]) => {
+                    repeated =
+                        scan.due.as_mut().is_some_and(|due| due.see(topic, decision, &policy.effective, &context));
+                    if let Some(reason) = decision.reasons.iter().find(|reason| reason.rule == UNKNOWN) {
+                        warn!(subject = topic.subject, why = reason.says, "kept: something about it is not known");
+                    }
                 }
-                Item::Candidate(Candidate::Ledger(topic)) => self.topic(*topic, scan, &mut pages.ledgers),
-                Item::Candidate(Candidate::Subscriber(log)) => {
-                    self.subscribers(*log, scan, &mut watch, &mut pages.subscribers).await?;
+                (Candidate::Subscriber(log), _) => {
+                    if let Some(watch) = evaluator.history.as_mut().and_then(History::current) {
+                        let marked =
+                            log.subscribers.iter().zip(&decisions).filter(|(_, one)| one.verdict == Verdict::Mark);
+                        marked.for_each(|(subscriber, _)| watch.marking(log, &subscriber.name));
+                    }
                 }
-                Item::Candidate(Candidate::Orphan(ledger)) => {
-                    self.orphan(*ledger, scan, &mut sightings, &mut pages.orphans).await?;
-                }
-                Item::Surveyed(survey) => surveyed = Some(*survey),
+                _ => {}
+            }
+            // Past `max_acts`, candidates are only counted, so that queues stay bounded. The next scan finds them again.
+            if repeated {
+                scan.report.proposed = proposed;
+            } else if let Some(action) =
+                decisions.iter().find(|one| one.verdict.acts()).filter(|_| scan.has_room(&parts.caps))
+            {
+                let trace = sighting(candidate.subject(), candidate.kind(), scan, action);
+                annotate(&mut candidate, &policy.effective, &context);
+                pages.push(candidate, &decisions, trace);
             }
             self.parts.metrics.topics.add(scan.report.topics.saturating_sub(topics), &[]);
             self.parts.metrics.unknown.add(scan.report.unknown.saturating_sub(unknown), &[]);
@@ -583,17 +614,15 @@ impl Scanner {
         }
         drop(items);
         self.emit(shard, &mut pages, scan, true, out).await?;
-        if let Some(survey) = surveyed {
-            sightings.finish().await?;
-            for (shard, problem) in add_survey(&mut scan.report, survey) {
-                warn!(shard, problem, "not everything that may name a ledger could be read");
-                scan.report.complete = false;
-                scan.report.failed_shards.insert(shard, problem);
-            }
+        scan.summary = evaluator.finish().await?;
+        scan.summary.coverage.record_filters(&parts.inventory.matched_filters(&scope));
+        for (part, problem) in std::mem::take(&mut scan.summary.problems) {
+            let part = part.unwrap_or_else(|| shard.to_owned());
+            warn!(shard = part, problem, "a shard is not complete");
+            scan.report.complete = false;
+            scan.report.failed_shards.insert(part, problem);
         }
-        let complete = scan.report.failed_shards.len() == complete;
-        scan.behind_ms = scan.behind_ms.max(watch.behind_ms());
-        for cleared in watch.finish(complete).await? {
+        for cleared in std::mem::take(&mut scan.summary.cleared) {
             self.announce_cleared(&cleared, scan, out).await?;
         }
         Ok(Ok(()))
@@ -622,94 +651,6 @@ impl Scanner {
         let trace = telemetry::trace_of(&Span::current());
         let event = Event::new(id.to_string(), &self.source, &self.parts.target, timestamp(now_ms), trace, notice)?;
         out.emit(&event).await.map(|_| ())
-    }
-
-    async fn subscribers(
-        &self,
-        mut log: SubscriberCandidate,
-        scan: &mut Scan,
-        watch: &mut ShardWatch,
-        page: &mut Filling<SubscriberCandidate>,
-    ) -> Result<(), Failure> {
-        let context = Context { scan: scan.report.scan, target: &self.parts.target, now_ms: self.now_ms() };
-        watch.see(&mut log, context.now_ms).await?;
-        let decisions = decide_subscribers(&log, &self.parts.policy, &context);
-        scan.user_topics += count_log(&mut scan.report, &log);
-        for (index, decision) in decisions.iter().enumerate() {
-            count_subscriber(&mut scan.report, decision);
-            // The last one may be about the log itself.
-            let Some(subscriber) = log.subscribers.get(index) else { continue };
-            scan.newest_ms = scan.newest_ms.max(subscriber.seen.modified_ms);
-            if decision.verdict == Verdict::Mark {
-                watch.marking(&log, &subscriber.name);
-            }
-        }
-        let acting = decisions.iter().find(|decision| decision.verdict.acts());
-        if let Some(decision) = acting.filter(|_| scan.has_room(&self.parts.caps)) {
-            let trace = sighting(&log.subject, "subscriber", scan, decision);
-            abridge(&mut log, &decisions);
-            let bytes = log.about_bytes();
-            let acts = decisions.iter().filter(|d| d.verdict.acts() && d.verdict != Verdict::Mark).count() as u64;
-            page.push(log, acts, bytes, trace);
-        }
-        Ok(())
-    }
-
-    fn topic(&self, topic: LedgerCandidate, scan: &mut Scan, page: &mut Filling<LedgerCandidate>) {
-        let context = Context { scan: scan.report.scan, target: &self.parts.target, now_ms: self.now_ms() };
-        let decision = decide(&topic, &self.parts.policy, &context);
-        let again = scan.due.as_mut().is_some_and(|due| due.see(&topic, &decision, &self.parts.policy, &context));
-        let before = scan.report.proposed;
-        count(&mut scan.report, &topic, &decision);
-        if again {
-            scan.report.proposed = before;
-        }
-        scan.newest_ms = scan.newest_ms.max(topic.seen.modified_ms);
-        scan.user_topics += u64::from(topic.class == TopicClass::User);
-        if decision.reasons.iter().any(|reason| reason.rule == UNKNOWN) {
-            warn!(subject = topic.subject, why = decision.reasons[0].says, "kept: something about it is not known");
-        }
-        // Past the limit nothing of this scan is carried out before a person confirms it: the rest is only counted, so that queues
-        // stay bounded. The next scan finds it again.
-        if !decision.verdict.acts() || again || !scan.has_room(&self.parts.caps) {
-            return;
-        }
-        if let Some(wish) = scan.watch.wish(&topic.subject, context.now_ms) {
-            info!(subject = topic.subject, by = wish.by, "left alone: somebody asked for it");
-            return;
-        }
-        let trace = sighting(&topic.subject, "ledger", scan, &decision);
-        let bytes = topic.about_bytes();
-        page.push(topic, 1, bytes, trace);
-    }
-
-    async fn orphan(
-        &self,
-        mut ledger: OrphanCandidate,
-        scan: &mut Scan,
-        sightings: &mut Sightings,
-        page: &mut Filling<OrphanCandidate>,
-    ) -> Result<(), Failure> {
-        let context = Context { scan: scan.report.scan, target: &self.parts.target, now_ms: self.now_ms() };
-        sightings.recall(&mut ledger).await?;
-        let decision = decide_orphan(&ledger, &self.parts.policy, &context);
-        sightings.note(&ledger, &decision, context.now_ms);
-        let decision = match wishes_about(&ledger).iter().find_map(|name| scan.watch.wish(name, context.now_ms)) {
-            Some(wish) if decision.verdict.acts() => {
-                info!(subject = ledger.subject, by = wish.by, "left alone: somebody asked for it");
-                scan.report.survey.get_or_insert_default().comparison.keep("protected", ledger.ledger);
-                return Ok(());
-            }
-            _ => decision,
-        };
-        count_orphan(&mut scan.report, &ledger, &decision);
-        scan.newest_ms = scan.newest_ms.max(ledger.seen.modified_ms);
-        if decision.verdict.acts() && scan.has_room(&self.parts.caps) {
-            let trace = sighting(&ledger.subject, "orphan", scan, &decision);
-            let bytes = ledger.about_bytes();
-            page.push(ledger, 1, bytes, trace);
-        }
-        Ok(())
     }
 
     /// Emits the pages that are full; `rest` emits the others too.
@@ -824,7 +765,10 @@ impl Scanner {
         }
         let (scan, caps) = (ScanRef { id, fence: lease.fence }, &self.parts.caps);
         self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: self.now_ms() }).await?;
-        let Progress { trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, .. } = progress;
+        let Progress { trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, coverage, .. } = progress;
+        if let Some(coverage) = coverage {
+            self.while_leading(lease, scan, self.report_unmatched(&coverage, &report)).await??;
+        }
         let last = self.scans.last_topics(&self.parts.target, &report.scope).await?;
         report.scan = scan;
         report.ended_ms = self.now_ms();
@@ -863,6 +807,15 @@ impl Scanner {
         }
         self.parts.metrics.scans.add(1, &[result]);
         Ok(())
+    }
+
+    /// Logs and stores a warning for each rule, protection or filter that matched nothing in any shard.
+    async fn report_unmatched(&self, coverage: &Coverage, report: &ScanReport) -> Result<(), Failure> {
+        let watch = self.watch(report.scan).await?;
+        let policy = ScanPolicy::new(&self.parts.policy, self.parts.inventory.as_ref(), &report.scope, Some(&watch))?;
+        let warnings = coverage.warnings(&policy.effective, report);
+        warnings.iter().for_each(|warning| warn!("{warning}"));
+        self.scans.set_warnings(&self.parts.target, report.scan.id, warnings).await
     }
 
     /// Holds what was seen against the limits: why nothing may be carried out, if so.
@@ -907,74 +860,6 @@ impl Scanner {
 fn leads_another(leader: &Leader, scan: Uuid, now_ms: i64) -> bool {
     let heard = now_ms.abs_diff(leader.at_ms) <= LEADER_SILENCE_MS.unsigned_abs();
     leader.scan.id != scan && !leader.ended && heard
-}
-
-/// What `needs` is given for a scan: it does not look at it.
-fn scan_ref_unused() -> ScanRef {
-    ScanRef { id: Uuid::nil(), fence: 0 }
-}
-
-/// Adds a topic to a report.
-pub(crate) fn count(report: &mut ScanReport, topic: &LedgerCandidate, decision: &Decision) {
-    report.topics += 1;
-    match report.verdicts.get_mut(decision.verdict.name()) {
-        Some(count) => *count += 1,
-        None => *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1,
-    }
-    report.unknown += u64::from(decision.reasons.iter().any(|reason| reason.rule == UNKNOWN));
-    let bytes: i64 = topic.ledgers.present().into_iter().flatten().map(|info| info.bytes.unwrap_or(0).max(0)).sum();
-    report.bytes = report.bytes.saturating_add(u64::try_from(bytes).unwrap_or(0));
-    if decision.verdict.acts() {
-        propose(report, decision);
-    }
-}
-
-/// Adds a log that is no candidate of its own otherwise to a report; how many parts it has that may be acted on.
-pub(crate) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u64 {
-    let Some(bytes) = log.alone() else { return 0 };
-    report.topics += 1;
-    report.bytes = report.bytes.saturating_add(bytes);
-    log.subscribers.iter().filter(|subscriber| subscriber.class == SubscriberClass::User).count() as u64
-}
-
-/// Adds a subscriber to a report. An announcement does nothing to the target, so it is none of the acts that are limited.
-pub(crate) fn count_subscriber(report: &mut ScanReport, decision: &Decision) {
-    *report.subscribers.entry(decision.verdict.name().to_owned()).or_default() += 1;
-    report.unknown += u64::from(decision.reasons.iter().any(|reason| reason.rule == UNKNOWN));
-    if decision.verdict.acts() && decision.verdict != Verdict::Mark {
-        propose(report, decision);
-    }
-}
-
-/// Adds a ledger that nothing names to a report.
-pub(crate) fn count_orphan(report: &mut ScanReport, ledger: &OrphanCandidate, decision: &Decision) {
-    *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1;
-    let rule = decision.reasons.first().map_or("", |reason| reason.rule.as_ref());
-    report.unknown += u64::from(rule == UNKNOWN);
-    if decision.verdict.acts() {
-        propose(report, decision);
-    } else {
-        report.survey.get_or_insert_default().comparison.keep(rule, ledger.ledger);
-    }
-}
-
-/// Adds what a survey of all ledgers found to a report. What of it could not be read completely, by name, with the reasons.
-pub(crate) fn add_survey(report: &mut ScanReport, mut survey: SurveyReport) -> Vec<(String, String)> {
-    survey.comparison.kept = report.survey.take().map(|counted| counted.comparison.kept).unwrap_or_default();
-    report.topics = survey.topics;
-    let broken = survey.broken.iter().map(|why| ("ledgers".to_owned(), why.clone()));
-    let incomplete = survey.incomplete.iter().map(|(shard, why)| (shard.clone(), why.clone()));
-    let unread =
-        survey.unread.iter().map(|unread| (format!("ledgers {} to {}", unread.from, unread.to), unread.why.clone()));
-    let problems = broken.chain(incomplete).chain(unread).collect();
-    report.survey = Some(survey);
-    problems
-}
-
-fn propose(report: &mut ScanReport, decision: &Decision) {
-    report.proposed.acts += 1;
-    report.proposed.ledgers += decision.ledgers.len() as u64;
-    report.proposed.bytes = report.proposed.bytes.saturating_add(u64::try_from(decision.bytes).unwrap_or(0));
 }
 
 /// The first span of a candidate's own trace, linked to that of the scan.
@@ -1043,7 +928,7 @@ impl<C> Default for Filling<C> {
 }
 
 impl<C> Filling<C> {
-    fn push(&mut self, candidate: C, acts: u64, bytes: usize, trace: Trace) {
+    fn push(&mut self, bytes: usize, candidate: C, acts: u64, trace: Trace) {
         self.acts += acts;
         self.bytes += bytes;
         self.candidates.push(candidate);
@@ -1053,13 +938,6 @@ impl<C> Filling<C> {
     fn ready(&self, rest: bool) -> bool {
         self.candidates.len() >= PAGE || self.bytes >= PAGE_BYTES || (rest && !self.candidates.is_empty())
     }
-}
-
-/// What is worth reading of a topic.
-pub(crate) fn reads(topic: &LedgerCandidate, policy: &Policy, target: &str, now_ms: i64) -> Reads {
-    let context = Context { scan: scan_ref_unused(), target, now_ms };
-    let needs = needs(topic, policy, &context);
-    Reads { last: needs.last, cursors: needs.cursors, partition: needs.partition, subscribers: needs.subscribers }
 }
 
 impl Worker for Scanner {

@@ -19,6 +19,7 @@ use super::assemble::Settings;
 use super::names::TopicName;
 use super::scope::ScopeFilter;
 use crate::error::Result;
+use crate::filter::FilterMatches;
 use crate::snapshot::{Header, Lines, Node, header, items};
 use crate::{Inventory, Item, ReadsOf};
 
@@ -27,6 +28,7 @@ const BATCH: usize = 256;
 
 /// A snapshot file as an inventory. It has one shard, the whole file.
 pub struct Snapshot {
+    matches: FilterMatches,
     path: PathBuf,
     settings: Arc<Settings>,
     header: Header,
@@ -40,7 +42,13 @@ impl Snapshot {
     /// When it cannot be read, or its first line is not a node.
     pub fn open(path: &Path, settings: Settings) -> Result<Snapshot> {
         let header = header(path)?;
-        Ok(Snapshot { path: path.to_owned(), settings: Arc::new(settings), header, lines: Arc::default() })
+        Ok(Snapshot {
+            path: path.to_owned(),
+            settings: Arc::new(settings),
+            header,
+            lines: Arc::default(),
+            matches: FilterMatches::default(),
+        })
     }
 
     /// What its first line says.
@@ -88,6 +96,10 @@ impl Snapshot {
 }
 
 impl Inventory for Snapshot {
+    fn matched_filters(&self, scope: &Scope) -> Vec<String> {
+        self.matches.of(scope)
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         futures::future::ready(Ok(self.header.identity(&self.path))).boxed()
     }
@@ -98,11 +110,12 @@ impl Inventory for Snapshot {
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let filter = match ScopeFilter::new(scope) {
-            Ok(filter) => filter,
+            Ok(filter) => filter.recording(&self.matches),
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
         let whole = filter.whole_topics();
         let this = Snapshot {
+            matches: self.matches.clone(),
             path: self.path.clone(),
             settings: self.settings.clone(),
             header: self.header.clone(),

@@ -69,8 +69,8 @@ pub(in crate::console) async fn marks(
                 h2 { "Leave something else alone" }
                 form method="post" action="/protect" class="row" {
                     (console.form(&who))
-                    label class="field" { "Name, as plans have it" input name="subject" required placeholder="persistent://tenant/namespace/topic" size="44"; }
-                    label class="field" { "Until (empty: for ever)" input type="date" name="until"; }
+                    label class="field" { "Name or glob" input name="subject" required placeholder="persistent://tenant/namespace/topic" size="44"; }
+                    label class="field" { "Last day (empty: for ever)" input type="date" name="until"; }
                     button { "Protect" }
                 }
             }

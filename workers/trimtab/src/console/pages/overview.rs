@@ -88,6 +88,9 @@ fn plan_summary(plan: &PlanView) -> Markup {
                     "What is announced stays until its grace is over. It goes only if it is still stale then, by a later plan."
                 }
             }
+            @for warning in &plan.warnings {
+                p class="note warn" { "Warning: " (warning) }
+            }
             @if !plan.complete {
                 p class="note warn" { "Not everything could be read, and what could not be read is kept: " (plan.problems.join("; ")) }
             }

@@ -1,0 +1,186 @@
+//! Tracks which patterns a scan matched, and words the warnings about the others.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use trimtab_events::names::{Naming, Pattern, PatternSet};
+use trimtab_events::{Candidate, Evidence, ScanReport, Scope};
+
+use crate::config::{PolicyConfig, names_of};
+use crate::policy::Policy;
+use crate::protections::is_active;
+
+/// How a pattern matched.
+#[derive(Clone, Copy)]
+enum Match {
+    /// It covered a resource.
+    Covered = 0,
+    /// It matched a full path as a plain glob, as a pattern must to select data for deletion.
+    Selected = 1,
+}
+
+/// A short FNV-1a hash: all scanners of a scan merge their keys into one stored document of limited size.
+fn key(how: Match, pattern: &Pattern) -> u64 {
+    let bytes = pattern.text().bytes().chain([how as u8]).chain(pattern.subscription().unwrap_or_default().bytes());
+    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// The patterns that matched in a scan or in one of its shards.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    matched: BTreeSet<u64>,
+    /// The name of any resource that the scan saw.
+    sample: Option<String>,
+}
+
+/// Whether a candidate has, or may have, a subscription that the pattern covers.
+fn has_subscription(candidate: &Candidate, pattern: &Pattern) -> bool {
+    let covers = |name: &str| pattern.covers_subscription(Some(name));
+    pattern.subscription().is_none()
+        || match candidate {
+            Candidate::Ledger(topic) => match &topic.cursors {
+                Evidence::Present(cursors) => cursors.iter().any(|cursor| covers(&cursor.name)),
+                Evidence::Absent => false,
+                Evidence::Unknown(_) => true,
+            },
+            Candidate::Subscriber(log) => log.subscribers.iter().any(|subscriber| covers(&subscriber.name)),
+            Candidate::Orphan(ledger) => ledger.owner().and_then(|owner| owner.cursor.as_deref()).is_some_and(covers),
+        }
+}
+
+impl Coverage {
+    /// Records the patterns that match a candidate.
+    pub fn record(&mut self, candidate: &Candidate, policy: &Policy) {
+        let owner = match candidate {
+            Candidate::Orphan(ledger) => ledger.owner().map(|owner| owner.topic.as_str()),
+            _ => None,
+        };
+        for subject in owner.into_iter().chain([candidate.subject()]) {
+            self.sample.get_or_insert_with(|| subject.to_owned());
+            self.record_set(&policy.protect, subject, candidate, policy);
+            self.record_set(&policy.exclusions, subject, candidate, policy);
+            self.record_set(&policy.stored.0, subject, candidate, policy);
+            for (pattern, at) in self.record_set(&policy.rule_patterns, subject, candidate, policy) {
+                let (globs, (name, base)) = (&policy.rules[*at].topics, names_of(subject, true));
+                if globs.is_empty() || globs.glob_matches(pattern.text(), &[name, base]) {
+                    self.matched.insert(key(Match::Selected, pattern));
+                }
+            }
+        }
+    }
+
+    fn record_set<'a, T>(
+        &mut self,
+        set: &'a PatternSet<T>,
+        subject: &str,
+        candidate: &Candidate,
+        policy: &Policy,
+    ) -> Vec<&'a (Pattern, T)> {
+        let mut found = set.matching(subject, &policy.aliases);
+        found.retain(|(pattern, _)| has_subscription(candidate, pattern));
+        self.matched.extend(found.iter().map(|(pattern, _)| key(Match::Covered, pattern)));
+        found
+    }
+
+    /// Records the inclusions and exclusions that the inventory matched while it listed resources.
+    pub fn record_filters(&mut self, texts: &[String]) {
+        self.matched.extend(texts.iter().map(|text| key(Match::Covered, &Pattern::parse_lenient(text))));
+    }
+
+    /// Adds the matches of another shard.
+    pub fn merge(&mut self, other: &Coverage) {
+        self.matched.extend(&other.matched);
+        self.sample = self.sample.take().or_else(|| other.sample.clone());
+    }
+
+    /// One warning for each rule, protection, filter and scope that matched nothing. An incomplete scan proves no absence.
+    pub fn warnings(&self, policy: &Policy, report: &ScanReport) -> Vec<String> {
+        if !report.complete {
+            return Vec::new();
+        }
+        let scope = &report.scope;
+        let mut warnings = self.scope_warnings(report);
+        if !(Scope { exclude: Vec::new(), ..scope.clone() }).is_all() {
+            return warnings;
+        }
+        warnings.extend(policy.shadowed_rules());
+        let place = if scope.exclude.is_empty() { "" } else { " outside the exclusions" };
+        let miss = format!("matched {}{place}; check the spelling", nothing(report));
+        for (pattern, at) in policy.rule_patterns.entries() {
+            let rule = &policy.rules[*at].rule;
+            let active = rule.protect.as_ref().is_none_or(|protect| is_active(protect.until_ms, report.started_ms));
+            if !(active && self.is_in_reach(pattern, policy, report)) {
+                continue;
+            }
+            let subscription = pattern.subscription().map(|name| format!(" with subscription {name:?}"));
+            let what = format!("rule {}: {:?}{}", rule.name, pattern.text(), subscription.unwrap_or_default());
+            if !rule.is_for(&report.target) {
+                if rule.protect.is_some() && self.has(Match::Covered, pattern) {
+                    warnings
+                        .push(format!("{what} does not protect here: the rule's target is not {:?}", report.target));
+                }
+            } else if !self.has(Match::Covered, pattern) {
+                warnings.push(format!("{what} {miss}"));
+            } else if !rule.only_keeps() && !self.has(Match::Selected, pattern) {
+                warnings.push(format!("{what} {}", policy.selection_advice(pattern, self.naming(pattern))));
+            }
+        }
+        let defaults = PolicyConfig::default().protect;
+        let listed = policy.protect.entries().iter().map(|(pattern, ())| pattern);
+        let listed = listed.filter(|pattern| defaults.iter().all(|default| default != pattern.text()));
+        let stored = policy.stored.0.entries().iter().filter(|(_, one)| is_active(one.until_ms, report.started_ms));
+        for pattern in listed.chain(stored.map(|(pattern, _)| pattern)) {
+            if self.is_in_reach(pattern, policy, report) && !self.has(Match::Covered, pattern) {
+                warnings.push(format!("protection {:?} {miss}", pattern.text()));
+            }
+        }
+        warnings
+    }
+
+    fn scope_warnings(&self, report: &ScanReport) -> Vec<String> {
+        let (scope, nothing) = (&report.scope, nothing(report));
+        let mut warnings = Vec::new();
+        let named = Scope { include: Vec::new(), exclude: Vec::new(), ..scope.clone() };
+        if self.sample.is_none() && !named.is_all() {
+            warnings.push(format!(
+                "scope \"{scope}\" matched {nothing}: the name does not exist or is empty; check the spelling"
+            ));
+        }
+        let unmatched = |text: &String| Some(Pattern::parse_lenient(text)).filter(|one| !self.has(Match::Covered, one));
+        for pattern in scope.include.iter().filter_map(unmatched) {
+            let glob = pattern.full_path_glob(self.naming(&pattern));
+            let advice = match glob == pattern.text() {
+                true => "check the spelling; partitions need a trailing -partition-*".to_owned(),
+                false => format!("write a glob over the full path: {glob:?}"),
+            };
+            warnings.push(format!("inclusion {:?} matched {nothing}; {advice}", pattern.text()));
+        }
+        for pattern in scope.exclude.iter().filter_map(unmatched) {
+            if !pattern.names_ledgers() || report.survey.is_some() {
+                warnings.push(format!("exclusion {:?} matched {nothing}; check the spelling", pattern.text()));
+            }
+        }
+        warnings
+    }
+
+    fn has(&self, how: Match, pattern: &Pattern) -> bool {
+        self.matched.contains(&key(how, pattern))
+    }
+
+    fn naming(&self, pattern: &Pattern) -> Naming {
+        self.sample.as_deref().and_then(|name| Naming::split(name).0).or(pattern.naming()).unwrap_or(Naming::Pulsar)
+    }
+
+    /// Whether this scan could have matched the pattern. Only an orphan scan sees unreferenced ledgers.
+    fn is_in_reach(&self, pattern: &Pattern, policy: &Policy, report: &ScanReport) -> bool {
+        let name = format!("{}{}", self.naming(pattern).scheme(), pattern.path());
+        let exclusions = policy.exclusions.matching(&name, &[]);
+        exclusions.iter().all(|(exclusion, ())| exclusion.subscription().is_some())
+            && pattern.naming().is_none_or(|own| own == self.naming(pattern))
+            && (!pattern.names_ledgers() || report.survey.is_some())
+    }
+}
+
+fn nothing(report: &ScanReport) -> &'static str {
+    if report.survey.is_some() { "no unreferenced ledger" } else { "nothing" }
+}

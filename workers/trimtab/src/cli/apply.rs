@@ -1,0 +1,215 @@
+//! `apply`: executes a saved plan.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use clap::parser::ValueSource;
+use futures::StreamExt;
+use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status};
+
+use super::args::ApplyArgs;
+use super::process::Process;
+use super::table::{self};
+use super::{Context, Exit, Usage, runtime};
+use crate::apply::carry_out;
+use crate::clock::{Clock, timestamp};
+use crate::config::{Config, RunMode, System, show_bytes};
+use crate::plan::exceeded_limit;
+use crate::sign::{Signer, Trusted};
+use crate::worker::Out;
+use crate::workers::Executor;
+
+fn load(file: &Path) -> anyhow::Result<PlanDocument> {
+    let text = std::fs::read(file).with_context(|| format!("reading the plan {}", file.display()))?;
+    let version: serde_json::Value =
+        serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan: {e}", file.display())))?;
+    let major = |version: &str| version.split('.').next().unwrap_or_default().to_owned();
+    let format = version["format_version"].as_str().unwrap_or_default();
+    if major(format) != major(PLAN_FORMAT) {
+        let why = format!("{} has the format {format:?}; this trimtab reads {PLAN_FORMAT}", file.display());
+        anyhow::bail!(Usage(why));
+    }
+    Ok(serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan: {e}", file.display())))?)
+}
+
+/// `apply`
+pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
+    let mut config = context.global.config()?;
+    args.source.apply(&mut config)?;
+    args.caps.apply(&mut config)?;
+    config.nats.url = args.nats.clone().or(config.nats.url);
+    // Naming a reviewed plan enables actions.
+    config.mode = RunMode::Apply;
+    let clock = Clock::system();
+    let PlanDocument { notes, plan } = load(&args.plan)?;
+    // The plan says what it is about.
+    if plan.target == config.bookkeeper.name && config.system == System::Pulsar {
+        config.system = System::Bookkeeper;
+    }
+    if clock.now_ms() > plan.expires_ms {
+        anyhow::bail!(Usage(format!("the plan expired at {}; make a new one", timestamp(plan.expires_ms))));
+    }
+    if plan.target != config.target() {
+        anyhow::bail!(Usage(format!("the plan is for {:?}, the configuration for {:?}", plan.target, config.target())));
+    }
+    let decisions: Vec<_> = plan.items.iter().filter_map(|item| item.decision.clone()).collect();
+    let Some(first) = decisions.first() else {
+        println!("The plan has nothing to carry out.");
+        return Ok(Exit::Done);
+    };
+    let scan = first.scan;
+    if notes.nats_store && config.nats.url.is_none() {
+        let why = "was made with the protections stored on NATS; give the same --nats or --config as to `trimtab plan`";
+        anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));
+    }
+    let journal = runtime::journal(&config, "executor", clock.clone())?;
+    let live = runtime::live(&config, Some(journal.clone())).await?;
+    let identity = live.inventory.identity().await?;
+    if plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster) != identity {
+        anyhow::bail!(Usage(format!(
+            "the plan is for the cluster {:?}, this is {identity:?}; nothing was done",
+            plan.cluster
+        )));
+    }
+    if !notes.fingerprint.is_empty() && !live.inventory.has_fingerprint(&notes.fingerprint).await? {
+        let why =
+            "is for another cluster, or its streams were recreated; nothing was done. Check --from, or make a new plan";
+        anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));
+    }
+    super::print_warnings(&notes.warnings);
+    if let Some(why) = exceeded_limit(&plan, &notes, plan.totals.proposed, scan, &config.caps) {
+        eprintln!("{}", super::over_a_limit(&why));
+        return Ok(Exit::Stopped);
+    }
+    let opened = Process::open_store(config, runtime::StoreAccess::Exclusive).await;
+    let mut process = opened.context("cannot read the protections, so no action runs")?;
+    process.exclusions = plan.scope.exclude;
+    let exit = async {
+        if let Some(directory) = &notes.state_dir {
+            process.require_protections_of(Path::new(directory)).await?;
+        }
+        process.select_cluster(live.inventory.as_ref(), true).await?;
+        if process.config.has_shared_store() {
+            process.share(&live, "apply", true).await?;
+        }
+        let out = process.out().delivering_to(Arc::new(process.audit(journal.clone(), false, Trusted::default())?));
+        let executor = process.executor(&live, journal, Trusted::default(), Signer::ephemeral(), &out).await?;
+        executor.reopen_unfinished(scan.id).await?;
+        process.while_store_answers(execute(context, &process.config, &executor, &out, &decisions)).await?
+    }
+    .await;
+    process.finish().await;
+    exit
+}
+
+/// The `apply` command for a plan that this process saved, with every given option that `apply` accepts too.
+pub(super) fn command_line(file: &Path, config: &Config) -> anyhow::Result<String> {
+    let mut root = super::command();
+    root.build();
+    let matches = root.clone().try_get_matches()?;
+    let given = matches.subcommand_matches("plan").context("the command is not `plan`")?;
+    let mut words = vec!["trimtab".to_owned(), "apply".to_owned(), file.display().to_string()];
+    for option in root.find_subcommand("apply").into_iter().flat_map(clap::Command::get_arguments) {
+        let id = option.get_id().as_str();
+        let typed = given.ids().any(|known| known == id) && given.value_source(id) != Some(ValueSource::DefaultValue);
+        let Some(name) = option.get_long().filter(|_| typed) else { continue };
+        for value in given.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy()) {
+            words.push(format!("--{name}"));
+            if option.get_action().takes_values() {
+                words.push(if value.contains("://") {
+                    runtime::without_credentials(&value)
+                } else {
+                    value.into_owned()
+                });
+            }
+        }
+    }
+    // A snapshot does not record the address of its cluster.
+    match config.system {
+        System::Hedwig if config.hedwig.metadata.is_none() => {
+            words.extend(["--from".into(), "hedwig+zk://HOST:2181".into()])
+        }
+        System::Pulsar | System::Bookkeeper if config.pulsar.metadata.is_none() => {
+            words.extend(["--from".into(), "zk://HOST:2181".into()])
+        }
+        _ => {}
+    }
+    Ok(shlex::try_join(words.iter().map(String::as_str))?)
+}
+
+async fn execute(
+    context: &Context,
+    config: &Config,
+    executor: &Executor,
+    out: &Out,
+    decisions: &[Decision],
+) -> anyhow::Result<Exit> {
+    let carried = decisions.iter().map(|decision| async move { (decision, carry_out(executor, decision, out).await) });
+    let mut carried = futures::stream::iter(carried).buffer_unordered(config.limits.acts_at_once.max(1));
+    let mut ended = Applied::default();
+    while let Some((decision, result)) = carried.next().await {
+        match result {
+            Ok(outcome) => ended.note(context.json(), &outcome)?,
+            Err(e) => {
+                ended.failed += 1;
+                eprintln!("failed    {}: {e}", decision.subject);
+            }
+        }
+    }
+    Ok(ended.exit(context.json()))
+}
+
+#[derive(Default)]
+struct Applied {
+    done: u64,
+    pending: u64,
+    skipped: u64,
+    failed: u64,
+    ledgers: u64,
+    bytes: i64,
+}
+
+impl Applied {
+    fn note(&mut self, json: bool, outcome: &Outcome) -> anyhow::Result<()> {
+        match outcome.status {
+            Status::Done => self.done += 1,
+            Status::Pending => self.pending += 1,
+            Status::Skipped => self.skipped += 1,
+            Status::Failed => self.failed += 1,
+        }
+        self.ledgers += outcome.freed.len() as u64;
+        self.bytes += outcome.freed_bytes;
+        if json {
+            println!("{}", serde_json::to_string(outcome)?);
+            return Ok(());
+        }
+        let why: Vec<&str> = outcome.reasons.iter().map(|reason| reason.says.as_str()).collect();
+        let freed = match outcome.freed.as_slice() {
+            [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
+            [] => String::new(),
+            ids => format!(" freed {ids:?}, {}", show_bytes(outcome.freed_bytes)),
+        };
+        println!(
+            "{:<8} {}{freed}{}{}",
+            outcome.status.name(),
+            outcome.subject,
+            if why.is_empty() { "" } else { ": " },
+            why.join("; ")
+        );
+        Ok(())
+    }
+
+    fn exit(&self, json: bool) -> Exit {
+        if !json {
+            let gone = table::gone(self.ledgers, self.bytes);
+            let (done, pending, skipped, failed) = (self.done, self.pending, self.skipped, self.failed);
+            println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {gone}");
+        }
+        match (self.done, self.pending + self.skipped + self.failed) {
+            (_, 0) => Exit::Done,
+            (0, n) if n == self.failed => Exit::Failed,
+            _ => Exit::Partial,
+        }
+    }
+}

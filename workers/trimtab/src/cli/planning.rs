@@ -1,0 +1,53 @@
+//! Opens the store for `plan` and for a dry run.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use trimtab_targets::Inventory;
+
+use super::process::Process;
+use super::runtime::{Live, StoreAccess};
+use crate::config::Config;
+use crate::plan::Planner;
+
+/// A planner and the process that keeps its store and rate limits open.
+pub(super) struct PlanSession {
+    pub(super) planner: Planner,
+    pub(super) process: Process,
+}
+
+impl PlanSession {
+    /// `live` is `None` for a snapshot. With `remember`, the scan is added to the history if the store can be locked.
+    pub(super) async fn open(
+        config: &Config,
+        inventory: Arc<dyn Inventory>,
+        live: Option<&Live>,
+        remember: bool,
+    ) -> anyhow::Result<PlanSession> {
+        let (mut process, records) = open_store(config, remember).await.context("cannot read the protections")?;
+        // The quota comes first: a repeated dry run returned it after the previous scan, and cannot read without it.
+        if let Some(live) = live.filter(|_| config.has_shared_store()) {
+            process.share(live, "plan", config.pulsar.ask_brokers).await?;
+        }
+        process.select_cluster(inventory.as_ref(), records).await?;
+        let mut planner = process.planner(inventory, records)?;
+        if live.is_none() && !remember {
+            // A snapshot may be older than the history, so only the protections apply.
+            planner.policy = planner.policy.with_stored(process.activity().load_protections().await?);
+            planner.store = None;
+        }
+        Ok(PlanSession { planner, process })
+    }
+}
+
+/// Also returns whether history may be written.
+async fn open_store(config: &Config, remember: bool) -> anyhow::Result<(Process, bool)> {
+    let open = |access| Process::open_store(config.clone(), access);
+    if remember {
+        match open(StoreAccess::Exclusive).await {
+            Err(e) if !config.has_shared_store() => eprintln!("warning: this scan is not added to the history: {e:#}"),
+            opened => return Ok((opened?, true)),
+        }
+    }
+    Ok((open(StoreAccess::ReadOnly).await?, false))
+}

@@ -1,0 +1,84 @@
+//! The totals of a scan or plan, which the safety limits are checked against.
+
+use trimtab_events::{
+    Decision, LastLedger, LedgerCandidate, LedgerInfo, Log, OrphanCandidate, ScanReport, StreamOwner,
+    SubscriberCandidate, SubscriberClass, SurveyReport, Verdict,
+};
+use trimtab_policy::rules::exclude::UNKNOWN;
+
+/// Adds a topic to a report.
+pub(super) fn count(report: &mut ScanReport, topic: &LedgerCandidate, decision: &Decision) {
+    report.topics += 1;
+    match report.verdicts.get_mut(decision.verdict.name()) {
+        Some(count) => *count += 1,
+        None => *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1,
+    }
+    report.unknown += u64::from(decision.reasons.iter().any(|reason| reason.rule == UNKNOWN));
+    let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
+    let size = |(index, info): (usize, &LedgerInfo)| match topic.last {
+        // The last ledger counts only if it is freed. Otherwise the total would depend on whether a command read it.
+        LastLedger::Closed { bytes, .. }
+            if index + 1 == list.len() && info.closed_ms <= 0 && decision.ledgers.last() == Some(&info.id) =>
+        {
+            bytes.max(0)
+        }
+        _ => info.bytes.unwrap_or(0).max(0),
+    };
+    let bytes = list.iter().enumerate().map(size).fold(0, i64::saturating_add);
+    report.bytes = report.bytes.saturating_add(u64::try_from(bytes).unwrap_or(0));
+    if decision.verdict.acts() {
+        propose(report, decision);
+    }
+}
+
+/// Adds a log that is no candidate of its own otherwise to a report; how many parts it has that may be acted on.
+pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u64 {
+    let Some(bytes) = log.alone() else { return 0 };
+    report.topics += 1;
+    // Buckets and trimtab's own streams must not dilute `max_share`.
+    if matches!(&log.log, Log::JetStream(stream) if stream.owner != StreamOwner::User) {
+        return 0;
+    }
+    report.bytes = report.bytes.saturating_add(bytes);
+    log.subscribers.iter().filter(|subscriber| subscriber.class == SubscriberClass::User).count() as u64
+}
+
+/// Adds a subscriber to a report. An announcement does nothing to the target, so it is none of the acts that are limited.
+pub(super) fn count_subscriber(report: &mut ScanReport, decision: &Decision) {
+    *report.subscribers.entry(decision.verdict.name().to_owned()).or_default() += 1;
+    report.unknown += u64::from(decision.reasons.iter().any(|reason| reason.rule == UNKNOWN));
+    if decision.verdict.acts() && decision.verdict != Verdict::Mark {
+        propose(report, decision);
+    }
+}
+
+/// Adds a ledger that nothing names to a report.
+pub(super) fn count_orphan(report: &mut ScanReport, ledger: &OrphanCandidate, decision: &Decision) {
+    *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1;
+    let rule = decision.reasons.first().map_or("", |reason| reason.rule.as_ref());
+    report.unknown += u64::from(rule == UNKNOWN);
+    if decision.verdict.acts() {
+        propose(report, decision);
+    } else {
+        report.survey.get_or_insert_default().comparison.keep(rule, ledger.ledger);
+    }
+}
+
+/// Adds what a survey of all ledgers found to a report. What of it could not be read completely, by name, with the reasons.
+pub(super) fn add_survey(report: &mut ScanReport, mut survey: SurveyReport) -> Vec<(String, String)> {
+    survey.comparison.kept = report.survey.take().map(|counted| counted.comparison.kept).unwrap_or_default();
+    report.topics = survey.topics;
+    let broken = survey.broken.iter().map(|why| ("ledgers".to_owned(), why.clone()));
+    let incomplete = survey.incomplete.iter().map(|(shard, why)| (shard.clone(), why.clone()));
+    let unread =
+        survey.unread.iter().map(|unread| (format!("ledgers {} to {}", unread.from, unread.to), unread.why.clone()));
+    let problems = broken.chain(incomplete).chain(unread).collect();
+    report.survey = Some(survey);
+    problems
+}
+
+fn propose(report: &mut ScanReport, decision: &Decision) {
+    report.proposed.acts += 1;
+    report.proposed.ledgers += decision.ledgers.len() as u64;
+    report.proposed.bytes = report.proposed.bytes.saturating_add(u64::try_from(decision.bytes).unwrap_or(0));
+}
