@@ -4,6 +4,8 @@
 
 #[path = "workers/crew.rs"]
 mod crew;
+#[path = "workers/deferrals.rs"]
+mod deferrals;
 #[path = "workers/fire.rs"]
 mod fire;
 #[path = "faults/ground.rs"]

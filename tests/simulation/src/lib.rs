@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod hubs;
 pub mod mutants;
 mod process;
+mod protections;
 mod run;
 mod target;
 mod users;

@@ -195,13 +195,13 @@ async fn ended(world: &World) {
         let known = topic.policies.present().is_some() && !topic.shadow && topic.loaded == Loaded::No;
         // What has been due for three scans.
         let left = due(&topic, now - hour);
-        if known && !state.wishes.contains_key(&name) && !left.is_empty() {
+        if known && !state.is_protected(&name, now, now) && !left.is_empty() {
             waiting.push(format!("{name} still has the ledgers {left:?} of {:?}", filled(&topic)));
         }
     }
     for (name, log) in state.hubs.topics.clone() {
         let end = log.ranges.iter().rev().find_map(|(_, end)| *end).unwrap_or(0);
-        let wished = state.wishes.contains_key(&name);
+        let wished = [&name, &subscriber_subject(&name, "gone")].iter().any(|name| state.is_protected(name, now, now));
         // Whoever lags by less than a hub writes down is not moved, and holds what it holds.
         let behind = |member: &Member| member.consumed + i64::try_from(CONSUME_INTERVAL).unwrap_or(0) <= end;
         let moves = |member: &Member| !member.online && now - member.alive_ms > 2 * hour && behind(member);

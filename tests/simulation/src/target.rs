@@ -155,8 +155,9 @@ impl Client {
             wrong.push("the gate of its scan was not open".to_owned());
         }
         let whole = split_subscriber(&subject).map_or(subject.clone(), |(log, _)| log.to_owned());
-        if [&subject, &whole].iter().any(|name| state.wishes.get(*name).is_some_and(|at| *at < since)) {
-            wrong.push("somebody has asked to leave it alone".to_owned());
+        // The executor's own clock ends a protection. It has decided again by that clock just before this call.
+        if [&subject, &whole].iter().any(|name| state.is_protected(name, since, decision.decided_ms)) {
+            wrong.push("the resource is protected".to_owned());
         }
         wrong.extend(match decision.consume {
             None => unfounded(&state, decision, since),

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trimtab::activity::Activity;
 use trimtab::scans::Scans;
 use trimtab::sign::Signer;
 use trimtab_bus::{Bus, BusOptions, InProcess};
-use trimtab_events::{Body, Event, Evidence, Loaded, Protection, Trace, key_of};
+use trimtab_events::{Body, Event, Evidence, Loaded, Partition, Trace, key_of};
 
 use crate::cluster::{DAY, End, MINUTE, subject};
 use crate::process::TARGET;
+use crate::protections;
 use crate::target::SHARDS;
 use crate::wires::again;
 use crate::world::{EPOCH, GateStory, State, World};
@@ -24,6 +24,14 @@ pub(crate) fn settle(state: &mut State) {
     let cluster = &mut state.cluster;
     for name in ["a/due-0", "a/due-1", "b/due-2"] {
         cluster.add(name, &[old, old, old], WEEK, 0, End::Caught);
+    }
+    let count = state.rng.u32(2..4);
+    for index in 0..count {
+        let name = format!("a/parts-partition-{index}");
+        cluster.add(&name, &[old, old], WEEK, 0, End::Caught);
+        if let Some(topic) = cluster.topics.get_mut(&subject(&name)) {
+            topic.partition = Partition::Of { index, count: Evidence::Present(count) };
+        }
     }
     cluster.add("a/young", &[EPOCH - DAY, EPOCH - DAY], WEEK, 0, End::Caught);
     cluster.add("b/expire", &[old, old, old], 10, 3600, End::Start);
@@ -62,6 +70,12 @@ fn topics(state: &State) -> Vec<String> {
 
 /// What clients and owners do, from time to time, as long as things go on.
 pub(crate) async fn clients(world: World) {
+    // Most actions happen in the first scan, so some protections must exist before it.
+    for name in [&subject("a/parts-partition-0"), "hedwig://acme/h/mail"].repeat(2) {
+        if world.lock().one_in(4) {
+            protections::toggle(&world, name).await;
+        }
+    }
     loop {
         let wait = {
             let mut state = world.lock();
@@ -163,7 +177,7 @@ async fn something(world: &World) {
             }
         }
         // Somebody asks for something to be left alone, or takes that back.
-        _ => person(world, if amount % 2 == 0 { name } else { log }).await,
+        _ => protections::toggle(world, if amount % 2 == 0 { &name } else { &log }).await,
     }
 }
 
@@ -198,22 +212,6 @@ async fn visit(world: &World, log: &str, name: &str, messages: i64) {
     if let Some(member) = state.hubs.topics.get_mut(log).and_then(|topic| topic.members.get_mut(name)) {
         member.online = false;
     }
-}
-
-async fn person(world: &World, name: String) {
-    let activity = Activity::new(world.store.clone(), TARGET);
-    let wished = world.lock().wishes.contains_key(&name);
-    if wished {
-        world.lock().wishes.remove(&name);
-        activity.unprotect(&name).await.expect("the store in memory works");
-    } else {
-        let wish = Protection { subject: name.clone(), by: "a person".to_owned(), until_ms: None };
-        activity.protect(&wish).await.expect("the store in memory works");
-        let mut state = world.lock();
-        let now = state.now_ms();
-        state.wishes.insert(name.clone(), now);
-    }
-    world.lock().say("person", format_args!("protects {name}: {}", !wished));
 }
 
 /// Brokers trim what they have loaded, and hubs collect, from time to time.

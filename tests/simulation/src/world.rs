@@ -12,6 +12,7 @@ use trimtab_events::{LedgerCandidate, SubscriberCandidate};
 
 use crate::cluster::{Cluster, MINUTE};
 use crate::hubs::Hubs;
+use crate::protections::Hold;
 
 /// Where the clock stands at the beginning, milliseconds since 1970.
 pub(crate) const EPOCH: i64 = 1_800_000_000_000;
@@ -156,8 +157,8 @@ pub(crate) struct State {
     pub(crate) fences: BTreeMap<String, (u64, bool)>,
     /// How far scans are: which shards are in, and how many.
     pub(crate) progress: BTreeMap<String, (String, u64)>,
-    /// Wishes to be left alone, by subject: since when.
-    pub(crate) wishes: BTreeMap<String, i64>,
+    /// Stored protections, by subject.
+    pub(crate) protections: BTreeMap<String, Hold>,
     /// When an executor took a decision, by process, decision and scan.
     pub(crate) taken: BTreeMap<(String, String), i64>,
     /// When an executor last looked at something, by process and subject.
@@ -219,7 +220,7 @@ impl World {
             gates: BTreeMap::new(),
             fences: BTreeMap::new(),
             progress: BTreeMap::new(),
-            wishes: BTreeMap::new(),
+            protections: BTreeMap::new(),
             taken: BTreeMap::new(),
             looked: BTreeMap::new(),
             begun: BTreeMap::new(),
