@@ -1,6 +1,6 @@
 //! What workers use to talk to each other and to remember small things: the [`Bus`] and the [`Store`].
 //!
-//! Both come twice, with the same semantics and the same conformance suite (`tests/bus.rs`): in one process
+//! Both come twice, with the same semantics and the same conformance suite (`tests/integration/services/bus.rs`): in one process
 //! ([`InProcess`], [`SqliteStore`]) and over NATS ([`JetStream`], [`KvStore`]). No worker knows which it has.
 //!
 //! No event is the only record of anything: targets hold the truth and scans repeat. A lost event is a delay of one scan,

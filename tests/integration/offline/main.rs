@@ -1,0 +1,14 @@
+//! Tests that start no server: rules, file formats, documentation and crate dependencies.
+
+// The fuzz targets import `fuzz_target!` from this name. `fuzz.rs` defines the macro.
+extern crate self as libfuzzer_sys;
+
+mod docs;
+mod fixture;
+mod fuzz;
+mod layering;
+mod policy;
+mod schemas;
+mod snapshots;
+mod subscribers;
+mod values;

@@ -1,0 +1,8 @@
+//! Who is stale, and what may be done about it: the rules over hand-made logs, and the history over many scans.
+
+mod agreement;
+mod cases;
+mod history;
+mod jetstream;
+mod keeping;
+mod make;

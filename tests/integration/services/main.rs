@@ -1,0 +1,10 @@
+//! Tests of the workers, the bus, the console and the deployment files.
+
+mod bus;
+mod compose;
+mod console;
+mod faults;
+mod metrics;
+mod nats_cli;
+mod protections;
+mod workers;

@@ -1,0 +1,326 @@
+//! The console over NATS, as the users that the shipped configuration has for it: every page, every action, and what executors elsewhere say.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use reqwest::redirect::Policy;
+use serde_json::{Value, json};
+use trimtab::sign::Signer;
+use trimtab_events::Event;
+use trimtab_tests::browser::PAGES;
+use trimtab_tests::http::percent_encoded;
+use trimtab_tests::ports::Port;
+use trimtab_tests::process::Process;
+
+use super::PATIENCE;
+use super::forged::{World, decision_of, signed};
+use super::shipped::new_key;
+
+const EVERY_ANSWER: [&str; 9] =
+    ["overview", "plan", "plan/items", "acts", "limits", "marks", "dead-letters", "recoveries", "record"];
+
+/// A console in a process of its own, and a browser before it.
+struct Page {
+    process: Process,
+    port: Port,
+    client: reqwest::Client,
+}
+
+impl Page {
+    /// Starts it as this user of NATS.
+    async fn start(world: &World, user: &str, args: &[&str]) -> Page {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let port = Port::take().expect("a port");
+        let address = port.address();
+        let args = [&["--max-share", "1", "--http", &address], args].concat();
+        let process = tokio::task::block_in_place(|| world.console(user, &args));
+        let client = reqwest::Client::builder().redirect(Policy::none()).build().expect("a client");
+        let page = Page { process, port, client };
+        page.until("/api/v1/plan", |status, _| status == 200).await;
+        page
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("http://{}{path}", self.port.address())
+    }
+
+    async fn get(&self, path: &str) -> (u16, String) {
+        let answer = self.client.get(self.url(path)).send().await.expect("answered");
+        (answer.status().as_u16(), answer.text().await.expect("a body"))
+    }
+
+    async fn json(&self, path: &str) -> Value {
+        let (status, body) = self.get(&format!("/api/v1/{path}")).await;
+        assert_eq!(status, 200, "{path}: {body}");
+        serde_json::from_str(&body).expect("JSON")
+    }
+
+    /// Asks until the answer is as wanted.
+    async fn until(&self, path: &str, wanted: impl Fn(u16, &str) -> bool) -> String {
+        let begun = Instant::now();
+        loop {
+            let (status, body) = self.get(path).await;
+            if wanted(status, &body) {
+                return body;
+            }
+            assert!(begun.elapsed() < PATIENCE, "{path} is never as wanted: {status}: {body}\n{}", self.process.tail());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Sends a form as a page has it: where it leads to, or why it was refused.
+    async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Result<String, (u16, String)> {
+        let form = field(&self.get("/marks").await.1, "form");
+        let all = [&[("form", form.as_str())], fields].concat();
+        let body: Vec<String> = all.iter().map(|(name, value)| format!("{name}={}", percent_encoded(value))).collect();
+        let call = self.client.post(self.url(path)).header("content-type", "application/x-www-form-urlencoded");
+        let answer = call.header("sec-fetch-site", "same-origin").body(body.join("&")).send().await.expect("answered");
+        let to = answer.headers().get("location").map(|to| to.to_str().expect("text").to_owned());
+        let status = answer.status().as_u16();
+        match to {
+            Some(to) if status == 303 => Ok(to),
+            _ => Err((status, answer.text().await.expect("a body"))),
+        }
+    }
+
+    /// Approves the plan but for what is about `without`.
+    async fn approve(&self, without: Option<&str>) {
+        let list = self.json("plan/items?acts=true").await;
+        let plan = list["plan"].as_str().expect("an id").to_owned();
+        let items = list["items"].as_array().expect("items");
+        let id = |item: &Value| item["id"].to_string();
+        let out = |item: &&Value| without.is_none_or(|out| !item["subject"].as_str().expect("a name").contains(out));
+        let (shown, ticked): (Vec<_>, Vec<_>) =
+            (items.iter().map(id).collect(), items.iter().filter(out).map(id).collect());
+        let mut fields = vec![("plan", plan.as_str())];
+        fields.extend(shown.iter().map(|id| ("shown", id.as_str())));
+        fields.extend(ticked.iter().map(|id| ("ticked", id.as_str())));
+        let _ = self.post("/plan/choose", &fields).await.expect("chosen");
+        let page = self.get("/plan/approve").await.1;
+        let digest = field(&page, "digest");
+        let done = self.post("/plan/approve", &[("plan", &plan), ("digest", &digest)]).await;
+        assert_eq!(done.as_deref(), Ok("/acts?done=approved"), "{page}");
+    }
+
+    /// Everything that is pushed to a browser that watches, from now on.
+    async fn watch(&self) -> Arc<Mutex<String>> {
+        let mut answer = self.client.get(self.url("/live")).send().await.expect("answered");
+        let heard = Arc::new(Mutex::new(String::new()));
+        let to = heard.clone();
+        tokio::spawn(async move {
+            while let Ok(Some(chunk)) = answer.chunk().await {
+                to.lock().unwrap_or_else(PoisonError::into_inner).push_str(&String::from_utf8_lossy(&chunk));
+            }
+        });
+        heard
+    }
+
+    /// No page and no action asks NATS for what it may not.
+    fn never_refused(&self) {
+        let log = std::fs::read_to_string(self.process.log()).expect("a log");
+        assert!(log.contains("running") && !log.contains("NATS refuses something"), "{log}");
+    }
+}
+
+fn field(page: &str, name: &str) -> String {
+    let after = page.split(&format!("name=\"{name}\" value=\"")).nth(1).unwrap_or_else(|| panic!("no {name}: {page}"));
+    after.split('"').next().expect("a value").to_owned()
+}
+
+/// How many rows about a stream, with a status, were pushed.
+fn pushed(heard: &Mutex<String>, status: &str, stream: &str) -> usize {
+    let heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+    let rows = heard.split("\n\n").filter(|event| event.contains("event: act"));
+    rows.filter(|row| row.contains(&format!(">{status}<")) && row.contains(&format!("/{stream}?"))).count()
+}
+
+fn acts_about<'a>(acts: &'a Value, stream: &str) -> Vec<&'a Value> {
+    let about = |act: &&Value| act["subject"].as_str().expect("a name").contains(&format!("/{stream}?"));
+    acts["acts"].as_array().expect("acts").iter().filter(about).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs nats-server"]
+async fn the_console_shows_and_does_everything_with_its_users_rights_and_no_more() {
+    let mut world = World::new().await;
+    let state = world.shipped.state.path().to_owned();
+    let [decides, acts, approves] =
+        ["decider", "executor", "approver"].map(|name| new_key(&state, &format!("{name}.seed")));
+    let _scanner = world.start("scanner", Some("look"), &["--max-share", "1"]);
+    let _decider = world.start("decider", None, &["--seed-file", &decides.0]);
+    let _audit = world.start("audit", None, &["--trust-executor", &acts.1]);
+    // Scanned until both streams have something to be given back; what was decided about them is thrown away.
+    let decisions = world.decisions().await;
+    let both = ["--apply", "--seed-file", &acts.0, "--trust-decider", &decides.1, "--trust-decider", &approves.1];
+    let _executor = world.start("executor", Some("act"), &both);
+    let consumers = world.consumers("TT_RES").await;
+
+    let args = ["--apply", "--seed-file", &approves.0, "--trust-executor", &acts.1];
+    let mut page = Page::start(&world, "approver", &args).await;
+    // Each has something on it. A letter: a decision that nobody signed.
+    let subject = decision_of(&decisions[0].1).subject;
+    let mut unsigned = decisions[0].1.clone();
+    (unsigned.signer, unsigned.signature, unsigned.proof) = (None, None, None);
+    let user = world.shipped.client("decider").await;
+    world.refused(&user, "executor", &decisions[0].0, "unsigned", &unsigned, "is not signed").await;
+    let reader = Page::start(&world, "console", &["--trust-executor", &acts.1]).await;
+    for page in [&page, &reader] {
+        all_is_shown(page).await;
+    }
+    only_looks(&reader, &subject).await;
+
+    wishes_gates_and_letters(&page, &subject).await;
+    let heard = page.watch().await;
+    page.approve(Some("/B?")).await;
+    let done = |body: &str, stream: &str| {
+        let acts: Value = serde_json::from_str(body).expect("JSON");
+        acts_about(&acts, stream).iter().any(|act| act["status"] == "done")
+    };
+    let _ = page.until("/api/v1/acts", |_, body| done(body, "A")).await;
+    assert_eq!((world.held("A").await, world.held("B").await), (0, 20), "what was left out is left alone");
+    let story = page.json(&format!("stories?about={}", percent_encoded(&subject))).await;
+    let steps: Vec<&str> =
+        story["steps"].as_array().expect("steps").iter().map(|step| step["step"].as_str().expect("a name")).collect();
+    for step in ["approved", "called", "verified", "freed"] {
+        assert!(steps.contains(&step), "{step}: {steps:?}");
+    }
+    assert!(story.to_string().contains("heard over the bus"), "{story}");
+
+    // What an executor's user can say without an executor's key.
+    let genuine = Event::from_bytes(&world.result("trimtab.res.jetstream.done").await).expect("an event");
+    let forged = signed(&Event { id: "forged".to_owned(), ..genuine.clone() }, &Signer::ephemeral());
+    let executor = world.shipped.client("executor").await;
+    executor.publish("trimtab.res.jetstream.done", forged.to_bytes().expect("small").into()).await.expect("sent");
+    let overview = page.until("/api/v1/overview", |_, body| body.contains("\"unsigned\":1")).await;
+    let overview: Value = serde_json::from_str(&overview).expect("JSON");
+    assert_eq!(overview["hearing"]["failed"], Value::Null, "{overview}");
+    assert!(page.get("/acts").await.1.contains("1 outcome is not shown"));
+
+    // The server dies and comes back: what is done then is heard, once, and nothing of before again.
+    tokio::task::block_in_place(|| {
+        world.shipped.rig.kill9(0).expect("killed");
+        world.shipped.rig.start(0).expect("started");
+    });
+    page.until("/readyz", |status, _| status == 200).await;
+    let _ = page.post("/look", &[]).await.expect("looking");
+    let left = |body: &str| {
+        let list: Value = serde_json::from_str(body).expect("JSON");
+        list["items"].as_array().is_some_and(|items| items.len() == 1 && items[0]["left_out"] == false)
+    };
+    let _ = page.until("/api/v1/plan/items?acts=true", |_, body| left(body)).await;
+    page.approve(None).await;
+    let _ = page.until("/api/v1/acts", |_, body| done(body, "B")).await;
+    assert_eq!(world.held("B").await, 0);
+    for stream in ["A", "B"] {
+        let acts = page.json("acts").await;
+        assert_eq!(acts_about(&acts, stream).len(), 1, "{stream}: {acts}");
+        let begun = Instant::now();
+        while pushed(&heard, "done", stream) == 0 {
+            assert!(begun.elapsed() < PATIENCE, "{stream}: {:?}", heard.lock());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(pushed(&heard, "done", stream), 1, "{stream}: {:?}", heard.lock());
+    }
+    // A recovery, as its own user: how far it was, and what came of it.
+    let dir = state.join("kafka");
+    std::fs::create_dir(&dir).expect("a folder");
+    let meta = "version=1\nnode.id=1\ncluster.id=c\ndirectory.id=d\n";
+    std::fs::write(dir.join("meta.properties"), meta).expect("written");
+    let (dir, url) = (dir.display().to_string(), world.shipped.rig.url());
+    let recover = ["recover", &dir, "--nats", &url, "--seed-file", &acts.0, "--trust-worker", &acts.1];
+    let _ = tokio::task::block_in_place(|| world.shipped.run("recover", &recover)).exits(0);
+    let told = |body: &str| body.contains("\"state\":\"recovered\"") && body.contains("\"phase\":\"done\"");
+    for page in [&page, &reader] {
+        let _ = page.until("/api/v1/recoveries", |_, body| told(body)).await;
+    }
+    // What it plans from now knows what was done.
+    let _ = reader.post("/look", &[]).await.expect("looking");
+    let none = |body: &str| body.contains("\"items\":[]");
+    let _ = reader.until("/api/v1/plan/items?acts=true", |_, body| none(body)).await;
+    assert_eq!(reader.json("overview").await["looking"]["failed"], Value::Null);
+    let hearing = page.json("overview").await["hearing"].clone();
+    assert_eq!((&hearing["failed"], &hearing["missed"]), (&Value::Null, &json!(0)));
+    page.never_refused();
+    // Nothing of it is left on the server, however it ends.
+    assert_eq!(world.consumers("TT_RES").await, consumers);
+    page.process.kill9().expect("killed");
+    assert_eq!(world.consumers("TT_RES").await, consumers);
+    // Started anew, it reads what there is from the beginning; who only looks has seen the same.
+    let anew = Page::start(&world, "approver", &args).await;
+    for page in [&anew, &reader] {
+        let acts = page.until("/api/v1/acts", |_, body| done(body, "A") && done(body, "B")).await;
+        assert_eq!(serde_json::from_str::<Value>(&acts).expect("JSON")["acts"].as_array().map(Vec::len), Some(2));
+    }
+    let unsigned = |page: Value| page["hearing"]["unsigned"].clone();
+    assert_eq!((unsigned(reader.json("overview").await), unsigned(anew.json("overview").await)), (1.into(), 1.into()));
+}
+
+/// Every page and every answer is there.
+async fn all_is_shown(page: &Page) {
+    for path in PAGES.into_iter().chain(["/story?about=x"]) {
+        let (status, body) = page.get(path).await;
+        assert_eq!(status, 200, "{path}: {body}");
+    }
+    for path in EVERY_ANSWER {
+        let _ = page.json(path).await;
+    }
+}
+
+/// All that people do on it but approve.
+async fn wishes_gates_and_letters(page: &Page, subject: &str) {
+    let wish = [("subject", subject), ("until", "")];
+    assert_eq!(page.post("/protect", &wish).await.as_deref(), Ok("/marks?done=protected"));
+    assert_eq!(page.json("marks").await["protections"][0]["subject"], subject);
+    let remove = [("subject", subject), ("remove", "yes")];
+    assert_eq!(page.post("/protect", &remove).await.as_deref(), Ok("/marks?done=unprotected"));
+    assert_eq!(page.json("marks").await["protections"], json!([]));
+
+    let last = page.json("limits").await["scans"][0].clone();
+    let id = last["id"].as_str().expect("an id");
+    assert_eq!(page.post("/scans/stop", &[("id", id)]).await.as_deref(), Ok("/limits?done=stopped"));
+    let stopped = page.json("limits").await["scans"][0].clone();
+    assert_eq!(stopped["state"], "stopped");
+    let why = stopped["stopped"].as_str().expect("a reason");
+    let confirm = [("id", id), ("why", why)];
+    assert_eq!(page.post("/scans/confirm", &confirm).await.as_deref(), Ok("/limits?done=confirmed"));
+    assert_eq!(page.json("limits").await["scans"][0]["state"], "confirmed");
+
+    let letter = page.json("dead-letters").await[0]["id"].as_str().expect("a letter").to_owned();
+    assert_eq!(page.post("/dead/retry", &[("id", &letter)]).await.as_deref(), Ok("/dead?done=retried"));
+    // It is no better than it was.
+    let again = page.until("/api/v1/dead-letters", |_, body| {
+        let letters: Value = serde_json::from_str(body).expect("JSON");
+        letters[0]["id"].as_str().is_some_and(|id| id != letter)
+    });
+    let again: Value = serde_json::from_str(&again.await).expect("JSON");
+    let again = again[0]["id"].as_str().expect("a letter").to_owned();
+    assert_eq!(page.post("/dead/drop", &[("id", &again)]).await.as_deref(), Ok("/dead?done=dropped"));
+    assert_eq!(page.json("dead-letters").await, json!([]));
+}
+
+/// Who presses a button all the same is told why nothing comes of it.
+async fn only_looks(page: &Page, subject: &str) {
+    page.never_refused();
+    let scan = page.json("limits").await["scans"].clone();
+    let open = scan.as_array().expect("scans").iter().find(|scan| scan["state"] != "stopped").expect("an open one");
+    let id = open["id"].as_str().expect("an id").to_owned();
+    let letters = page.json("dead-letters").await;
+    let letter = letters[0]["id"].as_str().expect("a letter");
+    let wish = [("subject", subject), ("until", "")];
+    for (path, fields) in [
+        ("/protect", &wish[..]),
+        ("/scans/stop", &[("id", &id)]),
+        ("/dead/retry", &[("id", letter)]),
+        ("/dead/drop", &[("id", letter)]),
+    ] {
+        let (status, body) = page.post(path, fields).await.expect_err("it may not");
+        assert_eq!(status, 403, "{path}: {body}");
+        assert!(body.contains("use the user of another role"), "{path}: {body}");
+    }
+    assert_eq!(page.json("limits").await["scans"], scan);
+    assert_eq!(
+        (page.json("marks").await["protections"].clone(), page.json("dead-letters").await),
+        (json!([]), letters)
+    );
+    assert!(page.get("/plan/approve").await.1.contains("this console has no key that executors obey"));
+}

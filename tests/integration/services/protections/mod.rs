@@ -1,0 +1,18 @@
+//! Black-box tests of the `trimtab` binary: no command touches a protected resource, and all commands agree on names,
+//! stores, clusters and limits.
+
+mod apply;
+mod cases;
+mod cli;
+mod clusters;
+mod compatibility;
+mod console;
+mod entry_points;
+mod matrix;
+mod names;
+mod nats;
+mod pulsar;
+mod shares;
+mod stores;
+mod subscribers;
+mod warnings;

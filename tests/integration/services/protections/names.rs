@@ -1,0 +1,100 @@
+//! Every interface accepts the same resource names, and only patterns that keep data match broadly.
+
+use serde_json::json;
+use trimtab_tests::roles::until;
+
+use super::cli::{Cli, Store, actions, subject};
+use super::console::Console;
+use super::nats::{MESSAGES, PURGE, config_with_rule, start_server, target_config};
+
+#[test]
+#[ignore = "needs nats-server"]
+fn scopes_accept_jetstream_names() {
+    let (server, account) = start_server();
+    let streams = ["A", "B", "C"];
+    streams.iter().for_each(|stream| account.seed_stream(stream, &[]));
+    let cli = Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE));
+    cli.plan_until_due(3, &[]);
+    for (flag, name, purged) in [
+        ("--topic", "jetstream://$G/A", [true, false, false]),
+        ("--namespace", "$G/B", [true, true, false]),
+        ("--tenant", "$G", [true, true, true]),
+    ] {
+        cli.succeed(&["run", "--apply", flag, name]);
+        assert_eq!(streams.map(|stream| account.messages(stream) < MESSAGES), purged, "{flag} {name}");
+    }
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn webhooks_accept_jetstream_names() {
+    let (server, account) = start_server();
+    let streams = ["A", "B", "C", "D", "FIRST", "OTHER"];
+    streams.iter().for_each(|stream| account.seed_stream(stream, &[]));
+    let cli = Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE));
+    cli.plan_until_due(streams.len(), &[]);
+    // The scope limits the timer's scan, not the scans that webhooks request.
+    let daemon = Console::start(&cli, &["run", "--apply", "--every", "1h", "--include", "*/FIRST"]);
+    until("the first scan has purged its stream", || account.messages("FIRST") < MESSAGES);
+    for (stream, path, body) in [
+        ("A", "/v1/trims", json!({ "topic": "jetstream://$G/A" })),
+        ("B", "/v1/scans", json!({ "topic": "jetstream://$G/B" })),
+        ("C", "/v1/scans", json!({ "namespace": "$G/C" })),
+        ("D", "/v1/scans", json!({ "alerts": [{ "status": "firing", "labels": { "topic": "jetstream://$G/D" } }] })),
+    ] {
+        let reply = daemon.post_json(path, &body);
+        assert_eq!(reply.status, 202, "{path} {body}: {}", reply.body);
+        until(&format!("{stream} is purged"), || account.messages(stream) < MESSAGES);
+    }
+    daemon.stop();
+    assert_eq!(account.messages("OTHER"), MESSAGES);
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn console_and_webhook_protect_globs_without_scheme() {
+    let (server, account) = start_server();
+    let cli = Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE));
+    let daemon = Console::start(&cli, &["run", "--apply", "--every", "1h"]);
+    daemon.protect("$G/FO*");
+    daemon.post_json("/v1/protections", &json!({ "subject": "$G/HO*", "by": "legal" })).ok().unwrap();
+    daemon.stop();
+    ["FORM", "HOOK", "OTHER"].iter().for_each(|stream| account.seed_stream(stream, &[]));
+    assert_eq!(subject(actions(&cli.plan_until_due(1, &[]))[0]), "jetstream://$G/OTHER");
+}
+
+#[test]
+fn config_explain_accepts_jetstream_names() {
+    let rule = format!("[[rules]]\nname = \"old-events\"\nmatch = [\"*/EVENTS\"]\n{PURGE}");
+    let cli = Cli::new(Store::Sqlite, &format!("system = \"jetstream\"\n{rule}"));
+    for (name, matches) in [("jetstream://$G/EVENTS", true), ("$G/EVENTS", true), ("jetstream://$G/OTHER", false)] {
+        let explained = cli.succeed(&["config", "explain", name]);
+        assert_eq!(explained.out.contains("old-events"), matches, "{name}: {explained:?}");
+    }
+}
+
+#[test]
+fn protect_rejects_malformed_names() {
+    let cli = Cli::new(Store::Sqlite, "");
+    // The first is what a shell makes of an unquoted `jetstream://$G/ORDERS`.
+    for name in ["jetstream:///ORDERS", "persistant://acme/shop/orders", "persistent://acme//orders"] {
+        let refused = cli.run(&["protect", name, "--by", "legal"]);
+        assert!(refused.code != 0 && refused.err.contains(name), "{refused:?}");
+    }
+    assert_eq!(cli.list_stored("protected"), [].into());
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn deleting_rules_and_include_keep_narrow_matching() {
+    let (server, account) = start_server();
+    account.seed_stream("EVENTS", &[]);
+    let everything = Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE));
+    everything.plan_until_due(1, &[]);
+    for pattern in ["jetstream://$G/EVENTS", "jetstream://$G/*", "$G"] {
+        let config = format!("{}[[rules]]\nmatch = [{pattern:?}]\n{PURGE}", target_config(&server));
+        for plan in [Cli::new(Store::Sqlite, &config).plan(&[]), everything.plan(&["--include", pattern])] {
+            assert!(actions(&plan).is_empty(), "{pattern}: {plan}");
+        }
+    }
+}

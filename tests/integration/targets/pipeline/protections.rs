@@ -1,0 +1,190 @@
+//! `protect`, `plan -o` and `apply` on a real Pulsar free the due data and keep the protected data.
+//!
+//! The rig's broker differs from stock settings in two ways that matter here. Ledgers roll over after 10 entries,
+//! because the default takes at least 10 minutes. Inactive topics are not deleted, so only trimtab removes data.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use trimtab_tests::java::{JavaClient, Shift};
+use trimtab_tests::pulsar::{CLUSTER, Part, PulsarRig};
+use trimtab_tests::roles::until;
+use trimtab_tests::trimtab::run;
+
+const MESSAGES: i64 = 35;
+
+const CONFIG: &str = r#"
+[caps]
+max_share = 1.0
+
+[[rules]]
+match = ["acme/consume/retained"]
+stale_after = "1s"
+grace = "0s"
+retention = "365d"
+
+[[rules]]
+match = ["acme/consume/*"]
+stale_after = "1s"
+grace = "0s"
+
+[[rules]]
+match = ["acme/delete/*"]
+stale_after = "1s"
+grace = "0s"
+action = "delete"
+
+[[rules]]
+match = ["persistent://acme/*/rule"]
+protect = { by = "legal" }
+"#;
+
+/// Topics of the tenant `acme`. Each namespace is named after the action that is due in it.
+const DUE: [&str; 5] = ["trim/due", "trim/due-parts", "expire/due", "consume/due", "delete/due"];
+
+/// Topics that a rule keeps.
+const KEPT_BY_RULE: [&str; 3] = ["trim/rule", "consume/retained", "delete/rule"];
+
+/// Topics and the names by which they are protected.
+const PROTECTED_BEFORE_PLAN: [(&str, &str); 4] = [
+    ("trim/early-parts", "persistent://acme/trim/early-parts"),
+    ("expire/early", "persistent://acme/expire/early?subscription=billing"),
+    ("consume/early-parts", "acme/consume/early-parts?subscription=billing"),
+    ("delete/early", "persistent://acme/delete/ear*"),
+];
+const PROTECTED_AFTER_PLAN: [(&str, &str); 4] = [
+    ("trim/late-parts", "acme/trim/late-parts"),
+    ("expire/late-parts", "persistent://acme/expire/late-parts?subscription=billing"),
+    ("consume/late", "persistent://acme/consume/late"),
+    ("delete/late", "persistent://acme/delete/late?subscription=billing"),
+];
+
+fn kept_topics() -> impl Iterator<Item = &'static str> {
+    PROTECTED_BEFORE_PLAN.into_iter().chain(PROTECTED_AFTER_PLAN).map(|(topic, _)| topic).chain(KEPT_BY_RULE)
+}
+
+fn partitions(topic: &str) -> Vec<String> {
+    if topic.ends_with("-parts") {
+        (0..2).map(|index| format!("{topic}-partition-{index}")).collect()
+    } else {
+        vec![topic.to_owned()]
+    }
+}
+
+fn call_admin(rig: &PulsarRig, method: &str, path: &str, body: &Value) {
+    rig.rest(method, path, Some(&body.to_string())).unwrap().ok().unwrap();
+}
+
+/// Writes the topics 30 days in the past, then restarts with the real clock, which leaves them unloaded.
+fn seed_cluster(transactions: bool) -> PulsarRig {
+    let mut rig = PulsarRig::builder().clock(Shift::days_ago(30)).start().unwrap();
+    call_admin(&rig, "PUT", "tenants/acme", &json!({ "allowedClusters": [CLUSTER] }));
+    for namespace in ["trim", "expire", "consume", "delete"] {
+        let policies = json!({
+            "retention_policies": { "retentionTimeInMinutes": 7 * 24 * 60, "retentionSizeInMB": -1 },
+            "message_ttl_in_seconds": (namespace == "expire").then_some(86_400),
+        });
+        call_admin(&rig, "PUT", &format!("namespaces/acme/{namespace}"), &policies);
+    }
+    let mut client = rig.client().unwrap();
+    for topic in kept_topics().chain(DUE) {
+        if topic.ends_with("-parts") {
+            call_admin(&rig, "PUT", &format!("persistent/acme/{topic}/partitions"), &json!(2));
+        }
+        for name in partitions(topic) {
+            if !topic.starts_with("trim/") {
+                client.run(&format!("bg {name} sub acme/{name} billing")).unwrap();
+            }
+            client.run(&format!("bg {name} produce acme/{name} {MESSAGES} 100")).unwrap();
+        }
+    }
+    client.run("join").unwrap();
+    drop(client);
+    rig.stop_all().unwrap();
+    rig.set_clock(Shift::NONE);
+    // Off in a stock broker. Set only now, because the rig's client cannot publish without the coordinator.
+    rig.set("transactionCoordinatorEnabled", &transactions.to_string());
+    for part in [Part::ZooKeeper, Part::Bookie, Part::Broker] {
+        rig.start(part).unwrap();
+    }
+    rig
+}
+
+fn managed_ledger(partition: &str) -> String {
+    format!("acme/{}", partition.replace('/', "/persistent/"))
+}
+
+/// The versions of a partition's ZooKeeper node and of its cursors. Loading the partition changes them.
+fn node_versions(client: &mut JavaClient, partition: &str) -> String {
+    client.run(&format!("dump /managed-ledgers/{}", managed_ledger(partition))).unwrap()
+}
+
+/// The partitions, without tenant and subscription, of the plan items or outcomes that satisfy `filter`.
+fn select(items: &[Value], filter: impl Fn(&Value) -> bool) -> BTreeSet<String> {
+    let name = |item: &Value| {
+        Some(item["subject"].as_str()?.strip_prefix("persistent://acme/")?.split('?').next()?.to_owned())
+    };
+    items.iter().filter(|item| filter(item)).filter_map(name).collect()
+}
+
+#[test]
+#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
+fn apply_frees_due_data_and_keeps_protected_data() {
+    check_apply(false);
+}
+
+#[test]
+#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
+fn transaction_system_topics_do_not_load_protected_topics() {
+    check_apply(true);
+}
+
+fn check_apply(transactions: bool) {
+    let rig = seed_cluster(transactions);
+    let mut client = rig.client().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let [config, policies, plan_file] =
+        ["config.toml", "policies.json", "plan.json"].map(|name| directory.path().join(name).display().to_string());
+    // Expiry requires known topic policies. No topic here has any.
+    std::fs::write(&policies, "{}").unwrap();
+    let target = format!("[pulsar]\nmetadata = \"zk://{}\"\ntopic_policies_file = {policies:?}\n", rig.zk());
+    std::fs::write(&config, target + CONFIG).unwrap();
+    let trimtab = |args: &[&str]| run(directory.path(), &[args, &["--config", &config, "--output", "json"]].concat());
+    let protect = |protections: &[(&str, &str)]| -> BTreeSet<String> {
+        for (_, name) in protections {
+            let _ = trimtab(&["protect", name, "--by", "legal"]).exits(0);
+        }
+        protections.iter().flat_map(|(topic, _)| partitions(topic)).collect()
+    };
+    let due: BTreeSet<_> = DUE.into_iter().flat_map(partitions).collect();
+    let oldest: Vec<_> = due.iter().map(|name| (name, client.listed(&managed_ledger(name)).unwrap()[0].id)).collect();
+    let kept: Vec<_> =
+        kept_topics().flat_map(partitions).map(|name| (node_versions(&mut client, &name), name)).collect();
+
+    let early = protect(&PROTECTED_BEFORE_PLAN);
+    let mut items = Vec::new();
+    until("every due topic is planned", || {
+        let mut plan = trimtab(&["plan", "--remember", "-o", &plan_file]).exits(0).json();
+        items = serde_json::from_value(plan["items"].take()).unwrap();
+        select(&items, |item| item["decision"].is_object()).is_superset(&due)
+    });
+    let listed = select(&items, |item| item["verdict"] == "keep" && item["reasons"][0]["rule"] == "protected");
+    assert!(listed.is_superset(&early), "{listed:?}");
+
+    let late = protect(&PROTECTED_AFTER_PLAN);
+    let applied = trimtab(&["apply", &plan_file]).exits(4);
+    let outcomes: Vec<Value> = applied.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(select(&outcomes, |outcome| outcome["status"] == "done"), due, "{applied:?}");
+    assert_eq!(select(&outcomes, |outcome| outcome["status"] == "skipped"), late, "{applied:?}");
+
+    for (name, ledger) in oldest {
+        until(&format!("ledger {ledger} of {name} is deleted"), || !super::exists_in_bookkeeper(&mut client, ledger));
+    }
+    for (versions, name) in kept {
+        assert_eq!(node_versions(&mut client, &name), versions, "{name}");
+        let entries: i64 = client.listed(&managed_ledger(&name)).unwrap().iter().map(|ledger| ledger.entries).sum();
+        assert_eq!(entries, MESSAGES, "{name}");
+    }
+    let stats = rig.rest("GET", "persistent/acme/consume/late/stats", None).unwrap().json().unwrap();
+    assert_eq!(stats["subscriptions"]["billing"]["msgBacklog"], MESSAGES, "{stats}");
+}
