@@ -445,7 +445,7 @@ async fn reports_that_do_not_fit_are_refused() {
 }
 
 fn crc32c(bytes: &[u8]) -> u32 {
-    reference::crc32c(bytes)
+    super::reference::crc32c(bytes)
 }
 
 /// Whoever is not trusted is not heard at all: the segment waits as if nothing had been said, and is verified here in the end.
