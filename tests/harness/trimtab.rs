@@ -9,6 +9,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::{Process, Spec};
 
+/// The environment that shortens the failover timers to a third: lease 10 s, redelivery 20 s, ZooKeeper session 6.7 s.
+pub const SHORT_TIMERS: &[(&str, &str)] = &[("TRIMTAB_TEST_TIMER_DIVISOR", "3")];
+
 /// The binary under test: `$TEST_TRIMTAB_BINARY`, which `tests/run` sets, or else a build of this tree.
 ///
 /// # Panics

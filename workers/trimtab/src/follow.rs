@@ -18,11 +18,10 @@ use crate::clock::Clock;
 use crate::due::DueIndex;
 use crate::metrics::FollowMetrics;
 use crate::scans::Scans;
+use crate::timers;
 use crate::triggers::Triggers;
 use crate::worker::Failure;
 
-/// How long whoever follows does so without renewing its lease.
-const LEASE: Duration = Duration::from_secs(30);
 /// Topics that are collected before they become their namespaces.
 const MOST_TOPICS: usize = 50_000;
 /// Namespaces, and topics with all their partitions, that are collected before all of them become a full scan.
@@ -283,7 +282,7 @@ impl Follower {
     pub async fn run(self, stop: CancellationToken) {
         let name = format!("follow.{}", self.parts.target);
         while !stop.is_cancelled() {
-            let lease = match self.parts.store.acquire(&name, &self.parts.instance, LEASE).await {
+            let lease = match self.parts.store.acquire(&name, &self.parts.instance, timers::lease()).await {
                 Ok(lease) => lease,
                 Err(e) => {
                     warn!(error = %e, "whether anybody follows changes could not be seen; trying again");
@@ -302,7 +301,7 @@ impl Follower {
                     warn!(error = %e, "the lease of who follows could not be given back; it ends by itself");
                 }
             }
-            let wait = LEASE / 3;
+            let wait = timers::lease() / 3;
             tokio::select! { biased; () = stop.cancelled() => {}, () = tokio::time::sleep(wait) => {} }
         }
     }
@@ -319,10 +318,12 @@ impl Follower {
     async fn keep(&self, lease: &mut Lease) -> Failure {
         let mut renewed = Instant::now();
         loop {
-            tokio::time::sleep(LEASE / 3).await;
+            tokio::time::sleep(timers::lease() / 3).await;
             match self.parts.store.renew(lease, &self.parts.instance).await {
                 Ok(()) => renewed = Instant::now(),
-                Err(e) if matches!(e, BusError::Conflict { .. }) || renewed.elapsed() >= LEASE => return e.into(),
+                Err(e) if matches!(e, BusError::Conflict { .. }) || renewed.elapsed() >= timers::lease() => {
+                    return e.into();
+                }
                 Err(e) => warn!(error = %e, "the lease of who follows could not be renewed; trying again"),
             }
         }
@@ -409,7 +410,7 @@ impl Follower {
         let mut at = 0;
         while let Some(asked) = lead.asked.get(at) {
             let gate = self.scans.gate(asked.scan).await?;
-            if gate.is_none() && asked.at.elapsed() < self.parts.every.max(LEASE * 2) {
+            if gate.is_none() && asked.at.elapsed() < self.parts.every.max(timers::lease() * 2) {
                 at += 1;
                 continue;
             }

@@ -31,6 +31,7 @@ mod sightings;
 pub mod sign;
 mod systemd;
 pub mod telemetry;
+mod timers;
 pub mod triggers;
 pub mod values;
 mod watched;

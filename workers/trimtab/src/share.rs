@@ -18,6 +18,7 @@ use trimtab_events::{Body, Event};
 use trimtab_targets::{Calls, Class, Pace, PaceError};
 
 use crate::clock::Clock;
+use crate::timers;
 use crate::worker::{Failure, Out, Worker};
 
 pub(crate) const BUCKET: &str = "limits";
@@ -285,7 +286,8 @@ impl Share {
             if heard.0 != member.at_ms {
                 *heard = (member.at_ms, now);
             }
-            let gone = now - heard.1 >= GONE_AFTER || now_ms.saturating_sub(member.at_ms) > LONG_GONE_MS;
+            let gone =
+                now - heard.1 >= timers::scaled(GONE_AFTER) || now_ms.saturating_sub(member.at_ms) > LONG_GONE_MS;
             *name == self.member || !gone
         });
     }
@@ -321,7 +323,7 @@ impl Share {
             let value = serde_json::to_vec(&agreement).map_err(|e| Failure::new(Class::Bug, e))?;
             match self.store.put(BUCKET, &self.key, &value, expect).await {
                 Ok(_) => {
-                    self.lend(part, begun + LENT_FOR)?;
+                    self.lend(part, begun + timers::scaled(LENT_FOR))?;
                     return Ok(part.share);
                 }
                 Err(BusError::Conflict { .. }) => {}
@@ -352,7 +354,7 @@ impl Share {
                     }
                 }
             }
-            tokio::time::sleep(if self.may_start() { EVERY } else { AGAIN }).await;
+            tokio::time::sleep(if self.may_start() { timers::scaled(EVERY) } else { timers::scaled(AGAIN) }).await;
         }
     }
 
@@ -511,6 +513,7 @@ mod tests {
             }
             if share > 0.0 {
                 assert!(stopped.is_some_and(|stopped| stopped + 5 < step), "{stopped:?} {step}");
+                assert_eq!(step, 20, "a quota expires after 10 s");
                 assert_eq!((share, silent.speak().await.unwrap()), (1.0, 0.0));
                 assert!(!silent.may_start());
                 return;

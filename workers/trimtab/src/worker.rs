@@ -26,6 +26,7 @@ use crate::journal::JournalError;
 use crate::metrics::Metrics;
 use crate::retry::Delays;
 use crate::telemetry;
+use crate::timers;
 
 /// Why an event could not be handled.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -172,7 +173,7 @@ impl Default for LoopOptions {
         LoopOptions {
             at_once: 8,
             tries: 10,
-            working_every: Duration::from_secs(20),
+            working_every: timers::scaled(Duration::from_secs(20)),
             delays: Delays::default(),
             exit_when_idle: None,
         }

@@ -23,6 +23,7 @@ use crate::clock::Clock;
 use crate::config::{Config, System, ZkAccess, secret};
 use crate::journal::{Entry, Journal, RecordKind};
 use crate::share::{Limited, Paced};
+use crate::timers;
 use crate::triggers::ScopeCheck;
 
 /// A live target, whatever system it is.
@@ -162,7 +163,13 @@ async fn connect(
     })?;
     let mut connection = Connection::parse(address).map_err(|e| Usage(e.to_string()))?;
     secure(&mut connection, access)?;
-    let options = ZkOptions { sessions: config.limits.sessions, window: config.limits.window, ..ZkOptions::default() };
+    let session_timeout = timers::scaled(ZkOptions::default().session_timeout);
+    let options = ZkOptions {
+        sessions: config.limits.sessions,
+        window: config.limits.window,
+        session_timeout,
+        ..ZkOptions::default()
+    };
     Ok(Zk::connect(connection, options, pace).await?)
 }
 
@@ -361,7 +368,8 @@ pub(crate) struct Wires {
 /// bus gives up only what crashed its worker very often.
 fn bus_options(config: &Config) -> BusOptions {
     let most = config.caps.max_acts.saturating_add(10_000);
-    BusOptions { max_deliver: 1_000, queue_events: most, ..BusOptions::default() }
+    let ack_wait = timers::scaled(BusOptions::default().ack_wait);
+    BusOptions { ack_wait, max_deliver: 1_000, queue_events: most, ..BusOptions::default() }
 }
 
 /// How a command uses the state directory.

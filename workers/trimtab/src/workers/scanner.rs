@@ -32,10 +32,9 @@ use crate::scans::{
 };
 use crate::sightings::Sightings;
 use crate::telemetry;
+use crate::timers;
 use crate::worker::{Failure, Out, Worker};
 
-/// How long a lease lasts without renewal.
-const LEASE: Duration = Duration::from_secs(30);
 /// When an event is looked at again that is new.
 const LOOK_SOON: Duration = Duration::from_millis(500);
 /// When one is that waits for long.
@@ -210,7 +209,7 @@ impl Scanner {
     /// Leads a scan from now on: lists its shards, if nobody has, and has them read.
     async fn lead(&self, request: &ScanRequest, out: &Out) -> Result<(), Failure> {
         let name = self.lease_name();
-        let Some(mut lease) = self.parts.store.acquire(&name, &self.parts.instance, LEASE).await? else {
+        let Some(mut lease) = self.parts.store.acquire(&name, &self.parts.instance, timers::lease()).await? else {
             return Ok(());
         };
         let led = self.lead_under(&mut lease, request).await;
@@ -271,7 +270,7 @@ impl Scanner {
             tokio::select! {
                 biased;
                 done = &mut work => return Ok(done),
-                () = tokio::time::sleep(LEASE / 3) => {
+                () = tokio::time::sleep(timers::lease() / 3) => {
                     self.renew_lease(lease).await?;
                     let leader = Leader { scan, ended: false, at_ms: self.now_ms() };
                     self.scans.lead(&self.parts.target, &leader).await?;
@@ -296,7 +295,7 @@ impl Scanner {
     /// right here.
     async fn emit_missing(&self, progress: &Progress, out: &Out) -> Result<(), Failure> {
         let shards = self.shard_events(progress, progress.missing()).await?;
-        match tokio::time::timeout(ROOM, out.emit_all(&shards)).await {
+        match tokio::time::timeout(timers::scaled(ROOM), out.emit_all(&shards)).await {
             Ok(emitted) => emitted.map(drop),
             Err(_) => {
                 let Some(first) = shards.first() else { return Ok(()) };
@@ -340,7 +339,7 @@ impl Scanner {
         let parts = &self.parts;
         // By its name alone: two scans do not read a shard at once either, for they remember what they saw in the same place.
         let name = format!("shard.{}.{}", parts.target, key_of(&parts.target, &asked.shard));
-        let Some(lease) = parts.store.acquire(&name, &parts.instance, LEASE).await? else {
+        let Some(lease) = parts.store.acquire(&name, &parts.instance, timers::lease()).await? else {
             let why = format!("shard {} is being read", asked.shard);
             return self.later(event, self.look_after(event), why, out).await;
         };
@@ -367,7 +366,7 @@ impl Scanner {
             Merged::Outdated => return Ok(()),
             Merged::In(Some(next)) => {
                 let events = self.shard_events(&progress, next.collect()).await?;
-                match tokio::time::timeout(ROOM, out.emit_all(&events)).await {
+                match tokio::time::timeout(timers::scaled(ROOM), out.emit_all(&events)).await {
                     Ok(Ok(_)) => {}
                     Ok(Err(e)) => warn!(error = %e, "more shards could not be emitted; they are later"),
                     Err(_) => warn!("the queue of scanners has no room for more shards; they are emitted later"),
@@ -607,7 +606,7 @@ impl Scanner {
             self.parts.metrics.topics.add(scan.report.topics.saturating_sub(topics), &[]);
             self.parts.metrics.unknown.add(scan.report.unknown.saturating_sub(unknown), &[]);
             self.emit(shard, &mut pages, scan, false, out).await?;
-            if renewed.elapsed() > LEASE / 3 {
+            if renewed.elapsed() > timers::lease() / 3 {
                 self.renew(scan).await?;
                 renewed = tokio::time::Instant::now();
             }
@@ -738,14 +737,16 @@ impl Scanner {
             tokio::select! {
                 biased;
                 emitted = &mut emitted => return emitted.map(|_| ()),
-                () = tokio::time::sleep(LEASE / 3) => self.renew(scan).await?,
+                () = tokio::time::sleep(timers::lease() / 3) => self.renew(scan).await?,
             }
         }
     }
 
     /// Ends a scan all of whose shards are in, unless somebody else is at it.
     async fn end(&self, scan: Uuid, out: &Out) -> Result<(), Failure> {
-        let Some(mut lease) = self.parts.store.acquire(&self.lease_name(), &self.parts.instance, LEASE).await? else {
+        let Some(mut lease) =
+            self.parts.store.acquire(&self.lease_name(), &self.parts.instance, timers::lease()).await?
+        else {
             return Ok(());
         };
         let ended = self.end_under(&mut lease, scan, out).await;
