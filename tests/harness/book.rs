@@ -74,6 +74,41 @@ pub fn commands(file: &str) -> Vec<Vec<String>> {
     commands_of(&read(file))
 }
 
+/// A test set-up in which documented commands run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scenario {
+    /// No configured cluster.
+    Installing,
+    /// A nats-server with an abandoned consumer.
+    JetStream,
+    /// A BookKeeper with orphan ledgers.
+    Orphans,
+    /// The seeded Pulsar cluster.
+    Pulsar,
+    /// The seeded Pulsar cluster, for commands that each need the state directory to themselves.
+    Console,
+    /// A Kafka log directory and a nats-server.
+    Recovery,
+}
+
+/// The scenario that runs each page with commands. The quick start runs by section: see [`quickstart`].
+pub const PAGES: &[(&str, Scenario)] = &[
+    ("docs/installing.md", Scenario::Installing),
+    ("docs/jetstream.md", Scenario::JetStream),
+    ("docs/orphans.md", Scenario::Orphans),
+    ("docs/operating.md", Scenario::Pulsar),
+    ("README.md", Scenario::Pulsar),
+    ("docs/subscribers.md", Scenario::Pulsar),
+    ("docs/runbook.md", Scenario::Pulsar),
+    ("docs/console.md", Scenario::Console),
+    ("docs/recovery.md", Scenario::Recovery),
+];
+
+/// The commands of a scenario's pages, one list per page. Pass each list to `Typist::types`.
+pub fn commands_for(scenario: Scenario) -> impl Iterator<Item = Vec<Vec<String>>> {
+    PAGES.iter().filter(move |(_, runs_in)| *runs_in == scenario).map(|(page, _)| commands(page))
+}
+
 /// The commands of a section of the quick start.
 ///
 /// # Panics

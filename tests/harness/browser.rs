@@ -4,20 +4,19 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use serde_json::{Value, json};
 
 use crate::cache;
+use crate::eventually;
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
 /// The release of axe-core.
 pub const AXE: &str = "4.14.1";
-/// How long something may take to be as wanted.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The text of axe-core.
 ///
@@ -110,13 +109,8 @@ impl Driver {
         let client = reqwest::Client::builder().timeout(Duration::from_secs(120)).build().context("making a client")?;
         let base = format!("http://{}", port.address());
         let driver = Driver { base, client, _process: process, _port: port, folder };
-        let begun = Instant::now();
-        while driver.client.get(format!("{}/status", driver.base)).send().await.is_err() {
-            if begun.elapsed() > PATIENCE {
-                bail!("chromedriver does not answer");
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let status = format!("{}/status", driver.base);
+        eventually!(async "chromedriver answers", driver.client.get(&status).send().await, |reply| reply.is_ok())?;
         Ok(driver)
     }
 
@@ -260,18 +254,13 @@ impl Session<'_> {
     /// # Errors
     /// When it does not in half a minute.
     pub async fn says(&self, text: &str) -> Result<()> {
-        let begun = Instant::now();
-        loop {
-            // Between two pages there is none.
-            let shown = self.text().await.unwrap_or_default();
-            if shown.contains(text) {
-                return Ok(());
-            }
-            if begun.elapsed() > PATIENCE {
-                bail!("the page does not say {text:?} but:\n{shown}");
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        // Reading fails between two pages.
+        eventually!(
+            async format!("the page shows {text:?}"),
+            self.text().await,
+            |page| page.as_ref().is_ok_and(|page| page.contains(text))
+        )?;
+        Ok(())
     }
 
     /// A picture of the window, PNG.

@@ -225,6 +225,24 @@ impl NatsRig {
         self.start_all(&[index])
     }
 
+    /// Starts a killed cluster node, and replaces its store if nats-server cannot reopen it.
+    ///
+    /// In rare cases nats-server fails to open a replica after SIGKILL, and the node stays unhealthy. With an empty store the
+    /// node copies the streams from its peers.
+    pub fn rejoin(&mut self, index: usize) -> Result<()> {
+        match self.start(index) {
+            Err(e) if e.to_string().contains("error creating store for stream") => {
+                let log = fs::read_to_string(self.process(index)?.log())?;
+                let cause = log.lines().rfind(|line| line.contains("Stream create failed"));
+                eprintln!("replacing the store of nats-server {index}: {cause:?}");
+                self.kill9(index)?;
+                self.clean_store(index)?;
+                self.start(index)
+            }
+            started => started,
+        }
+    }
+
     /// Starts nodes together: those of a cluster are healthy only once most of them are there.
     fn start_all(&mut self, indexes: &[usize]) -> Result<()> {
         for &index in indexes {

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::eventually;
 use crate::process::Process;
-use crate::trimtab::{run, start};
+use crate::trimtab::{Ended, begin, run, start};
 
 /// One of the roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,6 +53,8 @@ pub struct Settings {
     pub otlp: Option<String>,
     /// File with settings.
     pub config: Option<String>,
+    /// Environment of every process, such as [`SHORT_TIMERS`](crate::trimtab::SHORT_TIMERS).
+    pub env: &'static [(&'static str, &'static str)],
 }
 
 /// A worker: its role, and its name among those of its role.
@@ -94,7 +97,7 @@ impl Crew {
             (role, (file, public))
         });
         let crew = Crew { state: state.to_owned(), settings, keys: keys.into(), workers: BTreeMap::new() };
-        let _ = run(state, &crew.with_nats(&["nats", "setup"])).exits(0);
+        let _ = crew.run(&["nats", "setup"]).exits(0);
         crew
     }
 
@@ -103,6 +106,11 @@ impl Crew {
         let mut crew = Crew::new(state, settings);
         Role::ALL.into_iter().for_each(|role| crew.start((role, "one")));
         crew
+    }
+
+    /// Runs a command with the workers' bus, configuration and environment.
+    pub fn run(&self, args: &[&str]) -> Ended {
+        begin(&self.state, &self.with_nats(args), self.settings.env).wait()
     }
 
     fn with_nats<'a>(&'a self, args: &[&'a str]) -> Vec<&'a str> {
@@ -144,8 +152,12 @@ impl Crew {
             args.extend(settings.admin.iter().flat_map(|url| ["--admin", url.as_str()]));
         }
         args.extend(more);
-        let env: Vec<(&str, &str)> =
-            settings.otlp.iter().map(|url| ("OTEL_EXPORTER_OTLP_ENDPOINT", url.as_str())).collect();
+        let env: Vec<(&str, &str)> = settings
+            .otlp
+            .iter()
+            .map(|url| ("OTEL_EXPORTER_OTLP_ENDPOINT", url.as_str()))
+            .chain(settings.env.iter().copied())
+            .collect();
         let folder = self.folder(worker);
         std::fs::create_dir_all(&folder).unwrap();
         let process = start(role.name(), &folder, &args, &env).unwrap();
@@ -167,7 +179,7 @@ impl Crew {
 
     /// Waits until a worker says that it runs, in its n-th life.
     pub fn runs(&self, worker: Name, life: usize) {
-        until(&format!("{worker:?} runs"), || self.log(worker).matches("running").count() >= life);
+        eventually!(format!("{worker:?} runs"), self.log(worker), |log| log.matches("running").count() >= life);
     }
 
     /// Asks for a scan of everything; its id.
@@ -175,13 +187,13 @@ impl Crew {
     /// # Panics
     /// When it cannot be asked for.
     pub fn scan(&self) -> String {
-        let asked = run(&self.state, &self.with_nats(&["scan", "--output", "json"])).exits(0);
+        let asked = self.run(&["scan", "--output", "json"]).exits(0);
         asked.json()["scan"].as_str().unwrap().to_owned()
     }
 
     /// Asks for a scan and waits for its end; its gate.
     pub fn scan_and_wait(&self) -> Value {
-        run(&self.state, &self.with_nats(&["scan", "--output", "json", "--wait"])).exits(0).json()
+        self.run(&["scan", "--output", "json", "--wait"]).exits(0).json()
     }
 
     /// What a worker has recorded.

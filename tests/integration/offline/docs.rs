@@ -1,7 +1,7 @@
 //! What the documentation says can be typed and written: each command is one, with flags that it has; each configuration loads.
 
 use clap::Command;
-use trimtab_tests::book::{blocks, commands, files, read};
+use trimtab_tests::book::{PAGES, blocks, commands, files, read};
 
 /// What stands for something of the reader's, where a command takes only some things.
 const STANDS_FOR: [(&str, &str); 3] = [
@@ -34,24 +34,13 @@ fn every_command_in_a_block_is_one() {
     assert!(seen > 40, "{seen} commands");
 }
 
-/// The text of all Rust files below a folder.
-fn sources(folder: &std::path::Path) -> String {
-    let text = |path: std::path::PathBuf| match path.extension() {
-        _ if path.is_dir() => sources(&path),
-        Some(extension) if extension == "rs" => std::fs::read_to_string(&path).expect("a source"),
-        _ => String::new(),
-    };
-    std::fs::read_dir(folder).expect("a folder").flatten().map(|entry| text(entry.path())).collect()
-}
-
-/// Commands are run where their system is booted anyway, so a new page would go unnoticed.
 #[test]
-fn every_page_with_commands_is_typed_by_some_test() {
-    let tests = sources(env!("CARGO_MANIFEST_DIR").as_ref());
-    // The quick start is typed section by section.
-    for file in files().iter().filter(|file| *file != "docs/quickstart.md" && !commands(file).is_empty()) {
-        assert!(tests.contains(&format!("types(&commands({file:?}))")), "no test has a `Typist` type {file}");
-    }
+fn every_page_with_commands_has_a_scenario() {
+    let mut with_commands = files();
+    with_commands.retain(|file| file != "docs/quickstart.md" && !commands(file).is_empty());
+    let mut listed: Vec<&str> = PAGES.iter().map(|(page, _)| *page).collect();
+    listed.sort_unstable();
+    assert_eq!(with_commands, listed, "update PAGES in tests/harness/book.rs");
 }
 
 /// Text between single backticks, line by line.

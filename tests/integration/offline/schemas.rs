@@ -30,7 +30,7 @@ fn the_documents_are_those_of_the_types() {
         let kept = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
             kept == text,
-            "schemas/{name} is not what the types say; TRIMTAB_UPDATE_SCHEMAS=1 cargo test --test schemas writes it"
+            "schemas/{name} is not what the types say; TRIMTAB_UPDATE_SCHEMAS=1 tests/run --quick schemas:: writes it"
         );
         expected.push(name);
     }

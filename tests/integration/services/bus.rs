@@ -1,7 +1,7 @@
 //! The conformance suites of the bus and the store on every implementation, and what only a real NATS server can show.
 
 use std::collections::HashSet;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -15,71 +15,33 @@ use trimtab_bus::{
     Role, SqliteStore, Store, Tls,
 };
 use trimtab_events::Event;
+use trimtab_tests::eventually;
 use trimtab_tests::nats;
 
-/// A server of its own for one test, ended with it.
-struct Nats {
-    folder: tempfile::TempDir,
-    port: u16,
-    child: Child,
-}
+/// A server for one test.
+struct Nats(nats::NatsRig);
 
-/// Starts `nats-server`, found in `$NATS_SERVER` or on the path, with more configuration if wanted.
-async fn start_nats(more: &str) -> Nats {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
-    let store = folder.path().join("store");
-    let config = format!("listen: 127.0.0.1:{port}\njetstream {{ store_dir: {store:?} }}\n{more}\n");
-    std::fs::write(folder.path().join("nats.conf"), config).expect("written");
-    let child = spawn_nats(&folder);
-    let mut nats = Nats { folder, port, child };
-    nats.wait().await;
-    nats
-}
-
-fn spawn_nats(folder: &tempfile::TempDir) -> Child {
-    let binary = std::env::var_os("NATS_SERVER").unwrap_or_else(|| "nats-server".into());
-    Command::new(&binary)
-        .arg("-c")
-        .arg(folder.path().join("nats.conf"))
-        .arg("-l")
-        .arg(folder.path().join("nats.log"))
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap_or_else(|e| panic!("cannot start {binary:?}: {e}; put nats-server on the path or set NATS_SERVER"))
+/// Starts a server with the stock sync interval and this additional configuration.
+fn start_nats(more: &str) -> Nats {
+    Nats(nats::NatsRig::builder().sync_interval("2m").extra_config(more).start().expect("nats-server"))
 }
 
 impl Nats {
-    async fn wait(&mut self) {
-        for _ in 0..500 {
-            let log = std::fs::read_to_string(self.folder.path().join("nats.log")).unwrap_or_default();
-            if log.contains("Server is ready") && tokio::net::TcpStream::connect(("127.0.0.1", self.port)).await.is_ok()
-            {
-                return;
-            }
-            if let Ok(Some(status)) = self.child.try_wait() {
-                panic!("nats-server ended: {status}\n{log}");
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
-        panic!("nats-server does not become ready");
-    }
-
-    /// SIGKILL.
     fn kill(&mut self) {
-        self.child.kill().expect("killed");
-        self.child.wait().expect("reaped");
-        std::fs::remove_file(self.folder.path().join("nats.log")).expect("there was a log");
+        self.0.kill9(0).expect("killed");
     }
 
-    async fn start_again(&mut self) {
-        self.child = spawn_nats(&self.folder);
-        self.wait().await;
+    fn start_again(&mut self) {
+        self.0.start(0).expect("started");
     }
 
     fn url(&self) -> String {
-        format!("nats://127.0.0.1:{}", self.port)
+        self.0.url()
+    }
+
+    async fn consumer(&self, stream: &str, name: &str) -> async_nats::jetstream::consumer::Info {
+        let stream = self.client().await.get_stream(stream).await.expect("the stream");
+        stream.consumer_info(name).await.expect("the consumer")
     }
 
     fn options(&self, bus: BusOptions) -> NatsOptions {
@@ -92,13 +54,6 @@ impl Nats {
 
     async fn client(&self) -> async_nats::jetstream::Context {
         async_nats::jetstream::new(async_nats::connect(self.url()).await.expect("connected"))
-    }
-}
-
-impl Drop for Nats {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -134,7 +89,7 @@ struct NatsRig(tokio::sync::Mutex<Vec<Nats>>);
 impl BusRig for NatsRig {
     fn fresh(&self, options: BusOptions) -> BoxFuture<'_, BusUnderTest> {
         Box::pin(async move {
-            let nats = start_nats("").await;
+            let nats = start_nats("");
             let (bus, client) = (nats.bus(options).await, nats.client().await);
             let mut servers = self.0.lock().await;
             servers.clear();
@@ -155,7 +110,7 @@ impl BusRig for NatsRig {
 impl StoreRig for NatsRig {
     fn fresh(&self) -> BoxFuture<'_, Arc<dyn Store>> {
         Box::pin(async move {
-            let nats = start_nats("").await;
+            let nats = start_nats("");
             let store = KvStore::connect(&nats.options(BusOptions::default())).await.expect("connected");
             let mut servers = self.0.lock().await;
             servers.clear();
@@ -214,7 +169,7 @@ async fn nats_store_conforms() {
 #[ignore = "needs nats-server"]
 async fn nats_killed_in_the_middle_loses_nothing() {
     const EVENTS: usize = 4_000;
-    let mut nats = start_nats("").await;
+    let mut nats = start_nats("");
     let bus = nats.bus(BusOptions { ack_wait: Duration::from_secs(3), ..quick() }).await;
     let seen = Arc::new(std::sync::Mutex::new(HashSet::new()));
     let takers: Vec<_> = (0..4)
@@ -243,27 +198,19 @@ async fn nats_killed_in_the_middle_loses_nothing() {
             })
         })
         .collect();
+    let handled = || seen.lock().expect("no panic").len();
     for _ in 0..2 {
-        let before = seen.lock().expect("no panic").len();
-        while seen.lock().expect("no panic").len() < (before + EVENTS / 4).min(EVENTS) {
-            sleep(Duration::from_millis(2)).await;
-        }
+        let wanted = (handled() + EVENTS / 4).min(EVENTS);
+        eventually!(async "another quarter of the events is handled", handled(), |count| *count >= wanted);
         nats.kill();
         sleep(Duration::from_millis(700)).await;
-        nats.start_again().await;
+        nats.start_again();
     }
     for publisher in publishers {
         publisher.await.expect("no panic");
     }
-    let end = Instant::now() + Duration::from_secs(40);
-    while seen.lock().expect("no panic").len() < EVENTS {
-        assert!(Instant::now() < end, "{} of {EVENTS} were handled", seen.lock().expect("no panic").len());
-        sleep(Duration::from_millis(50)).await;
-    }
-    while bus.depth(Role::Executor).await.expect("depth") > 0 {
-        assert!(Instant::now() < end, "something is left over");
-        sleep(Duration::from_millis(50)).await;
-    }
+    eventually!(async "every event is handled", handled(), |count| *count >= EVENTS);
+    eventually!(async "the queue is empty", bus.depth(Role::Executor).await.expect("depth"), |depth| *depth == 0);
     bus.close().await;
     for taker in takers {
         taker.await.expect("no panic");
@@ -274,15 +221,15 @@ async fn nats_killed_in_the_middle_loses_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_restarted_is_found_again_soon() {
-    let mut nats = start_nats("").await;
+    let mut nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let waiting = {
         let bus = Arc::clone(&bus);
         tokio::spawn(async move { bus.take(Role::Scanner).await.map(|got| got.event.map(|event| event.id)) })
     };
-    sleep(Duration::from_millis(200)).await;
+    eventually!(async "a pull is waiting", nats.consumer("TT_REQ", "scanner").await, |info| info.num_waiting > 0);
     nats.kill();
-    nats.start_again().await;
+    nats.start_again();
     let started = Instant::now();
     bus.publish(&event(Role::Scanner, "a", "x")).await.expect("published");
     let got = timeout(Duration::from_secs(20), waiting).await.expect("in time").expect("no panic").expect("taken");
@@ -293,7 +240,7 @@ async fn nats_restarted_is_found_again_soon() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_workers_leave_nothing_behind() {
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let _admin = nats.bus(quick()).await;
     let client = nats.client().await;
     let count = async || {
@@ -323,7 +270,7 @@ async fn nats_workers_leave_nothing_behind() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_closing_gives_back_what_was_not_taken() {
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let options = BusOptions { ack_wait: Duration::from_secs(60), ..quick() };
     let (first, second) = (nats.bus(options.clone()).await, nats.bus(options).await);
     for n in 0..10 {
@@ -331,7 +278,7 @@ async fn nats_closing_gives_back_what_was_not_taken() {
     }
     // Audit asks ahead: the other nine are in this process.
     let mine = first.take(Role::Audit).await.expect("taken");
-    sleep(Duration::from_millis(300)).await;
+    eventually!(async "all ten are delivered", nats.consumer("TT_RES", "audit").await, |info| info.num_ack_pending == 10);
     first.close().await;
     for _ in 0..9 {
         let got = timeout(Duration::from_secs(5), second.take(Role::Audit)).await.expect("in time").expect("taken");
@@ -345,7 +292,7 @@ async fn nats_closing_gives_back_what_was_not_taken() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_set_up_twice_and_never_altered() {
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let bus = nats.bus(quick()).await;
     bus.setup().await.expect("nothing to do");
     bus.verify().await.expect("as it must be");
@@ -368,7 +315,7 @@ async fn nats_set_up_twice_and_never_altered() {
         "{text}"
     );
 
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let client = nats.client().await;
     let config = async_nats::jetstream::stream::Config {
         name: "TT_DEC".to_owned(),
@@ -383,7 +330,7 @@ async fn nats_set_up_twice_and_never_altered() {
     let info = client.get_stream("TT_DEC").await.expect("there").get_info().await.expect("there");
     assert_eq!(info.config.subjects, ["trimtab.dec.>"], "nothing was changed");
 
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let bare = JetStream::connect(NatsOptions { create: false, ..nats.options(quick()) }).await.expect("connected");
     let text = bare.verify().await.expect_err("nothing there").to_string();
     assert!(text.contains("TT_REQ") && text.contains("does not exist"), "{text}");
@@ -393,7 +340,7 @@ async fn nats_set_up_twice_and_never_altered() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_copies_made_by_reading_are_refused() {
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let client = nats.client().await;
     let config = async_nats::jetstream::stream::Config {
@@ -419,7 +366,7 @@ async fn nats_copies_made_by_reading_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_packed_pages_that_are_damaged_are_given_up() {
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let client = nats.client().await;
     let mut page = event(Role::Decider, "page", "x");
@@ -463,7 +410,7 @@ async fn nats_packed_pages_that_are_damaged_are_given_up() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_janitor_buries_what_nobody_settled() {
-    let nats = start_nats("").await;
+    let nats = start_nats("");
     let bus = nats.bus(BusOptions { ack_wait: Duration::from_millis(200), max_deliver: 1, ..quick() }).await;
     let sent = event(Role::Executor, "poison", "x");
     bus.publish(&sent).await.expect("published");
@@ -478,16 +425,14 @@ async fn nats_janitor_buries_what_nobody_settled() {
             drop(message.expect("a message"));
             messages += 1;
         }
-        sleep(Duration::from_millis(50)).await;
         messages
     };
     let mut deliveries = 0;
-    let mut buried = 0;
-    let end = Instant::now() + Duration::from_secs(15);
-    while buried == 0 && Instant::now() < end {
+    let mut pass = async || {
         deliveries += ask().await;
-        buried = bus.janitor_pass().await.expect("a pass");
-    }
+        bus.janitor_pass().await.expect("a pass")
+    };
+    let buried = eventually!(async "a dead letter", pass().await, |count| *count > 0);
     assert_eq!(deliveries, 4, "one try and three to spare");
     assert_eq!(buried, 1);
     assert_eq!(bus.janitor_pass().await.expect("a pass"), 0);
@@ -506,7 +451,7 @@ async fn nats_missing_permissions_are_named() {
         { user: audit, password: b, permissions: {
             publish: ["$JS.API.CONSUMER.INFO.TT_RES.audit", "$JS.API.CONSUMER.MSG.NEXT.TT_RES.audit", "$JS.ACK.TT_RES.audit.>"],
             subscribe: ["_INBOX_audit.>"] } } ] }"#;
-    let nats = start_nats(users).await;
+    let nats = start_nats(users);
     let as_user = |user: &str, password: &str| NatsOptions {
         credentials: Credentials::UserPassword { user: user.to_owned(), password: password.to_owned() },
         ..nats.options(quick())
@@ -579,14 +524,14 @@ const NKEY_SEED: &str = "SUACSSL3UAHUDXKFSNVUZRF5UHPMWZ6BFDTJ7M6USDXIEDNPPQYYYCU
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_users_with_nkeys_and_missing_files() {
-    let nats = start_nats(&format!("authorization {{ users: [ {{ nkey: {NKEY} }} ] }}")).await;
-    let seed = nats.folder.path().join("seed");
+    let nats = start_nats(&format!("authorization {{ users: [ {{ nkey: {NKEY} }} ] }}"));
+    let seed = nats.0.folder().join("seed");
     std::fs::write(&seed, format!("{NKEY_SEED}\n")).expect("written");
     let with = |credentials| NatsOptions { credentials, ..nats.options(quick()) };
     JetStream::connect(with(Credentials::NkeySeedFile(seed.clone()))).await.expect("connected");
     let text = JetStream::connect(with(Credentials::None)).await.err().expect("refused").to_string();
     assert!(text.contains("refused"), "{text}");
-    let absent = nats.folder.path().join("absent");
+    let absent = nats.0.folder().join("absent");
     for credentials in [Credentials::NkeySeedFile(absent.clone()), Credentials::CredsFile(absent.clone())] {
         let text = JetStream::connect(with(credentials)).await.err().expect("refused").to_string();
         assert!(text.contains("absent") && !text.contains(NKEY_SEED), "{text}");
@@ -631,8 +576,7 @@ async fn nats_over_tls_with_certificates() {
         server("server.pem"),
         server("server.key"),
         server("ca.pem")
-    ))
-    .await;
+    ));
     let tls =
         Tls { ca: Some(path("ca.pem")), cert: Some(path("client.pem")), key: Some(path("client.key")), required: true };
     let bus = JetStream::connect(NatsOptions { tls: tls.clone(), ..nats.options(quick()) }).await.expect("connected");
@@ -650,24 +594,19 @@ async fn nats_over_tls_with_certificates() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_leases_outlive_the_server() {
-    let mut nats = start_nats("").await;
+    let mut nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let store = bus.store();
     let ttl = Duration::from_secs(4);
     let mut lease = store.acquire("scan/x", "a", ttl).await.expect("works").expect("free");
     let revision = store.put("checkpoints", "x", b"1", Expect::Absent).await.expect("works");
-    let started = Instant::now();
     nats.kill();
-    nats.start_again().await;
+    nats.start_again();
     assert_eq!(store.acquire("scan/x", "b", ttl).await.expect("works"), None, "still held");
     store.renew(&mut lease, "a").await.expect("still mine");
-    let second = loop {
-        match store.acquire("scan/x", "b", ttl).await.expect("works") {
-            Some(lease) => break lease,
-            None => sleep(Duration::from_millis(50)).await,
-        }
-        assert!(started.elapsed() < ttl * 4, "it does not end");
-    };
+    let acquire = async || store.acquire("scan/x", "b", ttl).await.expect("works");
+    let second =
+        eventually!(async "the lease expires", acquire().await, |lease| lease.is_some(), within = ttl * 4).unwrap();
     assert!(second.fence > lease.fence);
     let client = nats.client().await;
     for bucket in ["KV_tt_lease", "KV_tt_checkpoints"] {

@@ -9,6 +9,7 @@ use trimtab::journal::{Entry, RecordKind};
 use trimtab::scans::Leader;
 use trimtab_events::{Proposed, ScanRef};
 use trimtab_tests::browser::{Driver, Look, Session, axe};
+use trimtab_tests::eventually;
 use uuid::Uuid;
 
 use super::ground::{Ground, NOW_MS};
@@ -146,14 +147,8 @@ async fn acts_appear_as_they_happen_and_things_can_be_left_alone() {
     ground.journal.write(outcome(hostile, "d1")).await.unwrap();
     let rows = "return [...document.querySelectorAll('tbody[data-live] tr')].map((row) => row.innerText).filter((text) => text.includes('onerror'))";
     // The row of the act is the same, further on.
-    let mut shown = json!([]);
-    for _ in 0..200 {
-        shown = session.run(rows).await.unwrap();
-        if shown.to_string().contains("done") {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    let shown =
+        eventually!(async "the outcome", session.run(rows).await.unwrap(), |rows| rows.to_string().contains("done"));
     assert!(shown.as_array().is_some_and(|rows| rows.len() == 1) && shown.to_string().contains("done"), "{shown}");
     assert_eq!(session.run("return window.broken ?? null").await.unwrap(), json!(null));
     // So is what is said of the plan, and of the record.

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use reqwest::header::{HeaderMap, HeaderName};
 use serde_json::Value;
@@ -21,6 +20,7 @@ use trimtab_bus::{BusOptions, InProcess, SqliteStore};
 use trimtab_events::Scope;
 use trimtab_targets::pulsar::snapshot::Snapshot;
 use trimtab_targets::pulsar::{Settings, topic_policies_file};
+use trimtab_tests::eventually;
 
 /// When the captured cluster was.
 pub(crate) const NOW_MS: i64 = 1_795_986_124_974;
@@ -185,14 +185,7 @@ impl Ground {
 
     /// Asks until the answer is as wanted.
     pub(crate) async fn until(&self, path: &str, wanted: impl Fn(&Answer) -> bool) -> Answer {
-        for _ in 0..600 {
-            let answer = self.get(path).await;
-            if wanted(&answer) {
-                return answer;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("{path} is never as wanted: {:?}", self.get(path).await);
+        eventually!(async path, self.get(path).await, |answer| wanted(answer))
     }
 
     /// What is recorded.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{begin, run};
 use wiremock::{Request, Respond, ResponseTemplate};
 
@@ -51,10 +52,8 @@ impl Nth {
     }
 
     fn kill(&self) {
-        while self.pid.load(Ordering::SeqCst) == 0 {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        let pid = Pid::from_raw(self.pid.load(Ordering::SeqCst)).unwrap();
+        let pid =
+            eventually!("the process id", Pid::from_raw(self.pid.load(Ordering::SeqCst)), |pid| pid.is_some()).unwrap();
         kill_process(pid, Signal::KILL).unwrap();
     }
 }

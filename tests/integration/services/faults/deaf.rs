@@ -295,3 +295,15 @@ async fn a_namespace_that_changed_keeps_the_histories_of_its_subscribers() {
     assert_ne!(crew.store.get("history", &history).await.unwrap().unwrap().value, noted);
     crew.end().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_lease_of_a_crashed_process_expires_after_30_seconds() {
+    let crew = crew(&Arc::new(Told::default()), lax());
+    let started = Instant::now();
+    let (follower, _) = crew.follow("crashes");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    follower.abort();
+    let acquire = async || trimtab_bus::Store::acquire(&*crew.store, "follow.pulsar", "next", MINUTE).await.unwrap();
+    trimtab_tests::eventually!(async "the lease expires", acquire().await, |lease| lease.is_some());
+    assert_eq!(started.elapsed().as_secs(), 30);
+}

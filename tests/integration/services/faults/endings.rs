@@ -90,3 +90,13 @@ async fn one_task_asks_whether_a_worker_is_ready_and_all_begin_once_it_is() {
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert_eq!(waits.begun.load(Ordering::Relaxed), 8);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unacknowledged_event_is_redelivered_after_60_seconds() {
+    let bus: Arc<dyn Bus> = Arc::new(InProcess::new(BusOptions::default()));
+    Triggers::new(bus.clone(), "pulsar", Clock::system(), "test").scan(Scope::default(), Trigger::Cli).await.unwrap();
+    let _first = bus.take(Role::Scanner).await.unwrap();
+    let taken = Instant::now();
+    let second = bus.take(Role::Scanner).await.unwrap();
+    assert_eq!((second.tries, taken.elapsed().as_secs()), (2, 60));
+}

@@ -18,6 +18,7 @@ use trimtab_events::{Body, ScanReport, Scope, Trigger};
 use trimtab_policy::{Context, Policy, PolicyConfig, decide};
 use trimtab_targets::pulsar::{PulsarInventory, Settings};
 use trimtab_targets::{Connection, Inventory, Pace, Zk, ZkOptions};
+use trimtab_tests::eventually;
 use trimtab_tests::formats::Proto;
 use trimtab_tests::now_ms;
 use trimtab_tests::pulsar::Part;
@@ -174,15 +175,6 @@ async fn note(bus: Arc<dyn Bus>, role: Role, seen: Arc<Mutex<Seen>>, clock: Cloc
     }
 }
 
-pub(crate) async fn until(what: &str, mut yes: impl AsyncFnMut() -> bool) {
-    let waited = tokio::time::timeout(Duration::from_secs(120), async {
-        while !yes().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    });
-    waited.await.unwrap_or_else(|_| panic!("waited for too long: {what}"));
-}
-
 /// A list of the ledgers that a topic has, the closed ones of this closing time.
 fn list(ids: &[i64], closed_ms: i64) -> Vec<u8> {
     let mut all = Proto::default();
@@ -203,11 +195,14 @@ async fn what_changes_or_falls_due_is_looked_at_and_little_else() {
     let caps = Caps { max_share: 1.0, max_acts: 1_000_000, ..Caps::default() };
     let crew = Crew::new(reader(proxy.address()).await, Clock::system(), caps, INTERVAL, Duration::from_secs(86_400));
     let (follower, _) = crew.follow("first");
-    until("the first full scan ends", async || crew.full_scans() == 1).await;
+    eventually!(async "the first full scan ends", crew.full_scans(), |scans| *scans == 1);
     let whole = proxy.record().operations();
     assert_eq!(proxy.record().counts()[&Op::AddWatch], 3, "{:?}", proxy.record().counts());
-    let caught_up = async || crew.bus.depth(Role::Decider).await.unwrap() == 0;
-    until("its candidates are noted", caught_up).await;
+    eventually!(
+        async "the candidate queue is empty",
+        crew.bus.depth(Role::Decider).await.unwrap(),
+        |depth| *depth == 0
+    );
     assert_eq!(crew.proposals().len(), TOPICS / 8 * 6, "of each eight, six are due");
     // Of each eight the seventh is young.
     let young = |number: usize| number * 8 + 6;
@@ -221,11 +216,11 @@ async fn what_changes_or_falls_due_is_looked_at_and_little_else() {
     for number in &changed {
         write(&ground, *number, now_ms() - 2 * WEEK_MS);
     }
-    until("they are proposed", async || {
-        let proposals = crew.proposals();
-        changed.iter().all(|number| proposals.contains_key(&ground.topic(*number)))
-    })
-    .await;
+    eventually!(
+        async "the changed topics are proposed",
+        crew.proposals(),
+        |all| changed.iter().all(|number| all.contains_key(&ground.topic(*number)))
+    );
     assert_eq!(crew.full_scans(), 1);
     let followed = proxy.record().operations();
     println!(
@@ -240,31 +235,31 @@ async fn what_changes_or_falls_due_is_looked_at_and_little_else() {
     let due_ms = now_ms() + 4_000;
     write(&ground, later, due_ms - WEEK_MS);
     let name = format!("t{later:05}");
-    until("it is noted", async || crew.listed(&name).await).await;
+    eventually!(async format!("{name} is listed"), crew.listed(&name).await, |listed| *listed);
     assert!(!crew.proposals().contains_key(&ground.topic(later)) || now_ms() > due_ms);
-    until("it falls due", async || crew.proposals().contains_key(&ground.topic(later))).await;
+    eventually!(async "it falls due", crew.proposals(), |all| all.contains_key(&ground.topic(later)));
     assert!(now_ms() > due_ms);
 
     // One that is gone is forgotten.
     let gone = young(2);
     write(&ground, gone, now_ms() + 3_600_000 - WEEK_MS);
     let name = format!("t{gone:05}");
-    until("it is noted", async || crew.listed(&name).await).await;
+    eventually!(async format!("{name} is listed"), crew.listed(&name).await, |listed| *listed);
     for path in [format!("{}/s", ground.node(gone)), ground.node(gone)] {
         ground.client.lock().unwrap().run(&format!("rm {path}")).unwrap();
     }
-    until("it is forgotten", async || !crew.listed(&name).await).await;
+    eventually!(async format!("{name} is no longer listed"), crew.listed(&name).await, |listed| !listed);
 
     // A namespace's policies: all of its topics.
     let minute = br#"{"bundles":{"boundaries":["0x00000000","0xffffffff"],"numBundles":1},
         "retention_policies":{"retentionTimeInMinutes":1,"retentionSizeInMB":-1}}"#;
     ground.put("/admin/policies/follow/n0003", minute);
     let in_it = (375..500).map(young);
-    until("its young topics are proposed", async || {
-        let proposals = crew.proposals();
-        in_it.clone().all(|number| proposals.contains_key(&ground.topic(number)))
-    })
-    .await;
+    eventually!(
+        async "the young topics are proposed",
+        crew.proposals(),
+        |all| in_it.clone().all(|number| all.contains_key(&ground.topic(number)))
+    );
     assert_eq!(crew.full_scans(), 1, "none of this took a full scan");
 
     // While nobody can hear it, one changes. Only the full scan after that can know.
@@ -273,17 +268,17 @@ async fn what_changes_or_falls_due_is_looked_at_and_little_else() {
     proxy.proxy().cut();
     write(&ground, young(3), now_ms() - 2 * WEEK_MS);
     proxy.proxy().resume();
-    until("what was missed is found", async || crew.proposals().contains_key(&ground.topic(young(3)))).await;
+    eventually!(async "what was missed is found", crew.proposals(), |all| all.contains_key(&ground.topic(young(3))));
     assert!(opened() >= watches + 3, "new watches on a new session");
-    until("the catch-up ends", async || crew.full_scans() >= 2).await;
+    eventually!(async "the catch-up ends", crew.full_scans(), |scans| *scans >= 2);
 
     // The same with a server that is stopped and started.
     let before = crew.full_scans();
     ground.rig.restart(Part::ZooKeeper).unwrap();
-    until("it is read again", async || crew.full_scans() > before).await;
+    eventually!(async "it is read again", crew.full_scans(), |scans| *scans > before);
     ground.client = Arc::new(Mutex::new(ground.rig.client().unwrap()));
     write(&ground, young(4), now_ms() - 2 * WEEK_MS);
-    until("changes are heard again", async || crew.proposals().contains_key(&ground.topic(young(4)))).await;
+    eventually!(async "changes are heard again", crew.proposals(), |all| all.contains_key(&ground.topic(young(4))));
 
     // Whoever follows dies; what changes before another one follows is found by it.
     let before = crew.full_scans();
@@ -293,17 +288,21 @@ async fn what_changes_or_falls_due_is_looked_at_and_little_else() {
     let (second, state) = crew.follow("second");
     // Not to wait for the end of its lease.
     crew.store.lose_lease("follow.pulsar");
-    until("another one follows", async || crew.proposals().contains_key(&ground.topic(young(5)))).await;
-    until("its full scan ends", async || crew.full_scans() > before).await;
+    eventually!(async "another one follows", crew.proposals(), |all| all.contains_key(&ground.topic(young(5))));
+    eventually!(async "its full scan ends", crew.full_scans(), |scans| *scans > before);
     write(&ground, young(6), now_ms() - 2 * WEEK_MS);
-    until("it hears changes", async || crew.proposals().contains_key(&ground.topic(young(6)))).await;
+    eventually!(async "it hears changes", crew.proposals(), |all| all.contains_key(&ground.topic(young(6))));
 
     // What a full scan finds in the end has been proposed before, with the same ledgers.
     let followed = crew.proposals();
     let before = crew.full_scans();
     crew.triggers().scan(Scope::default(), Trigger::Cli).await.unwrap();
-    until("the last full scan ends", async || crew.full_scans() > before).await;
-    until("its candidates are noted", caught_up).await;
+    eventually!(async "the last full scan ends", crew.full_scans(), |scans| *scans > before);
+    eventually!(
+        async "the candidate queue is empty",
+        crew.bus.depth(Role::Decider).await.unwrap(),
+        |depth| *depth == 0
+    );
     let new: Vec<_> = crew.proposals().into_iter().filter(|(name, ids)| followed.get(name) != Some(ids)).collect();
     assert!(new.is_empty(), "{new:?}");
     assert_eq!((state.check(), second.is_finished()), (Ok(()), false));

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -17,15 +17,6 @@ use wiremock::{Mock, MockServer, Request, Respond, ResponseTemplate};
 
 /// Ledgers of each topic: three closed ones that are due, and the last.
 pub(crate) const LEDGERS: usize = 4;
-
-/// Waits for it, longer than it takes on the slowest machine.
-pub(crate) fn waits_until(what: &str, mut yes: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !yes() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 pub(crate) struct Ground {
     pub(crate) rig: PulsarRig,

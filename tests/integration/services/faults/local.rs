@@ -8,9 +8,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use trimtab::clock::Clock;
 use trimtab::journal::{Entry, Journal, RecordKind};
+use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{begin, binary, run};
 
-use super::ground::{Ground, LEDGERS, Stage, Trims, waits_until};
+use super::ground::{Ground, LEDGERS, Stage, Trims};
 
 /// A record that is almost as large as a file may become: whatever comes next does not fit any more.
 fn almost_full(path: &Path, limit: u64) {
@@ -38,12 +39,16 @@ fn begin_limited(limit: u64, state: &Path, args: &[&str]) -> Child {
     let script = format!("trap '' XFSZ; ulimit -f {limit}; exec \"$0\" \"$@\"");
     let mut command = Command::new("bash");
     command.arg("-c").arg(script).arg(binary()).args(args).arg("--state-dir").arg(state);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    let log = std::fs::File::create(state.join("stderr")).unwrap();
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap()
 }
 
-fn ended(child: Child) -> (i32, String) {
-    let output = child.wait_with_output().unwrap();
-    (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&output.stderr).into_owned())
+fn stderr(state: &Path) -> String {
+    std::fs::read_to_string(state.join("stderr")).unwrap()
+}
+
+fn ended(state: &Path, mut child: Child) -> (i32, String) {
+    (child.wait().unwrap().code().unwrap_or(-1), stderr(state))
 }
 
 /// Nothing is done that cannot be recorded before: neither by `apply` nor by `run`. The record stays whole, and goes on once
@@ -64,17 +69,17 @@ fn a_full_disk_under_the_record_stops_every_act() {
     let before = std::fs::read(&record).unwrap();
 
     let source = ["--from", &from, "--admin", &url, "--max-share", "1"];
-    let (code, err) = ended(begin_limited(KIB, &state, &[&["apply", &plan], &source[..]].concat()));
+    let (code, err) = ended(&state, begin_limited(KIB, &state, &[&["apply", &plan], &source[..]].concat()));
     assert_eq!(code, 1, "{err}");
     assert!(err.contains("audit/executor.jsonl cannot be written"), "{err}");
     assert_eq!(std::fs::read(&record).unwrap(), before, "half a record stays nowhere");
 
     // A run waits for room, since it may come; told to stop, it says that not everything was done.
     let child = begin_limited(KIB, &state, &[&["run", "--apply"], &source[..]].concat());
-    std::thread::sleep(Duration::from_secs(4));
+    eventually!("the run reports the full disk", stderr(&state), |log| log.contains("until the record can be written"));
     let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
-    let (code, err) = ended(child);
+    let (code, err) = ended(&state, child);
     assert!([1, 4].contains(&code), "{code}: {err}");
     assert!(err.contains("nothing is carried out until the record can be written"), "{err}");
     assert_eq!(std::fs::read(&record).unwrap(), before);
@@ -98,13 +103,7 @@ fn a_second_instance_on_the_same_state_is_told_so() {
     let state = ground.state("shared");
     let source = ["--from", &from, "--admin", &url];
     let first = begin(&state, &[&["run", "--apply", "--every", "1h"], &source[..]].concat(), &[]);
-    let lock = state.join("audit/executor.jsonl");
-    for _ in 0..200 {
-        if lock.exists() {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually!("the audit log exists", state.join("audit/executor.jsonl"), |log| log.exists());
     for command in [&["run", "--apply"][..], &["run", "--apply", "--every", "1h"]] {
         let second = run(&state, &[command, &source[..]].concat()).exits(1);
         assert!(second.err.contains("another") && second.err.contains("state"), "{second:?}");
@@ -136,12 +135,12 @@ fn a_run_that_ended_in_the_middle_of_a_scan_is_in_nobodys_way() {
             let written = std::fs::read(state.join("state.db-wal")).unwrap_or_default();
             String::from_utf8_lossy(&written).contains("leader/pulsar")
         };
-        waits_until("a scan goes on", leads);
+        eventually!("the scan has a leader", leads(), |stored| *stored);
         kill_process(Pid::from_raw(i32::try_from(first.pid()).unwrap()).unwrap(), signal).unwrap();
         let _ = first.wait();
         let mut second = begin(&state, &[&["run", "--apply", "--metadata-rate", "0"], &source[..]].concat(), &[]);
         // Much less than what a leader's silence is waited for.
-        waits_until("the next run ends", || !second.runs());
+        eventually!("the next run ends", second.runs(), |running| !running, within = Duration::from_secs(60));
         let second = second.wait().exits(0);
         assert_eq!(
             second.out.contains("nothing was to be done"),

@@ -1,10 +1,10 @@
 //! `--nats spawn`: a NATS server of one's own, that ends when its process ends, however that ends.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use trimtab_tests::cache;
+use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{Running, begin};
 
 use super::ground::{Ground, Stage, Trims};
@@ -20,14 +20,6 @@ fn server(state: &Path) -> Option<u32> {
         // A zombie has no command line, so what is found runs.
         is.then_some(pid)
     })
-}
-
-fn wait_until(what: &str, mut yes: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !yes() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// The addresses that a process listens on.
@@ -76,14 +68,14 @@ fn a_spawned_nats_server_ends_with_its_process() {
     // Killed without warning: the server ends as well, and gives its folder back in good order.
     for round in 0..3 {
         let mut running = begin(&state, &serving, &env);
-        wait_until("a server runs", || server(&state).is_some_and(|pid| !listens(pid).is_empty()));
+        eventually!("a server listens", server(&state), |pid| pid.is_some_and(|pid| !listens(pid).is_empty()));
         let pid = server(&state).unwrap();
         let listening = listens(pid);
         // 127.0.0.1, and no port that anybody chose.
         assert!(listening.iter().all(|at| at.starts_with("tcp 0100007F:") && !at.ends_with(":105E")), "{listening:?}");
         if round == 0 {
             // Before it has done anything, and later.
-            wait_until("it works", || state.join("audit/executor.jsonl").exists());
+            eventually!("the audit log exists", state.join("audit/executor.jsonl"), |log| log.exists());
         }
         assert!(running.runs());
         signal(&running, Signal::KILL);
@@ -93,12 +85,12 @@ fn a_spawned_nats_server_ends_with_its_process() {
             let ended = begin(&state, &args, &env).wait();
             assert_eq!(ended.code, 0, "{ended:?}");
         }
-        wait_until("the server has ended", || server(&state).is_none());
+        eventually!("the server has ended", server(&state), |pid| pid.is_none());
     }
 
     // A second one on the same folder is told so, and the first one keeps its server. Ctrl-C is for trimtab alone.
     let mut running = begin(&state, &serving, &env);
-    wait_until("a server runs", || server(&state).is_some());
+    eventually!("a server runs", server(&state), |pid| pid.is_some());
     let pid = server(&state);
     let second = begin(&state, &args, &env).wait().exits(1);
     assert!(second.err.contains("another trimtab uses this state folder"), "{second:?}");

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use trimtab_tests::trimtab::{Ended, begin, run};
+use trimtab_tests::eventually;
+use trimtab_tests::trimtab::{Ended, SHORT_TIMERS, begin, run};
 use trimtab_tests::zk_proxy::{Op, ZkProxy};
 
-use super::ground::{Ground, Stage, Trims, waits_until};
+use super::ground::{Ground, Stage, Trims};
 
 /// What matters of a plan: each item's verdict and ledgers, by subject, and the totals.
 pub(crate) fn essence(plan: &Value) -> (BTreeMap<String, Value>, Value) {
@@ -45,9 +46,9 @@ fn one_that_does_not_answer_is_an_error_that_names_it() {
 }
 
 /// Scans the whole ground with a cap of no act at all; what the record says of the scan.
-fn scanned(state: &Path, from: &str, rate: &str, during: impl FnOnce()) -> Value {
+fn scanned(state: &Path, from: &str, rate: &str, env: &[(&str, &str)], during: impl FnOnce()) -> Value {
     let args = ["run", "--apply", "--from", from, "--metadata-rate", rate, "--max-acts", "0"];
-    let running = begin(state, &args, &[]);
+    let running = begin(state, &args, env);
     during();
     let ended = running.wait().exits(3);
     assert!(ended.err.contains("max_acts"), "{ended:?}");
@@ -69,15 +70,15 @@ fn found(report: &Value) -> Value {
 #[ignore = "needs ZooKeeper"]
 fn a_scan_that_was_cut_off_finds_the_same() {
     let ground = Ground::new("faults", 4_000);
-    let quiet = found(&scanned(&ground.state("quiet"), &ground.from(), "0", || {}));
+    let quiet = found(&scanned(&ground.state("quiet"), &ground.from(), "0", &[], || {}));
     assert_eq!((quiet["complete"].as_bool(), quiet["topics"].as_u64()), (Some(true), Some(4_000)), "{quiet}");
 
     // Cut for two seconds, in the middle: the session lives on, the shard is read again.
     let proxy = ZkProxy::start(&ground.rig.zk()).unwrap();
     let from = format!("zk://{}", proxy.address());
     let reads = || proxy.record().counts().get(&Op::GetData).copied().unwrap_or(0);
-    let cut = scanned(&ground.state("cut"), &from, "2000", || {
-        waits_until("the scan is under way", || reads() > 2_500);
+    let cut = scanned(&ground.state("cut"), &from, "2000", &[], || {
+        eventually!("the scan is under way", reads(), |count| *count > 2_500);
         proxy.proxy().cut();
         std::thread::sleep(Duration::from_secs(2));
         proxy.proxy().resume();
@@ -86,8 +87,8 @@ fn a_scan_that_was_cut_off_finds_the_same() {
 
     // The same with a server that hangs: nothing is closed, nothing answers.
     proxy.record().clear();
-    let hung = scanned(&ground.state("hung"), &from, "2000", || {
-        waits_until("the scan is under way", || reads() > 2_500);
+    let hung = scanned(&ground.state("hung"), &from, "2000", &[], || {
+        eventually!("the scan is under way", reads(), |count| *count > 2_500);
         proxy.proxy().stall();
         std::thread::sleep(Duration::from_secs(3));
         proxy.proxy().resume();
@@ -97,13 +98,13 @@ fn a_scan_that_was_cut_off_finds_the_same() {
     // Away for longer than a session lives: new sessions, the same result.
     proxy.record().clear();
     let connects = || proxy.record().counts().get(&Op::Connect).copied().unwrap_or(0);
-    let expired = scanned(&ground.state("expired"), &from, "2000", || {
-        waits_until("the scan is under way", || reads() > 2_500);
+    let expired = scanned(&ground.state("expired"), &from, "2000", SHORT_TIMERS, || {
+        eventually!("the scan is under way", reads(), |count| *count > 2_500);
         let before = connects();
         proxy.proxy().cut();
-        std::thread::sleep(Duration::from_secs(24));
+        std::thread::sleep(Duration::from_secs(11));
         proxy.proxy().resume();
-        waits_until("it comes back", || connects() > before);
+        eventually!("the client reconnects", connects(), |count| *count > before);
     });
     assert_eq!(found(&expired), quiet);
 }
@@ -117,7 +118,11 @@ fn a_plan_that_was_cut_off_is_the_same() {
     let from = format!("zk://{}", proxy.address());
     let args = ["plan", "--output", "json", "--from", &from, "--metadata-rate", "2000"];
     let running = begin(ground.folder.path(), &args, &[]);
-    waits_until("the scan is under way", || proxy.record().counts().get(&Op::GetData).copied().unwrap_or(0) > 2_500);
+    eventually!(
+        "the scan is under way",
+        proxy.record().counts().get(&Op::GetData).copied().unwrap_or(0),
+        |count| *count > 2_500
+    );
     proxy.proxy().cut();
     std::thread::sleep(Duration::from_secs(1));
     proxy.proxy().resume();
@@ -131,8 +136,12 @@ fn a_server_that_stays_away_costs_its_namespaces_and_the_plan_says_so() {
     let proxy = ZkProxy::start(&ground.rig.zk()).unwrap();
     let from = format!("zk://{}", proxy.address());
     let args = ["plan", "--output", "json", "--from", &from, "--metadata-rate", "1000"];
-    let running = begin(ground.folder.path(), &args, &[]);
-    waits_until("the scan is under way", || proxy.record().counts().get(&Op::GetData).copied().unwrap_or(0) > 300);
+    let running = begin(ground.folder.path(), &args, SHORT_TIMERS);
+    eventually!(
+        "the scan is under way",
+        proxy.record().counts().get(&Op::GetData).copied().unwrap_or(0),
+        |count| *count > 300
+    );
     proxy.proxy().cut();
     let ended = running.wait().exits(4);
     let plan = ended.json();
@@ -151,7 +160,8 @@ fn topics_that_vanish_between_listing_and_reading_are_no_problem() {
     let running = begin(ground.folder.path(), &args, &[]);
     let topics = "/managed-ledgers/faults/n0000/persistent";
     let listed = |request: &trimtab_tests::zk_proxy::Request| request.paths.iter().any(|path| path == topics);
-    waits_until("the topics are listed", || proxy.record().requests().iter().any(listed));
+    eventually!("the topics are listed", proxy.record().requests(), |requests| requests.iter().any(listed));
+    running.freeze();
     let mut client = ground.client.lock().unwrap();
     for number in 150..160 {
         let node = ground.node(number);
@@ -162,6 +172,7 @@ fn topics_that_vanish_between_listing_and_reading_are_no_problem() {
     // One whose cursor alone goes away: it holds nothing any more.
     client.run(&format!("rm {}/s", ground.node(149))).unwrap();
     drop(client);
+    running.thaw();
     let plan = running.wait().exits(0).json();
     assert_eq!((plan["complete"].as_bool(), plan["totals"]["topics"].as_u64()), (Some(true), Some(150)), "{plan}");
 }

@@ -28,7 +28,7 @@ fn the_documentation_has_every_metric() {
     if std::env::var_os("TRIMTAB_UPDATE_DOCS").is_some() {
         std::fs::write(path, format!("{before}{begin}{table}{end}{after}")).unwrap();
     } else {
-        let how = "TRIMTAB_UPDATE_DOCS=1 cargo test --test metrics writes it";
+        let how = "TRIMTAB_UPDATE_DOCS=1 tests/run --quick metrics:: writes it";
         assert!(kept == table, "docs/metrics.md is not what workers/trimtab/src/metrics.rs declares; {how}");
     }
 }

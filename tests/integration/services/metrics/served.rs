@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use trimtab_tests::eventually;
 use trimtab_tests::http::once;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::otlp::Receiver;
@@ -28,14 +29,6 @@ ttl = "1s"
 override = true
 allow_unguarded = true
 "#;
-
-fn until(what: &str, mut so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !so() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
 
 /// Streams with messages that are to go by age.
 async fn streams(url: &str) {
@@ -80,8 +73,9 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
     let rules = root().join("deploy/prometheus/rules.yml");
     let prometheus = Prometheus::start("trimtab", &address, &rules).unwrap();
     let value = |expression: &str| prometheus.value(expression).unwrap();
-    until("both streams are trimmed", || value(r#"trimtab_outcomes_total{status="done"}"#) == Some(2.0));
-    until("a whole scan has ended after that", || value("trimtab_scan_proposed_bytes") == Some(0.0));
+    eventually!("both streams are trimmed", value(r#"trimtab_outcomes_total{status="done"}"#), |done| *done
+        == Some(2.0));
+    eventually!("a later scan proposes nothing", value("trimtab_scan_proposed_bytes"), |bytes| *bytes == Some(0.0));
 
     // What the record says is what Prometheus says.
     let listed = run(folder.path(), &["audit", "list", "--output", "json"]).exits(0);
@@ -112,7 +106,7 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
     assert_eq!(loaded().len(), alerts().len());
     assert!(loaded().iter().all(|rule| rule["lastError"].is_null()), "{:?}", loaded());
     // One was pending before the first page was taken.
-    until("no alert is on", || loaded().iter().all(|rule| rule["state"] == "inactive"));
+    eventually!("no alert is on", loaded(), |rules| rules.iter().all(|rule| rule["state"] == "inactive"));
 
     // The page itself: all of it is declared, with its kind; Prometheus' own tool finds nothing to say.
     let text = page();
@@ -138,23 +132,23 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
             answer["data"].as_array().into_iter().flatten().flat_map(|of| of["exemplars"].as_array().unwrap().clone());
         all.map(|exemplar| exemplar["labels"]["trace_id"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    until("an exemplar was taken", || !found().is_empty());
+    eventually!("an exemplar was taken", found(), |ids| !ids.is_empty());
     assert!(found().iter().all(|id| traces.contains(id.as_str())), "{:?} {traces:?}", found());
 
     // Whoever is sent the metrics has the same ones.
     let sent = || otlp.metrics();
-    until("the same metrics are sent", || {
+    let names = || {
         let sent: BTreeSet<String> = sent().keys().cloned().collect();
         let served: BTreeSet<String> = series(&page())
             .iter()
             .filter_map(|one| metric_of(one.split('{').next()?))
             .map(|m| m.name.to_owned())
             .collect();
-        served.len() > 20 && sent == served
-    });
-    until("with the same numbers", || {
-        sent().get("trimtab.freed") == Some(&freed) && sent().get("trimtab.outcomes") == Some(&2.0)
-    });
+        (sent, served)
+    };
+    eventually!("the same metrics are sent", names(), |(sent, served)| served.len() > 20 && sent == served);
+    eventually!("the same values are sent", sent(), |sent| sent.get("trimtab.freed") == Some(&freed)
+        && sent.get("trimtab.outcomes") == Some(&2.0));
     assert!(process.stop().unwrap().success());
 }
 

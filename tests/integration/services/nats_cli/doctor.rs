@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trimtab_bus::conformance::event;
 use trimtab_bus::{Bus, Role};
-use trimtab_tests::book::{commands, quickstart};
+use trimtab_tests::book::{Scenario, commands_for, quickstart};
 use trimtab_tests::trimtab::{Ended, run};
 use trimtab_tests::typist::Typist;
 
@@ -62,6 +62,8 @@ fn what_the_documentation_says_about_nats_can_be_typed() {
     }
     let made = |name: &str| ground.state().join(name).exists();
     // Nothing is configured that `doctor` could find right.
-    Typist::new(ground.state()).allow(&[1]).types(&commands("docs/installing.md"));
+    for page in commands_for(Scenario::Installing) {
+        Typist::new(ground.state()).allow(&[1]).types(&page);
+    }
     assert!(made("trimtab.1") && made("trimtab.toml"));
 }

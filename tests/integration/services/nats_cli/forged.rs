@@ -2,7 +2,6 @@
 //! lies in the dead letters with the reason. Between them the decider's key is rotated, and no decision is lost or refused by that.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use async_nats::Client;
 use base64::Engine as _;
@@ -10,11 +9,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 use trimtab::sign::Signer;
 use trimtab_events::{Body, Decision, Event, Trace};
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::process::Process;
 use trimtab_tests::trimtab::run;
 
-use super::PATIENCE;
 use super::shipped::{Shipped, new_key};
 
 const RULES: &str = r#"
@@ -43,17 +42,6 @@ const TARGET: &str = r#"accounts { APP { jetstream: enabled, users: [
         publish: ["$JS.API.STREAM.NAMES", "$JS.API.STREAM.INFO.*", "$JS.API.CONSUMER.LIST.*", "$JS.API.CONSUMER.INFO.*.*",
                   "$JS.API.CONSUMER.PAUSE.*.*", "$JS.API.CONSUMER.RESET.*.*"]
         subscribe: ["_INBOX_act.>", "$JS.API.CONSUMER.MSG.NEXT.*.*", "$JS.ACK.>"] } } ] } }"#;
-
-/// Waits until something is so.
-macro_rules! until {
-    ($what:expr, $so:expr) => {{
-        let begun = Instant::now();
-        while !$so {
-            assert!(begun.elapsed() < PATIENCE, "not within a minute: {}", $what);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }};
-}
 
 /// A message as a stream has it.
 #[derive(Debug, Clone)]
@@ -171,19 +159,15 @@ impl World {
 
     /// Scans until there is a decision about each of the streams; takes both out of their queue.
     pub(crate) async fn decisions(&self) -> [(String, Event); 2] {
-        let begun = Instant::now();
-        loop {
+        let scan = async || {
             let ended = tokio::task::block_in_place(|| {
                 self.shipped.run("operator", &["scan", "--config", &self.config("operator", None), "--wait"])
             });
             assert!([0, 4].contains(&ended.code), "{ended:?}");
             // The decider is not waited for by a scan.
-            if self.messages("TT_DEC").await == 2 {
-                break;
-            }
-            assert!(begun.elapsed() < PATIENCE, "no decisions: {ended:?}");
-            tokio::time::sleep(Duration::from_millis(300)).await;
-        }
+            (self.messages("TT_DEC").await, ended)
+        };
+        eventually!(async "two decisions", scan().await, |(decisions, _)| *decisions == 2);
         let mut found = Vec::new();
         for sequence in 1.. {
             let answer =
@@ -205,9 +189,13 @@ impl World {
 
     /// Waits for the next dead letter: this event, given up by this role, for this reason.
     async fn buried(&self, before: u64, role: &str, what: &str, bytes: Option<&[u8]>, why: &str) {
-        until!(format!("{what}: it is in the dead letters"), self.messages("TT_DLQ").await > before);
+        eventually!(async format!("{what}: a dead letter"), self.messages("TT_DLQ").await, |count| *count > before);
         // The letter comes first; until the event itself is gone nothing else fits under its subject.
-        until!(format!("{what}: it is out of its queue"), role != "executor" || self.messages("TT_DEC").await == 0);
+        eventually!(
+            async format!("{what}: an empty queue"),
+            self.messages("TT_DEC").await,
+            |count| role != "executor" || *count == 0
+        );
         let letter = self.last("TT_DLQ", &format!("trimtab.dlq.{role}.*")).await.expect("a letter");
         assert!(letter.headers.contains(&format!("Trimtab-Role: {role}")), "{what}: {letter:?}");
         assert!(letter.headers.contains(why), "{what}: {}, wanted {why:?}", letter.headers);
@@ -236,7 +224,7 @@ impl World {
         let key = "$KV.tt_own.forged";
         scanner.publish(key, genuine.to_bytes().expect("small").into()).await.expect("sent");
         let wanted = json!({ "last_by_subj": key }).to_string();
-        until!("the document is stored", self.last("KV_tt_own", key).await.is_some());
+        eventually!(async "the document is stored", self.last("KV_tt_own", key).await, |last| last.is_some());
         let before = place(&scanner, "$JS.API.STREAM.MSG.GET.KV_tt_own", wanted.into_bytes()).await;
         self.buried(before, role, "the answer to MSG.GET", None, "not an event").await;
         // That a publish is stored.
@@ -268,7 +256,7 @@ impl World {
         let copy = json!({ "name": "COPY", "subjects": ["$SRV.COPY"], "allow_direct": true, "storage": "file" });
         let _ = api(&self.admin, "STREAM.CREATE.COPY", &copy).await;
         operator.publish("$SRV.COPY", bytes.clone().into()).await.expect("sent");
-        until!("the copy is stored", self.messages("COPY").await > 0);
+        eventually!(async "the copy is stored", self.messages("COPY").await, |count| *count > 0);
         let before = place(&self.admin, "$JS.API.DIRECT.GET.COPY", br#"{"seq":1}"#.to_vec()).await;
         self.buried(before, role, "a copy by DIRECT.GET", Some(&bytes), "copy out of stream COPY").await;
         let republish = json!({ "src": "$SRV.AGAIN", "dest": subject });
@@ -420,7 +408,7 @@ async fn what_is_forged_is_never_obeyed_nor_recorded_and_a_key_is_rotated_withou
     // That nothing else was wrong: the true one is obeyed, though its decider signs with another key by now.
     let obeyed = async |(subject, event): &(String, Event), stream: &str| {
         user.publish(subject.clone(), event.to_bytes().expect("small").into()).await.expect("sent");
-        until!(format!("the true decision about {stream} is carried out"), world.held(stream).await == 0);
+        eventually!(async format!("{stream} is empty"), world.held(stream).await, |held| *held == 0);
     };
     obeyed(&by_old[0], "A").await;
     assert_eq!(world.held("B").await, 20);
@@ -434,8 +422,7 @@ async fn what_is_forged_is_never_obeyed_nor_recorded_and_a_key_is_rotated_withou
 
     let recorded = async |count: usize| {
         let what = format!("the audit has recorded {count} outcomes; {}", audit.tail());
-        until!(what, records(&world.shipped.folder("audit")).len() >= count);
-        records(&world.shipped.folder("audit"))
+        eventually!(async what, records(&world.shipped.folder("audit")), |records| records.len() >= count)
     };
     let before = recorded(2).await;
     // Outcomes, as a process with the executor's user could publish them.

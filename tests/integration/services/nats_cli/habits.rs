@@ -8,6 +8,7 @@ use async_nats::Client;
 use futures::StreamExt;
 use serde_json::Value;
 use trimtab_tests::cache;
+use trimtab_tests::eventually;
 use trimtab_tests::http;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
@@ -60,15 +61,9 @@ impl Pipeline {
 
     /// Waits until this role says so of itself.
     fn says(&self, role: &str, status: u16, text: &str) {
-        let begun = Instant::now();
-        loop {
-            let got = self.get(role, "/readyz?verbose");
-            if got.as_ref().is_some_and(|(is, body)| *is == status && body.contains(text)) {
-                return;
-            }
-            assert!(begun.elapsed() < PATIENCE, "{role}: {got:?}, wanted {status} {text}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        eventually!(format!("{role} reports {status} {text}"), self.get(role, "/readyz?verbose"), |reply| reply
+            .as_ref()
+            .is_some_and(|(is, body)| *is == status && body.contains(text)));
     }
 }
 
@@ -210,7 +205,6 @@ async fn ends_in_order(pipeline: &mut Pipeline) {
     for (subject, event) in &decisions {
         user.publish(subject.clone(), event.to_bytes().expect("small").into()).await.expect("sent");
     }
-    let begun = Instant::now();
     let folder = pipeline.world.shipped.folder("executor");
     let journal = folder.join("audit/executor-one.jsonl");
     let records = |kind: &str| {
@@ -218,20 +212,16 @@ async fn ends_in_order(pipeline: &mut Pipeline) {
         text.lines().filter(|line| line.contains(&format!("\"kind\":\"{kind}\""))).count()
     };
     // An act holds its consumer for two seconds before it does anything.
-    while records("intent") == 0 {
-        assert!(begun.elapsed() < PATIENCE, "no act begins");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually!(async "an action starts", records("intent"), |count| *count > 0);
     let told = Instant::now();
     pipeline.processes.get_mut("executor").expect("it runs").signal(rustix::process::Signal::TERM).expect("told");
     let mut ending = executor(pipeline);
     let mut said = None;
-    while ending.runs() {
-        // It is there to be asked until it has ended.
-        said = pipeline.get("executor", "/readyz").or(said);
-        assert!(told.elapsed() < PATIENCE, "it does not end: {}", ending.tail());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let mut probe = || {
+        said = pipeline.get("executor", "/readyz").or(said.take());
+        ending.runs().then(|| ending.tail())
+    };
+    eventually!(async "the executor exits", probe(), |log| log.is_none());
     let (status, body) = said.expect("it is still there while it works");
     assert!(status == 503 && body.contains("it is ending"), "the last that it says: {body}");
     let status = ending.stop().expect("ended by itself");
@@ -240,15 +230,9 @@ async fn ends_in_order(pipeline: &mut Pipeline) {
     assert_eq!(records("intent"), records("outcome"), "what was begun has ended");
     pipeline.begin("executor");
     for stream in ["A", "B"] {
-        while pipeline.world.held(stream).await > 0 {
-            assert!(begun.elapsed() < PATIENCE, "{stream} is lost");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually!(async format!("{stream} is empty"), pipeline.world.held(stream).await, |held| *held == 0);
     }
-    while records("outcome") < 2 {
-        assert!(begun.elapsed() < PATIENCE, "an outcome is lost");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually!(async "both outcomes are recorded", records("outcome"), |count| *count >= 2);
     assert_eq!(records("intent"), 2, "nothing was begun twice");
     for (role, mut process) in std::mem::take(&mut pipeline.processes) {
         assert_eq!(process.stop().expect("stopped").code(), Some(0), "{role}");

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use trimtab_bus::conformance::event;
 use trimtab_bus::{Bus, JetStream, NatsOptions, Published, Role};
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::trimtab::{run, start};
 
@@ -74,14 +75,6 @@ impl Ground {
     fn letters(&self) -> Vec<Value> {
         let listed = run(self.state(), &["dead", "list", "--nats", &self.nats.url(), "--output", "json"]).exits(0);
         listed.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
-    }
-}
-
-fn until(what: &str, mut yes: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !yes() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(Duration::from_millis(50));
     }
 }
 
@@ -154,7 +147,8 @@ fn workers_that_start_and_die_leave_no_consumers() {
             })
             .collect();
         for (log, _) in &workers {
-            until("a worker runs", || std::fs::read_to_string(log).unwrap_or_default().contains("running"));
+            eventually!("a worker runs", std::fs::read_to_string(log).unwrap_or_default(), |log| log
+                .contains("running"));
         }
         for (_, worker) in &mut workers {
             worker.kill9().unwrap();
@@ -229,29 +223,32 @@ fn what_nobody_settled_is_buried() {
     // Given back each time, since a process that is killed would keep it for a minute.
     let deliveries = ground.runtime.block_on(async {
         let client = async_nats::connect(&url).await.expect("connected");
+        let mut exhausted = client.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>").await.expect("subscribed");
         let consumer: async_nats::jetstream::consumer::PullConsumer =
             async_nats::jetstream::new(client).get_consumer_from_stream("executor", "TT_DEC").await.expect("there");
-        let (mut deliveries, mut nothing) = (0, 0);
-        // What was given back takes a moment until it comes again; and the server gives it up when somebody asks for the next one.
-        while nothing < 20 {
-            let mut batch = consumer.fetch().max_messages(1).messages().await.expect("fetched");
-            let Some(message) = batch.next().await else {
-                nothing += 1;
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            };
-            message.expect("a message").ack_with(async_nats::jetstream::AckKind::Nak(None)).await.expect("given back");
-            (deliveries, nothing) = (deliveries + 1, 0);
+        let (mut deliveries, mut messages) = (0, consumer.messages().await.expect("pulling"));
+        // The advisory proves that no further delivery follows.
+        loop {
+            tokio::select! {
+                Some(message) = messages.next() => {
+                    let nak = async_nats::jetstream::AckKind::Nak(None);
+                    message.expect("a message").ack_with(nak).await.expect("given back");
+                    deliveries += 1;
+                }
+                advisory = tokio::time::timeout(PATIENCE, exhausted.next()) => {
+                    advisory.expect("the server stops delivering");
+                    break deliveries;
+                }
+            }
         }
-        deliveries
     });
     assert_eq!(deliveries, 4);
     assert_eq!(ground.letters(), [] as [Value; 0]);
-    let mut said = String::new();
-    until("it is buried", || {
-        said = run(ground.state(), &["nats", "bury", "--nats", &url]).exits(0).out;
-        said.starts_with("1 events")
-    });
+    eventually!(
+        "the event becomes a dead letter",
+        run(ground.state(), &["nats", "bury", "--nats", &url]).exits(0).out,
+        |out| out.starts_with("1 events")
+    );
     let letters = ground.letters();
     assert_eq!((letters.len(), &letters[0]["role"], &letters[0]["tries"]), (1, &json!("executor"), &json!(deliveries)));
     assert_eq!(ground.runtime.block_on(bus.publish(&sent)).unwrap(), Published::Stored, "its key is free");
@@ -273,6 +270,9 @@ fn a_worker_ends_when_idle_and_not_before() {
     std::fs::create_dir_all(&state).unwrap();
     let args = ["decider", "--nats", &url, "--seed-file", &seed, "--exit-when-idle", "200ms"];
     let mut worker = trimtab_tests::trimtab::begin(&state, &args, &[]);
+    let pulls = || ground.api("CONSUMER.INFO.TT_CAND.decider", &json!({}))["num_waiting"].as_u64().unwrap();
+    eventually!("the worker asks for events", pulls(), |pulls| *pulls > 0);
+    // Ten times the idle limit.
     std::thread::sleep(Duration::from_secs(2));
     assert!(worker.runs(), "{:?}", worker.wait());
     ground.runtime.block_on(taken.settle.done()).unwrap();

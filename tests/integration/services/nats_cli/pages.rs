@@ -1,18 +1,17 @@
 //! The console over NATS, as the users that the shipped configuration has for it: every page, every action, and what executors elsewhere say.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use reqwest::redirect::Policy;
 use serde_json::{Value, json};
 use trimtab::sign::Signer;
 use trimtab_events::Event;
 use trimtab_tests::browser::PAGES;
+use trimtab_tests::eventually;
 use trimtab_tests::http::percent_encoded;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
 
-use super::PATIENCE;
 use super::forged::{World, decision_of, signed};
 use super::shipped::new_key;
 
@@ -57,15 +56,7 @@ impl Page {
 
     /// Asks until the answer is as wanted.
     async fn until(&self, path: &str, wanted: impl Fn(u16, &str) -> bool) -> String {
-        let begun = Instant::now();
-        loop {
-            let (status, body) = self.get(path).await;
-            if wanted(status, &body) {
-                return body;
-            }
-            assert!(begun.elapsed() < PATIENCE, "{path} is never as wanted: {status}: {body}\n{}", self.process.tail());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually!(async path, self.get(path).await, |(status, body)| wanted(*status, body)).1
     }
 
     /// Sends a form as a page has it: where it leads to, or why it was refused.
@@ -214,11 +205,7 @@ async fn the_console_shows_and_does_everything_with_its_users_rights_and_no_more
     for stream in ["A", "B"] {
         let acts = page.json("acts").await;
         assert_eq!(acts_about(&acts, stream).len(), 1, "{stream}: {acts}");
-        let begun = Instant::now();
-        while pushed(&heard, "done", stream) == 0 {
-            assert!(begun.elapsed() < PATIENCE, "{stream}: {:?}", heard.lock());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually!(async format!("an update for {stream}"), &heard, |heard| pushed(heard, "done", stream) > 0);
         assert_eq!(pushed(&heard, "done", stream), 1, "{stream}: {:?}", heard.lock());
     }
     // A recovery, as its own user: how far it was, and what came of it.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::trimtab::{Ended, run};
 
@@ -98,17 +99,12 @@ impl Cli {
     /// Records scans until exactly `count` actions are due, and saves that plan.
     #[track_caller]
     pub(crate) fn plan_until_due(&self, count: usize, args: &[&str]) -> Value {
-        let started = Instant::now();
-        loop {
+        let scan = || {
             // Longer than the TTL of the purge rule, so that no plan covers only part of a seeded stream.
             std::thread::sleep(Duration::from_millis(1100));
-            let plan = self.plan(&[&["--remember"], args].concat());
-            if actions(&plan).len() == count {
-                return plan;
-            }
-            let explain = [args, &["--explain"]].concat();
-            assert!(started.elapsed() < TIMEOUT, "expected {count} actions: {}", self.plan(&explain));
-        }
+            self.plan(&[&["--remember"], args].concat())
+        };
+        eventually!(format!("{count} due actions"), scan(), |plan| actions(plan).len() == count)
     }
 
     /// Applies the last saved plan.

@@ -1,6 +1,7 @@
 //! Adds the protections of a set of cases and drives one entry point until all its actions have an outcome.
 
-use trimtab_tests::roles::{Crew, Role, Settings, until};
+use trimtab_tests::eventually;
+use trimtab_tests::roles::{Crew, Role, Settings};
 use trimtab_tests::trimtab::Ended;
 
 use super::cases::Case;
@@ -73,7 +74,7 @@ impl Scenario<'_> {
                 let gate = cli.succeed(&[&["scan", "--wait"], &scope[..]].concat()).json();
                 let proposed = gate["proposed"]["acts"].as_u64().unwrap();
                 let outcomes = || roles.acts("outcome", &[(Role::Executor, "one")]).len() as u64;
-                until("every proposed action has an outcome", || outcomes() >= proposed);
+                eventually!("every proposed action has an outcome", outcomes(), |count| *count >= proposed);
             }
         }
         errors

@@ -1,7 +1,7 @@
 //! Every interface accepts the same resource names, and only patterns that keep data match broadly.
 
 use serde_json::json;
-use trimtab_tests::roles::until;
+use trimtab_tests::eventually;
 
 use super::cli::{Cli, Store, actions, subject};
 use super::console::Console;
@@ -35,7 +35,7 @@ fn webhooks_accept_jetstream_names() {
     cli.plan_until_due(streams.len(), &[]);
     // The scope limits the timer's scan, not the scans that webhooks request.
     let daemon = Console::start(&cli, &["run", "--apply", "--every", "1h", "--include", "*/FIRST"]);
-    until("the first scan has purged its stream", || account.messages("FIRST") < MESSAGES);
+    eventually!("the first scan has purged its stream", account.messages("FIRST"), |count| *count < MESSAGES);
     for (stream, path, body) in [
         ("A", "/v1/trims", json!({ "topic": "jetstream://$G/A" })),
         ("B", "/v1/scans", json!({ "topic": "jetstream://$G/B" })),
@@ -44,7 +44,7 @@ fn webhooks_accept_jetstream_names() {
     ] {
         let reply = daemon.post_json(path, &body);
         assert_eq!(reply.status, 202, "{path} {body}: {}", reply.body);
-        until(&format!("{stream} is purged"), || account.messages(stream) < MESSAGES);
+        eventually!(format!("{stream} is purged"), account.messages(stream), |count| *count < MESSAGES);
     }
     daemon.stop();
     assert_eq!(account.messages("OTHER"), MESSAGES);

@@ -1,7 +1,7 @@
 //! Commands when the store is unreachable, incomplete or in use by another process.
 
 use serde_json::json;
-use trimtab_tests::roles::until;
+use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{run, start};
 
 use super::cli::{Cli, Store, verdict};
@@ -49,7 +49,8 @@ fn plan_and_protect_work_while_run_holds_state_directory() {
     cli.plan_until_due(2, &[]);
     // The scope limits the timer's scan, not the scan requested below.
     let daemon = Console::start(&cli, &["run", "--apply", "--every", "1h", "--include", "*/OTHER"]);
-    until("the first scan has ended", || daemon.get("/api/v1/limits").json().unwrap()["scans"][0].is_object());
+    eventually!("the first scan has ended", daemon.get("/api/v1/limits").json().unwrap(), |limits| limits["scans"][0]
+        .is_object());
 
     cli.protect("jetstream://$G/HELD");
     for plan in [cli.plan(&["--remember"]), cli.plan(&[])] {
@@ -59,7 +60,7 @@ fn plan_and_protect_work_while_run_holds_state_directory() {
 
     // The running process uses the protection that another process stored.
     assert_eq!(daemon.post_json("/v1/scans", &json!({})).status, 202);
-    until("the unprotected stream is empty", || account.messages("ORDERS") == 0);
+    eventually!("the unprotected stream is empty", account.messages("ORDERS"), |count| *count == 0);
     daemon.stop();
     assert_eq!(account.messages("HELD"), MESSAGES);
 }
@@ -113,7 +114,11 @@ fn dry_run_repeats_with_a_shared_rate_limit() {
     let cli = Cli::new(Store::NatsKv, &config_with_rule(&server, CONSUME));
     let args = ["run", "--every", "1s", "--metadata-rate", "200", "--config", &cli.config_file()];
     let _daemon = start("run", &cli.state(), &args, &[]).unwrap();
-    until("repeated scans have made the consumer stale", || cli.plan(&[])["totals"]["proposed"]["acts"] == 1);
+    eventually!(
+        "repeated scans have made the consumer stale",
+        cli.plan(&[]),
+        |plan| plan["totals"]["proposed"]["acts"] == 1
+    );
     assert_eq!(account.messages("ORDERS"), MESSAGES);
 }
 

@@ -1,6 +1,7 @@
 //! What the workers of these tests are to leave of the rig's topics.
 
 use trimtab_tests::roles::Settings;
+use trimtab_tests::trimtab::SHORT_TIMERS;
 
 use super::ground::{Broker, Ground, LEDGERS};
 
@@ -11,6 +12,7 @@ pub(crate) fn settings(nats: &str, from: &str, broker: &Broker<'_>, config: &str
         from: from.to_owned(),
         admin: Some(broker.url()),
         config: Some(config.to_owned()),
+        env: SHORT_TIMERS,
         ..Settings::default()
     }
 }

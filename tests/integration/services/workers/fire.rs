@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use trimtab_tests::dice::Dice;
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::proxy::Proxy;
-use trimtab_tests::roles::{Crew, Name, PATIENCE, Role, until};
+use trimtab_tests::roles::{Crew, Name, Role};
 use trimtab_tests::trimtab::run;
 use trimtab_tests::zk_proxy::ZkProxy;
 use wiremock::{Request, Respond, ResponseTemplate};
@@ -69,7 +70,6 @@ struct Fire<'a> {
     ground: &'a Ground,
     broker: Broker<'a>,
     crew: Crew,
-    nats: String,
     topics: usize,
     unrecorded: Arc<Mutex<Vec<String>>>,
     begun: Instant,
@@ -92,13 +92,13 @@ impl<'a> Fire<'a> {
         let nobody = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
         broker.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(nobody));
         broker.on("PUT", "/unload$", ResponseTemplate::new(204));
-        let mut fire = Fire { ground, broker, crew, nats: nats.to_owned(), topics, unrecorded, begun: Instant::now() };
+        let mut fire = Fire { ground, broker, crew, topics, unrecorded, begun: Instant::now() };
         for worker in Fire::everybody() {
             fire.crew.start(worker);
         }
         fire.crew.scan();
         fire.crew.scan();
-        until("acts have begun", || fire.open() > 0);
+        eventually!("an action has started", fire.crew.acts("intent", &EXECUTORS).len(), |intents| *intents > 0);
         fire
     }
 
@@ -113,21 +113,20 @@ impl<'a> Fire<'a> {
 
     /// Lets the work come to its end, asking for further scans as a timer would, and checks everything.
     fn burnt_out(mut self, what: &str) {
-        // As long as it goes on it may take its time; a scan makes executors wait.
-        let (mut left, mut moved, mut asked) = (usize::MAX, Instant::now(), Instant::now());
+        // The time limit applies to each step of progress, because the amount of work varies.
+        let mut left = usize::MAX;
         while left > 0 {
-            let due = still_due(self.ground, self.topics);
-            if due < left {
-                (left, moved, asked) = (due, Instant::now(), Instant::now());
-            }
-            assert!(moved.elapsed() < PATIENCE, "{left} topics are still due, and nothing goes on");
-            if asked.elapsed() > Duration::from_secs(15) {
-                asked = Instant::now();
-                self.crew.scan();
-            }
-            std::thread::sleep(Duration::from_millis(100));
+            let mut requested = Instant::now();
+            let mut count_due = || {
+                if requested.elapsed() > Duration::from_secs(15) {
+                    requested = Instant::now();
+                    self.crew.scan();
+                }
+                still_due(self.ground, self.topics)
+            };
+            left = eventually!("fewer topics are due", count_due(), |due| *due <= left.saturating_sub(50));
         }
-        until("every act has its outcome", || self.open() == 0);
+        eventually!("every action has an outcome", self.crew.open(&EXECUTORS), |open| open.is_empty());
         for worker in Fire::everybody() {
             assert!(self.crew.worker(worker).stop().unwrap().success(), "{worker:?}");
         }
@@ -148,7 +147,7 @@ impl<'a> Fire<'a> {
         let freed = self.crew.freed_once(&EXECUTORS);
         // What somebody else saw freed was still freed by one of the acts: the record has every ledger.
         assert_eq!(freed, due.len() * (LEDGERS - 1), "ledgers that outcomes say are freed");
-        let dead = run(self.ground.folder.path(), &["dead", "list", "--nats", &self.nats, "--output", "json"]).exits(0);
+        let dead = self.crew.run(&["dead", "list", "--output", "json"]).exits(0);
         assert!(!dead.out.contains("decision"), "{dead:?}");
         let acts = self.crew.acts("intent", &EXECUTORS).len();
         println!("{what}: {} topics, {acts} acts, {} s", due.len(), self.begun.elapsed().as_secs());
@@ -164,12 +163,17 @@ fn workers_are_killed() {
     let mut fire = Fire::lit(&ground, &stage, topics, &nats.url(), &ground.rig.zk(), "");
     let (mut interrupted, mut killed) = (0, std::collections::BTreeMap::<&str, usize>::new());
     // One at least meets an act, whatever the dice say: while a scan goes on that was killed, too, executors wait.
-    until("a kill meets an act", || {
-        fire.crew.worker(EXECUTORS[0]).kill9().unwrap();
-        interrupted += fire.open();
-        fire.crew.start(EXECUTORS[0]);
-        interrupted > 0
-    });
+    eventually!(
+        "a kill interrupts an action",
+        {
+            eventually!("an action is running", fire.open(), |open| *open > 0);
+            fire.crew.worker(EXECUTORS[0]).kill9().unwrap();
+            interrupted += fire.open();
+            fire.crew.start(EXECUTORS[0]);
+            interrupted
+        },
+        |count| *count > 0
+    );
     for round in 0..rounds {
         dice.sleep(500);
         let all = Fire::everybody();
@@ -241,7 +245,7 @@ fn the_disk_of_the_nats_server_is_full() {
         dice.sleep(2000);
         let full = fill(&filler);
         let begun = fire.crew.acts("intent", &EXECUTORS).len();
-        // Everybody goes on trying for longer than a lease lasts, or ends what it has begun.
+        // The length of the outage.
         std::thread::sleep(Duration::from_secs(8));
         let meanwhile = fire.crew.acts("intent", &EXECUTORS).len() - begun;
         println!("full after {} KiB more; {meanwhile} acts were begun in the next 8 s", full / 1024);
@@ -286,16 +290,11 @@ fn a_cluster_loses_its_leaders() {
     for round in 0..ROUNDS {
         dice.sleep(1000);
         let stream = ["TT_DEC", "KV_tt_scans"][round % 2];
-        let mut led = None;
-        until("the stream has a leader", || {
-            led = leader(&url, stream);
-            led.is_some()
-        });
-        let led = led.unwrap();
+        let led = eventually!("the stream has a leader", leader(&url, stream), |node| node.is_some()).unwrap();
         nats.kill9(led).unwrap();
-        until("another leads", || leader(&url, stream).is_some_and(|now| now != led));
+        eventually!("another node leads", leader(&url, stream), |node| node.is_some_and(|node| node != led));
         dice.sleep(2000);
-        nats.start(led).unwrap();
+        nats.rejoin(led).unwrap();
     }
     fire.burnt_out("cluster without its leader");
 }

@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::roles::{Crew, Name, Role, until};
+use trimtab_tests::roles::{Crew, Name, Role};
 use trimtab_tests::zk_proxy::ZkProxy;
 use wiremock::{Request, Respond, ResponseTemplate};
 
@@ -106,30 +108,33 @@ fn come_and_go(ground: &Ground, crew: &mut Crew, used: &dyn Fn(Instant) -> f64) 
     crew.runs(SCANNER, 1);
     crew.scan();
     let since = Instant::now();
-    let full = |what: &str, since: Instant| until(&format!("the limit is used {what}"), || used(since) > 0.75);
+    let full = |what: &str, since: Instant| {
+        eventually!(format!("the limit is used {what}"), used(since), |share| *share > 0.75)
+    };
     let acted = |crew: &Crew, worker: Name| crew.acts("outcome", &[worker]).len();
     full("by one executor", since);
     crew.start(b);
-    until("the second acts", || acted(crew, b) > 0);
+    eventually!("the second executor acts", acted(crew, b), |count| *count > 0);
     crew.start(c);
     crew.runs(c, 1);
     full("by three", Instant::now());
     crew.worker(a).kill9().unwrap();
     let killed = Instant::now();
-    until("the third acts", || acted(crew, c) > 0);
+    eventually!("the third executor acts", acted(crew, c), |count| *count > 0);
     assert!(still_due(ground, TOPICS) > 0, "the work was done before anything happened");
     full("by the two that are left", killed);
     assert!(crew.worker(b).stop().unwrap().success());
     // What the first had in hand is another's, once the bus gives it up; or the next scan finds it.
     crew.start(a);
     let mut asked = Instant::now();
-    until("everything that was due is gone", || {
+    let mut count_due = || {
         if asked.elapsed() > Duration::from_secs(40) {
             crew.scan();
             asked = Instant::now();
         }
-        still_due(ground, TOPICS) == 0
-    });
+        still_due(ground, TOPICS)
+    };
+    eventually!("no topic is due", count_due(), |due| *due == 0, within = 2 * LIMIT);
     EXECUTORS.iter().for_each(|executor| crew.begun_once(&[*executor]));
     crew.freed_once(&EXECUTORS);
 }

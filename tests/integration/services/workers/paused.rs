@@ -3,8 +3,10 @@
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use trimtab_bus::{JetStream, NatsOptions, Store};
+use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::roles::{Crew, Name, Role, until};
+use trimtab_tests::roles::{Crew, Name, Role, Settings};
 use trimtab_tests::zk_proxy::ZkProxy;
 
 use super::crew::{settings, still_due};
@@ -50,7 +52,9 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     let config = "[limits]\nmetadata_rate = 300.0\nbroker_rate = 0.0\nbroker_concurrency = 64\nacts_at_once = 16\n";
     let config = ground.file("config.toml", config);
     let from = format!("zk://{}", proxy.address());
-    let mut crew = Crew::new(&ground.state("crew"), settings(&nats.url(), &from, &broker, &config));
+    // This is the failover test that runs with the default timers.
+    let settings = Settings { env: &[], ..settings(&nats.url(), &from, &broker, &config) };
+    let mut crew = Crew::new(&ground.state("crew"), settings);
     let documents = Documents::of(&nats);
     for scanner in [FIRST, KILLED] {
         crew.start(scanner);
@@ -62,7 +66,7 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     let inside = format!("{}/", ground.node(1000).rsplit_once('/').unwrap().0);
     let read =
         || proxy.record().requests().iter().filter(|r| r.paths.iter().any(|path| path.starts_with(&inside))).count();
-    until("the second shard is being read", || read() > 20);
+    eventually!("the second shard is being read", read(), |reads| *reads > 20);
     crew.worker(FIRST).freeze().unwrap();
     crew.worker(KILLED).kill9().unwrap();
     let leader = documents.get("leader/pulsar");
@@ -76,21 +80,21 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     // Another takes the shards once their leases have run out and the bus gives them up. Whatever was read of them before, and by whomever:
     // each counts once.
     let gate = format!("gate/{scan}");
-    until("another has ended the scan", || documents.get(&gate).is_some());
+    eventually!("another scanner ends the scan", documents.get(&gate), |gate| gate.is_some(), within = 2 * LIMIT);
     let proposed = documents.get(&gate).unwrap().0["proposed"]["acts"].as_u64();
     assert_eq!(proposed, Some(TOPICS as u64 / 8 * 6));
     assert!(fence(&documents.get(&gate)) > fence(&leader));
     // Executors are in the middle of what it led to. Now the first wakes up, in the middle of what it was at.
-    until("acts have begun", || !crew.acts("outcome", &EXECUTORS).is_empty());
-    until("the leader has ended", || documents.get("leader/pulsar").unwrap().0["ended"] == true);
-    until("nothing is kept of its shards", || documents.get(&format!("progress/{scan}")).is_none());
+    eventually!("an action has finished", crew.acts("outcome", &EXECUTORS).len(), |count| *count > 0);
+    eventually!("the leader has ended", documents.get("leader/pulsar").unwrap().0, |leader| leader["ended"] == true);
+    eventually!("the progress is deleted", documents.get(&format!("progress/{scan}")), |progress| progress.is_none());
     let before = [documents.get(&gate), documents.get("leader/pulsar")];
     assert!(still_due(&ground, TOPICS) > 0, "everything was done before it woke up");
     crew.worker(FIRST).thaw().unwrap();
     // By the lease of the shard that it reads, or by the scan's end: which it meets first is chance.
-    let sees = || ["was lost", "does not count"].iter().any(|says| crew.log(FIRST).contains(says));
-    until("it sees that its shard is another's", sees);
-    until("everything that was due is gone", || still_due(&ground, TOPICS) == 0);
+    eventually!("the scanner notices that it lost its shard", crew.log(FIRST), |log| log.contains("was lost")
+        || log.contains("does not count"));
+    eventually!("no topic is due", still_due(&ground, TOPICS), |due| *due == 0, within = 2 * LIMIT);
     assert_eq!([documents.get(&gate), documents.get("leader/pulsar")], before);
     crew.acted_once(&EXECUTORS);
 

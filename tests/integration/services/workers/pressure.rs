@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::roles::{Crew, Name, Role, until};
-use trimtab_tests::trimtab::run;
+use trimtab_tests::roles::{Crew, Name, Role};
 
 use super::crew::{settings, still_due};
 use super::ground::{Ground, Stage, Trims};
@@ -17,8 +17,8 @@ const PAGES: u64 = 8;
 const SCANNER: Name = (Role::Scanner, "one");
 const DECIDER: Name = (Role::Decider, "one");
 const EXECUTOR: Name = (Role::Executor, "one");
-/// Longer than the lease of a scan, by some.
-const LONG: Duration = Duration::from_secs(40);
+/// Longer than the lease of a scan with short timers.
+const LONG: Duration = Duration::from_secs(14);
 
 fn ask(nats: &NatsRig, subject: String, request: &Value) -> Value {
     let answer = Runtime::new().unwrap().block_on(async {
@@ -60,19 +60,19 @@ fn a_full_queue_slows_the_scanner_and_nothing_is_dropped() {
     let before = bound(&nats, "TT_CAND", 2);
     crew.worker(DECIDER).freeze().unwrap();
     ask(&nats, "trimtab.scan.request".to_owned(), &json!({}));
-    until("the queue is full", || candidates()["messages"] == 2);
+    eventually!("the queue is full", candidates(), |state| state["messages"] == 2);
     // Nobody takes anything for so long that a lease that is not renewed has run out.
     std::thread::sleep(LONG);
     assert_eq!(candidates()["last_seq"], 2);
     assert!(crew.acts("intent", &[EXECUTOR]).is_empty());
     crew.worker(DECIDER).thaw().unwrap();
-    until("everything that was due is gone", || still_due(&ground, TOPICS) == 0);
-    until("every outcome is recorded", || crew.acts("outcome", &[EXECUTOR]).len() == TOPICS / 4 * 3);
+    eventually!("no topic is due", still_due(&ground, TOPICS), |due| *due == 0);
+    eventually!("every outcome is recorded", crew.acts("outcome", &[EXECUTOR]).len(), |count| *count == TOPICS / 4 * 3);
     // One leader from the beginning to the end: each page was stored once, and each topic decided once.
     assert_eq!((candidates()["last_seq"].as_u64(), candidates()["messages"].as_u64()), (Some(PAGES), Some(0)));
     assert!(!crew.log(SCANNER).contains("lost"), "{}", crew.log(SCANNER));
     crew.acted_once(&[EXECUTOR]);
     bound(&nats, "TT_CAND", before);
-    let dead = run(ground.folder.path(), &["dead", "list", "--nats", &nats.url(), "--output", "json"]).exits(0);
+    let dead = crew.run(&["dead", "list", "--output", "json"]).exits(0);
     assert_eq!(dead.out, "");
 }
