@@ -162,9 +162,10 @@ pub fn java_jar(name: &str, sources: &[(&str, &str)], classpath: &str, manifest:
     Ok(folder.join("classes.jar"))
 }
 
-/// The path of `nats-server` in the release that the rigs run.
+/// The path of `nats-server`, in the release `$TRIMTAB_TEST_NATS_VERSION` or else [`NATS_SERVER`].
 pub fn nats_server() -> Result<PathBuf> {
-    go_tool("nats-server", NATS_SERVER, "github.com/nats-io/nats-server/v2")
+    let version = std::env::var("TRIMTAB_TEST_NATS_VERSION").unwrap_or_else(|_| NATS_SERVER.to_owned());
+    go_tool("nats-server", &version, "github.com/nats-io/nats-server/v2")
 }
 
 /// This process's `PATH`, with the folder of [`nats_server`] in front.

@@ -42,11 +42,14 @@ impl Shift {
     }
 }
 
+/// Flags that save CPU time in a short-lived JVM: no optimising compiler and no bytecode verification.
+pub(crate) const FAST_START: [&str; 3] =
+    ["-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"];
+
 /// Flags of every JVM: quick to start, small, and with the packages open that BookKeeper and Netty reach into.
 pub(crate) fn flags(heap_mb: u32, shift: Shift, agent: &Path) -> Vec<String> {
     let mut flags: Vec<String> = [
         "-XX:+UseSerialGC",
-        "-XX:TieredStopAtLevel=1",
         "-XX:-UsePerfData",
         "-Xshare:auto",
         "-Xss512k",
@@ -58,6 +61,7 @@ pub(crate) fn flags(heap_mb: u32, shift: Shift, agent: &Path) -> Vec<String> {
     ]
     .map(str::to_owned)
     .into();
+    flags.extend(FAST_START.map(str::to_owned));
     flags.push(format!("-Xmx{heap_mb}m"));
     for opened in [
         "java.base/java.lang",

@@ -36,7 +36,7 @@ const SOURCES: [(&str, &str); 2] = [
 const CLUSTER_ID: &str = "dHJpbXRhYi1rYWZrYS1yaQ";
 
 /// The class path of broker, client and judge, our classes in front.
-fn classpath() -> Result<String> {
+pub fn classpath() -> Result<String> {
     let kafka = cache::maven_classpath("kafka", POM)?;
     let ours = cache::java_jar("kafka-rig", &SOURCES, &kafka, "")?;
     Ok(format!("{}:{kafka}", ours.display()))
@@ -57,6 +57,10 @@ fn java(name: &str, folder: &Path, heap_mb: u32, class: &str, args: &[String]) -
         classpath()?,
         class.to_owned(),
     ];
+    // Benchmarks are release builds and compare against Kafka, so they keep the optimising compiler.
+    if cfg!(debug_assertions) {
+        all.splice(..0, crate::java::FAST_START.map(str::to_owned));
+    }
     all.extend_from_slice(args);
     Ok(Spec {
         name: name.to_owned(),

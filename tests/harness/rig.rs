@@ -46,16 +46,38 @@ fn show_pulsar(rig: &PulsarRig) -> Result<()> {
     wait()
 }
 
-/// Fetches and builds everything into the cache, and prints where the programs are, for a shell to evaluate.
+/// Fills the cache and prints where the programs are. The jobs run at once, so that downloads overlap with builds.
 fn install() -> Result<()> {
+    let jobs: [fn() -> Result<()>; 3] = [install_java_systems, install_go_programs, install_packaged_tools];
+    std::thread::scope(|scope| {
+        let threads = jobs.map(|job| scope.spawn(job));
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
+/// One job, because Maven's local repository does not support concurrent writers.
+fn install_java_systems() -> Result<()> {
     trimtab_tests::pulsar::install()?;
     trimtab_tests::hedwig::install()?;
+    trimtab_tests::kafka::classpath()?;
+    Mess::grown().map(drop)
+}
+
+fn install_go_programs() -> Result<()> {
     println!("export NATS_SERVER='{}'", cache::nats_server()?.display());
     println!("export NATS_CLI='{}'", cache::nats_cli()?.display());
-    cache::prometheus()?;
-    if let Some(jaeger) = cache::jaeger()? {
-        println!("export JAEGER='{}'", jaeger.display());
+    match cache::jaeger()? {
+        Some(jaeger) => println!("export JAEGER='{}'", jaeger.display()),
+        None => eprintln!("Traces are checked without Jaeger. `tests/run --jaeger` builds it."),
     }
+    Ok(())
+}
+
+fn install_packaged_tools() -> Result<()> {
+    cache::prometheus()?;
+    trimtab_tests::browser::axe()?;
     println!("export DOCKER_COMPOSE='{}'", cache::docker_compose()?.display());
     Ok(())
 }

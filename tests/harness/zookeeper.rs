@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use tempfile::TempDir;
 
 use crate::cache;
-use crate::java::{JavaClient, Shift, clock_agent, flags};
+use crate::java::{FAST_START, JavaClient, Shift, clock_agent, flags};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 use crate::pulsar::{POM, client_jar, four_letters};
@@ -176,6 +176,7 @@ impl ZooKeeperRig {
 
     fn keytool(&self, args: &[&str]) -> Result<()> {
         let mut keytool = Command::new("keytool");
+        keytool.args(FAST_START.map(|flag| format!("-J{flag}")));
         keytool.args(args).args(["-storetype", "PKCS12", "-storepass", PASSWORD]).current_dir(self.folder.path());
         if args[0] == "-genkeypair" {
             // Keys of elliptic curves come out of a JDK without their public half, which not every client takes.
