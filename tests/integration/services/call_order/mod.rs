@@ -1,0 +1,20 @@
+//! Checks the call orders and guards that the protocol model assumes. `tests/model/README.md` maps them to tests.
+
+mod backends;
+mod bookkeeper;
+mod decider;
+mod executor;
+mod fixture;
+mod hedwig;
+mod jetstream;
+mod mock_target;
+mod pulsar;
+mod recorder;
+mod scanner;
+mod scans;
+mod systems;
+mod zookeeper;
+
+#[path = "../../offline/subscribers/make.rs"]
+#[allow(dead_code, reason = "the offline tests use the other builders")]
+mod candidates;

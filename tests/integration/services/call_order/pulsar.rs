@@ -1,0 +1,71 @@
+//! The admin requests of a Pulsar action, as a mock broker receives them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use trimtab_events::{Decision, Expire, Verdict};
+use trimtab_policy::PolicyConfig;
+use trimtab_targets::pulsar::{
+    ActOptions, Admin, AdminOptions, Binary, BinaryOptions, PulsarAct, PulsarInventory, Settings,
+};
+use trimtab_targets::{Act, Inventory};
+use wiremock::matchers::any;
+use wiremock::{Mock, MockServer, Request, ResponseTemplate};
+
+use super::fixture::{decide, permit};
+use super::recorder::Recorder;
+use super::zookeeper::{ZooKeeper, connect};
+
+const TOPIC: &str = "order/n0000/t00000";
+const EXPIRE: &str = "POST subscription/s/expireMessages/3600";
+const TRIM: &str = "POST trim";
+const STATS: &str = "GET stats";
+const UNLOAD: &str = "PUT unload";
+
+async fn mock_broker(calls: Recorder, producers: usize, consumers: usize) -> MockServer {
+    let clients = |count| vec![json!({ "consumerName": "client" }); count];
+    let stats =
+        json!({ "publishers": clients(producers), "subscriptions": { "s": { "consumers": clients(consumers) } } });
+    let respond = move |request: &Request| {
+        let path = request.url.path().replace(&format!("/admin/v2/persistent/{TOPIC}/"), "");
+        let status = if calls.log(&format!("{} {path}", request.method)) { 200 } else { 500 };
+        ResponseTemplate::new(status).set_body_json(&stats)
+    };
+    let broker = MockServer::start().await;
+    Mock::given(any()).respond_with(respond).mount(&broker).await;
+    broker
+}
+
+pub(super) async fn expires_trims_and_unloads(server: &ZooKeeper) {
+    let inventory = Arc::new(PulsarInventory::new(connect(&server.address).await, Settings::default(), None));
+    let topic = inventory.observe(&format!("persistent://{TOPIC}")).await.unwrap().unwrap();
+    let decision = Decision {
+        verdict: Verdict::ExpireThenTrim,
+        expire: vec![Expire { subscription: "s".to_owned(), ttl_s: 3600 }],
+        ledgers: vec![topic.topic().unwrap().ledgers.present().unwrap()[0].id],
+        ..decide(&topic, PolicyConfig::default(), trimtab_tests::now_ms())
+    };
+    for (failing, producers, consumers, expected) in [
+        (None, 0, 0, vec![EXPIRE, TRIM, STATS, UNLOAD]),
+        (None, 1, 0, vec![EXPIRE, TRIM, STATS]),
+        (None, 0, 1, vec![EXPIRE, TRIM, STATS]),
+        (Some(STATS), 0, 0, vec![EXPIRE, TRIM, STATS]),
+        (Some(EXPIRE), 0, 0, vec![EXPIRE, STATS, UNLOAD]),
+    ] {
+        let calls = Recorder::default();
+        if let Some(call) = failing {
+            calls.fail_last(&[call]);
+        }
+        let broker = mock_broker(calls.clone(), producers, consumers).await;
+        let admin =
+            Admin::new(AdminOptions { urls: vec![broker.uri()], rate: 0.0, ..AdminOptions::default() }).unwrap();
+        let binary = Binary::new(BinaryOptions::default()).unwrap();
+        let options = ActOptions { settle: Duration::ZERO, ..ActOptions::default() };
+        let action = PulsarAct::new(Arc::new(admin), Arc::new(binary), inventory.clone(), options);
+        let result = action.act(&decision, &topic, &calls, &permit()).await;
+        assert_eq!(calls.take(), expected, "{producers} producers, {consumers} consumers, failing: {failing:?}");
+        // The mock broker never removes a ledger, so an accepted trim stays pending.
+        assert_eq!(result.ok().map(|effect| effect.pending), expected.contains(&TRIM).then_some(true));
+    }
+}
