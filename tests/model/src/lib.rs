@@ -3,7 +3,7 @@
 //!
 //! [`protocol`] is what all acts have in common: the bus, `workers/trimtab/src/workers/executor.rs` and its journal. The other modules are
 //! the owners and what is called there; [`scans`] is the lease, the fencing number and the gate of a scan. Each says which code it
-//! models, and `places` holds it to that: code that is not there any more, or not in that order, fails a test.
+//! models. `README.md` lists the tests that check the model's assumptions against that code.
 //!
 //! Three kinds of tests: that the promises hold in all states; that each guard that is taken away breaks one; and what guards that are
 //! often trusted (a lease, a fencing number, a second look) do not do. `docs/reliability.md` has the results.
@@ -16,8 +16,6 @@ mod close;
 mod expire;
 #[cfg(test)]
 mod orphan;
-#[cfg(test)]
-mod places;
 #[cfg(test)]
 mod protocol;
 #[cfg(test)]
