@@ -1,6 +1,8 @@
 //! When to try again. The only file that knows the `backoff` crate, which is unmaintained (RUSTSEC-2025-0012): it is used as a
 //! source of delays and nothing else.
 
+#![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "this module wraps `backoff`")]
+
 use std::time::Duration;
 
 use backoff::ExponentialBackoff;
