@@ -233,7 +233,6 @@ impl Declared {
 
     /// A counter of it. It is 0 from now on for each combination of values that is known.
     pub fn counts(&'static self) -> Counts {
-        debug_assert_eq!(self.kind, Kind::Counter, "{}", self.name);
         let counter = meter().u64_counter(self.name).with_unit(self.unit).with_description(self.says).build();
         let counts = Counts { declared: self, counter };
         counts.touch(None);
@@ -242,14 +241,12 @@ impl Declared {
 
     /// A gauge of it. It has no value before it is set.
     pub fn level(&'static self) -> Level {
-        debug_assert_eq!(self.kind, Kind::Gauge, "{}", self.name);
         let gauge = meter().f64_gauge(self.name).with_unit(self.unit).with_description(self.says).build();
         Level { declared: self, gauge }
     }
 
     /// A histogram of it.
     pub fn times(&'static self) -> Times {
-        debug_assert_eq!(self.kind, Kind::Histogram, "{}", self.name);
         let meter = meter();
         let histogram = meter.f64_histogram(self.name).with_unit(self.unit).with_description(self.says);
         Times { declared: self, histogram: histogram.with_boundaries(BOUNDS.to_vec()).build() }
@@ -529,6 +526,9 @@ pub fn table() -> String {
     }
     text
 }
+
+#[cfg(test)]
+mod export_tests;
 
 #[cfg(test)]
 mod tests {
