@@ -21,9 +21,9 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use crate::cache;
@@ -471,19 +471,6 @@ impl Hands {
         self.run(&format!("prepare {TOPICS} {} {}", word(topic), names.join(" "))).map(drop)
     }
 
-    /// What an online subscriber has heard, once it is as wanted.
-    pub fn heard(&mut self, name: &str, within: Duration, wanted: impl Fn(&str) -> bool) -> Result<String> {
-        let start = Instant::now();
-        loop {
-            let heard = self.run(&format!("heard {name}"))?;
-            if wanted(&heard) {
-                return Ok(heard);
-            }
-            ensure!(start.elapsed() < within, "{name} has heard only {heard} after {} s", within.as_secs());
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    }
-
     /// The process, to freeze or kill it.
     pub fn process(&mut self) -> &mut Process {
         self.0.process()
@@ -520,18 +507,5 @@ impl Hands {
     pub fn bookkeeper_ledgers(&mut self) -> Result<Vec<i64>> {
         let told = self.run("ls /ledgers")?;
         Ok(told.split(' ').filter_map(|name| name.strip_prefix('L')?.parse().ok()).collect())
-    }
-
-    /// Waits until a topic's metadata is as wanted.
-    pub fn wait_for(&mut self, topic: &str, within: Duration, wanted: impl Fn(&Shown) -> bool) -> Result<Shown> {
-        let start = Instant::now();
-        loop {
-            let shown = self.show(topic)?;
-            if wanted(&shown) {
-                return Ok(shown);
-            }
-            ensure!(start.elapsed() < within, "{topic} is not as wanted after {} s: {shown:?}", within.as_secs());
-            std::thread::sleep(Duration::from_millis(100));
-        }
     }
 }

@@ -10,6 +10,7 @@
 //! a test that calls a broker about one namespace must not expect that namespace's neighbours to stay as they were.
 
 mod growth;
+mod validation;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -196,9 +197,11 @@ impl Mess {
         })
     }
 
-    /// Grows the mess unless the cache has a young one; returns its folder.
+    /// Seeds and validates the cluster unless the cache has a recent one. Returns its directory.
     pub fn grown() -> Result<PathBuf> {
-        let sources = pulsar::SOURCES.into_iter().chain([include_str!("mess/growth.rs")]);
+        let fates = format!("{:?}", Self::topics());
+        let own = [include_str!("mess/growth.rs"), include_str!("mess/validation.rs"), &fates];
+        let sources = pulsar::SOURCES.into_iter().chain(own);
         let young = |folder: &Path| {
             fs::read_to_string(folder.join("note.json"))
                 .ok()
@@ -209,6 +212,7 @@ impl Mess {
         cache::entry(&format!("mess/{}", cache::key(sources)), young, |folder| {
             let begun = Instant::now();
             let note = growth::Growth::grow(folder)?;
+            validation::validate(&folder.join("state.tar.gz"), &note).context("validating the seeded cluster")?;
             fs::write(folder.join("note.json"), note.to_string())?;
             eprintln!("rig: grew the mess in {} s", begun.elapsed().as_secs());
             Ok(())

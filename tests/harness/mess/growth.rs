@@ -1,15 +1,15 @@
 //! How the mess grows: three lives of one cluster.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::{BULK, TOPICS};
 use crate::java::{JavaClient, Shift, word};
-use crate::now_ms;
 use crate::pulsar::{Part, PulsarRig};
+use crate::{eventually, now_ms};
 
 /// The mess while it grows.
 pub(super) struct Growth {
@@ -309,35 +309,39 @@ impl Growth {
         let upto = json!({ "ledgerId": ledger.parse::<i64>()?, "entryId": 0 });
         self.rest("PUT", "persistent/attic/offload/t/offload", Some(upto))?;
         // The broker makes the replicator's cursor in its own time, at what is the topic's end by then.
-        self.until("replicating", |g| {
-            Ok(g.client.run("ls /managed-ledgers/attic/repl/persistent/t")?.contains("pulsar.repl.far"))
-        })?;
+        eventually!(
+            "the replicator's cursor",
+            self.client.run("ls /managed-ledgers/attic/repl/persistent/t")?,
+            |cursors| cursors.contains("pulsar.repl.far")
+        );
         self.client.run_all(["produce attic/repl/t 20 1000", "consume attic/repl/t s 20"])?;
-        self.until("offloaded", |g| {
-            let url = "persistent/attic/offload/t/offload";
-            let status = g.rig.rest("GET", url, None)?.ok()?.json()?;
-            Ok(status["status"] == "SUCCESS")
-        })?;
-        self.until("compacted", |g| {
-            let url = "persistent/attic/compact/t/compaction";
-            let status = g.rig.rest("GET", url, None)?.ok()?.json()?;
-            Ok(status["status"] == "SUCCESS")
-        })
-    }
-
-    fn until(&mut self, what: &str, mut yes: impl FnMut(&mut Self) -> Result<bool>) -> Result<()> {
-        let begun = Instant::now();
-        while !yes(self)? {
-            ensure!(begun.elapsed() < Duration::from_secs(60), "not {what} after 60 s");
-            std::thread::sleep(Duration::from_millis(200));
+        for job in ["offload/t/offload", "compact/t/compaction"] {
+            eventually!(job, self.get(job)?, |reply| reply["status"] == "SUCCESS");
         }
         Ok(())
+    }
+
+    /// Reads an admin resource of a topic.
+    fn get(&self, path: &str) -> Result<Value> {
+        self.rig.rest("GET", &format!("persistent/attic/{path}"), None)?.ok()?.json()
+    }
+
+    /// A cursor's position in the broker's memory, and the last one in its cursor ledger.
+    fn positions(&mut self, topic: &str, cursor: &str) -> Result<(Value, Result<String>)> {
+        let stats = &self.get(&format!("{topic}/internalStats"))?["cursors"][cursor];
+        let command = format!("stored-position {} {}", stats["cursorLedger"], stats["cursorLedgerLastEntry"]);
+        Ok((stats["markDeletePosition"].clone(), self.client.run(&command)))
     }
 
     fn eight_days_ago(&mut self) -> Result<()> {
         self.read_to_the_end("live/mixed", 45, 1000)?;
         self.read_to_the_end("recent/eight-days", 15, 100_000)?;
         self.join()?;
+        // A broker that stops drops the acknowledgements that wait for a new cursor ledger.
+        for topic in ["live/mixed", "recent/eight-days"] {
+            let path = format!("{topic}/internalStats");
+            eventually!("an open cursor ledger", self.get(&path)?, |stats| stats["cursors"]["s"]["state"] == "Open");
+        }
         self.done("eight days ago");
         Ok(())
     }
@@ -347,26 +351,31 @@ impl Growth {
         self.retention("namespaces/attic/shrunk", -1, 2)?;
         self.read_to_the_end("live/mixed", 15, 1000)?;
         self.read_to_the_end("live/fresh", 25, 1000)?;
-        let delayed = ["sub T s", "produce T 30 500 delay=86400000", "peek T s"];
+        let delayed = ["sub T s", "produce T 30 500 delay=86400000", "hold delayed T s"];
         self.background("delayed/t", &delayed)?;
         self.background(
             "crash/t",
-            &[
-                "sub T s",
-                "sub T slow",
-                "produce T 45 1000",
-                "consume T s 42",
-                "consume T slow 5",
-                // until positions are flushed into the cursor ledgers
-                "sleep 3000",
-            ],
+            &["sub T s", "sub T slow", "produce T 45 1000", "consume T s 42", "consume T slow 5"],
         )?;
         self.join()?;
+        // The broker indexes delayed messages only while a consumer is connected.
+        let node = "/managed-ledgers/attic/delayed/persistent/t/s";
+        eventually!(
+            "a bucket of delayed messages",
+            String::from_utf8_lossy(&self.client.get(node)?).into_owned(),
+            |cursor| cursor.contains("pulsar.internal.delayed.bucket")
+        );
+        self.client.run("release delayed")?;
+        for cursor in ["s", "slow"] {
+            let _ = eventually!("a flushed cursor", self.positions("crash/t", cursor)?, |(current, stored)| {
+                stored.as_ref().is_ok_and(|stored| current == stored)
+            });
+        }
         self.done("today's topics");
         self.damage()?;
         self.rig.kill9(Part::Broker)?;
         // While its session lasts, the dead broker still leads and owns.
-        self.until("rid of the dead broker", |g| Ok(g.client.run("ls /loadbalance/brokers")?.is_empty()))?;
+        eventually!("no registered broker", self.client.run("ls /loadbalance/brokers")?, |brokers| brokers.is_empty());
         self.done("damaged, broker killed");
         self.rig.stop_all()
     }

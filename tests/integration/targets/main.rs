@@ -7,3 +7,10 @@ mod orphans;
 mod pipeline;
 mod recovery;
 mod rig_smoke;
+
+use proptest::test_runner::{Config, FileFailurePersistence};
+
+/// Keeps regression seeds beside the test's source file. By default proptest looks outside this directory.
+fn proptest_config(cases: u32) -> Config {
+    Config { cases, ..Config::with_failure_persistence(FileFailurePersistence::WithSource("proptest-regressions")) }
+}

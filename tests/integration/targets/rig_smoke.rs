@@ -1,35 +1,30 @@
 //! The rigs themselves: whether they boot, do what they are told, and stop.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use trimtab_tests::java::{Shift, segment};
-use trimtab_tests::mess::{Fate, Mess};
+use trimtab_tests::eventually;
+use trimtab_tests::java::Shift;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::{Part, PulsarRig};
 use trimtab_tests::zk_proxy::{Op, Record, ZkProxy};
 
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn two_brokers_ask_for_tokens_and_speak_tls() {
+/// Runs last on another test's cluster, which has two brokers, tokens, TLS and an hourly retention check.
+pub(crate) fn two_brokers_ask_for_tokens_and_speak_tls(rig: &mut PulsarRig) {
     let mut clock = Instant::now();
-    let mut rig =
-        PulsarRig::builder().two_brokers().tokens().tls().setting("ttlDurationDefaultInSeconds", "77").start().unwrap();
-    step(&mut clock, "booted with two brokers, tokens, TLS");
     let brokers = rig.rest("GET", "brokers/rig", None).unwrap().ok().unwrap().json().unwrap();
     assert_eq!(brokers.as_array().unwrap().len(), 2);
     let settings = rig.rest("GET", "brokers/configuration/runtime", None).unwrap().ok().unwrap().json().unwrap();
-    assert_eq!(settings["ttlDurationDefaultInSeconds"], "77");
+    assert_eq!(settings["retentionCheckIntervalInSeconds"], "3600");
 
     let tenant = Some(r#"{"allowedClusters":["rig"]}"#);
-    assert_eq!(rig.rest_as("nobody", "PUT", "tenants/acme", tenant).unwrap().status, 401);
-    rig.rest("PUT", "tenants/acme", tenant).unwrap().ok().unwrap();
-    rig.rest("PUT", "namespaces/acme/n", None).unwrap().ok().unwrap();
+    assert_eq!(rig.rest_as("nobody", "PUT", "tenants/smoke", tenant).unwrap().status, 401);
+    rig.rest("PUT", "tenants/smoke", tenant).unwrap().ok().unwrap();
+    rig.rest("PUT", "namespaces/smoke/n", None).unwrap().ok().unwrap();
     // Whichever broker gets the topics, the call finds it.
     let mut client = rig.client().unwrap();
     for i in 0..4 {
-        client.run(&format!("produce acme/n/t{i} 15 100")).unwrap();
-        rig.rest("POST", &format!("persistent/acme/n/t{i}/trim"), None).unwrap().ok().unwrap();
+        client.run(&format!("produce smoke/n/t{i} 15 100")).unwrap();
+        rig.rest("POST", &format!("persistent/smoke/n/t{i}/trim"), None).unwrap().ok().unwrap();
     }
     step(&mut clock, "topics on both");
 
@@ -42,11 +37,12 @@ fn two_brokers_ask_for_tokens_and_speak_tls() {
         .send()
         .unwrap();
     assert_eq!(reply.status(), 200);
-    assert!(reply.text().unwrap().contains("acme"));
+    assert!(reply.text().unwrap().contains("smoke"));
     step(&mut clock, "asked by TLS");
 
     rig.process(Part::Bookie).unwrap().freeze().unwrap();
-    assert!(client.run("bg x produce acme/n/t0 1 1").is_ok());
+    assert!(client.run("bg x produce smoke/n/t0 1 1").is_ok());
+    // Elapsed time is the input: the length of the outage.
     std::thread::sleep(Duration::from_millis(300));
     rig.process(Part::Bookie).unwrap().thaw().unwrap();
     client.run("join").unwrap();
@@ -65,77 +61,16 @@ fn a_zookeeper_behind_a_proxy_can_go_away_and_fall_silent() {
     client.run("put /a/b/c").unwrap();
     proxy.proxy().drop_connections();
     // the session survives: the client comes back by itself
-    while client.run("ls /a").is_err() {
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    eventually!("the client reconnects", client.run("ls /a").err(), |error| error.is_none());
     proxy.proxy().stall();
     client.run("bg x ls /a").unwrap();
+    // Elapsed time is the input: the length of the outage.
     std::thread::sleep(Duration::from_millis(300));
     proxy.proxy().resume();
     client.run("join").unwrap();
     proxy.proxy().cut();
     assert!(client.run("ls /a").is_err());
-    assert_eq!(proxy.proxy().open(), 0);
-}
-
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn the_mess_is_what_it_says() {
-    let mut clock = Instant::now();
-    Mess::grown().unwrap();
-    step(&mut clock, "the mess is there");
-    let mess = Mess::start().unwrap();
-    step(&mut clock, "restored and booted");
-    assert!(!mess.ledgers.orphans.is_empty());
-    let mut client = mess.rig.client().unwrap();
-    // Everything is listed before anything is called: one call makes a broker load, and trim, the topic's neighbours.
-    let topics = Mess::topics();
-    let mut listed = || -> Vec<BTreeMap<i64, i64>> {
-        let mut list = |name: &str| client.listed(&Mess::managed_ledger(name)).unwrap();
-        topics.iter().map(|(name, _)| list(name).iter().map(|l| (l.id, l.entries)).collect()).collect()
-    };
-    let before = listed();
-    step(&mut clock, "listed");
-    for (name, fate) in &topics {
-        let path = format!("persistent/{}", encoded(name));
-        let trim = || mess.rig.rest("POST", &format!("{path}/trim"), None).unwrap();
-        match fate {
-            Fate::Trim(_) | Fate::ExpireThenTrim(_) => trim().ok().unwrap(),
-            // A visit would have the broker evict what the quota does not allow.
-            Fate::Blocked if !name.contains("quota/") => trim(),
-            _ => continue,
-        };
-        if let Fate::ExpireThenTrim(_) = fate {
-            let url = format!("{path}/all_subscription/expireMessages/3600");
-            let reply = mess.rig.rest("POST", &url, None).unwrap();
-            assert!([204, 409].contains(&reply.status), "{reply:?}");
-            std::thread::sleep(Duration::from_millis(500));
-            trim().ok().unwrap();
-        }
-    }
-    step(&mut clock, "trimmed");
-    let after = listed();
-    let mut wrong = Vec::new();
-    for (((name, fate), before), after) in topics.iter().zip(before).zip(after) {
-        let due = match fate {
-            Fate::Trim(n) | Fate::ExpireThenTrim(n) => *n,
-            Fate::Blocked => 0,
-            _ => continue,
-        };
-        let gone = |(id, entries): &(&i64, &i64)| **entries > 0 && !after.contains_key(id);
-        let gone = before.iter().filter(gone).count();
-        if gone != due {
-            wrong.push(format!("{name}: {gone} gone, {due} due; {before:?} -> {after:?}"));
-        }
-    }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-/// The path of a topic in the admin API.
-fn encoded(full_name: &str) -> String {
-    let mut parts = full_name.trim_start_matches("persistent://").splitn(3, '/');
-    let mut next = || segment(parts.next().unwrap());
-    format!("{}/{}/{}", next(), next(), next())
+    eventually!("no open connections", proxy.proxy().open(), |open| *open == 0);
 }
 
 fn step(since: &mut Instant, what: &str) {
@@ -143,16 +78,13 @@ fn step(since: &mut Instant, what: &str) {
     *since = Instant::now();
 }
 
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn a_cluster_boots_and_survives_a_killed_broker() {
+/// Runs last on another test's cluster.
+pub(crate) fn a_cluster_survives_a_killed_broker(rig: &mut PulsarRig) {
     let mut clock = Instant::now();
-    let mut rig = PulsarRig::builder().start().unwrap();
-    step(&mut clock, "booted ZooKeeper, bookie, broker");
-    rig.rest("PUT", "tenants/acme", Some(r#"{"allowedClusters":["rig"]}"#)).unwrap().ok().unwrap();
-    rig.rest("PUT", "namespaces/acme/week", None).unwrap().ok().unwrap();
+    rig.rest("PUT", "tenants/smoke", Some(r#"{"allowedClusters":["rig"]}"#)).unwrap().ok().unwrap();
+    rig.rest("PUT", "namespaces/smoke/week", None).unwrap().ok().unwrap();
     let mut client = rig.client().unwrap();
-    client.run_all(["sub acme/week/t s", "produce acme/week/t 45 1000", "consume acme/week/t s 12"]).unwrap();
+    client.run_all(["sub smoke/week/t s", "produce smoke/week/t 45 1000", "consume smoke/week/t s 12"]).unwrap();
     step(&mut clock, "45 messages written, 12 read");
 
     let before = rig.zk_last_zxid().unwrap();
@@ -163,7 +95,7 @@ fn a_cluster_boots_and_survives_a_killed_broker() {
 
     // The ports are the same, so the client connects again by itself. What was acknowledged may come again, what was
     // not must come.
-    let got = client.run("drain acme/week/t s wait=3000").unwrap();
+    let got = client.run("drain smoke/week/t s").unwrap();
     let got: Vec<u32> = got.split(' ').map(|n| n.parse().unwrap()).collect();
     assert!((12..45).all(|n| got.contains(&n)), "{got:?}");
     step(&mut clock, "the other 33 read");
@@ -238,7 +170,8 @@ fn nothing_outlives_a_killed_test() {
         let mut rig = PulsarRig::builder().null_metadata().start().unwrap();
         let pid = rig.process(Part::ZooKeeper).unwrap().pid();
         std::fs::write(&note, format!("{pid} {}", rig.folder().display())).unwrap();
-        std::thread::sleep(Duration::from_secs(120));
+        // Blocks until the parent kills this process or exits.
+        std::io::stdin().read_line(&mut String::new()).unwrap();
         return;
     }
     let folder = tempfile::tempdir().unwrap();
@@ -247,18 +180,12 @@ fn nothing_outlives_a_killed_test() {
         .args(["--ignored", "--exact", "rig_smoke::nothing_outlives_a_killed_test"])
         .env(VICTIM, &note)
         .env("TMPDIR", folder.path())
+        .stdin(std::process::Stdio::piped())
         .stdout(std::process::Stdio::null())
         .spawn()
         .unwrap();
-    let within = |seconds, mut yes: Box<dyn FnMut() -> bool>| {
-        let begun = Instant::now();
-        while !yes() {
-            assert!(begun.elapsed() < Duration::from_secs(seconds));
-            std::thread::sleep(Duration::from_millis(50));
-        }
-    };
-    within(60, Box::new(|| std::fs::read_to_string(&note).is_ok_and(|text| !text.is_empty())));
-    let text = std::fs::read_to_string(&note).unwrap();
+    let text =
+        eventually!("the child's note", std::fs::read_to_string(&note).unwrap_or_default(), |text| !text.is_empty());
     let (pid, _) = text.split_once(' ').unwrap();
     let process = std::path::Path::new("/proc").join(pid);
     assert!(process.exists());
@@ -266,7 +193,9 @@ fn nothing_outlives_a_killed_test() {
     victim.wait().unwrap();
     // gone, or waiting for somebody to take note of its end
     let stat = process.join("stat");
-    within(10, Box::new(move || !std::fs::read_to_string(&stat).is_ok_and(|s| !s.contains(") Z "))));
+    eventually!("ZooKeeper exits", std::fs::read_to_string(&stat).ok(), |stat| {
+        stat.as_ref().is_none_or(|stat| stat.contains(") Z "))
+    });
 }
 
 #[test]
@@ -280,8 +209,7 @@ fn a_nats_cluster_works_on_with_two_of_three() {
     rig.kill9(1).unwrap();
     runtime.block_on(publish(&[rig.node_url(0)], 3, 20));
     rig.start(1).unwrap();
-    // one whose acknowledgement was lost may be there twice
-    assert!(runtime.block_on(stored(&rig.node_url(0))) >= 40);
+    eventually!("40 stored messages", runtime.block_on(stored(&rig.node_url(0))), |count| *count >= 40);
     step(&mut clock, "published over a dead node");
 }
 
@@ -312,25 +240,19 @@ async fn publish(servers: &[String], replicas: usize, count: u64) {
         num_replicas: replicas,
         ..Default::default()
     };
-    let begun = Instant::now();
-    // a leader that died is replaced only after some seconds
-    while let Err(e) = js.get_or_create_stream(config.clone()).await {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{e}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    // Requests fail during a leader election.
+    eventually!(async "the stream", js.get_or_create_stream(config.clone()).await.err(), |error| error.is_none());
     for i in 0..count {
-        loop {
-            let sent = js.publish("smoke.x", i.to_string().into()).await.unwrap();
-            match sent.await {
-                Ok(_) => break,
-                Err(e) => assert!(begun.elapsed() < Duration::from_secs(30), "{e}"),
-            }
-        }
+        // The ID makes a repeated publish idempotent.
+        let mut headers = async_nats::HeaderMap::new();
+        headers.insert("Nats-Msg-Id", uuid::Uuid::new_v4().to_string());
+        let send = async || js.publish_with_headers("smoke.x", headers.clone(), i.to_string().into()).await?.await;
+        eventually!(async "a stored message", send().await.err(), |error| error.is_none());
     }
 }
 
 async fn stored(url: &str) -> u64 {
     let js = async_nats::jetstream::new(async_nats::connect(url).await.unwrap());
-    let mut stream = js.get_stream("SMOKE").await.unwrap();
-    stream.info().await.unwrap().state.messages
+    let stream = eventually!(async "the stream", js.get_stream("SMOKE").await, |stream| stream.is_ok());
+    stream.unwrap().cached_info().state.messages
 }

@@ -58,7 +58,8 @@ import org.apache.zookeeper.server.auth.DigestAuthenticationProvider;
  *   prepare ROOT TOPIC SUB...                subscribers at 0 of a topic that no hub has yet, as a hub would write them: a hub that
  *                                            finds them when it takes the topic never sees it without any, which would keep it from
  *                                            ever collecting
- *   consume TOPIC SUB COUNT [wait=20000]     receives so many messages, consumes up to the last of them, lets go
+ *   consume TOPIC SUB COUNT [end=ID]         receives so many messages, consumes up to the last of them, lets go;
+ *                                            fails if message ID, the last of the topic, arrives before that
  *   consumeto TOPIC SUB ID                   consumes up to a number without having received it, lets go
  *   online NAME TOPIC SUB [consume=false] [comeback=true]      stays attached
  *   heard NAME                               received=COUNT first=ID last=ID events=EVENT,...
@@ -160,20 +161,17 @@ public final class HedwigHands {
             case "publish":
                 return publish(w);
             case "subscribe":
-                subscriber(w).subscribe(w.bytes(0), w.bytes(1), w.subscription(false));
-                subscriber(w).closeSubscription(w.bytes(0), w.bytes(1));
-                return "";
+                return attached(w, subscriber -> "");
             case "prepare":
                 prepare(w.at(0) + "/" + w.at(1), w.plain.subList(2, w.plain.size()));
                 return "";
             case "consume":
-                return consume(w);
+                return attached(w, subscriber -> consume(subscriber, w));
             case "consumeto":
-                subscriber(w).subscribe(w.bytes(0), w.bytes(1), w.subscription(false));
-                subscriber(w).consume(w.bytes(0), w.bytes(1), MessageSeqId.newBuilder().setLocalComponent(w.number(2)).build());
-                Thread.sleep(200); // it has no answer
-                subscriber(w).closeSubscription(w.bytes(0), w.bytes(1));
-                return "";
+                return attached(w, subscriber -> {
+                    subscriber.consume(w.bytes(0), w.bytes(1), MessageSeqId.newBuilder().setLocalComponent(w.number(2)).build());
+                    return "";
+                });
             case "online":
                 online.put(w.at(0), new Online(w));
                 return "";
@@ -218,8 +216,36 @@ public final class HedwigHands {
 
     // ---- connections
 
-    private Client client(boolean hubs) {
+    private interface Action {
+        String run(Subscriber subscriber) throws Exception;
+    }
+
+    /**
+     * Attaches, runs an action and detaches. A hub does not answer CONSUME, but on a multiplexed channel it answers the
+     * CLOSESUBSCRIPTION that follows. The hub may write the new position to ZooKeeper after that answer.
+     */
+    private String attached(Words w, Action action) throws Exception {
+        Client client = client(w.is("hub", false), true);
+        try {
+            Subscriber subscriber = client.getSubscriber();
+            subscriber.subscribe(w.bytes(0), w.bytes(1), w.subscription(false));
+            try {
+                return action.run(subscriber);
+            } finally {
+                subscriber.closeSubscription(w.bytes(0), w.bytes(1));
+            }
+        } finally {
+            client.close();
+        }
+    }
+
+    private Client client(boolean hubs, boolean multiplexed) {
         ClientConfiguration configuration = new ClientConfiguration() {
+            @Override
+            public boolean isSubscriptionChannelSharingEnabled() {
+                return multiplexed;
+            }
+
             @Override
             protected HedwigSocketAddress getDefaultServerHedwigSocketAddress() {
                 return new HedwigSocketAddress(hub);
@@ -244,7 +270,7 @@ public final class HedwigHands {
     }
 
     private Client shared(boolean hubs) {
-        return clients.computeIfAbsent(hubs, this::client);
+        return clients.computeIfAbsent(hubs, key -> client(key, false));
     }
 
     private Subscriber subscriber(Words w) {
@@ -340,31 +366,29 @@ public final class HedwigHands {
         return Long.toString(last.get());
     }
 
-    private String consume(Words w) throws Exception {
+    private String consume(Subscriber subscriber, Words w) throws Exception {
         int count = w.number(2);
-        Subscriber subscriber = subscriber(w);
+        long end = Long.parseLong(w.options.getOrDefault("end", "-1"));
         CountDownLatch done = new CountDownLatch(1);
         AtomicLong received = new AtomicLong();
         AtomicReference<MessageSeqId> last = new AtomicReference<>();
-        subscriber.subscribe(w.bytes(0), w.bytes(1), w.subscription(false));
         subscriber.startDelivery(w.bytes(0), w.bytes(1), (topic, sub, message, callback, context) -> {
             long number = received.incrementAndGet();
             if (number == count) {
                 last.set(message.getMsgId());
+            }
+            if (number == count || message.getMsgId().getLocalComponent() == end) {
                 done.countDown();
             }
             callback.operationFinished(context, null);
         });
-        boolean all = done.await(Long.parseLong(w.options.getOrDefault("wait", "20000")), TimeUnit.MILLISECONDS);
-        if (all) {
-            subscriber.consume(w.bytes(0), w.bytes(1), last.get());
-            Thread.sleep(200); // it has no answer
+        if (!done.await(120, TimeUnit.SECONDS)) {
+            throw new IllegalStateException("timed out after " + received.get() + " messages");
         }
-        subscriber.stopDelivery(w.bytes(0), w.bytes(1));
-        subscriber.closeSubscription(w.bytes(0), w.bytes(1));
-        if (!all) {
+        if (last.get() == null) {
             throw new IllegalStateException("nothing more after " + received.get() + " messages");
         }
+        subscriber.consume(w.bytes(0), w.bytes(1), last.get());
         return Long.toString(last.get().getLocalComponent());
     }
 
@@ -380,7 +404,7 @@ public final class HedwigHands {
         private long last;
 
         Online(Words w) throws Exception {
-            client = client(w.is("hub", false));
+            client = client(w.is("hub", false), false);
             topic = w.bytes(1);
             sub = w.bytes(2);
             consume = w.is("consume", false);

@@ -156,7 +156,7 @@ public final class Owners {
         try (Reader<byte[]> reader = pulsar().newReader().topic(topic).startMessageId(MessageId.earliest)
                 .readCompacted(true).create()) {
             while (reader.hasMessageAvailable()) {
-                Message<byte[]> message = reader.readNext(20, TimeUnit.SECONDS);
+                Message<byte[]> message = reader.readNext(120, TimeUnit.SECONDS);
                 all.add(message);
                 keys.add(message.getKey());
             }

@@ -11,6 +11,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.StringJoiner;
+import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
@@ -25,6 +26,7 @@ import org.apache.bookkeeper.mledger.MetadataCompressionConfig;
 import org.apache.bookkeeper.mledger.impl.MetaStoreImpl;
 import org.apache.bookkeeper.mledger.proto.ManagedCursorInfo;
 import org.apache.bookkeeper.mledger.proto.ManagedLedgerInfo;
+import org.apache.bookkeeper.mledger.proto.PositionInfo;
 import org.apache.pulsar.client.api.AuthenticationFactory;
 import org.apache.pulsar.client.api.ClientBuilder;
 import org.apache.pulsar.client.api.Consumer;
@@ -61,12 +63,12 @@ import org.apache.zookeeper.server.auth.DigestAuthenticationProvider;
  *
  *   produce TOPIC COUNT SIZE [from=0] [keys=K] [delay=MS] [batch=5] [schema=1|2]
  *   consume TOPIC SUB COUNT [type=Exclusive] [ack=all|none|odd]         odd: the first, the third, ...
- *   drain TOPIC SUB [wait=2000]      reads and acknowledges until nothing more comes; tells the numbers of the messages
+ *   drain TOPIC SUB                  publishes a sentinel, consumes up to it and returns the numbers of the other messages
  *   sub TOPIC SUB [at=latest]        unsub TOPIC SUB        seek TOPIC SUB earliest|latest
  *   hold NAME TOPIC SUB              a consumer that stays connected and acknowledges nothing
  *   watch NAME TOPIC COUNT           a reader that reads COUNT messages and stays connected
  *   release NAME                     closes what hold or watch opened
- *   peek TOPIC SUB                   connects for two seconds, so that delayed messages get indexed
+ *   stored-position LEDGER ENTRY     the mark-delete position in an entry of a cursor ledger
  *   txn-produce TOPIC COUNT commit|abort|open      txn-ack TOPIC SUB COUNT commit|abort|open
  *   ledger ENTRIES close|open [TAG=VALUE...]       rm-ledger ID        has-ledger ID
  *   rm-listed ML first|last          deletes from BookKeeper a ledger that the managed ledger lists
@@ -75,11 +77,12 @@ import org.apache.zookeeper.server.auth.DigestAuthenticationProvider;
  *   compress ML TYPE                 writes a managed ledger's node and cursors anew, compressed
  *   get PATH    stat PATH    put PATH [BASE64]    ls PATH    rm PATH    dump PATH
  *   fill TENANT TOPICS LEDGERS [first=1] [cluster=rig]
- *   sleep MS
  *   bg KEY COMMAND...                in the background; those of one KEY one after another
  *   join                             waits for everything in the background; fails if any of it did
  */
 public final class RigClient {
+    private static final int RECEIVE_SECONDS = 120;
+
     private final String service;
     private final String zkAddress;
     private final String token;
@@ -203,7 +206,7 @@ public final class RigClient {
                 Reader<byte[]> reader = pulsar().newReader().topic(w.at(1)).startMessageId(MessageId.earliest).create();
                 held.put(w.at(0), reader);
                 for (int i = 0; i < w.number(2); i++) {
-                    need(reader.readNext(15, TimeUnit.SECONDS), i);
+                    need(reader.readNext(RECEIVE_SECONDS, TimeUnit.SECONDS), i);
                 }
                 yield "";
             }
@@ -211,12 +214,7 @@ public final class RigClient {
                 held.remove(w.at(0)).close();
                 yield "";
             }
-            case "peek" -> {
-                try (Consumer<byte[]> c = consumer(w.at(0), w.at(1)).subscribe()) {
-                    c.receive(2, TimeUnit.SECONDS);
-                }
-                yield "";
-            }
+            case "stored-position" -> storedPosition(w.number(0), w.number(1));
             case "txn-produce" -> txnProduce(w);
             case "txn-ack" -> txnAck(w);
             case "ledger" -> ledger(w);
@@ -260,10 +258,6 @@ public final class RigClient {
             case "dump" -> dump(w.at(0));
             case "fill" -> Long.toString(new Filler(zk()).fill(w.at(0), w.number(1), w.number(2), w.option("first", 1),
                     w.option("cluster", "rig")));
-            case "sleep" -> {
-                Thread.sleep(w.number(0));
-                yield "";
-            }
             default -> throw new IllegalArgumentException("no such command: " + words[0]);
         };
     }
@@ -395,7 +389,7 @@ public final class RigClient {
         try (Consumer<byte[]> consumer = consumer(w.at(0), w.at(1))
                 .subscriptionType(SubscriptionType.valueOf(w.option("type", "Exclusive"))).subscribe()) {
             for (int i = 0; i < w.number(2); i++) {
-                Message<byte[]> message = need(consumer.receive(20, TimeUnit.SECONDS), i);
+                Message<byte[]> message = need(consumer.receive(RECEIVE_SECONDS, TimeUnit.SECONDS), i);
                 if (ack.equals("all") || ack.equals("odd") && i % 2 == 0) {
                     acks.add(consumer.acknowledgeAsync(message));
                 }
@@ -406,14 +400,21 @@ public final class RigClient {
     }
 
     private String drain(Words w) throws Exception {
-        int wait = (int) w.option("wait", 2000);
+        String sentinel = UUID.randomUUID().toString();
+        try (Producer<byte[]> producer = pulsar().newProducer().topic(w.at(0)).enableBatching(false).create()) {
+            producer.newMessage().property("sentinel", sentinel).value(new byte[1]).send();
+        }
         StringJoiner numbers = new StringJoiner(" ");
         List<CompletableFuture<Void>> acks = new ArrayList<>();
         try (Consumer<byte[]> consumer = consumer(w.at(0), w.at(1)).subscribe()) {
-            for (Message<byte[]> m; (m = consumer.receive(wait, TimeUnit.MILLISECONDS)) != null; ) {
-                numbers.add(new String(m.getValue(), StandardCharsets.US_ASCII).split(" ", 2)[0]);
+            Message<byte[]> m;
+            do {
+                m = need(consumer.receive(RECEIVE_SECONDS, TimeUnit.SECONDS), acks.size());
+                if (!m.hasProperty("sentinel")) {
+                    numbers.add(new String(m.getValue(), StandardCharsets.US_ASCII).split(" ", 2)[0]);
+                }
                 acks.add(consumer.acknowledgeAsync(m));
-            }
+            } while (!sentinel.equals(m.getProperty("sentinel")));
             all(acks);
         }
         return numbers.toString();
@@ -449,7 +450,7 @@ public final class RigClient {
         Transaction t = transaction();
         try (Consumer<byte[]> consumer = consumer(w.at(0), w.at(1)).subscribe()) {
             for (int i = 0; i < w.number(2); i++) {
-                Message<byte[]> message = need(consumer.receive(20, TimeUnit.SECONDS), i);
+                Message<byte[]> message = need(consumer.receive(RECEIVE_SECONDS, TimeUnit.SECONDS), i);
                 consumer.acknowledgeAsync(message.getMessageId(), t).get();
             }
             return end(t, w.at(3));
@@ -476,6 +477,14 @@ public final class RigClient {
             return ledger.getLastAddConfirmed() >= 0 && ledger.readEntries(0, 0).hasMoreElements() ? "yes" : "empty";
         } catch (BKException.BKNoSuchLedgerExistsException | BKException.BKNoSuchLedgerExistsOnMetadataServerException e) {
             return "no";
+        }
+    }
+
+    private String storedPosition(long id, long entry) throws Exception {
+        try (LedgerHandle ledger = bookkeeper().openLedgerNoRecovery(id, BookKeeper.DigestType.CRC32C, new byte[0])) {
+            PositionInfo position = new PositionInfo();
+            position.parseFrom(ledger.readUnconfirmedEntries(entry, entry).nextElement().getEntry());
+            return position.getLedgerId() + ":" + position.getEntryId();
         }
     }
 

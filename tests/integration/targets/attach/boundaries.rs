@@ -44,7 +44,7 @@ pub(crate) fn batches_chunks_and_transactions(rig: &Arc<PulsarRig>) {
     batches(&ground, &mut java);
     chunks(&ground);
     transactions(&ground, &mut java);
-    the_neighbours_stay_closed(&ground, &mut java);
+    the_neighbours_stay_closed(&Ground::at(rig, "e"), &mut java);
 }
 
 fn exactly(ground: &Ground) {
@@ -235,7 +235,7 @@ fn acknowledged_one_by_one(ground: &Ground) {
     let topic = "acme/p/holes";
     let entries = ground.topic(topic, "s", 25);
     let mut consumer = ground.rest.consumer(topic, "s", SubType::Shared).unwrap();
-    assert_eq!(consumer.receive(), entries);
+    assert_eq!(ground.rest.receive(&mut consumer), entries);
     let one_by_one = [entries[5], entries[6], entries[12], entries[13], entries[20]];
     consumer.acknowledge(AckType::Individual, &one_by_one);
     consumer.close();
@@ -338,6 +338,7 @@ fn transactions(ground: &Ground, java: &mut JavaClient) {
         let entries = ground.topic(topic, "s", 15);
         java.run(&format!("txn-ack persistent://{topic} s 3 {how}")).unwrap();
         java.run(&format!("txn-ack persistent://{topic} s 2 open")).unwrap();
+        ground.rest.stored(topic);
         let acted = done(ground.consume(topic, "s", entries[9]));
         assert_eq!(acted.now, Some(entries[9]), "{how}: {acted:?}");
         let owed = ground.rest.owed(topic, "s");
@@ -347,19 +348,14 @@ fn transactions(ground: &Ground, java: &mut JavaClient) {
 
 /// With the default load manager, a look-up that makes a broker take a bundle loads every topic of it.
 fn the_neighbours_stay_closed(ground: &Ground, java: &mut JavaClient) {
-    let topics: Vec<String> = (0..8).map(|i| format!("acme/b/neighbour-{i}")).collect();
+    // The broker's own clients reconnect to system topics, which preloads their bundles. Use another bundle.
+    let system = ["acme/e/__change_events", "acme/e/__transaction_buffer_snapshot"].map(|t| ground.rest.bundle(t));
+    let names = || (0..1000).map(|i| format!("acme/e/neighbour-{i}"));
+    let bundle = names().map(|topic| ground.rest.bundle(&topic)).find(|bundle| !system.contains(bundle)).unwrap();
+    let topics: Vec<String> = names().filter(|topic| ground.rest.bundle(topic) == bundle).take(8).collect();
     let entries: Vec<Vec<Position>> = topics.iter().map(|topic| ground.topic(topic, "s", 15)).collect();
-    ground.rest.call("PUT", "admin/v2/namespaces/acme/b/unload", None);
-    // Who was connected comes back at once, and the broker takes the bundle for them: until that is over.
-    let mut before = Vec::new();
-    loop {
-        let now: Vec<String> = topics.iter().map(|topic| written(java, &name(topic).path())).collect();
-        if now == before {
-            break;
-        }
-        before = now;
-        std::thread::sleep(std::time::Duration::from_secs(2));
-    }
+    ground.rest.call("PUT", &format!("admin/v2/namespaces/acme/e/{bundle}/unload"), None);
+    let before: Vec<String> = topics.iter().map(|topic| written(java, &name(topic).path())).collect();
     done(ground.consume(&topics[0], "s", entries[0][9]));
     for (topic, before) in topics.iter().zip(&before).skip(1) {
         assert_eq!(&written(java, &name(topic).path()), before, "{topic} was loaded");
@@ -381,7 +377,7 @@ fn loaded_topics(ground: &Ground) {
     let acted = done(ground.runtime.block_on(ground.subscriptions.consume(&job, &Hook::none(), &permit())));
     assert!(acted.pending && !acted.unloaded && acted.now == Some(entries[19]), "{acted:?}");
     assert!(!other.is_closed() && !producer.is_closed());
-    assert_eq!(other.receive(), entries);
+    assert_eq!(ground.rest.receive(&mut other), entries);
     drop((producer, other));
     ground.rest.unload(topic);
     assert_eq!(mark_delete(ground, topic, "s"), entries[19]);

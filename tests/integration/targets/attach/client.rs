@@ -6,7 +6,6 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use prost::Message;
 use trimtab_events::Position;
@@ -14,6 +13,7 @@ use trimtab_targets::pulsar::wire::{
     AckType, CommandAck, CommandCloseConsumer, CommandConnect, CommandError, CommandSubscribe, CommandSuccess,
     CommandType, MessageIdData, SubType,
 };
+use trimtab_tests::eventually::LIMIT;
 
 #[derive(Clone, PartialEq, Message)]
 struct Producer {
@@ -117,6 +117,8 @@ pub(crate) struct Client {
     /// Cleared, it does not answer probes, as a paused process.
     answers: Arc<AtomicBool>,
     sent: u64,
+    /// The full topic name and the subscription of a consumer.
+    pub(crate) subscribed: Option<(String, String)>,
 }
 
 impl Client {
@@ -146,7 +148,7 @@ impl Client {
                 }
             }
         });
-        let mut client = Client { stream, heard, requests: AtomicU64::new(0), answers, sent: 0 };
+        let mut client = Client { stream, heard, requests: AtomicU64::new(0), answers, sent: 0, subscribed: None };
         let connect = CommandConnect {
             client_version: "test".to_owned(),
             auth_data: token.map(|token| token.as_bytes().to_vec()),
@@ -155,7 +157,7 @@ impl Client {
             proxy_to_broker_url: None,
         };
         client.tell(Command { kind: CommandType::Connect as i32, connect: Some(connect), ..Command::default() }, &[]);
-        let greeting = client.hear(10).expect("a greeting");
+        let greeting = client.hear().expect("a greeting");
         assert_eq!(greeting.kind, CommandType::Connected as i32, "{greeting:?}");
         client
     }
@@ -184,14 +186,14 @@ impl Client {
         self.requests.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    fn hear(&mut self, seconds: u64) -> Option<Command> {
-        self.heard.recv_timeout(Duration::from_secs(seconds)).ok()
+    fn hear(&mut self) -> Option<Command> {
+        self.heard.recv_timeout(LIMIT).ok()
     }
 
     /// Waits for the answer to a request.
     fn answer(&mut self, request: u64) -> Result<(), String> {
         loop {
-            let command = self.hear(30).ok_or("no answer")?;
+            let command = self.hear().ok_or("no answer")?;
             if command.success.as_ref().is_some_and(|success| success.request_id == request) {
                 return Ok(());
             }
@@ -206,7 +208,7 @@ impl Client {
         let mut client = Client::connect(service, token);
         let producer = Producer { topic: topic.to_owned(), producer_id: 1, request_id: client.request() };
         client.tell(Command { kind: PRODUCER, producer: Some(producer), ..Command::default() }, &[]);
-        let made = client.hear(60).expect("a producer");
+        let made = client.hear().expect("a producer");
         assert!(made.error.is_none(), "{made:?}");
         client
     }
@@ -252,7 +254,7 @@ impl Client {
         let send = Send { producer_id: 1, sequence_id, num_messages: None, is_chunk };
         self.tell(Command { kind: SEND, send: Some(send), ..Command::default() }, &payload);
         loop {
-            let heard = self.hear(30).expect("a receipt");
+            let heard = self.hear().expect("a receipt");
             assert!(heard.error.is_none(), "{heard:?}");
             if let Some(id) = heard.receipt.and_then(|receipt| receipt.message_id) {
                 return place(&id);
@@ -270,6 +272,7 @@ impl Client {
     ) -> Result<Client, String> {
         let mut client = Client::connect(service, token);
         client.try_subscribe(topic, subscription, kind)?;
+        client.subscribed = Some((topic.to_owned(), subscription.to_owned()));
         Ok(client)
     }
 
@@ -294,18 +297,19 @@ impl Client {
         self.answer(request_id)
     }
 
-    /// Everything that is delivered until nothing comes for two seconds, on a subscription that this connection's first request made.
-    pub(crate) fn receive(&mut self) -> Vec<Position> {
+    /// Receives `count` entries on the subscription of this connection's first request.
+    pub(crate) fn receive(&mut self, count: usize) -> Vec<Position> {
         let flow = Flow { consumer_id: 1, permits: 1000 };
         self.tell(Command { kind: FLOW, flow: Some(flow), ..Command::default() }, &[]);
         let mut entries = Vec::new();
-        while let Some(command) = self.hear(2) {
+        while entries.len() < count {
+            let command = self.hear().unwrap_or_else(|| panic!("expected {count} entries, received {entries:?}"));
             entries.extend(command.message.and_then(|message| message.message_id).as_ref().map(place));
         }
         entries
     }
 
-    /// Acknowledges, and gives the broker time to heed it.
+    /// Acknowledges and waits for the response. The broker may store the position later.
     pub(crate) fn acknowledge(&mut self, how: AckType, entries: &[Position]) {
         let message_id = entries.iter().map(|p| MessageIdData {
             ledger_id: p.ledger.cast_unsigned(),
@@ -319,7 +323,7 @@ impl Client {
             request_id: Some(self.request()),
         };
         self.tell(Command { kind: CommandType::Ack as i32, ack: Some(ack), ..Command::default() }, &[]);
-        while self.hear(10).expect("an answer").kind != CommandType::AckResponse as i32 {}
+        while self.hear().expect("an answer").kind != CommandType::AckResponse as i32 {}
     }
 
     /// Disconnects in good order.

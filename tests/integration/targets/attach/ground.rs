@@ -1,7 +1,6 @@
 //! A cluster, and somebody who acts on its subscriptions.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use serde_json::Value;
@@ -12,9 +11,11 @@ use trimtab_targets::pulsar::subscriptions::{
 };
 use trimtab_targets::pulsar::wire::SubType;
 use trimtab_targets::pulsar::{
-    ActOptions, Admin, AdminOptions, Binary, BinaryOptions, CursorNode, PulsarInventory, Settings, TopicName,
+    Admin, AdminOptions, Binary, BinaryOptions, CursorNode, PulsarInventory, Settings, TopicName,
 };
 use trimtab_targets::{Connection, Mode, Pace, Permit, TargetError, Zk, ZkOptions};
+use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::http::{self, Reply};
 use trimtab_tests::java::segment;
 use trimtab_tests::pulsar::{Builder, PulsarRig, SUPERUSER};
@@ -66,9 +67,7 @@ impl Rest {
         let switching = |stats: &Value| {
             stats["cursors"].as_object().unwrap().values().any(|cursor| cursor["state"] == "SwitchingLedger")
         };
-        while switching(&stats()) {
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        eventually!("stored acknowledgements", stats(), |stats| !switching(stats));
     }
 
     /// The topic's statistics, which loads it.
@@ -92,10 +91,26 @@ impl Rest {
         Client::subscribe(&self.owner(topic), self.token.as_deref(), &full, subscription, kind)
     }
 
+    /// Receives a new consumer's whole backlog. The broker's precise count shows when it is complete.
+    pub(crate) fn receive(&self, consumer: &mut Client) -> Vec<Position> {
+        let (topic, subscription) = consumer.subscribed.as_ref().expect("a consumer");
+        let topic = path(topic.trim_start_matches("persistent://"));
+        let reply = self.call("GET", &format!("admin/v2/persistent/{topic}/stats?getPreciseBacklog=true"), None);
+        let backlog = reply.json().unwrap()["subscriptions"][subscription]["msgBacklog"].as_u64();
+        let backlog = backlog.unwrap_or_else(|| panic!("no subscription {subscription}: {reply:?}"));
+        consumer.receive(usize::try_from(backlog).unwrap())
+    }
+
+    /// The hash range of a topic's bundle. The request assigns no bundle.
+    pub(crate) fn bundle(&self, topic: &str) -> String {
+        let reply = self.call("GET", &format!("lookup/v2/topic/persistent/{}/bundle", path(topic)), None);
+        reply.body.trim_matches('"').to_owned()
+    }
+
     /// Everything that a subscription is still owed, to a consumer that connects now.
     pub(crate) fn owed(&self, topic: &str, subscription: &str) -> Vec<Position> {
         let mut consumer = self.consumer(topic, subscription, SubType::Exclusive).unwrap();
-        let owed = consumer.receive();
+        let owed = self.receive(&mut consumer);
         consumer.close();
         owed
     }
@@ -139,6 +154,13 @@ impl Ground {
         let binary = BinaryOptions { token: token.clone(), ..binary };
         let (inventory, subscriptions) = acting(&runtime, rig, token, binary);
         Ground { rig: rig.clone(), runtime, inventory, subscriptions, rest }
+    }
+
+    /// Uses the product's default limit on the duration of an attach.
+    pub(crate) fn with_default_attach_limit(self) -> Ground {
+        let (inventory, subscriptions) =
+            acting_with(&self.runtime, &self.rig, None, BinaryOptions::default(), SubscriptionOptions::default());
+        Ground { inventory, subscriptions, ..self }
     }
 
     /// A topic with `messages` in ledgers of ten, and a subscription that has read none of them; nobody has it loaded. The entries.
@@ -206,16 +228,23 @@ pub(crate) fn acting(
     token: Option<String>,
     binary: BinaryOptions,
 ) -> (Arc<PulsarInventory>, Arc<Subscriptions>) {
+    // On a loaded machine an ordinary attach can exceed the default limit.
+    acting_with(runtime, rig, token, binary, SubscriptionOptions { prompt: LIMIT, ..SubscriptionOptions::default() })
+}
+
+fn acting_with(
+    runtime: &Runtime,
+    rig: &PulsarRig,
+    token: Option<String>,
+    binary: BinaryOptions,
+    options: SubscriptionOptions,
+) -> (Arc<PulsarInventory>, Arc<Subscriptions>) {
     let connection = Connection::parse(&format!("zk://{}", rig.zk())).unwrap();
     let pace = Arc::new(Pace::new(0.0).unwrap());
     let zk = runtime.block_on(Zk::connect(connection, ZkOptions::default(), pace)).unwrap();
     let inventory = Arc::new(PulsarInventory::new(zk, Settings::default(), None));
     let urls = vec![rig.web()];
-    let admin = AdminOptions { urls, token, rate: 0.0, timeout: Duration::from_secs(30), ..AdminOptions::default() };
-    let options = SubscriptionOptions {
-        times: ActOptions { settle: Duration::from_secs(10), ..ActOptions::default() },
-        ..SubscriptionOptions::default()
-    };
+    let admin = AdminOptions { urls, token, rate: 0.0, ..AdminOptions::default() };
     let admin = Arc::new(Admin::new(admin).unwrap());
     let binary = Arc::new(Binary::new(binary).unwrap());
     let subscriptions = Subscriptions::new(admin, binary, inventory.clone(), options);

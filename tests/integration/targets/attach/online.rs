@@ -6,6 +6,7 @@ use std::time::Instant;
 use trimtab_targets::Class;
 use trimtab_targets::pulsar::subscriptions::{Consume, Outcome, Skip, Trim};
 use trimtab_targets::pulsar::wire::{AckType, SubType};
+use trimtab_tests::eventually;
 use trimtab_tests::pulsar::PulsarRig;
 
 use super::client::Client;
@@ -18,7 +19,7 @@ pub(crate) fn connected_or_back(rig: &Arc<PulsarRig>) {
     connected(&ground);
     comes_back_before_the_attach(&ground);
     comes_and_goes_before_the_attach(&ground);
-    does_not_answer(&ground);
+    does_not_answer(&Ground::at(rig, "d").with_default_attach_limit());
     the_topic_is_closed_meanwhile(&ground);
     another_of_us(&ground);
 }
@@ -40,7 +41,7 @@ fn connected(ground: &Ground) {
         assert_eq!(refused.who.len(), 1, "{refused:?}");
         assert_eq!(refused.who[0].consumer_name, "a test's");
         assert!(!hook.reached(At::Attach) && !consumer.is_closed());
-        assert_eq!(consumer.receive(), entries, "{kind:?}");
+        assert_eq!(ground.rest.receive(&mut consumer), entries, "{kind:?}");
     }
 }
 
@@ -59,7 +60,7 @@ fn comes_back_before_the_attach(ground: &Ground) {
         assert!(!hook.reached(At::Act));
         let mut consumer = back.lock().unwrap().take().unwrap();
         assert!(!consumer.is_closed());
-        assert_eq!(consumer.receive(), entries, "{kind:?}");
+        assert_eq!(ground.rest.receive(&mut consumer), entries, "{kind:?}");
     }
 }
 
@@ -70,7 +71,8 @@ fn comes_and_goes_before_the_attach(ground: &Ground) {
     let (rest, had) = (ground.rest.clone(), entries[0]);
     let hook = Hook::before(At::Attach, move || {
         let mut consumer = rest.consumer(topic, "s", SubType::Exclusive).unwrap();
-        assert_eq!(consumer.receive().first(), Some(&had));
+        assert_eq!(rest.receive(&mut consumer).first(), Some(&had));
+        // The broker stores this asynchronously. The skipped action must not unload the topic before that.
         consumer.acknowledge(AckType::Individual, &[had]);
         consumer.close();
     });
@@ -105,7 +107,7 @@ fn comes_back_while_attached(ground: &Ground) {
             assert!(said.contains("already connected") || said.contains("different type"), "{said}");
             // It tries again, as clients do, and gets everything that was not decided on.
             let mut consumer = ground.rest.consumer(&topic, "s", kind).unwrap();
-            assert_eq!(consumer.receive(), left, "{kind:?} at {at:?}");
+            assert_eq!(ground.rest.receive(&mut consumer), left, "{kind:?} at {at:?}");
         }
     }
 }
@@ -113,7 +115,7 @@ fn comes_back_while_attached(ground: &Ground) {
 /// An exclusive consumer that does not answer loses its place to the next exclusive one, after 5 s. Not to us.
 fn does_not_answer(ground: &Ground) {
     // Known to the topic's statistics: no attach is tried.
-    let topic = "acme/o/frozen";
+    let topic = "acme/d/frozen";
     let entries = ground.topic(topic, "s", 15);
     let consumer = ground.rest.consumer(topic, "s", SubType::Exclusive).unwrap();
     consumer.freeze();
@@ -123,7 +125,7 @@ fn does_not_answer(ground: &Ground) {
     drop(consumer);
 
     // Connected and frozen only after the statistics were read: its place is lost to us, and nothing is acknowledged.
-    let topic = "acme/o/freezes";
+    let topic = "acme/d/freezes";
     let entries = ground.topic(topic, "s", 15);
     let back: Arc<Mutex<Option<Client>>> = Arc::default();
     let (rest, kept) = (ground.rest.clone(), back.clone());
@@ -137,7 +139,8 @@ fn does_not_answer(ground: &Ground) {
     assert_eq!(given_up.class(), Class::Transient);
     assert!(given_up.why.contains("may have waited for a consumer"), "{given_up}");
     assert!(since.elapsed().as_secs() >= 3 && !hook.reached(At::Act));
-    assert!(back.lock().unwrap().as_ref().unwrap().is_closed());
+    let frozen = back.lock().unwrap().take().unwrap();
+    eventually!("the broker disconnects the frozen consumer", frozen.is_closed(), |closed| *closed);
     assert_eq!(ground.rest.owed(topic, "s"), entries);
 }
 

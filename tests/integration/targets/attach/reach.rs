@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use trimtab_targets::Class;
 use trimtab_targets::pulsar::subscriptions::{Consume, Outcome, Trim};
 use trimtab_targets::pulsar::wire::{SubType, TlsOptions};
 use trimtab_targets::pulsar::{Binary, BinaryOptions};
+use trimtab_tests::eventually;
 use trimtab_tests::http;
 use trimtab_tests::ports::Port;
 use trimtab_tests::pulsar::{Part, PulsarRig, SUPERUSER};
@@ -18,9 +18,17 @@ use super::ground::{At, Ground, Hook, acting, cluster, done, online, permit};
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
 fn two_brokers_that_ask_for_tokens() {
-    let builder = PulsarRig::builder().two_brokers().tokens();
-    let mut rig = cluster(builder);
-    let second = Arc::get_mut(&mut rig).unwrap().process(Part::Broker2).unwrap().pid();
+    let tls_ports = [Port::take().unwrap(), Port::take().unwrap()];
+    let builder = PulsarRig::builder().tokens().tls();
+    let mut rig = cluster(builder.setting("brokerServicePortTls", &tls_ports[0].number().to_string()));
+    a_broker_by_tls(&rig, &tls_ports[0]);
+
+    let servers = Arc::get_mut(&mut rig).unwrap();
+    servers.set("brokerServicePortTls", &tls_ports[1].number().to_string());
+    // The test kills this broker and waits for its session to expire.
+    servers.set("metadataStoreSessionTimeoutMillis", "15000");
+    servers.start(Part::Broker2).unwrap();
+    let second = servers.process(Part::Broker2).unwrap().pid();
     let second = Pid::from_raw(i32::try_from(second).unwrap()).unwrap();
     // Look-ups begin at the first broker, whoever owns the topic.
     let first = BinaryOptions { urls: vec![rig.service()], ..BinaryOptions::default() };
@@ -109,27 +117,13 @@ fn a_broker_dies(ground: &Ground, second: Pid) {
     }
     // The other broker takes its topics once the session is over.
     for topic in [&before, &after] {
-        let start = Instant::now();
         let url = format!("{}/lookup/v2/topic/persistent/{topic}", ground.rig.web());
-        let served = || {
-            let said = http::request("GET", &url, ground.rest.token.as_deref(), None).ok()?.ok().ok()?.json().ok()?;
-            (said["brokerUrl"].as_str()? != ground.rig.service2()).then_some(())
-        };
-        while served().is_none() {
-            assert!(start.elapsed() < Duration::from_secs(90), "nobody takes {topic}");
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        let lookup = || http::request("GET", &url, ground.rest.token.as_deref(), None)?.ok()?.json();
+        let _ = eventually!(format!("the first broker owns {topic}"), lookup(), |found| {
+            found.as_ref().is_ok_and(|found| found["brokerUrl"] == ground.rig.service())
+        });
     }
-    // A broker that has just taken a topic may be slow to deliver. What comes at all was not acknowledged.
-    let owed = |topic: &str| {
-        let start = Instant::now();
-        loop {
-            let owed = ground.rest.owed(topic, "s");
-            if !owed.is_empty() || start.elapsed() > Duration::from_secs(60) {
-                return owed;
-            }
-        }
-    };
+    let owed = |topic: &str| ground.rest.owed(topic, "s");
     // Nothing was acknowledged that was not decided on, and the next attempt does it.
     assert_eq!(owed(&before), unread);
     assert_eq!(done(ground.consume(&before, "s", unread[9])).now, Some(unread[9]));
@@ -138,25 +132,20 @@ fn a_broker_dies(ground: &Ground, second: Pid) {
     assert!(owed == read[10..] || owed == read, "{owed:?} after {answered:?}");
 }
 
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn a_broker_by_tls() {
-    let port = Port::take().unwrap();
-    let builder = PulsarRig::builder().tokens().tls().setting("brokerServicePortTls", &port.number().to_string());
+fn a_broker_by_tls(rig: &Arc<PulsarRig>, port: &Port) {
     let url = format!("pulsar+ssl://{}", port.address());
-    let rig = cluster(builder);
     let binary = BinaryOptions {
         urls: vec![url.clone()],
         certificates: TlsOptions { ca_pem: Some(std::fs::read(rig.ca()).unwrap()), identity_pem: None },
         ..BinaryOptions::default()
     };
-    let ground = Ground::of(&rig, "n", Some(SUPERUSER), binary);
-    let topic = "acme/n/t";
+    let ground = Ground::of(rig, "tls", Some(SUPERUSER), binary);
+    let topic = "acme/tls/t";
     let entries = ground.topic(topic, "s", 15);
     assert_eq!(done(ground.consume(topic, "s", entries[4])).now, Some(entries[4]));
     let consumer = ground.rest.consumer(topic, "s", SubType::Exclusive).unwrap();
     online(ground.consume(topic, "s", entries[9]));
-    drop(consumer);
+    consumer.close();
 
     // Of the registered brokers' addresses, those by TLS.
     let token = Some(ground.rig.token(SUPERUSER).unwrap());
@@ -179,5 +168,4 @@ fn a_broker_by_tls() {
     let garbage = BinaryOptions { urls: vec![plain], token: token.clone(), ..BinaryOptions::default() };
     assert_eq!(consume(garbage, entries[6]).unwrap_err().class(), Class::Transient);
     assert_eq!(ground.rest.owed(topic, "s"), &entries[6..]);
-    let _ = Arc::new(port);
 }

@@ -3,10 +3,11 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use trimtab_targets::pulsar::wire::{AckType, SubType};
+use trimtab_tests::eventually;
 use trimtab_tests::pulsar::PulsarRig;
 use trimtab_tests::trimtab::{Ended, run};
 
@@ -80,7 +81,7 @@ pub(crate) fn found_announced_and_moved(rig: &Arc<PulsarRig>) {
     ground.topic("acme/s/t", "gone", 35);
     ground.rest.subscribe("acme/s/t", "busy");
     let mut busy = ground.rest.consumer("acme/s/t", "busy", SubType::Shared).unwrap();
-    let got = busy.receive();
+    let got = ground.rest.receive(&mut busy);
     busy.acknowledge(AckType::Individual, &got);
     busy.close();
     // The last ledger, which stays for now.
@@ -94,9 +95,10 @@ pub(crate) fn found_announced_and_moved(rig: &Arc<PulsarRig>) {
     let mut writer = ground.rest.producer("acme/s/written");
     let newest = writer.send();
     let mut once = ground.rest.consumer("acme/s/written", "s", SubType::Shared).unwrap();
-    once.receive();
+    ground.rest.receive(&mut once);
     once.acknowledge(AckType::Individual, &written[..1]);
     once.close();
+    ground.rest.stored("acme/s/written");
     let protect = subject("acme/s/wish", "s");
     let _ = run(folder.path(), &["protect", &protect, "--by", "anna"]).exits(0);
     let before = ground.ledgers("acme/s/t");
@@ -106,6 +108,7 @@ pub(crate) fn found_announced_and_moved(rig: &Arc<PulsarRig>) {
     for scan in 1..=2 {
         operator.run();
         assert!(operator.verdicts(&gone).is_empty(), "acted on after {scan} scans");
+        // Elapsed time is the input: the subscription must become stale.
         std::thread::sleep(Duration::from_millis(1500));
     }
     operator.run();
@@ -119,13 +122,14 @@ pub(crate) fn found_announced_and_moved(rig: &Arc<PulsarRig>) {
     // It comes back for a moment, takes one message and goes: its mark is cleared.
     let late = subject("acme/s/late", "s");
     let mut back = ground.rest.consumer("acme/s/late", "s", SubType::Shared).unwrap();
-    let got = back.receive();
+    let got = ground.rest.receive(&mut back);
     back.acknowledge(AckType::Individual, &got[..1]);
     back.close();
     ground.rest.unload("acme/s/late");
     // This one is there, and takes nothing: the node looks as idle as ever.
     let online = ground.rest.consumer("acme/s/online", "s", SubType::Shared).unwrap();
 
+    // Elapsed time is the input: the grace period must end.
     std::thread::sleep(Duration::from_secs(4));
     operator.run();
     let listed = run(folder.path(), &["protect", "--list"]).exits(0);
@@ -149,7 +153,7 @@ pub(crate) fn found_announced_and_moved(rig: &Arc<PulsarRig>) {
     assert_eq!(ground.rest.owed("acme/s/written", "s"), [newest]);
 
     // Nobody else has lost anything.
-    drop(online);
+    online.close();
     assert_eq!(ground.rest.owed("acme/s/online", "s").len(), 25);
     assert_eq!(ground.rest.owed("acme/s/wish", "s").len(), 25);
     assert_eq!(ground.rest.owed("acme/s/late", "s").len(), 24);
@@ -178,6 +182,7 @@ pub(crate) fn freed_and_not_put_back(rig: &Arc<PulsarRig>) {
     std::fs::write(&config, rules).unwrap();
     let (from, admin) = (format!("zk://{}", ground.rig.zk()), ground.rig.web());
     let entries = ground.topic("acme/f/t", "gone", 35);
+    // Elapsed time is the input: the subscription must become stale.
     std::thread::sleep(Duration::from_secs(3));
     let config = config.display().to_string();
     let place = ["--from", &from, "--admin", &admin, "--config", &config];
@@ -191,10 +196,6 @@ pub(crate) fn freed_and_not_put_back(rig: &Arc<PulsarRig>) {
     let refused = run(folder.path(), &[&["undo", id, "--by", "anna"][..], &place].concat());
     assert_eq!(refused.code, 4, "{refused:?}");
     assert!(refused.out.contains("is gone"), "{refused:?}");
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while ground.loaded("acme/f/t") {
-        assert!(Instant::now() < deadline, "the topic stays loaded");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    eventually!("acme/f/t is unloaded", ground.loaded("acme/f/t"), |loaded| !loaded);
     assert_eq!(ground.rest.owed("acme/f/t", "gone"), entries[30..]);
 }

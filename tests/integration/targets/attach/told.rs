@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Evidence, LedgerCandidate, Log, SubscriberCandidate};
@@ -12,6 +11,7 @@ use trimtab_targets::pulsar::{
     Admin, AdminOptions, AskBrokers, PulsarInventory, Settings, ToldCursor, TopicName, TopicPolicies,
 };
 use trimtab_targets::{Connection, Inventory, Pace, TargetError, Zk, ZkOptions};
+use trimtab_tests::eventually;
 use trimtab_tests::pulsar::PulsarRig;
 
 use super::ground::Ground;
@@ -82,14 +82,11 @@ pub(crate) fn where_loaded_ones_stand(rig: &Arc<PulsarRig>) {
     let mut producer = ground.rest.producer(topic);
     producer.send();
     let mut consumer = ground.rest.consumer(topic, "s", SubType::Shared).unwrap();
-    consumer.receive();
+    ground.rest.receive(&mut consumer);
     consumer.acknowledge(AckType::Individual, &[&entries[..4], &[entries[7], entries[8], entries[12]]].concat());
     consumer.close();
-    let start = Instant::now();
-    while !ground.cursor(topic, "s").unwrap().info.lower_bound() {
-        assert!(start.elapsed() < Duration::from_secs(30));
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually!("a cursor ledger", ground.cursor(topic, "s").unwrap().info, |info| info.lower_bound());
+    ground.rest.stored(topic);
     let hidden = seen(&ground, &silent, topic);
     let why = hidden.subscribers[0].progress.unknown().unwrap();
     assert!(why.contains("--ask-brokers"), "{why}");
@@ -115,7 +112,7 @@ pub(crate) fn where_loaded_ones_stand(rig: &Arc<PulsarRig>) {
     consumer.close();
     // It acknowledges one message somewhere in the middle.
     let mut consumer = ground.rest.consumer(topic, "s", SubType::Shared).unwrap();
-    consumer.receive();
+    ground.rest.receive(&mut consumer);
     consumer.acknowledge(AckType::Individual, &[entries[20]]);
     consumer.close();
     let moved = progress(&seen(&ground, &asking, topic)).to_owned();

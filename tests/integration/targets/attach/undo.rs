@@ -70,7 +70,7 @@ fn what_was_acknowledged_one_by_one(ground: &Ground) {
     let topic = "acme/keep/holes";
     let entries = ground.topic(topic, "s", 35);
     let mut consumer = ground.rest.consumer(topic, "s", SubType::Shared).unwrap();
-    consumer.receive();
+    ground.rest.receive(&mut consumer);
     let one_by_one = [entries[3], entries[9], entries[10], entries[11], entries[31]];
     consumer.acknowledge(AckType::Individual, &one_by_one);
     consumer.close();
@@ -104,7 +104,7 @@ fn not_what_is_in_use(ground: &Ground) {
     // Connected.
     let mut consumer = ground.rest.consumer(topic, "s", SubType::Shared).unwrap();
     online(restore(ground, &job, &Hook::none()));
-    assert_eq!(consumer.receive(), &entries[20..]);
+    assert_eq!(ground.rest.receive(&mut consumer), &entries[20..]);
     consumer.acknowledge(AckType::Individual, &[entries[20]]);
     consumer.close();
     // It has gone on since.

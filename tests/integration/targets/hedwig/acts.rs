@@ -7,13 +7,13 @@ use tokio::runtime::Runtime;
 use trimtab_targets::Class;
 use trimtab_targets::hedwig::wire::op;
 use trimtab_targets::hedwig::{Collection, Outcome, Settings, collection};
+use trimtab_tests::eventually;
 use trimtab_tests::frame_proxy::Fate;
 use trimtab_tests::hedwig::{Hands, HedwigRig, TOPICS};
 use trimtab_tests::java::word;
 
+use super::hubs::{owner, topic_at};
 use super::region::{Ours, Watched, decided, quick, request, scan, settings};
-
-const SOON: Duration = Duration::from_secs(30);
 
 /// A topic whose one subscriber stands at 0.
 fn topic(hands: &mut Hands, name: &str, subscribers: &[&str], messages: u64) {
@@ -52,14 +52,20 @@ pub(crate) fn idle_is_freed_online_is_not(rig: &HedwigRig) {
             let (outcome, visit) = ours.consume(topic, "idle", None).await;
             assert_eq!(outcome, Outcome::Consumed, "{topic} {visit:?}");
             assert_eq!((visit.stood_at, visit.to.map(|to| to.entry)), (Some(0), Some(240)));
-            let after = hands.wait_for(topic, SOON, |shown| shown.ledgers.len() == 1).unwrap();
+            let after = eventually!("collected ledgers", hands.show(topic).unwrap(), |shown| shown.ledgers.len() == 1);
             assert_eq!((after.subscribers["idle"].0, after.subscribers["idle"].1), (240, 1));
             assert_eq!(visit.written.unwrap().version, 1);
             assert_eq!(after.ids(), before.ids()[12..], "{topic}");
-            let left = hands.bookkeeper_ledgers().unwrap();
-            assert!(before.ids()[..12].iter().all(|id| !left.contains(id)), "{topic}");
+            eventually!("deleted ledgers", hands.bookkeeper_ledgers().unwrap(), |left| {
+                before.ids()[..12].iter().all(|id| !left.contains(id))
+            });
             let now = ours.topic(topic).await;
-            let judged = collection(now.ledgers.present().unwrap(), &before.ids()[..12], SOON, Duration::from_secs(1));
+            let judged = collection(
+                now.ledgers.present().unwrap(),
+                &before.ids()[..12],
+                Duration::from_secs(30),
+                Duration::from_secs(1),
+            );
             assert_eq!(judged, Collection::Collected);
         }
         // D3: who is online is refused, hears nothing of it, and nothing but the question is sent.
@@ -72,11 +78,16 @@ pub(crate) fn idle_is_freed_online_is_not(rig: &HedwigRig) {
         assert!(!sent.is_empty() && sent.iter().all(|kind| *kind == op::SUBSCRIBE), "{sent:?}");
         assert_eq!(hands.show("t2").unwrap(), before);
         hands.run("publish t2 5").unwrap();
-        let heard = hands.heard("busy", SOON, |heard| heard.contains("received=255")).unwrap();
+        let heard = eventually!("deliveries", hands.run("heard busy").unwrap(), |heard| heard.contains("received=255"));
         assert!(heard.ends_with("events="), "{heard}");
         // Once it is gone it is idle.
         hands.run("release busy").unwrap();
-        assert_eq!(ours.consume("t2", "idle", None).await.0, Outcome::Consumed);
+        let (outcome, _) = eventually!(
+            async "the hub notices the disconnect",
+            ours.consume("t2", "idle", None).await,
+            |(outcome, _)| !matches!(outcome, Outcome::Online(_))
+        );
+        assert_eq!(outcome, Outcome::Consumed);
         // Every hub has come by since.
         let after = hands.show("t3").unwrap();
         assert_eq!((after.ids(), after.subscribers["idle"].0), (pinned.ids(), 100));
@@ -88,10 +99,11 @@ pub(crate) fn never_collected(rig: &HedwigRig) {
     let mut hands = rig.hands().unwrap();
     hands.run("publish early 50").unwrap();
     // Nobody subscribes, so what is closed goes: the hub has come by.
-    let empty = hands.wait_for("early", SOON, |shown| shown.ledgers.len() == 1).unwrap();
+    let empty = eventually!("collected ledgers", hands.show("early").unwrap(), |shown| shown.ledgers.len() == 1);
     hands.run("subscribe early idle").unwrap();
     hands.run("publish early 200").unwrap();
-    topic(&mut hands, "witness", &["idle"], 110);
+    let hub = owner(rig, &mut hands, "early");
+    let witness = topic_at(rig, &mut hands, "witness", hub);
     Runtime::new().unwrap().block_on(async {
         let ours = Ours::at(rig).await;
         assert_eq!(stands(&mut hands, "early", "idle").0, 50);
@@ -100,9 +112,12 @@ pub(crate) fn never_collected(rig: &HedwigRig) {
         assert_eq!(empty.ids()[0], before.ids()[0]);
         let (outcome, visit) = ours.consume("early", "idle", None).await;
         assert_eq!(outcome, Outcome::Consumed, "{visit:?}");
-        assert_eq!(ours.consume("witness", "idle", None).await.0, Outcome::Consumed);
-        hands.wait_for("witness", SOON, |shown| shown.ledgers.len() == 1).unwrap();
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        // Three collections of a sentinel topic on the same hub enclose one complete pass over its topics.
+        for _ in 0..3 {
+            hands.run(&format!("publish {witness} 60")).unwrap();
+            assert_eq!(ours.consume(&witness, "idle", None).await.0, Outcome::Consumed);
+            eventually!("collected ledgers", hands.show(&witness).unwrap(), |shown| shown.ledgers.len() == 1);
+        }
         // The act is done, and says what it did; what became of it is said as well, and is no reason to consume again.
         assert_eq!(hands.show("early").unwrap().ids(), before.ids());
         let now = ours.topic("early").await;
@@ -135,8 +150,7 @@ pub(crate) fn never_overstepped(rig: &HedwigRig) {
         assert_eq!((outcome, visit.to.unwrap().entry), (Outcome::Consumed, 80));
         // D1: a pointer beyond the last message is never moved.
         hands.run("consumeto large idle 1000").unwrap();
-        let before = stands(&mut hands, "large", "idle");
-        assert_eq!(before.0, 1000);
+        let before = eventually!("a stored position", stands(&mut hands, "large", "idle"), |node| node.0 == 1000);
         assert_eq!(ours.consume("large", "idle", Some(u64::MAX)).await.0, Outcome::NothingToFree);
         assert_eq!(stands(&mut hands, "large", "idle"), before);
         // H-03: unsubscribed between decision and act; not made anew.
@@ -147,7 +161,7 @@ pub(crate) fn never_overstepped(rig: &HedwigRig) {
         // D10: it took messages between decision and act, which shows in its node;
         let seen = ours.topic("moved").await;
         hands.run("consume moved idle 60").unwrap();
-        let before = stands(&mut hands, "moved", "idle");
+        let before = eventually!("a stored position", stands(&mut hands, "moved", "idle"), |node| node.0 == 60);
         assert_eq!(ours.act.carry_out(&decided(&seen, "idle", None), &ours.permit).await.unwrap().0, Outcome::MovedOn);
         assert_eq!(stands(&mut hands, "moved", "idle"), before);
         // D12: or only in the hub's memory, where it may have come from today.

@@ -1,21 +1,20 @@
 //! Hubs that die, freeze, restart and give topics up, before, in the middle of and after an act.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use trimtab_targets::Class;
 use trimtab_targets::hedwig::wire::{self, Incoming, op};
 use trimtab_targets::hedwig::{ActOptions, HubOptions, Outcome};
+use trimtab_tests::eventually;
 use trimtab_tests::frame_proxy::Fate;
 use trimtab_tests::hedwig::{Hands, HedwigRig, Part, TOPICS};
 
 use super::region::{Ours, Watched, quick, request, settings};
 
-const SOON: Duration = Duration::from_secs(60);
-
 /// The hub that a topic's node names.
-fn owner(rig: &HedwigRig, hands: &mut Hands, topic: &str) -> Part {
+pub(super) fn owner(rig: &HedwigRig, hands: &mut Hands, topic: &str) -> Part {
     let node = hands.run(&format!("get {TOPICS}/{topic}/hub")).unwrap();
     let text = base64::Engine::decode(&base64::engine::general_purpose::STANDARD, node).unwrap();
     let text = String::from_utf8(text).unwrap();
@@ -24,7 +23,7 @@ fn owner(rig: &HedwigRig, hands: &mut Hands, topic: &str) -> Part {
 }
 
 /// A topic with 110 messages that `hub` owns, and an idle subscriber.
-fn topic_at(rig: &HedwigRig, hands: &mut Hands, name: &str, hub: Part) -> String {
+pub(super) fn topic_at(rig: &HedwigRig, hands: &mut Hands, name: &str, hub: Part) -> String {
     for number in 0..40 {
         let topic = format!("{name}{number}");
         hands.prepare(&topic, &["idle"]).unwrap();
@@ -37,19 +36,17 @@ fn topic_at(rig: &HedwigRig, hands: &mut Hands, name: &str, hub: Part) -> String
     panic!("hub {hub:?} takes no topic");
 }
 
-/// Acts until something comes of it that is not the hubs' trouble.
-async fn until_settled(ours: &Ours, topic: &str) -> Outcome {
-    let start = Instant::now();
-    loop {
-        let tried = ours.try_consume(topic, "idle", None).await;
-        match &tried {
-            Ok((Outcome::Settling | Outcome::Lost(_), _)) => {}
-            Ok((outcome, _)) => return outcome.clone(),
-            Err(e) => assert_eq!(e.class(), Class::Transient, "{e}"),
-        }
-        assert!(start.elapsed() < SOON, "{topic} does not settle: {tried:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+/// Repeats the action after transient errors and outcomes that `retry` accepts, as an executor would.
+async fn consume_retrying(ours: &Ours, topic: &str, retry: impl Fn(&Outcome) -> bool) -> Outcome {
+    let tried = eventually!(async topic, ours.try_consume(topic, "idle", None).await, |tried| match tried {
+        Ok((outcome, _)) => *outcome != Outcome::Settling && !retry(outcome),
+        Err(e) => e.class() != Class::Transient,
+    });
+    tried.unwrap().0
+}
+
+fn is_lost(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Lost(_))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,7 +88,7 @@ async fn hubs_that_freeze_die_and_give_topics_up() {
     assert_eq!(hands.show(&frozen).unwrap().subscribers["idle"].1, 0);
     thaw(Part::Hub2);
     watched.unset();
-    let shown = hands.wait_for(&frozen, SOON, |shown| shown.subscribers["idle"].1 > 0).unwrap();
+    let shown = eventually!("a stored position", hands.show(&frozen).unwrap(), |shown| shown.subscribers["idle"].1 > 0);
     assert_eq!(shown.subscribers["idle"].0, 100);
     // It is frozen when it is asked: an answer is not waited for for ever.
     watched.at(op::SUBSCRIBE, freeze(Part::Hub2));
@@ -103,7 +100,7 @@ async fn hubs_that_freeze_die_and_give_topics_up() {
 
     // It dies before it gets the CONSUME: nothing has happened, and nobody says otherwise.
     hands.run(&format!("online busy {online} idle")).unwrap();
-    hands.heard("busy", SOON, |heard| heard.contains("last=110")).unwrap();
+    eventually!("deliveries", hands.run("heard busy").unwrap(), |heard| heard.contains("last=110"));
     assert!(matches!(ours.consume(&online, "idle", None).await.0, Outcome::Online(_)));
     let shared = rig.clone();
     watched.at(op::CONSUME, move || {
@@ -116,17 +113,20 @@ async fn hubs_that_freeze_die_and_give_topics_up() {
     watched.unset();
     // D4: whoever was online there comes back, by himself, before anything is done: with what clients wait for in this rig, 2 s, and the
     // sessions, 6 s, it is settled after ten seconds without a change.
-    let (first, second, again) =
-        tokio::join!(until_settled(&patient, &online), until_settled(&patient, &idle), until_settled(&ours, &dying));
+    let (first, second, again) = tokio::join!(
+        consume_retrying(&patient, &online, is_lost),
+        consume_retrying(&patient, &idle, is_lost),
+        consume_retrying(&ours, &dying, is_lost)
+    );
     assert!(matches!(first, Outcome::Online(_)), "{first:?}");
     assert_eq!((second, again), (Outcome::Consumed, Outcome::Consumed));
     hands.run(&format!("publish {online} 3")).unwrap();
     // From its pointer, 0, on again, and what was published since.
-    hands.heard("busy", SOON, |heard| heard.contains("last=113")).unwrap();
+    eventually!("deliveries", hands.run("heard busy").unwrap(), |heard| heard.contains("last=113"));
     assert_eq!(hands.show(&online).unwrap().subscribers["idle"].1, 0);
     assert_eq!(owner(&rig.lock().unwrap(), &mut hands, &idle), Part::Hub1);
     // What the acquisition closed came after the decision, and stays.
-    let left = hands.wait_for(&idle, SOON, |shown| shown.ledgers.len() == 2).unwrap();
+    let left = eventually!("collected ledgers", hands.show(&idle).unwrap(), |shown| shown.ledgers.len() == 2);
     assert_eq!(left.ledgers[0].1, Some(101));
 
     // It takes the CONSUME, and dies before it answers: the metadata shows it.
@@ -137,7 +137,7 @@ async fn hubs_that_freeze_die_and_give_topics_up() {
         if frame.from_client || !closed {
             return Fate::Pass;
         }
-        eyes.wait_for(&name, SOON, |shown| shown.subscribers["idle"].1 > 0).unwrap();
+        eventually!("a stored position", eyes.show(&name).unwrap(), |shown| shown.subscribers["idle"].1 > 0);
         shared.lock().unwrap().kill9(Part::Hub1).unwrap();
         Fate::Close
     });
@@ -147,30 +147,22 @@ async fn hubs_that_freeze_die_and_give_topics_up() {
     watched.unset();
 
     // All hubs gone: nothing to go to, to be tried again.
-    let start = Instant::now();
-    let error = loop {
-        match ours.try_consume(&third, "idle", None).await {
-            Err(e) => break e,
-            Ok((outcome, _)) => assert!(matches!(outcome, Outcome::Settling | Outcome::Lost(_)), "{outcome:?}"),
-        }
-        assert!(start.elapsed() < SOON);
-    };
+    let tried = eventually!(async "no hub is left", ours.try_consume(&third, "idle", None).await, |tried| {
+        !matches!(tried, Ok((Outcome::Settling | Outcome::Lost(_), _)))
+    });
+    let error = tried.unwrap_err();
     assert_eq!(error.class(), Class::Transient, "{error}");
     assert_eq!(hands.show(&third).unwrap().subscribers["idle"].1, 0);
     // One is back, with nobody owning anything; and it keeps three topics only, giving one up whenever it takes a fourth.
     rig.lock().unwrap().set("max_num_topics", "3");
     rig.lock().unwrap().start(Part::Hub1).unwrap();
     // D6: no hub takes a topic, and makes a ledger, for nothing.
-    let wait = Instant::now();
-    while ours.topic(quiet).await.owner.present().is_some_and(|owner| owner.alive) {
-        assert!(wait.elapsed() < SOON);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually!(async "no live owner", ours.topic(quiet).await.owner, |o| o.present().is_none_or(|o| !o.alive));
     let ledgers = hands.bookkeeper_ledgers().unwrap();
     assert_eq!(ours.consume(quiet, "idle", None).await.0, Outcome::GapBelowInterval);
     assert!(ours.topic(quiet).await.owner.present().is_none_or(|owner| !owner.alive));
     assert_eq!(hands.bookkeeper_ledgers().unwrap(), ledgers);
-    assert_eq!(until_settled(&ours, &third).await, Outcome::Consumed);
+    assert_eq!(consume_retrying(&ours, &third, is_lost).await, Outcome::Consumed);
     let after = hands.show(&third).unwrap();
     assert_eq!(after.subscribers["idle"].0, 100, "what was decided, though the acquisition closed ten more");
     assert_eq!(after.last_closed(), 110);
@@ -203,7 +195,7 @@ async fn moved_in_the_middle(mut hands: Hands, ours: &Ours, watched: &Watched) {
         }
         Fate::Pass
     });
-    let outcome = until_told(ours, "m1").await;
+    let outcome = consume_retrying(ours, "m1", |_| false).await;
     assert!(matches!(&outcome, Outcome::Lost(why) if why.contains("gave the topic up")), "{outcome:?}");
     let sent = requests.lock().unwrap().clone();
     assert!(sent.iter().all(|kind| *kind == op::SUBSCRIBE), "{sent:?}");
@@ -215,7 +207,7 @@ async fn moved_in_the_middle(mut hands: Hands, ours: &Ours, watched: &Watched) {
         others();
         Fate::Pass
     });
-    let outcome = until_told(ours, "m2").await;
+    let outcome = consume_retrying(ours, "m2", |_| false).await;
     watched.unset();
     let stands = hands.lock().unwrap().show("m2").unwrap().subscribers["idle"];
     match outcome {
@@ -223,21 +215,7 @@ async fn moved_in_the_middle(mut hands: Hands, ours: &Ours, watched: &Watched) {
         Outcome::Lost(_) | Outcome::Uncertain(_) => assert_eq!((stands.0, stands.1), (0, 0), "{outcome:?}"),
         other => panic!("{other:?}"),
     }
-    assert_eq!(until_settled(ours, "m1").await, Outcome::Consumed);
-}
-
-/// Acts until an attachment came about: a hub that gives a topic up closes connections that come at that moment.
-async fn until_told(ours: &Ours, topic: &str) -> Outcome {
-    let start = Instant::now();
-    loop {
-        match ours.try_consume(topic, "idle", None).await {
-            Ok((Outcome::Settling, _)) => {}
-            Ok((outcome, _)) => return outcome,
-            Err(e) => assert_eq!(e.class(), Class::Transient, "{e}"),
-        }
-        assert!(start.elapsed() < SOON, "{topic} is not attached to");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    assert_eq!(consume_retrying(ours, "m1", is_lost).await, Outcome::Consumed);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -252,21 +230,17 @@ async fn owners_in_persistent_nodes_are_told_from_the_living() {
     let ours = Ours::at(&rig).await;
     assert!(ours.topic(&topic).await.owner.present().unwrap().alive);
     rig.kill9(Part::Hub2).unwrap();
-    let start = Instant::now();
-    while ours.topic(&topic).await.owner.present().unwrap().alive {
-        assert!(start.elapsed() < SOON);
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually!(async "a dead owner", ours.topic(&topic).await.owner, |owner| !owner.present().unwrap().alive);
     // Its node still names it; the other hub takes the topic.
     assert_eq!(owner(&rig, &mut hands, &topic), Part::Hub2);
-    assert_eq!(until_settled(&ours, &topic).await, Outcome::Consumed);
+    assert_eq!(consume_retrying(&ours, &topic, is_lost).await, Outcome::Consumed);
     assert_eq!(owner(&rig, &mut hands, &topic), Part::Hub1);
     // Restarted under the same address, it is another hub.
     rig.kill9(Part::Hub1).unwrap();
     rig.start(Part::Hub1).unwrap();
     let seen = ours.topic(&second).await;
     assert!(seen.owner.present().is_none_or(|owner| !owner.alive), "{seen:?}");
-    assert_eq!(until_settled(&ours, &second).await, Outcome::Consumed);
+    assert_eq!(consume_retrying(&ours, &second, is_lost).await, Outcome::Consumed);
     wedged(&mut rig, &mut hands, &ours).await;
 }
 
@@ -287,8 +261,7 @@ async fn wedged(rig: &mut HedwigRig, hands: &mut Hands, ours: &Ours) {
     let mut out = Vec::new();
     wire::put_frame(&about(1).attach(&[]), &mut out);
     slow.write_all(&out).await.unwrap();
-    // Megabytes are in flight, and the log is searched after each read. Small reads would not drain them in time.
-    let mut received = bytes::BytesMut::with_capacity(1 << 20);
+    let mut received = bytes::BytesMut::new();
     let frame = loop {
         slow.read_buf(&mut received).await.unwrap();
         if let Some(frame) = wire::take_frame(&mut received, wire::MAX_FRAME).unwrap() {
@@ -299,25 +272,16 @@ async fn wedged(rig: &mut HedwigRig, hands: &mut Hands, ours: &Ours) {
     out.clear();
     wire::put_frame(&about(2).consume(end), &mut out);
     slow.write_all(&out).await.unwrap();
-    hands.wait_for(topic, SOON, |shown| shown.ledgers.len() < 30).unwrap();
-    let start = Instant::now();
-    while !rig.log_has(hub, "Invalid RangeScan") {
-        received.clear();
-        tokio::time::timeout(Duration::from_millis(200), slow.read_buf(&mut received)).await.ok();
-        assert!(start.elapsed() < SOON, "the hub did not lose the topic");
-    }
-    drop(slow);
+    eventually!("collected ledgers", hands.show(topic).unwrap(), |shown| shown.ledgers.len() < 30);
+    let draining = tokio::spawn(async move { tokio::io::copy(&mut slow, &mut tokio::io::sink()).await });
+    eventually!(async "a failed range scan", rig.process(hub).unwrap().tail(), |_| rig.log_has(hub, "Invalid RangeScan"));
+    draining.abort();
+    let _ = draining.await;
     // Until it has lost it altogether, it gives nothing.
-    let start = Instant::now();
-    loop {
-        match until_told(ours, topic).await {
-            Outcome::Wedged(_) => break,
-            Outcome::CaughtUpInHub | Outcome::Lost(_) => assert!(start.elapsed() < SOON, "the topic is still served"),
-            other => panic!("{other:?}"),
-        }
-    }
+    let outcome = consume_retrying(ours, topic, |o| matches!(o, Outcome::CaughtUpInHub | Outcome::Lost(_))).await;
+    assert!(matches!(outcome, Outcome::Wedged(_)), "{outcome:?}");
     assert_eq!(hands.show(topic).unwrap().subscribers["idle"].1, 1);
     rig.kill9(hub).unwrap();
     rig.start(hub).unwrap();
-    assert_eq!(until_settled(ours, topic).await, Outcome::Consumed);
+    assert_eq!(consume_retrying(ours, topic, is_lost).await, Outcome::Consumed);
 }

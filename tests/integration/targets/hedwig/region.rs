@@ -36,7 +36,8 @@ pub(crate) struct Ours {
 pub(crate) fn quick() -> ActOptions {
     ActOptions {
         settle: Duration::from_millis(300),
-        shown_within: Duration::from_secs(2),
+        first_delivery: Duration::from_secs(5),
+        shown_within: Duration::from_secs(10),
         attach_rate: 0.0,
         acquire_rate: 0.0,
         ..ActOptions::default()

@@ -3,16 +3,14 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use trimtab_targets::hedwig::{HubOptions, Outcome};
+use trimtab_tests::eventually;
 use trimtab_tests::frame_proxy::{Fate, Frame, FrameProxy};
 use trimtab_tests::hedwig::{Hands, HedwigRig, Part};
 
 use super::region::{Ours, decided, ours_through, quick};
-
-const SOON: Duration = Duration::from_secs(30);
 
 /// Counts the requests of our side, and does something before one of them goes on.
 #[derive(Clone, Default)]
@@ -62,7 +60,8 @@ async fn stage(rig: &HedwigRig) -> Stage {
     let hands = Arc::new(Mutex::new(rig.hands().unwrap()));
     let wire = Tripwire::default();
     let zk = FrameProxy::start(&rig.zk(), wire.hook()).unwrap();
-    let (mut proxies, mut options) = (Vec::new(), HubOptions::default());
+    // The other client's commands run while the action is attached, and count against its hold.
+    let (mut proxies, mut options) = (Vec::new(), HubOptions { hold: eventually::LIMIT, ..HubOptions::default() });
     for hub in [Part::Hub1, Part::Hub2] {
         let proxy = FrameProxy::start(&rig.hub_plain(hub), wire.hook()).unwrap();
         options.addresses.insert(rig.hub_plain(hub), proxy.address().to_owned());
@@ -99,7 +98,7 @@ async fn played(stage: &Stage, topic: &str, adversary: Adversary, step: u64, hel
     wire.arm(step, move || {
         let command = match adversary {
             Adversary::ComesOnline => format!("online {name} {name} idle comeback=false mode=attach"),
-            Adversary::TakesSixty => format!("consume {name} idle 60 mode=attach wait=1500"),
+            Adversary::TakesSixty => format!("consume {name} idle 60 mode=attach end=110"),
             Adversary::Unsubscribes => format!("unsubscribe {name} idle"),
         };
         let ran = theirs.lock().unwrap().run(&command);
@@ -115,7 +114,8 @@ async fn played(stage: &Stage, topic: &str, adversary: Adversary, step: u64, hel
     match (&said, adversary) {
         (None, _) => assert!(!stepped, "{context}"),
         (Some(Ok(_)), Adversary::ComesOnline) => {
-            let heard = hands.heard(topic, SOON, |heard| !heard.contains("first=0")).unwrap();
+            let heard = eventually!("deliveries", hands.run(&format!("heard {topic}")).unwrap(), |heard| !heard
+                .contains("first=0"));
             let first: u64 = heard.split("first=").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
             // Whoever was let in before us gets everything, and we nothing. Whoever comes after us gets what is left.
             match outcome {
@@ -127,7 +127,7 @@ async fn played(stage: &Stage, topic: &str, adversary: Adversary, step: u64, hel
         (Some(Ok(_)), Adversary::TakesSixty) => {
             // Those sixty were the first ones, or they came after us; then there were not so many left.
             assert_ne!(outcome, Outcome::Consumed, "{context}");
-            assert_eq!(stands.unwrap().0, 60, "{context}");
+            eventually!(context, hands.show(topic).unwrap(), |shown| shown.subscribers["idle"].0 == 60);
         }
         (Some(Ok(_)), Adversary::Unsubscribes) => assert_eq!(stands, None, "{context}"),
         // Refused, because we had it; or, after us, because sixty were not left. The hold itself is short.

@@ -2,17 +2,16 @@
 //! nothing.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use trimtab_tests::book::quickstart;
+use trimtab_tests::eventually;
 use trimtab_tests::hedwig::{Hands, HedwigRig, REGION, TOPICS};
 use trimtab_tests::java::Shift;
 use trimtab_tests::trimtab::run;
 use trimtab_tests::typist::Typist;
 use trimtab_tests::webhook::Webhook;
-
-const SOON: Duration = Duration::from_secs(15);
 
 fn verdicts(state: &Path, subject: &str) -> Vec<(String, String)> {
     let listed = run(state, &["audit", "list", "--output", "json"]).exits(0);
@@ -63,6 +62,7 @@ fn an_abandoned_subscriber_is_found_announced_and_moved() {
     for _ in 0..2 {
         act();
         assert!(verdicts(state, &subject("t1")).is_empty());
+        // Elapsed time is the input: the subscription must become stale.
         std::thread::sleep(Duration::from_millis(1500));
     }
     act();
@@ -74,20 +74,20 @@ fn an_abandoned_subscriber_is_found_announced_and_moved() {
     assert_eq!((notice["announced"].as_str(), notice["target"].as_str()), (Some("marked"), Some("hedwig")), "{notice}");
     assert!(notice["not_before_ms"].as_i64() > notice["at_ms"].as_i64() && notice.to_string().len() < 1000, "{notice}");
     assert!(told.tokens().iter().all(|token| token == "s3cret") && !told.tokens().is_empty());
+    // Elapsed time is the input: the grace period must end.
     std::thread::sleep(Duration::from_secs(3));
     act();
     for topic in ["t1", "ns/t2"] {
         let acted = verdicts(state, &subject(topic));
         assert_eq!(acted.last(), Some(&("consume".to_owned(), "done".to_owned())), "{topic}: {acted:?}");
         // The hub gives the ledgers back in its own time.
-        let after = hands.wait_for(topic, SOON, |shown| shown.ledgers.len() == 1).unwrap();
+        let after = eventually!("collected ledgers", hands.show(topic).unwrap(), |shown| shown.ledgers.len() == 1);
         assert_eq!((after.subscribers["idle"].0, after.subscribers["idle"].1), (240, 1), "{topic}: written once");
     }
     // Online and slow: its node is as old as the others', and the hub refuses the attach.
     let refused = verdicts(state, &subject("t3"));
     assert_eq!(refused.last(), Some(&("consume".to_owned(), "skipped".to_owned())), "{refused:?}");
-    let heard = hands.run("heard busy").unwrap();
-    assert!(heard.contains("received=250"), "{heard}");
+    eventually!("deliveries", hands.run("heard busy").unwrap(), |heard| heard.contains("received=250"));
     // What the hub cannot do is said.
     let listed = run(state, &["audit", "list", "--output", "json"]).exits(0);
     let done = listed.out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -102,13 +102,14 @@ fn an_abandoned_subscriber_is_found_announced_and_moved() {
     let skipped = [("mark", "done"), ("consume", "skipped")].map(|(verdict, status)| (verdict.into(), status.into()));
     assert_eq!(verdicts(state, &ahead), skipped);
     assert_eq!(hands.show("ahead").unwrap().subscribers["idle"].1, 0);
+    // Elapsed time is the input: two pauses to become stale, then the grace period.
     for pause in [1500, 1500, 3000, 0] {
         act();
         std::thread::sleep(Duration::from_millis(pause));
     }
     let acted = verdicts(state, &ahead);
     assert_eq!(acted[2..], [("mark", "done"), ("consume", "done")].map(|(v, s)| (v.into(), s.into())), "{acted:?}");
-    let after = hands.wait_for("ahead", SOON, |shown| shown.ledgers.len() == 1).unwrap();
+    let after = eventually!("collected ledgers", hands.show("ahead").unwrap(), |shown| shown.ledgers.len() == 1);
     assert_eq!((after.subscribers["idle"].0, after.subscribers["idle"].1), (240, 1), "written once");
     clocks_and_credentials(rig, hands, state, &from, &text, &password);
 }
@@ -120,10 +121,8 @@ fn clocks_and_credentials(mut rig: HedwigRig, hands: Hands, state: &Path, from: 
     drop(hands);
     rig.move_clock(Shift::millis(-3_600_000)).unwrap();
     let mut hands = rig.hands().unwrap();
-    let start = Instant::now();
-    while let Err(e) = hands.run("consume t3 idle 60") {
-        assert!(start.elapsed() < Duration::from_secs(60), "{e}");
-    }
+    eventually!("a restarted hub serves t3", hands.run("consume t3 idle 60").err(), |error| error.is_none());
+    eventually!("a stored position", hands.show("t3").unwrap(), |shown| shown.subscribers["idle"].0 == 60);
     let stopped = run(state, &[&["run", "--apply"][..], &place].concat());
     assert!(stopped.code == 3 && stopped.err.contains("behind ours"), "{stopped:?}");
 

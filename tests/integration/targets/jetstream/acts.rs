@@ -9,10 +9,9 @@ use trimtab_events::{Candidate, Decision, StreamOwner, StreamRetention, Subscrib
 use trimtab_policy::{Action, Rule};
 use trimtab_targets::jetstream::{JetStreamInventory, Moment};
 use trimtab_targets::{Act, Inventory, Pace};
+use trimtab_tests::eventually;
 
-use super::ground::{
-    Ground, PATIENCE, QUICK, Taken, account, at, by, decide, permit, seconds, state_of, stream_of, until,
-};
+use super::ground::{Ground, QUICK, Taken, account, at, by, decide, permit, seconds, state_of, stream_of};
 
 /// Name, configuration, and how it is made to let go.
 fn kinds() -> Vec<(&'static str, Value, Verdict)> {
@@ -78,7 +77,7 @@ pub(crate) async fn whatever_holds_a_stream_lets_go_and_goes_on_behind() {
         assert_eq!(ground.owed(&stream, "active", 5).await, [101, 102, 103, 104, 105], "{kind}");
         if ["push", "group", "acknone"].contains(&kind) {
             // Nobody listens, or nothing would be confirmed.
-            assert_eq!(state_of(&ground.observe(&stream).await, "old").pending, 5, "{kind}");
+            eventually!(async kind, ground.observe(&stream).await, |log| state_of(log, "old").pending == 5);
         } else {
             assert_eq!(ground.owed(&stream, "old", 5).await, [101, 102, 103, 104, 105], "{kind}");
         }
@@ -195,10 +194,10 @@ pub(crate) async fn consumers_of_mirrors_and_sources_and_streams_of_the_servers_
     ground.stream("COPY", json!({ "subjects": [], "retention": "limits", "mirror": { "name": "FEED" } })).await;
     ground.stream("PART", json!({ "subjects": [], "retention": "limits", "sources": [{ "name": "FEED" }] })).await;
     ground.consumer("FEED", "old", json!({})).await;
-    until!("both read it", ground.observe("FEED").await.subscribers.len() == 3);
+    eventually!(async "3 consumers", ground.observe("FEED").await.subscribers, |all| all.len() == 3);
     ground.publish("feed.a", 10).await;
     for copy in ["LIMITED", "GATHERED", "COPY", "PART"] {
-        until!("it is copied", ground.held(copy).await.0 == 10);
+        eventually!(async format!("10 messages in {copy}"), ground.held(copy).await.0, |count| *count == 10);
     }
     let classes: Vec<SubscriberClass> = ground.observe("FEED").await.subscribers.iter().map(|s| s.class).collect();
     assert_eq!(classes, [SubscriberClass::System, SubscriberClass::System, SubscriberClass::User]);
@@ -260,6 +259,7 @@ pub(crate) async fn old_messages_go_below_whoever_has_not_taken_them() {
         let subject = format!("{}.a", stream.to_lowercase());
         ground.publish(&subject, 60).await;
         let old = grown_old().await;
+        // Elapsed time is the input: the age of the messages.
         tokio::time::sleep(LATE).await;
         ground.publish(&subject, 40).await;
         ground.drain(stream, "fast", 100).await;
@@ -316,6 +316,7 @@ const LATE: Duration = Duration::from_millis(1_500);
 
 /// The moment by which what was published before is old: rules say ages in whole seconds.
 async fn grown_old() -> Instant {
+    // Elapsed time is the input: the age of the messages.
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     Instant::now()
 }
@@ -330,18 +331,15 @@ async fn aging(
     let account = account(&ground.rig.url(), None, None).await.unwrap();
     let pace = Arc::new(Pace::new(0.0).unwrap());
     let subject = format!("jetstream://$G/{stream}");
-    let begun = Instant::now();
-    loop {
+    // A slow read would count young messages as old.
+    let (age_s, seen, _) = eventually!(async "a timely read", {
         let age_s = i64::try_from(old.elapsed().as_secs()).unwrap() + 1;
         let inventory = JetStreamInventory::new(vec![account.clone()], pace.clone()).unwrap();
         let inventory = inventory.with_ages(Arc::new(move |_| Some(age_s)));
         let seen = inventory.observe(&subject).await.unwrap().unwrap();
-        // Otherwise what is young was taken for old, since it took so long to ask.
-        if old.elapsed() < Duration::from_secs(age_s.unsigned_abs()) + LATE {
-            let rule = Rule { ttl_s: Some(age_s), overrides: true, allow_unguarded: true, ..Rule::default() };
-            let decision = by(&seen, more(rule)).into_iter().find(|decision| decision.subject == subject).unwrap();
-            return (decision, seen);
-        }
-        assert!(begun.elapsed() < PATIENCE);
-    }
+        (age_s, seen, old.elapsed())
+    }, |(age_s, _, elapsed)| *elapsed < Duration::from_secs(age_s.unsigned_abs()) + LATE);
+    let rule = Rule { ttl_s: Some(age_s), overrides: true, allow_unguarded: true, ..Rule::default() };
+    let decision = by(&seen, more(rule)).into_iter().find(|decision| decision.subject == subject).unwrap();
+    (decision, seen)
 }

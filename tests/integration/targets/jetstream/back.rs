@@ -10,8 +10,9 @@ use trimtab_events::Candidate;
 use trimtab_policy::Action;
 use trimtab_targets::Act;
 use trimtab_targets::jetstream::{Moment, Times};
+use trimtab_tests::eventually;
 
-use super::ground::{Ground, PATIENCE, QUICK, Reader, Taken, acknowledged, api, at, permit, reader, until};
+use super::ground::{Ground, QUICK, Reader, Taken, acknowledged, api, at, permit, reader};
 
 const MOMENTS: [Moment; 5] = [Moment::Checked, Moment::Held, Moment::Looked, Moment::Called, Moment::LetGo];
 
@@ -41,6 +42,10 @@ pub(crate) async fn whoever_pulls_again_is_seen_and_loses_nothing() {
             async move {
                 let reader = reader(&client, &its, "old").await;
                 reader.ask(1_000).await;
+                if seen(moment) {
+                    let info = format!("CONSUMER.INFO.{its}.old");
+                    eventually!(async "a pull", api(&client, &info, Value::Null).await, |i| i["num_waiting"] == 1);
+                }
                 *keep.lock().unwrap() = Some(reader);
             }
             .boxed()
@@ -51,8 +56,9 @@ pub(crate) async fn whoever_pulls_again_is_seen_and_loses_nothing() {
         ground.publish(&subject, 5).await;
         let mut reader = kept.lock().unwrap().take().unwrap();
         if action == Action::Delete && !seen(moment) {
-            assert!(reader.got_nothing(), "at {moment:?} there is nothing any more to pull from");
+            // This reply follows any delivery on the same connection.
             assert_eq!(ground.info(&stream, "old").await["error"]["code"], 404);
+            assert!(reader.got_nothing(), "at {moment:?} there is nothing any more to pull from");
         } else {
             // Its pull is still the same one: it waited.
             assert_eq!(reader.take(owed(moment).len()).await, owed(moment), "{action:?} at {moment:?}");
@@ -83,10 +89,8 @@ pub(crate) async fn whoever_fetches_for_an_instant_is_heard() {
             async move {
                 let reader = reader(&client, &its, "old").await;
                 reader.ask_so(pull).await;
-                until!("it waits no more", {
-                    let info = api(&client, &format!("CONSUMER.INFO.{its}.old"), Value::Null).await;
-                    info["num_waiting"].as_u64() == Some(0)
-                });
+                let info = format!("CONSUMER.INFO.{its}.old");
+                eventually!(async "the pull ends", api(&client, &info, Value::Null).await, |i| i["num_waiting"] == 0);
             }
             .boxed()
         });
@@ -154,9 +158,8 @@ pub(crate) async fn whoever_subscribes_again_is_seen_and_loses_nothing() {
         let act = at(ground.acting(QUICK), moment, move || {
             async move {
                 let subscriber = client.subscribe(deliver).await.unwrap();
-                until!("its servers know of it", {
-                    api(&client, &format!("CONSUMER.INFO.{its}.old"), Value::Null).await["push_bound"] == true
-                });
+                let info = format!("CONSUMER.INFO.{its}.old");
+                eventually!(async "a subscriber", api(&client, &info, Value::Null).await, |i| i["push_bound"] == true);
                 *keep.lock().unwrap() = Some(subscriber);
             }
             .boxed()
@@ -169,7 +172,8 @@ pub(crate) async fn whoever_subscribes_again_is_seen_and_loses_nothing() {
         let mut subscriber = kept.lock().unwrap().take().unwrap();
         let mut got = 0;
         while got < owed(moment).len() {
-            let message = tokio::time::timeout(PATIENCE, subscriber.next()).await.expect("it gets what it is owed");
+            let message =
+                tokio::time::timeout(eventually::LIMIT, subscriber.next()).await.expect("it gets what it is owed");
             got += usize::from(message.unwrap().reply.is_some());
         }
         ground.says(&stream, "old", "num_pending", 0).await;
@@ -268,9 +272,7 @@ pub(crate) async fn an_act_that_is_cut_off_leaves_a_pause_that_ends_by_itself() 
         assert!(task.await.unwrap_err().is_cancelled());
         let paused = ground.info(&stream, "old").await["paused"].as_bool().unwrap_or(false);
         assert_eq!(paused, matches!(moment, Moment::Held | Moment::Looked | Moment::Called), "{moment:?}");
-        while ground.info(&stream, "old").await["paused"].as_bool().unwrap_or(false) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        eventually!(async "the hold expires", ground.info(&stream, "old").await, |info| info["paused"] != true);
         ground.publish(&subject, 5).await;
         let owed: Vec<u64> = match moment {
             Moment::Called | Moment::LetGo => (101..=105).collect(),

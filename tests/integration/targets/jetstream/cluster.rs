@@ -9,9 +9,10 @@ use trimtab_events::{Candidate, Evidence};
 use trimtab_policy::Action;
 use trimtab_targets::jetstream::{Moment, Times};
 use trimtab_targets::{Act, Class, Effect, Inventory, TargetError};
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 
-use super::ground::{Ground, QUICK, Taken, api, at, known_of, permit, stream_of, until};
+use super::ground::{Ground, QUICK, Taken, api, at, known_of, permit, stream_of};
 
 const MOMENTS: [Moment; 4] = [Moment::Checked, Moment::Held, Moment::Looked, Moment::Called];
 
@@ -27,11 +28,10 @@ async fn prepared(ground: &Ground, stream: &str) -> String {
     ground.publish(&subject, 100).await;
     ground.drain(stream, "live", 60).await;
     // What one node knows by now the others may not.
-    until!("all is known", {
-        let log = ground.observe(stream).await;
-        match (known_of(&log, "old"), known_of(&log, "live")) {
+    eventually!(async "replicated consumer state", ground.observe(stream).await, |log| {
+        match (known_of(log, "old"), known_of(log, "live")) {
             (Some(old), Some(live)) => {
-                (old.pending, live.pending, live.floor, stream_of(&log).last) == (100, 40, 60, 100)
+                (old.pending, live.pending, live.floor, stream_of(log).last) == (100, 40, 60, 100)
             }
             _ => false,
         }
@@ -41,7 +41,7 @@ async fn prepared(ground: &Ground, stream: &str) -> String {
 
 /// Whatever came of the act: `old` stands at one end of it, and `live` has lost nothing.
 async fn nothing_is_lost(ground: &Ground, stream: &str, outcome: &Result<Effect, TargetError>, what: &str) {
-    until!(format!("{what}: not paused"), !ground.info(stream, "old").await["paused"].as_bool().unwrap_or(false));
+    eventually!(async format!("{what}: not paused"), ground.info(stream, "old").await, |info| info["paused"] != true);
     let moved = match outcome {
         Ok(effect) => {
             assert!(effect.skipped.as_ref().is_none_or(|why| !why.alive), "{what}: nobody came back");
@@ -97,11 +97,14 @@ async fn a_node_dies_in_the_middle_of_an_act(mut ground: Ground) -> Ground {
         let stream = format!("D{moment:?}").to_uppercase();
         prepared(&ground, &stream).await;
         let leader = format!("node{NODE}");
-        while ground.info(&stream, "old").await["cluster"]["leader"] != leader.as_str() {
-            let there = json!({ "placement": { "preferred": leader } });
-            ground.api(&format!("CONSUMER.LEADER.STEPDOWN.{stream}.old"), there).await;
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        eventually!(async format!("{leader} leads the consumer"), {
+            let current = ground.info(&stream, "old").await["cluster"]["leader"].take();
+            if current.is_string() && current != leader {
+                let there = json!({ "placement": { "preferred": leader } });
+                ground.api(&format!("CONSUMER.LEADER.STEPDOWN.{stream}.old"), there).await;
+            }
+            current
+        }, |current| *current == leader);
         let (decision, seen) = ground.decided(&stream, "old", &["live"], Action::Reclaim).await;
         cases.push((moment, stream, decision, Candidate::Subscriber(Box::new(seen))));
     }
@@ -159,15 +162,22 @@ async fn who_comes_back_while_leaders_change(ground: &Ground) {
         let asks = kept.clone();
         let act = at(ground.acting(QUICK), moment, move || {
             async move {
-                api(&client, &format!("CONSUMER.LEADER.STEPDOWN.{its}.old"), Value::Null).await;
+                let info = format!("CONSUMER.INFO.{its}.old");
+                let leader = || async { api(&client, &info, Value::Null).await["cluster"]["leader"].take() };
+                let old = eventually!(async "a leader", leader().await, |leader| leader.is_string());
+                eventually!(async "another leader", {
+                    let current = leader().await;
+                    if current == old {
+                        api(&client, &format!("CONSUMER.LEADER.STEPDOWN.{its}.old"), Value::Null).await;
+                    }
+                    current
+                }, |current| current.is_string() && *current != old);
                 let reader = asks.lock().unwrap().take().unwrap();
                 // What is asked while nobody leads reaches nobody.
-                until!("whoever leads knows of it", {
+                eventually!(async "the new leader has the pull request", {
                     reader.ask(1_000).await;
-                    tokio::time::sleep(Duration::from_millis(200)).await;
-                    let info = api(&client, &format!("CONSUMER.INFO.{its}.old"), Value::Null).await;
-                    info["num_waiting"].as_u64() > Some(0) || info["num_ack_pending"].as_u64() > Some(0)
-                });
+                    api(&client, &info, Value::Null).await
+                }, |info| info["num_waiting"].as_u64() > Some(0) || info["num_ack_pending"].as_u64() > Some(0));
                 *asks.lock().unwrap() = Some(reader);
             }
             .boxed()
@@ -195,13 +205,8 @@ async fn a_consumer_whose_servers_are_away_is_unknown(mut ground: Ground) {
     let node: usize = leads[0].strip_prefix("node").unwrap().parse().unwrap();
     ground = blocking(ground, move |ground| ground.rig.kill9(node).unwrap()).await;
     // An election may have to come first. What is answered then is right, or nothing is.
-    let observed = async || ground.inventory.observe("jetstream://$G/M").await.ok();
-    let mut log;
-    until!("somebody answers", {
-        log = observed().await;
-        log.is_some()
-    });
-    let Some(Some(Candidate::Subscriber(log))) = log else { panic!("{log:?}") };
+    let log = eventually!(async "a reply", ground.inventory.observe("jetstream://$G/M").await, |log| log.is_ok());
+    let Ok(Some(Candidate::Subscriber(log))) = log else { panic!("{log:?}") };
     assert_eq!(log.subscribers.len(), 6);
     for (index, state) in stream_of(&log).consumers.iter().enumerate() {
         let away = leads[index] == leads[0];

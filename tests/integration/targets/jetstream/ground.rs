@@ -14,6 +14,8 @@ use trimtab_events::{
 use trimtab_policy::{Action, Context, Policy, PolicyConfig, Rule, check_any, decide_any, narrow, reinstate};
 use trimtab_targets::jetstream::{Account, Dial, JetStreamAct, JetStreamInventory, Moment, Times, Wire};
 use trimtab_targets::{Act, Effect, Inventory, Item, Mode, Pace, Permit, Reads, Record, TargetError};
+use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::{Builder, NatsRig};
 use trimtab_tests::now_ms;
 
@@ -25,21 +27,6 @@ pub(crate) const QUICK: Times = Times {
     within: Duration::from_secs(60),
     settle: Duration::from_secs(10),
 };
-
-/// How long anything is waited for. Only a test that fails waits for it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Waits until something is so.
-macro_rules! until {
-    ($what:expr, $so:expr) => {{
-        let begun = std::time::Instant::now();
-        while !$so {
-            assert!(begun.elapsed() < $crate::jetstream::ground::PATIENCE, "{}: not within a minute", $what);
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    }};
-}
-pub(crate) use until;
 
 pub(crate) struct Ground {
     pub(crate) rig: NatsRig,
@@ -73,6 +60,16 @@ pub(crate) async fn client(rig: &NatsRig, user: Option<&str>) -> Client {
 
 /// Connections to these servers, as the target wants them.
 pub(crate) async fn account(url: &str, name: Option<&str>, user: Option<&str>) -> Result<Account, TargetError> {
+    account_with(url, name, user, wire).await
+}
+
+/// Like [`account`], but passes each action's own connection through `on_dial`.
+pub(crate) async fn account_with(
+    url: &str,
+    name: Option<&str>,
+    user: Option<&str>,
+    on_dial: impl Fn(trimtab_bus::Connection) -> Wire + Clone + Send + Sync + 'static,
+) -> Result<Account, TargetError> {
     let options = trimtab_bus::NatsOptions {
         servers: url.split(',').map(str::to_owned).collect(),
         credentials: user.map_or(trimtab_bus::Credentials::None, |user| trimtab_bus::Credentials::UserPassword {
@@ -85,13 +82,13 @@ pub(crate) async fn account(url: &str, name: Option<&str>, user: Option<&str>) -
     let shared = trimtab_bus::Connection::open(&options).await.unwrap();
     let brief = trimtab_bus::NatsOptions { brief: true, ..options };
     let dial: Dial = Arc::new(move || {
-        let brief = brief.clone();
-        async move { trimtab_bus::Connection::open(&brief).await.map(wire).map_err(|e| e.to_string()) }.boxed()
+        let (brief, on_dial) = (brief.clone(), on_dial.clone());
+        async move { trimtab_bus::Connection::open(&brief).await.map(on_dial).map_err(|e| e.to_string()) }.boxed()
     });
     Account::open(wire(shared), dial, name.map(str::to_owned), None).await
 }
 
-fn wire(connection: trimtab_bus::Connection) -> Wire {
+pub(crate) fn wire(connection: trimtab_bus::Connection) -> Wire {
     let client = connection.client.clone();
     Wire { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) }
 }
@@ -172,23 +169,24 @@ impl Ground {
     /// stored they count a moment later, so there must have been `at_least` so many.
     pub(crate) async fn owed(&self, stream: &str, consumer: &str, at_least: usize) -> Vec<u64> {
         let mut got = Vec::new();
-        until!("everything is taken", {
+        eventually!(async format!("{at_least} or more messages for {stream}.{consumer}, and none left"), {
             let info = self.info(stream, consumer).await;
             let open = info["num_pending"].as_u64().unwrap() + info["num_ack_pending"].as_u64().unwrap();
             if open > 0 {
                 let mut reader = self.reader(stream, consumer).await;
-                reader.ask(usize::try_from(open).unwrap()).await;
-                got.extend(reader.take(usize::try_from(open).unwrap()).await);
+                // The counts can lag and be too high, so the pull must end by itself.
+                reader.ask_so(json!({ "batch": open, "expires": seconds(1) })).await;
+                got.extend(reader.receive(usize::try_from(open).unwrap(), true).await);
             }
-            open == 0 && got.len() >= at_least
-        });
+            (open, got.len())
+        }, |(open, received)| *open == 0 && *received >= at_least);
         got
     }
 
     /// Waits until a consumer says this of itself.
     pub(crate) async fn says(&self, stream: &str, consumer: &str, key: &str, value: impl Into<Value>) {
         let value = value.into();
-        until!(format!("{key} of {consumer}"), self.info(stream, consumer).await[key] == value);
+        eventually!(async format!("{key} is {value}"), self.info(stream, consumer).await, |info| info[key] == value);
     }
 
     /// Messages, bytes and first sequence of a stream.
@@ -325,21 +323,12 @@ pub(crate) async fn scan(inventory: &JetStreamInventory) -> Vec<SubscriberCandid
 
 pub(crate) async fn api(client: &Client, tail: &str, body: Value) -> Value {
     let payload = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-    for _ in 0..100 {
+    let send = || async {
         let request = async_nats::Request::new().payload(payload.clone().into()).timeout(Some(Duration::from_secs(5)));
-        match client.send_request(format!("$JS.API.{tail}"), request).await {
-            Ok(message) => {
-                let answer: Value = serde_json::from_slice(&message.payload).unwrap();
-                if answer["error"]["code"] != 503 {
-                    return answer;
-                }
-            }
-            Err(e) if tail.contains(".CREATE.") => eprintln!("{tail}: {e}"),
-            Err(_) => {}
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("nobody answers {tail}");
+        let reply = client.send_request(format!("$JS.API.{tail}"), request).await;
+        reply.map(|message| serde_json::from_slice::<Value>(&message.payload).unwrap())
+    };
+    eventually!(async tail, send().await, |reply| reply.as_ref().is_ok_and(|r| r["error"]["code"] != 503)).unwrap()
 }
 
 pub(crate) async fn consumer(client: &Client, stream: &str, name: &str, more: Value) {
@@ -362,17 +351,14 @@ pub(crate) async fn publish(client: &Client, subject: &str, count: usize) {
             acks.push(context.publish(subject.to_owned(), vec![b'x'; 1_000].into()).await.unwrap());
         }
         for ack in acks {
-            if let Err(mut e) = ack.await {
+            if let Err(e) = ack.await {
                 // Nobody answered: while a stream of a cluster is between two leaders, nobody listens for its subjects, and nothing is stored.
-                until!(format!("{subject} is stored"), {
-                    assert_eq!(e.kind(), PublishErrorKind::StreamNotFound, "{subject}: {e}");
-                    let again = context.publish(subject.to_owned(), vec![b'x'; 1_000].into()).await.unwrap();
-                    let stored = again.await;
-                    stored.is_ok() || {
-                        e = stored.unwrap_err();
-                        false
-                    }
+                assert_eq!(e.kind(), PublishErrorKind::StreamNotFound, "{subject}: {e}");
+                let send = || async { context.publish(subject.to_owned(), vec![b'x'; 1_000].into()).await?.await };
+                let stored = eventually!(async format!("a leader for {subject}"), send().await, |stored| {
+                    !stored.as_ref().is_err_and(|e| e.kind() == PublishErrorKind::StreamNotFound)
                 });
+                stored.unwrap();
             }
         }
     }
@@ -400,11 +386,22 @@ impl Reader {
 
     /// So many messages, each acknowledged, and the last of them confirmed, so that what follows sees it. Fewer if no more come.
     pub(crate) async fn take(&mut self, count: usize) -> Vec<u64> {
-        let begun = Instant::now();
+        self.receive(count, false).await
+    }
+
+    /// If `expiring`, stops at the server's status message that ends the pull.
+    async fn receive(&mut self, count: usize, expiring: bool) -> Vec<u64> {
+        // A pull that is lost in an election gets no status message.
+        let limit = if expiring { Duration::from_secs(15) } else { LIMIT };
         let (mut got, mut last) = (Vec::new(), None);
-        while got.len() < count && begun.elapsed() < PATIENCE {
-            let Ok(message) = tokio::time::timeout(PATIENCE, self.inbox.next()).await else { break };
-            let Some(reply) = message.unwrap().reply.filter(|reply| reply.starts_with("$JS.ACK")) else { continue };
+        while got.len() < count {
+            let Ok(message) = tokio::time::timeout(limit, self.inbox.next()).await else { break };
+            let Some(reply) = message.unwrap().reply.filter(|reply| reply.starts_with("$JS.ACK")) else {
+                if expiring {
+                    break;
+                }
+                continue;
+            };
             got.push(sequence(&reply));
             if let Some(before) = last.replace(reply) {
                 self.client.publish(before, "+ACK".into()).await.unwrap();
@@ -418,7 +415,7 @@ impl Reader {
 
     /// What comes next: a message, by the subject to acknowledge it on, or none where the servers say that there is none.
     pub(crate) async fn message(&mut self) -> Option<async_nats::Subject> {
-        let message = tokio::time::timeout(PATIENCE, self.inbox.next()).await.unwrap().unwrap();
+        let message = tokio::time::timeout(LIMIT, self.inbox.next()).await.unwrap().unwrap();
         message.reply.filter(|reply| reply.starts_with("$JS.ACK"))
     }
 
@@ -431,15 +428,8 @@ impl Reader {
 
 /// Acknowledges a message, again and again until that is confirmed: nobody may lead at this moment.
 pub(crate) async fn acknowledged(client: &Client, reply: async_nats::Subject) {
-    let begun = Instant::now();
-    while begun.elapsed() < PATIENCE {
-        let request = async_nats::Request::new().payload("+ACK".into()).timeout(Some(Duration::from_secs(5)));
-        if client.send_request(reply.clone(), request).await.is_ok() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("{reply} is not confirmed");
+    let request = || async_nats::Request::new().payload("+ACK".into()).timeout(Some(Duration::from_secs(5)));
+    eventually!(async reply, client.send_request(reply.clone(), request()).await.err(), |error| error.is_none());
 }
 
 /// The sequence in the stream that an acknowledgement's subject has.

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use trimtab_events::{Candidate, Scope, SubscriberCandidate};
 use trimtab_policy::Action;
 use trimtab_targets::{Inventory, Reads};
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 
 use super::ground::{
@@ -31,18 +32,15 @@ async fn ten_thousand_consumers_are_all_seen_while_others_come_and_go() {
     many(&ground, "T", stable.clone()).await;
     ground.publish("t.a", 3).await;
     let begun = Instant::now();
-    let mut log = ground.observe("T").await;
+    let log = ground.observe("T").await;
     println!("10,000 consumers in {:?}", begun.elapsed());
     let names = |log: &SubscriberCandidate| -> Vec<String> { log.subscribers.iter().map(|s| s.name.clone()).collect() };
     assert_eq!(names(&log), stable, "in order, each once");
     // Consumers are told of messages a moment after those are stored.
-    let told = |log: &SubscriberCandidate| {
-        stream_of(log).consumers.iter().all(|state| state.present().is_some_and(|state| state.pending == 3))
+    let lagging = |log: &SubscriberCandidate| {
+        stream_of(log).consumers.iter().filter(|state| state.present().is_none_or(|state| state.pending != 3)).count()
     };
-    while !told(&log) {
-        assert!(begun.elapsed() < Duration::from_secs(60), "some were not told");
-        log = ground.observe("T").await;
-    }
+    eventually!(async "no lagging consumers", lagging(&ground.observe("T").await), |count| *count == 0);
 
     // Before, between and behind them others come and go, so pages move in both directions while they are read.
     let stop = Arc::new(AtomicBool::new(false));

@@ -3,16 +3,18 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use async_nats::connection::State;
 use futures::future::FutureExt;
 use serde_json::{Value, json};
 use trimtab_events::Candidate;
 use trimtab_policy::Action;
 use trimtab_targets::jetstream::{JetStreamAct, Moment, Times};
 use trimtab_targets::{Act, Class, Inventory};
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::proxy::Proxy;
 
-use super::ground::{Ground, QUICK, Taken, account, at, client, inventory, permit};
+use super::ground::{Ground, QUICK, Taken, account, account_with, at, client, inventory, permit, wire};
 
 /// What a user may ask of the JetStream interface; each has an inbox of its own.
 fn user(name: &str, may: &[&str]) -> String {
@@ -52,6 +54,7 @@ pub(crate) async fn a_permission_that_is_missing_is_named_and_nothing_is_half_do
     let begun = Instant::now();
     let refused = blind.shards(&trimtab_events::Scope::default()).await.unwrap_err();
     assert!(refused.class() == Class::Refused && refused.to_string().contains("$js.api.stream.names"), "{refused}");
+    // 6 s is the product's request timeout. A refusal takes milliseconds.
     assert!(begun.elapsed() < Duration::from_secs(6), "a refusal is not waited for: {:?}", begun.elapsed());
 
     for (who, lacks, action) in [
@@ -105,13 +108,19 @@ pub(crate) async fn a_call_on_a_lost_connection_is_not_made_later() {
     let target = ground.rig.node_url(0).strip_prefix("nats://").unwrap().to_owned();
     let proxy = Arc::new(Mutex::new(Proxy::start(&target, || |_: &[u8]| {}).unwrap()));
     let url = format!("nats://{}", proxy.lock().unwrap().address());
-    let through = inventory(vec![account(&url, Some("$G"), None).await.unwrap()]);
+    let (dialed, connections) = std::sync::mpsc::channel();
+    let on_dial = move |connection: trimtab_bus::Connection| {
+        let _ = dialed.send(connection.client.clone());
+        wire(connection)
+    };
+    let through = inventory(vec![account_with(&url, Some("$G"), None, on_dial).await.unwrap()]);
     let cuts = proxy.clone();
     let short = Times { hold: Duration::from_secs(10), within: Duration::from_secs(9), ..QUICK };
-    let act = at(JetStreamAct::new(through, short), Moment::Looked, move || {
+    let act = at(JetStreamAct::new(through.clone(), short), Moment::Looked, move || {
         async move {
             cuts.lock().unwrap().cut();
-            tokio::time::sleep(Duration::from_millis(300)).await;
+            let client = connections.try_iter().last().unwrap();
+            eventually!(async "a disconnect", client.connection_state(), |state| *state != State::Connected);
         }
         .boxed()
     });
@@ -120,7 +129,8 @@ pub(crate) async fn a_call_on_a_lost_connection_is_not_made_later() {
     let lost = act.act(&decision, &seen, &Taken::default(), &permit()).await.unwrap_err();
     assert_eq!(lost.class(), Class::Transient, "{lost}");
     proxy.lock().unwrap().resume();
-    tokio::time::sleep(short.hold).await;
+    eventually!(async "a reconnect", through.observe("jetstream://$G/V").await.err(), |error| error.is_none());
+    eventually!(async "the hold expires", ground.info("V", "old").await, |info| info["paused"] != true);
     let info = ground.api("CONSUMER.INFO.V.old", Value::Null).await;
     assert_eq!((info["ack_floor"]["stream_seq"].as_u64(), info["paused"].as_bool().unwrap_or(false)), (Some(0), false));
     assert_eq!(ground.owed("V", "old", 100).await.len(), 100);

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use trimtab_bus::{BusOptions, JetStream, NatsOptions};
-use trimtab_tests::book::commands;
+use trimtab_tests::book::{Scenario, commands_for};
 use trimtab_tests::cache;
+use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::trimtab::{Ended, begin, binary, run};
 use trimtab_tests::typist::Typist;
 
-use super::ground::{Ground, PATIENCE};
+use super::ground::Ground;
 
 const RULES: &str = r#"
 [caps]
@@ -112,6 +113,7 @@ pub(crate) async fn an_abandoned_consumer_is_found_announced_moved_and_put_back(
         assert!(operator.verdicts(gone).is_empty(), "acted on after {scan} scans");
         // `billing` goes on, a message at a time.
         ground.drain("ORDERS", "billing", 1).await;
+        // Elapsed time is the input: the subscription must become stale.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
     }
     operator.run();
@@ -129,6 +131,7 @@ pub(crate) async fn an_abandoned_consumer_is_found_announced_moved_and_put_back(
     })
     .await
     .unwrap();
+    // Elapsed time is the input: the grace period must end.
     tokio::time::sleep(Duration::from_secs(3)).await;
 
     let bytes_before = ground.held("ORDERS").await.1;
@@ -170,7 +173,9 @@ pub(crate) async fn an_abandoned_consumer_is_found_announced_moved_and_put_back(
         .fill("nats://HOST:4222", &operator.from)
         .fill("ID", id)
         .env("PATH", &cache::path_with_nats_server().unwrap());
-    typist.types(&commands("docs/jetstream.md"));
+    for page in commands_for(Scenario::JetStream) {
+        typist.types(&page);
+    }
     let shown = run(folder.path(), &["audit", "show", gone]).exits(0).out;
 
     // N-03: the servers lose everything that they stored. What was done is in a record of our own.
@@ -210,15 +215,8 @@ pub(crate) async fn a_plan_that_is_applied_skips_what_changed_since() {
     let rules = format!("{AGE}{}", RULES.replace("grace = \"3s\"", "grace = \"0s\""));
     let operator = operator(&folder, &ground.rig, &rules);
     let file = folder.path().join("plan.json").display().to_string();
-    let begun = Instant::now();
-    loop {
-        let planned = run(folder.path(), &operator.place(&["plan", "--remember", "-o", &file])).exits(0);
-        if planned.out.contains("4 acts would free") {
-            break;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{planned:?}");
-        tokio::time::sleep(Duration::from_millis(700)).await;
-    }
+    let plan = || run(folder.path(), &operator.place(&["plan", "--remember", "-o", &file])).exits(0);
+    eventually!(async "a plan with 4 actions", plan(), |planned| planned.out.contains("4 acts would free"));
     // Without leave in so many words the same plan only reports.
     let told = folder.path().join("told.toml");
     std::fs::write(&told, rules.replace("allow_unguarded = true\n", "")).unwrap();
@@ -273,6 +271,7 @@ pub(crate) async fn our_own_streams_are_scanned_without_harm() {
         for _ in 0..4 {
             let ended = operator.run();
             assert!(ended.out.contains("nothing was to be done"), "{ended:?}");
+            // Elapsed time is the input: an unprotected consumer would become stale.
             tokio::time::sleep(Duration::from_millis(600)).await;
         }
         let explained = operator.explained();

@@ -137,7 +137,7 @@ fn faults() -> impl Strategy<Value = BTreeMap<u64, Fault>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(crate::proptest_config(64))]
 
     #[test]
     fn one_more_name_never_makes_a_candidate(ledgers in ledgers(), names in prop::collection::vec(name(), 0..30), more in name()) {

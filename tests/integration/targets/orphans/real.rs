@@ -10,7 +10,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 use trimtab_targets::bookkeeper::full_metadata;
 use trimtab_targets::pulsar::cursor_references;
-use trimtab_tests::book::commands;
+use trimtab_tests::book::{Scenario, commands_for};
+use trimtab_tests::eventually;
 use trimtab_tests::formats::{ledger_of, ledger_path};
 use trimtab_tests::http;
 use trimtab_tests::java::{JavaClient, Shift, word};
@@ -32,8 +33,6 @@ absent_topics = true
 "#;
 /// Longer than both, so that what was there before is old enough after.
 const RIPENS: Duration = Duration::from_millis(2100);
-/// How long to wait for what is bound to come.
-const PATIENCE: Duration = Duration::from_secs(180);
 const PACKAGE: &str = "attic/tools/reverse.jar";
 
 struct Ground {
@@ -105,26 +104,20 @@ impl Ground {
         topic.map(|topic| String::from_utf8(topic.clone()).unwrap())
     }
 
-    fn until(&mut self, what: &str, mut yes: impl FnMut(&mut Ground) -> bool) {
-        let begun = Instant::now();
-        while !yes(self) {
-            assert!(begun.elapsed() < PATIENCE, "not {what} within {} s", PATIENCE.as_secs());
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-
     /// Reads and acknowledges until so many different messages came, all that there are, however many tries that takes.
     fn drained(&mut self, topic: &str, sub: &str, count: usize) {
         let mut seen = BTreeSet::new();
-        self.until(&format!("all of {topic} read"), |g| {
-            let told = g.client.run(&format!("drain {topic} {sub} wait=500")).unwrap_or_default();
-            seen.extend(told.split_whitespace().map(str::to_owned));
-            seen.len() >= count
-        });
+        let mut drain = || {
+            let numbers = self.client.run(&format!("drain {topic} {sub}"));
+            seen.extend(numbers.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned));
+            (seen.len(), numbers.err())
+        };
+        eventually!(format!("{count} messages of {topic}"), drain(), |(received, _)| *received >= count);
     }
 
     /// Time passes in the metadata, too: where nobody writes anything, nothing grows old.
     fn ripen(&mut self) {
+        // Elapsed time is the input: `min_age` and `grace` must pass.
         std::thread::sleep(RIPENS);
         let cursor = format!("tick-{}", self.began.elapsed().as_millis());
         self.client.run(&format!("sub attic/torn/after {cursor}")).unwrap();
@@ -138,7 +131,7 @@ impl Ground {
     fn broker_dies(&mut self) {
         self.broker.record().bury(true);
         self.rig.kill9(Part::Broker).unwrap();
-        self.until("rid of the dead broker", |g| !g.client.run("ls /loadbalance/brokers").unwrap().contains(':'));
+        eventually!("no registered broker", self.client.run("ls /loadbalance/brokers").unwrap(), |all| all.is_empty());
         self.broker.record().bury(false);
         self.rig.start(Part::Broker).unwrap();
     }
@@ -174,7 +167,7 @@ fn torn(mess: Mess) -> (Ground, i64, BTreeSet<i64>) {
     let before = ground.ledgers();
     ground.broker.record().hold(Op::SetData, &format!("/managed-ledgers/{topic}"));
     ground.client.run("bg x produce attic/torn/made 12 100 from=5").unwrap();
-    ground.until("held back", |g| g.broker.record().holds());
+    eventually!("the proxy holds the ledger list update", ground.broker.record().holds(), |held| *held);
     ground.broker_dies();
     let new: Vec<i64> = ground.ledgers().difference(&before).copied().collect();
     // Whoever came after it has made another one, and listed it.
@@ -189,21 +182,17 @@ fn torn(mess: Mess) -> (Ground, i64, BTreeSet<i64>) {
     ground.step("a broker died after it made a ledger");
 
     // It dies after it took read ledgers off the list, and before it deletes them.
-    ground.until("read", |g| {
-        let read = g.client.run("drain attic/torn/cut s wait=500").is_ok();
-        let stats = g.rig.rest("GET", "persistent/attic/torn/cut/stats", None).and_then(|reply| reply.ok()?.json());
-        read && stats.is_ok_and(|stats| stats["subscriptions"]["s"]["msgBacklog"] == 0)
-    });
+    ground.drained("attic/torn/cut", "s", 25);
+    let stats = || serde_json::from_str::<Value>(&ground.rest("GET", "persistent/attic/torn/cut/stats", None)).unwrap();
+    eventually!("an empty backlog", stats(), |stats| stats["subscriptions"]["s"]["msgBacklog"] == 0);
     let listed = ground.listed("attic/torn/persistent/cut");
     ground.broker.record().hold(Op::Delete, &ledger_path(listed[0]));
     let free = r#"{"retentionTimeInMinutes":0,"retentionSizeInMB":0}"#;
     ground.rest("POST", "namespaces/attic/torn/retention", Some(free));
     let trim = format!("{}/admin/v2/persistent/attic/torn/cut/trim", ground.rig.web());
-    ground.until("held back", |g| {
-        // The broker hears of the policy in its own time; the call that meets it has no answer.
-        let _ = http::once("POST", &trim, None, None, Duration::from_secs(1));
-        g.broker.record().holds()
-    });
+    // The broker applies the policy asynchronously. The trim that the proxy holds gets no reply.
+    let request = || http::once("POST", &trim, None, None, Duration::from_secs(1));
+    let _ = eventually!("the proxy holds the ledger deletion", request(), |_| ground.broker.record().holds());
     let left = ground.listed("attic/torn/persistent/cut");
     let cut: BTreeSet<i64> = listed.iter().copied().filter(|id| !left.contains(id)).collect();
     ground.broker_dies();
@@ -229,11 +218,8 @@ fn exactly_the_orphans_go_and_every_owner_goes_on() {
     eprintln!("{:6.1} s  the mess", began.elapsed().as_secs_f64());
     let (mut ground, made, cut) = torn(mess);
 
-    ground.until("delayed messages in buckets", |g| {
-        let cursor = g.value("/managed-ledgers/attic/delayed/persistent/t/s").unwrap();
-        let there = !cursor_references(&cursor).unwrap().buckets.is_empty();
-        there || g.client.run("peek attic/delayed/t s").is_err()
-    });
+    let cursor = ground.value("/managed-ledgers/attic/delayed/persistent/t/s").unwrap();
+    assert!(!cursor_references(&cursor).unwrap().buckets.is_empty());
     ground.step("delayed messages in buckets");
     // The ceiling: ids above the highest that is named may be in creation.
     ground.owners.run("produce attic/torn/after 0 1").unwrap();
@@ -288,7 +274,9 @@ fn exactly_the_orphans_go_and_every_owner_goes_on() {
 
     let typist = Typist::new(ground.state.path()).config(CONFIG).allow(&[4]).one_at_a_time();
     let mut typist = typist.fill("zk://zk1:2181", &ground.from()).fill("ID", &decision);
-    typist.types(&commands("docs/orphans.md"));
+    for page in commands_for(Scenario::Orphans) {
+        typist.types(&page);
+    }
     ground.step("what the documentation says was typed");
 }
 
@@ -296,10 +284,8 @@ fn exactly_the_orphans_go_and_every_owner_goes_on() {
 fn collect(ground: &mut Ground) {
     let url = format!("{}/api/v1/bookie/gc", ground.rig.bookie_http());
     http::request("PUT", &url, None, Some("{}")).unwrap().ok().unwrap();
-    ground.until("collected", |_| {
-        let state = http::request("GET", &url, None, None).unwrap().ok().unwrap();
-        state.json().unwrap()["is_in_force_gc"] == "false"
-    });
+    let state = || http::request("GET", &url, None, None).unwrap().ok().unwrap().json().unwrap();
+    eventually!("garbage collection ends", state(), |state| state["is_in_force_gc"] == "false");
 }
 
 /// A plan for one owner's ledger is applied and taken back while the bookies have not collected it. The decision.
@@ -349,13 +335,13 @@ fn a_snapshot_says_the_same(ground: &mut Ground, nobodys: &BTreeSet<i64>) {
         Some(ids)
     };
     // The broker is alive: what it makes in between is in one of them only, or keeps one from being complete.
-    ground.until("the same", |g| {
+    let both = |g: &Ground| {
         g.proxy.record().clear();
         let _ = g.trimtab(&["snapshot", "--kind", "orphan", "--from", &from, "-o", file]).exits(0);
         assert_eq!(g.proxy.record().writes().len(), 0);
-        let (live, snapshot) = (planned(g, ["--from", &from]), planned(g, ["--snapshot", file]));
-        live.is_some() && live == snapshot
-    });
+        (planned(g, ["--from", &from]), planned(g, ["--snapshot", file]))
+    };
+    eventually!("equal plans", both(ground), |(live, snapshot)| live.is_some() && live == snapshot);
     ground.step("a snapshot says the same");
 }
 

@@ -1,9 +1,10 @@
 //! Scanner, decider, executor and audit as processes of their own over NATS: orphans go the same way.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
+use trimtab_tests::eventually;
 use trimtab_tests::formats::ledger_of;
 use trimtab_tests::mess::Mess;
 use trimtab_tests::nats::NatsRig;
@@ -41,21 +42,16 @@ fn roles_over_nats_delete_exactly_the_orphans() {
 
     let looked = scan();
     assert_eq!(looked["proposed"]["acts"], 0, "one scan is not enough: {looked}");
-    // Longer than what has to pass between two sightings.
+    // Elapsed time is the input: the grace period must end.
     std::thread::sleep(Duration::from_millis(2100));
     let found = scan();
     let orphans: BTreeSet<String> = mess.ledgers.orphans.iter().map(|id| format!("ledger/{id}")).collect();
     assert_eq!(found["proposed"]["acts"], orphans.len(), "{found}");
-    let begun = Instant::now();
-    let acted = loop {
+    let outcomes = || -> Vec<Value> {
         let listed = run(&crew.folder((Role::Audit, "one")), &["audit", "list", "--output", "json"]).exits(0);
-        let acted: Vec<Value> = listed.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-        if acted.len() >= orphans.len() {
-            break acted;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(180), "{} outcomes", acted.len());
-        std::thread::sleep(Duration::from_millis(200));
+        listed.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     };
+    let acted = eventually!("an outcome for each orphan", outcomes(), |acted| acted.len() >= orphans.len());
     assert!(acted.iter().all(|act| act["status"] == "done"), "{acted:#?}");
     let subjects: BTreeSet<String> = acted.iter().map(|act| act["subject"].as_str().unwrap().to_owned()).collect();
     assert_eq!(subjects, orphans);

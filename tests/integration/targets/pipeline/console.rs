@@ -1,9 +1,9 @@
 //! A plan that is approved on the console's page: exactly what was left in it is carried out, and the record says who let it.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use trimtab_tests::eventually;
 use trimtab_tests::ports::Port;
 use trimtab_tests::trimtab::start;
 
@@ -16,14 +16,11 @@ pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &st
     // Fails only where somebody did it before.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::blocking::Client::builder().redirect(reqwest::redirect::Policy::none()).build().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(90);
     let get =
         |path: &str| client.get(format!("{base}{path}")).send().and_then(|answer| answer.error_for_status()?.text());
     let json = |path: &str| -> Value { serde_json::from_str(&get(path).unwrap()).unwrap() };
-    while get("/api/v1/plan").is_err() {
-        assert!(Instant::now() < deadline && console.runs(), "there is no plan");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    eventually!("a plan", get("/api/v1/plan").err(), |error| error.is_none() || !console.runs());
+    assert!(console.runs(), "{}", console.tail());
     let field = |page: &str, name: &str| -> String {
         let after =
             page.split(&format!("name=\"{name}\" value=\"")).nth(1).unwrap_or_else(|| panic!("no {name}: {page}"));
@@ -55,11 +52,9 @@ pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &st
     let page = get("/plan/approve").unwrap();
     assert!(page.contains("by 1 act"), "{page}");
     post("/plan/approve", &["form", "plan", "digest"].map(|name| format!("{name}={}", field(&page, name))));
-    while json("/api/v1/acts")["acts"].as_array().unwrap().iter().all(|act| act["status"] != "done") {
-        assert!(Instant::now() < deadline, "{}", get("/api/v1/acts").unwrap());
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    let acts = json("/api/v1/acts");
+    let acts = eventually!("a completed action", json("/api/v1/acts"), |acts| {
+        acts["acts"].as_array().unwrap().iter().any(|act| act["status"] == "done")
+    });
     assert_eq!(acts["acts"].as_array().unwrap().len(), 1, "{acts}");
     let encoded: String = subject.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let story = json(&format!("/api/v1/stories?about={encoded}"));

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use trimtab_tests::dice::Dice;
+use trimtab_tests::eventually;
 use trimtab_tests::mess::{Fate, Mess};
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::roles::{Crew, Name, Role, Settings};
-use trimtab_tests::trimtab::run;
+use trimtab_tests::trimtab::{SHORT_TIMERS, run};
 
 use super::{Lists, lists, lost, topic_policies};
 
@@ -31,7 +32,8 @@ fn wrong(before: &Lists, after: &Lists) -> (Vec<String>, Vec<String>) {
     (too_much, too_little)
 }
 
-const ENOUGH: Duration = Duration::from_secs(200);
+/// Covers the lease expiries and redeliveries that follow a kill.
+const ENOUGH: Duration = Duration::from_secs(300);
 
 const SCANNERS: [Name; 3] = [(Role::Scanner, "a"), (Role::Scanner, "b"), (Role::Scanner, "c")];
 const DECIDERS: [Name; 2] = [(Role::Decider, "a"), (Role::Decider, "b")];
@@ -50,7 +52,8 @@ fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
     let policies = topic_policies(state);
     let url = nats.url();
     let from = format!("zk://{}", mess.rig.zk());
-    let settings = Settings { nats: url.clone(), from, policies: Some(policies), ..Settings::default() };
+    let settings =
+        Settings { nats: url.clone(), from, policies: Some(policies), env: SHORT_TIMERS, ..Settings::default() };
     let mut crew = Crew::new(state, settings);
     for worker in [&[AUDIT], &DECIDERS[..], &EXECUTORS, &SCANNERS].concat() {
         crew.start(worker);
@@ -67,14 +70,8 @@ fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
         answer.map_or(Value::Null, |answer| serde_json::from_slice(&answer.payload).unwrap())
     };
     let begun = Instant::now();
-    let id = loop {
-        // Nobody answers before a scanner is there.
-        if let Some(id) = ask("")["scan"].as_str() {
-            break id.to_owned();
-        }
-        assert!(begun.elapsed() < Duration::from_secs(20));
-        std::thread::sleep(Duration::from_millis(100));
-    };
+    let reply = eventually!("a scanner replies", ask(""), |reply| reply["scan"].is_string());
+    let id = reply["scan"].as_str().unwrap().to_owned();
     assert!(ask("{\"namspace\":1}")["error"].as_str().is_some_and(|why| why.contains("namspace")));
     assert!(ask("{\"namespace\":\"attic\"}")["error"].as_str().is_some_and(|why| why.contains("tenant/namespace")));
 
@@ -84,15 +81,26 @@ fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
         crew.worker(worker).kill9().unwrap();
     }
     // Then executors, again and again while they act; the audit once.
-    while crew.acts("intent", &EXECUTORS).is_empty() {
-        let tails = EXECUTORS.map(|executor| crew.log(executor)).join("\n");
-        assert!(begun.elapsed() < Duration::from_secs(120), "nothing begins; {tails}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    // The first victim is frozen while its audit log is read, so that this kill interrupts an action.
+    let mut candidates = EXECUTORS.into_iter().cycle();
+    let mut freeze_if_busy = |executor| {
+        crew.worker(executor).freeze().unwrap();
+        let open = crew.open(&[executor]);
+        if open.is_empty() {
+            crew.worker(executor).thaw().unwrap();
+        }
+        (executor, open, crew.worker(executor).tail())
+    };
+    let (busy, ..) = eventually!(
+        "an action in flight",
+        freeze_if_busy(candidates.next().unwrap()),
+        |(_, open, _)| !open.is_empty(),
+        within = ENOUGH
+    );
     let mut interrupted = 0;
     for round in 0..8 {
         dice.sleep_from(0, 600);
-        let executor = EXECUTORS[dice.below(3) as usize];
+        let executor = if round == 0 { busy } else { EXECUTORS[dice.below(3) as usize] };
         crew.worker(executor).kill9().unwrap();
         interrupted += crew.open(&[executor]).len();
         if round == 3 {
@@ -100,11 +108,11 @@ fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
             crew.start(AUDIT);
         }
         crew.start(executor);
-        // Until somebody acts again, or nothing is left: kills before that would reach nothing.
+        // Paces the kills: the next one follows a new action, or 3 s if no work is left.
         let (known, waited) = (crew.acts("intent", &EXECUTORS).len(), Instant::now());
-        while crew.acts("intent", &EXECUTORS).len() == known && waited.elapsed() < Duration::from_secs(3) {
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        eventually!("the next kill", crew.acts("intent", &EXECUTORS).len(), |count| {
+            *count > known || waited.elapsed() > Duration::from_secs(3)
+        });
     }
     eprintln!("{interrupted} acts were under way when their executor was killed");
     assert!(interrupted > 0, "no kill met an act: nothing was tried");
@@ -122,24 +130,21 @@ fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
 
     // What was interrupted is found again by a later scan; in the end exactly what was due is gone.
     let mut asked = Instant::now();
-    loop {
+    let mut still_due = || {
         let (too_much, too_little) = wrong(&before, &lists(&mut client));
         assert!(too_much.is_empty(), "{}", too_much.join("\n"));
-        if too_little.is_empty() {
-            break;
-        }
-        assert!(begun.elapsed() < ENOUGH, "{}\n{}", too_little.join("\n"), crew.log(EXECUTORS[2]));
-        if asked.elapsed() > Duration::from_secs(20) {
+        if !too_little.is_empty() && asked.elapsed() > Duration::from_secs(20) {
             asked = Instant::now();
             crew.scan();
         }
-        std::thread::sleep(Duration::from_secs(2));
-    }
+        (too_little, crew.worker(EXECUTORS[2]).tail())
+    };
+    eventually!("all due ledgers are freed", still_due(), |(topics, _)| topics.is_empty(), within = ENOUGH);
 
     // Who was killed knows what it had begun, and says what came of it. Each intent has one outcome, in its executor's record and in the one of
     // the audit; nobody began an act twice. (What a killed one had in hand was given to another, who looked again.)
     away.iter().for_each(|executor| crew.start(*executor));
-    loop {
+    let missing = || {
         EXECUTORS.iter().for_each(|executor| crew.begun_once(&[*executor]));
         let told: BTreeSet<String> = crew.acts("outcome", &[AUDIT]).into_iter().map(|(key, _)| key).collect();
         let scans: BTreeSet<String> = crew
@@ -153,13 +158,9 @@ fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
         let open = open.map(|key| format!("no outcome of {key}"));
         let untold = intents.filter(|key| !told.contains(key)).map(|key| format!("the audit lacks {key}"));
         let unknown = [&id, &second].into_iter().filter(|id| !scans.contains(*id)).map(|id| format!("no scan {id}"));
-        let missing: Vec<String> = open.chain(untold).chain(unknown).collect();
-        if missing.is_empty() {
-            break;
-        }
-        assert!(begun.elapsed() < ENOUGH, "{missing:#?}");
-        std::thread::sleep(Duration::from_secs(1));
-    }
+        open.chain(untold).chain(unknown).collect::<Vec<String>>()
+    };
+    eventually!("complete audit logs", missing(), |missing| missing.is_empty(), within = ENOUGH);
     crew.freed_once(&EXECUTORS);
     for worker in [&[AUDIT], &EXECUTORS[..]].concat() {
         assert!(crew.worker(worker).stop().unwrap().success());

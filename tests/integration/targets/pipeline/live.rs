@@ -1,12 +1,12 @@
 //! A real Pulsar: plans that are no longer true, snapshots of it, and what can be asked for over HTTP.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use trimtab_targets::pulsar::managed_ledger_info;
-use trimtab_tests::book::{commands, quickstart};
+use trimtab_tests::book::{Scenario, commands_for, quickstart};
 use trimtab_tests::cache::path_with_nats_server;
+use trimtab_tests::eventually;
 use trimtab_tests::formats::Proto;
 use trimtab_tests::http::request;
 use trimtab_tests::java::JavaClient;
@@ -42,10 +42,7 @@ fn cursor_before(ledger: i64) -> Vec<u8> {
 
 /// what was reviewed is what is carried out. One topic changed since: it is left out, and told with the difference. One
 /// that is due and not in the plan stays.
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all() {
-    let mess = Mess::start().unwrap();
+pub(super) fn a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all(mess: &Mess) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let mut client = mess.rig.client().unwrap();
@@ -210,12 +207,14 @@ fn what_the_documentation_says_can_be_typed(from: &str, admin: &str) {
     // Nothing is traced here; the id of a decision is looked for in the same way.
     let act: Value = serde_json::from_str(listed.out.lines().next().unwrap()).unwrap();
     let id = act["decision"].as_str().unwrap();
-    typist().fill("383423f2b0649fb61371cf3d63d32a50", id).types(&commands("docs/operating.md"));
     let bundled = concat!(env!("CARGO_MANIFEST_DIR"), "/data/");
-    typist().fill("tests/data/", bundled).env("PATH", &path_with_nats_server().unwrap()).types(&commands("README.md"));
-    typist().one_at_a_time().types(&commands("docs/console.md"));
-    typist().types(&commands("docs/subscribers.md"));
-    typist().types(&commands("docs/runbook.md"));
+    for page in commands_for(Scenario::Pulsar) {
+        let typist = typist().fill("383423f2b0649fb61371cf3d63d32a50", id).fill("tests/data/", bundled);
+        typist.env("PATH", &path_with_nats_server().unwrap()).types(&page);
+    }
+    for page in commands_for(Scenario::Console) {
+        typist().one_at_a_time().types(&page);
+    }
 }
 
 #[test]
@@ -250,20 +249,18 @@ fn what_can_be_asked_for_over_http() {
     let mut process = start("serving", state, &args, &[]).unwrap();
     let url = |path: &str| format!("http://{address}{path}");
     let get = |path: &str| request("GET", &url(path), None, None);
-    process.wait_until(Duration::from_secs(30), || get("/livez").is_ok_and(|reply| reply.status == 200)).unwrap();
+    for path in ["/livez", "/readyz"] {
+        eventually!(path, (get(path), process.tail()), |(reply, _)| reply.as_ref().is_ok_and(|r| r.status == 200))
+            .0
+            .unwrap();
+    }
     let post = |path: &str, token: Option<&str>, body: &Value| {
         request("POST", &url(path), token, Some(&body.to_string())).unwrap()
     };
     let scanned = |id: &str| {
-        let begun = Instant::now();
-        loop {
-            let shown = run(state, &["audit", "show", id, "--output", "json"]);
-            if shown.code == 0 {
-                return serde_json::from_str::<Value>(shown.out.lines().next().unwrap()).unwrap()["body"].clone();
-            }
-            assert!(begun.elapsed() < Duration::from_secs(40), "{id} is not recorded: {shown:?}");
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        let show = || run(state, &["audit", "show", id, "--output", "json"]);
+        let shown = eventually!(format!("scan {id} is recorded"), show(), |shown| shown.code == 0);
+        serde_json::from_str::<Value>(shown.out.lines().next().unwrap()).unwrap()["body"].clone()
     };
 
     let ready = get("/readyz?verbose").unwrap();
@@ -300,15 +297,9 @@ fn what_can_be_asked_for_over_http() {
     let id = reply.json().unwrap()["scan"].as_str().unwrap().to_owned();
     let report = scanned(&id);
     assert_eq!((report["scope"]["topic"].as_str(), report["topics"].as_u64()), (Some(topic), Some(1)), "{report}");
-    let begun = Instant::now();
-    let outcome = loop {
-        let shown = run(state, &["audit", "list", "--subject", topic, "--output", "json"]).exits(0);
-        if let Some(line) = shown.out.lines().find(|line| line.contains("\"done\"")) {
-            break serde_json::from_str::<Value>(line).unwrap();
-        }
-        assert!(begun.elapsed() < Duration::from_secs(40), "{shown:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    };
+    let list = || run(state, &["audit", "list", "--subject", topic, "--output", "json"]).exits(0).out;
+    let listed = eventually!("a completed trim", list(), |listed| listed.contains("\"done\""));
+    let outcome: Value = serde_json::from_str(listed.lines().find(|line| line.contains("\"done\"")).unwrap()).unwrap();
     assert_eq!(outcome["scan"].as_str(), Some(id.as_str()));
     let after = ids(&mut client, topic);
     assert!(!after.contains(&before[0]), "{before:?} -> {after:?}");
@@ -388,12 +379,13 @@ fn follows(mess: &Mess, client: &mut JavaClient) {
         let lines = record.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         lines.filter(|line| line["kind"] == "scan").map(|line| line["body"].clone()).collect::<Vec<_>>()
     };
-    process.wait_until(Duration::from_secs(60), || !scans().is_empty()).unwrap();
+    eventually!("the first scan", (scans(), process.tail()), |(scans, _)| !scans.is_empty());
     assert_eq!(scans()[0]["proposed"]["acts"], 0, "{:?}", scans());
     // Its first ledger gets past the seven days of its namespace in five seconds.
     let due_ms = now_ms() + 5_000;
     write(client, due_ms - 7 * 86_400_000);
-    process.wait_until(Duration::from_secs(90), || !ids(client, topic).contains(&list[0].id)).unwrap();
+    eventually!("the first ledger is freed", (ids(client, topic), process.tail()), |(ids, _)| !ids
+        .contains(&list[0].id));
     assert!(now_ms() > due_ms);
     assert!(ids(client, topic).contains(&list[1].id));
     let all = scans().iter().filter(|report| report["scope"] == json!({})).count();

@@ -7,13 +7,17 @@ mod protections;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use trimtab::clock::Clock;
+use trimtab::journal::{Entry, Journal, RecordKind};
+use trimtab_tests::eventually;
 use trimtab_tests::jaeger::{Jaeger, Told};
 use trimtab_tests::java::JavaClient;
 use trimtab_tests::mess::{Fate, Mess};
+use trimtab_tests::pulsar::{PulsarRig, SUPERUSER};
 use trimtab_tests::roles::{Crew, Role, Settings};
+use trimtab_tests::together::side_by_side;
 use trimtab_tests::trimtab::run;
 use trimtab_tests::zk_proxy::ZkProxy;
 
@@ -65,9 +69,10 @@ fn as_fated(before: &Lists, after: &Lists) -> BTreeSet<i64> {
     all
 }
 
-fn exists_in_bookkeeper(client: &mut JavaClient, id: i64) -> bool {
+/// The ZooKeeper stat of a ledger's node, or `none`.
+fn ledger_stat(client: &mut JavaClient, id: i64) -> String {
     let digits = format!("{id:010}");
-    client.run(&format!("stat /ledgers/{}/{}/L{}", &digits[..2], &digits[2..6], &digits[6..])).unwrap() != "none"
+    client.run(&format!("stat /ledgers/{}/{}/L{}", &digits[..2], &digits[2..6], &digits[6..])).unwrap()
 }
 
 fn audit(state: &Path) -> Vec<Value> {
@@ -114,7 +119,7 @@ fn a_run_in_one_process_frees_exactly_what_is_due() {
     let after = lists(&mut client);
     let gone = as_fated(&before, &after);
     for id in &gone {
-        assert!(!exists_in_bookkeeper(&mut client, *id), "ledger {id} is still in BookKeeper");
+        eventually!(format!("ledger {id} is deleted"), ledger_stat(&mut client, *id), |stat| stat == "none");
     }
     // Our own writes to the metadata store: none, ever.
     assert!(proxy.record().writes().is_empty(), "{:?}", proxy.record().writes());
@@ -131,15 +136,8 @@ fn a_run_in_one_process_frees_exactly_what_is_due() {
     let _ = run(state, &["audit", "verify"]).exits(0);
 
     // Everything that was visited is closed again.
-    let open = |name: &str| {
-        let loaded = mess.rig.rest("GET", "broker-stats/topics", None).unwrap().ok().unwrap();
-        loaded.body.contains(name)
-    };
-    let deadline = Instant::now() + Duration::from_secs(90);
-    while open("persistent://attic/week/caught-up") {
-        assert!(Instant::now() < deadline, "the topic is still loaded");
-        std::thread::sleep(Duration::from_secs(1));
-    }
+    let loaded = || mess.rig.rest("GET", "broker-stats/topics", None).unwrap().ok().unwrap().body;
+    eventually!(format!("{approved} is unloaded"), loaded(), |topics| !topics.contains(approved));
 
     // A second run finds nothing more to free, apart from what the first visit started the clock of.
     let again = run(state, &[&args[..], &["--max-share", "1"]].concat()).exits(0);
@@ -169,14 +167,8 @@ fn roles_over_nats_free_exactly_what_is_due_and_leave_one_trace_for_each_topic()
 
     let asked = run(state, &["scan", "--wait", "--nats", &url]).exits(0);
     let acts = asked.json()["proposed"]["acts"].as_u64().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(120);
     let audit_state = crew.folder((Role::Audit, "one"));
-    let mut acted = Vec::new();
-    while (acted.len() as u64) < acts {
-        assert!(Instant::now() < deadline, "{} of {acts} outcomes after two minutes", acted.len());
-        std::thread::sleep(Duration::from_secs(1));
-        acted = audit(&audit_state);
-    }
+    let acted = eventually!(format!("{acts} outcomes"), audit(&audit_state), |acted| acted.len() as u64 >= acts);
     let after = lists(&mut client);
     as_fated(&before, &after);
     assert!(acted.iter().all(|a| a["status"] == "done"), "{acted:#?}");
@@ -204,7 +196,8 @@ fn roles_over_nats_free_exactly_what_is_due_and_leave_one_trace_for_each_topic()
 /// Finds an act in Jaeger by the decision's id in the record: one trace, that of the record, from the sighting to the broker's answer.
 fn one_trace_tells_of(act: &Value, jaeger: &Jaeger) {
     let text = |key: &str| act[key].as_str().unwrap();
-    let found = jaeger.find("trimtab", "trimtab.decision", text("decision")).unwrap();
+    let find = || jaeger.find("trimtab", "trimtab.decision", text("decision")).unwrap();
+    let found = eventually!("the trace is indexed", find(), |found| !found.is_empty());
     assert_eq!(found, [text("trace_id")], "{act}");
     let spans = jaeger.trace(&found[0]).unwrap();
     let tag = |span: &Told, key: &str| {
@@ -235,10 +228,9 @@ fn one_trace_tells_of(act: &Value, jaeger: &Jaeger) {
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
 fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
-    use trimtab_tests::pulsar::{PulsarRig, SUPERUSER};
     // Brokers trim what they have loaded by themselves, so they must not come by meanwhile.
     let seldom = ("retentionCheckIntervalInSeconds", "3600");
-    let rig = PulsarRig::builder().two_brokers().tokens().tls().setting(seldom.0, seldom.1).start().unwrap();
+    let mut rig = PulsarRig::builder().two_brokers().tokens().tls().setting(seldom.0, seldom.1).start().unwrap();
     let tenant = Some(r#"{"allowedClusters":["rig"]}"#);
     rig.rest("PUT", "tenants/acme", tenant).unwrap().ok().unwrap();
     rig.rest("PUT", "namespaces/acme/n", None).unwrap().ok().unwrap();
@@ -256,23 +248,17 @@ fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
         path.display().to_string()
     };
     let (from, ca, url) = (format!("zk://{}", rig.zk()), rig.ca().display().to_string(), rig.web_tls());
+    let policies = state.join("policies.json").display().to_string();
+    std::fs::write(&policies, "{}").unwrap();
     let run_as = |role: &str| {
         let token = token(role);
         let args = ["run", "--apply", "--from", &from, "--namespace", "acme/n", "--max-share", "1", "--admin", &url];
-        run(state, &[&args[..], &["--ca-file", &ca, "--token-file", &token]].concat())
+        run(state, &[&args[..], &["--ca-file", &ca, "--token-file", &token, "--topic-policies", &policies]].concat())
     };
-    // A bundle that somebody's look-up gives to a broker is loaded again, whole, and then left to that broker: so more than once.
-    let until = |role: &str, says: &str, code: i32| {
-        for _ in 0..8 {
-            rig.rest("PUT", "namespaces/acme/n/unload", None).unwrap().ok().unwrap();
-            std::thread::sleep(Duration::from_millis(500));
-            let ended = run_as(role);
-            if ended.out.contains(says) && ended.code == code {
-                return ended;
-            }
-        }
-        panic!("no run as {role} came to say {says:?} and end with {code}");
-    };
+    // Unloading the whole namespace would make the brokers' own clients reconnect and preload the topics.
+    for topic in &topics {
+        rig.rest("PUT", &format!("persistent/{topic}/unload"), None).unwrap().ok().unwrap();
+    }
     // Before anything is scanned it can be told what will go wrong.
     let doctor = |role: &str, more: &[&str]| {
         let token = token(role);
@@ -294,23 +280,34 @@ fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
     let says = "defaultRetentionTimeInMinutes is \"0\" there, and pulsar.default_retention_minutes is \"10080\" here";
     assert!(differs.out.contains(says), "{differs:?}");
     // A role without rights frees nothing, and is told what it lacks.
-    let refused = until("nobody", "check the token", 1);
+    let refused = run_as("nobody").exits(1);
+    assert!(refused.out.contains("check the token"), "{refused:?}");
     assert!(refused.out.contains("; 0 ledgers are gone"), "{refused:?}");
-    let ran = until(SUPERUSER, " done; ", 0);
+    let ran = run_as(SUPERUSER).exits(0);
+    assert!(ran.out.contains(" done; "), "{ran:?}");
     assert!(!ran.out.contains("; 0 ledgers are gone"), "{ran:?}");
     let secret = rig.token(SUPERUSER).unwrap();
     assert!(!ran.err.contains(&secret) && !ran.out.contains(&secret));
     for entry in std::fs::read_dir(state.join("audit")).unwrap() {
         assert!(!std::fs::read_to_string(entry.unwrap().path()).unwrap().contains(&secret));
     }
+    drop(client);
+    crate::rig_smoke::two_brokers_ask_for_tokens_and_speak_tls(&mut rig);
 }
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn an_act_that_was_cut_off_is_judged_and_its_topic_closed() {
-    use trimtab::clock::Clock;
-    use trimtab::journal::{Entry, Journal, RecordKind};
-    let mess = Mess::start().unwrap();
+fn plans_in_separate_namespaces() {
+    // The broker must not trim loaded topics on its own.
+    let mess = &Mess::start_with(PulsarRig::builder().setting("retentionCheckIntervalInSeconds", "3600")).unwrap();
+    side_by_side(vec![
+        ("reviewed plan".into(), Box::new(|| live::a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all(mess))),
+        ("interrupted action".into(), Box::new(|| an_act_that_was_cut_off_is_judged_and_its_topic_closed(mess))),
+    ]);
+    brokers_that_are_asked_give_the_same_plan_and_keep_what_asking_made_them_load(mess);
+}
+
+fn an_act_that_was_cut_off_is_judged_and_its_topic_closed(mess: &Mess) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let from = format!("zk://{}", mess.rig.zk());
@@ -353,12 +350,7 @@ fn an_act_that_was_cut_off_is_judged_and_its_topic_closed() {
     assert!(!loaded().contains("loaded:"), "{}", loaded());
 }
 
-#[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn brokers_that_are_asked_give_the_same_plan_and_keep_what_asking_made_them_load() {
-    use trimtab_tests::pulsar::PulsarRig;
-    // What they have loaded they would trim by themselves, and this is about what is planned.
-    let mess = Mess::start_with(PulsarRig::builder().setting("retentionCheckIntervalInSeconds", "3600")).unwrap();
+fn brokers_that_are_asked_give_the_same_plan_and_keep_what_asking_made_them_load(mess: &Mess) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let (from, url, policies) = (format!("zk://{}", mess.rig.zk()), mess.rig.web(), topic_policies(state));

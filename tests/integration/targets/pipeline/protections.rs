@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use trimtab_tests::eventually;
 use trimtab_tests::java::{JavaClient, Shift};
 use trimtab_tests::pulsar::{CLUSTER, Part, PulsarRig};
-use trimtab_tests::roles::until;
 use trimtab_tests::trimtab::run;
 
 const MESSAGES: i64 = 35;
@@ -162,11 +162,13 @@ fn check_apply(transactions: bool) {
         kept_topics().flat_map(partitions).map(|name| (node_versions(&mut client, &name), name)).collect();
 
     let early = protect(&PROTECTED_BEFORE_PLAN);
-    let mut items = Vec::new();
-    until("every due topic is planned", || {
+    let plan = || -> Vec<Value> {
         let mut plan = trimtab(&["plan", "--remember", "-o", &plan_file]).exits(0).json();
-        items = serde_json::from_value(plan["items"].take()).unwrap();
-        select(&items, |item| item["decision"].is_object()).is_superset(&due)
+        serde_json::from_value(plan["items"].take()).unwrap()
+    };
+    let expected = due.iter().cloned().chain(PROTECTED_AFTER_PLAN.iter().flat_map(|(t, _)| partitions(t))).collect();
+    let items = eventually!("every due topic is planned", plan(), |items| {
+        select(items, |item| item["decision"].is_object()).is_superset(&expected)
     });
     let listed = select(&items, |item| item["verdict"] == "keep" && item["reasons"][0]["rule"] == "protected");
     assert!(listed.is_superset(&early), "{listed:?}");
@@ -178,7 +180,8 @@ fn check_apply(transactions: bool) {
     assert_eq!(select(&outcomes, |outcome| outcome["status"] == "skipped"), late, "{applied:?}");
 
     for (name, ledger) in oldest {
-        until(&format!("ledger {ledger} of {name} is deleted"), || !super::exists_in_bookkeeper(&mut client, ledger));
+        let what = format!("ledger {ledger} of {name} is deleted");
+        eventually!(what, super::ledger_stat(&mut client, ledger), |stat| stat == "none");
     }
     for (versions, name) in kept {
         assert_eq!(node_versions(&mut client, &name), versions, "{name}");

@@ -17,11 +17,15 @@ use trimtab::workers::{RecoveryParts, RecoveryWorker};
 use trimtab_bus::{Bus, BusOptions, InProcess, Role};
 use trimtab_events::{Body, Event, RecoveryReport, RecoverySegment, RecoveryWork, SegmentFound, SideFile, Trace};
 use trimtab_recovery::{Control, Options, Outcome, RunReport, SegmentReport, Stop, recover_with};
+use trimtab_tests::eventually;
 
 use super::support;
 
-use support::{Batch, FIXTURE_NOW, differences, fixture, large_log_dir, log_dir, options, run_well};
-use trimtab_tests::book::commands;
+use support::{
+    Batch, FIXTURE_NOW, differences, fixture, large_log_dir, log_dir, options, run_well, step, step_to_report,
+};
+use trimtab_tests::book::{Scenario, commands_for};
+use trimtab_tests::eventually::{Deadline, LIMIT};
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
@@ -488,6 +492,7 @@ async fn offers_that_became_void_are_made_again() {
     let late = Arc::new(RecoveryWorker::new(ground.at.clone(), Arc::new(parts(signer))));
     let (bus, stop): (Arc<dyn Bus>, _) = (ground.bus.clone(), ground.stop.clone());
     tokio::spawn(async move {
+        // Elapsed time is the input: the first offers must expire.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         worker::run(late, bus, LoopOptions { at_once: 1, ..LoopOptions::default() }, Arc::new(Metrics::new()), stop)
             .await;
@@ -552,8 +557,7 @@ async fn workers_read_only_what_they_may() {
         ground.bus.publish(&event).await.unwrap();
         let trusted = Trusted::new([key.clone()]).unwrap();
         let said = loop {
-            let taken =
-                tokio::time::timeout(Duration::from_secs(20), ground.bus.take_lane(Role::Finisher, &lane)).await;
+            let taken = tokio::time::timeout(LIMIT, ground.bus.take_lane(Role::Finisher, &lane)).await;
             let taken = taken.expect("in time").unwrap();
             let event = taken.event.as_ref().unwrap();
             trusted.check(event).unwrap();
@@ -571,13 +575,8 @@ async fn workers_read_only_what_they_may() {
     let event =
         Event::new("x", "/trimtab/test", &good.lane.clone(), jiff::Timestamp::now(), Trace::default(), good).unwrap();
     ground.bus.publish(&event).await.unwrap();
-    for _ in 0..100 {
-        if !ground.bus.dead(1).await.unwrap().is_empty() {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    assert!(ground.bus.dead(1).await.unwrap()[0].why.contains("its id is not"));
+    let dead = eventually!(async "a dead letter", ground.bus.dead(1).await.unwrap(), |dead| !dead.is_empty());
+    assert!(dead[0].why.contains("its id is not"));
     ground.stop.cancel();
     let beside: Vec<_> = fs::read_dir(&ground.at.side).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(beside.len(), 1, "{beside:?}");
@@ -619,10 +618,8 @@ impl Processes {
         let dir = self.dir.display().to_string();
         let url = self.nats.url();
         let args = ["recovery", &dir, "--nats", &url, "--seed-file", &self.keys[number].0, "--threads", "1"];
-        let mut process = binary::start("worker", &self.folders[number], &args, env).unwrap();
-        let log = process.log().to_owned();
-        let runs = || fs::read_to_string(&log).unwrap_or_default().contains("\"running\"");
-        process.wait_until(Duration::from_secs(20), runs).unwrap();
+        let process = binary::start("worker", &self.folders[number], &args, env).unwrap();
+        eventually!("the worker starts", fs::read_to_string(process.log()).unwrap(), |log| log.contains("\"running\""));
         process
     }
 
@@ -637,7 +634,7 @@ impl Processes {
     /// Segments that the server keeps for workers.
     fn offers(&self) -> u64 {
         let page = format!("{}/jsz?streams=true", self.nats.monitor(0));
-        let page = trimtab_tests::http::once("GET", &page, None, None, Duration::from_secs(5)).unwrap().body;
+        let page = trimtab_tests::http::once("GET", &page, None, None, LIMIT).unwrap().body;
         let page: serde_json::Value = serde_json::from_str(&page).unwrap();
         let streams = page["account_details"].as_array().into_iter().flatten();
         let mut streams = streams.flat_map(|account| account["stream_detail"].as_array().into_iter().flatten());
@@ -649,19 +646,17 @@ impl Processes {
     /// Waits until process `pid` has begun a segment.
     fn wait_for_work(&self, pid: u32) {
         let side = self.dir.with_file_name("data.trimtab-images");
-        let begun = || {
+        let (deadline, owner) = (Deadline::start(), format!("-{pid}-"));
+        loop {
             let lanes = fs::read_dir(&side).into_iter().flatten().flatten();
-            let mut files = lanes.flat_map(|lane| fs::read_dir(lane.path()).into_iter().flatten().flatten());
-            let unfinished = format!("-{pid}-");
-            files.any(|f| {
-                let name = f.file_name().to_string_lossy().into_owned();
-                name.ends_with(".part") && name.contains(&unfinished)
-            })
-        };
-        let started = std::time::Instant::now();
-        while !begun() {
-            assert!(started.elapsed() < Duration::from_secs(60), "process {pid} begins nothing");
-            std::thread::sleep(Duration::from_millis(1));
+            let files = lanes.flat_map(|lane| fs::read_dir(lane.path()).into_iter().flatten().flatten());
+            let names: Vec<String> = files.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
+            if names.iter().any(|name| name.ends_with(".part") && name.contains(&owner)) {
+                return;
+            }
+            // The file exists for milliseconds. The growing pauses of `eventually!` would miss it.
+            let pause = deadline.next_pause(&format!("a partial file of process {pid}"), &names);
+            std::thread::sleep(pause.min(Duration::from_millis(1)));
         }
     }
 
@@ -696,18 +691,10 @@ fn over_nats_with_two_workers_one_killed_in_the_middle() {
     first.kill9().unwrap();
     // While it goes on, it tells how far it is.
     let metrics = format!("http://{address}/metrics");
-    let page = || trimtab_tests::http::once("GET", &metrics, None, None, Duration::from_secs(2)).unwrap().body;
+    let page = || trimtab_tests::http::once("GET", &metrics, None, None, LIMIT).unwrap().body;
     let names = ["done_bytes", "size_bytes", "segments_done", "partitions_all", "rate_bytes_per_second"];
     let told = |page: &str| names.iter().all(|name| page.contains(&format!("trimtab_recovery_{name}{{log_dir=")));
-    let mut last = page();
-    for _ in 0..40 {
-        if told(&last) {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-        last = page();
-    }
-    assert!(told(&last), "{last}");
+    eventually!("progress metrics", page(), |page| told(page));
     let ended = running.wait().exits(0);
     assert!(by_workers(&ended) >= 1, "{ended:?}");
     ground.came_out_the_same();
@@ -719,8 +706,7 @@ fn over_nats_with_two_workers_one_killed_in_the_middle() {
         let lines = listed.out.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
         lines.filter(|line| line["verdict"] == "recover").collect::<Vec<_>>()
     };
-    audit.wait_until(Duration::from_secs(20), || recoveries().len() == PARTITIONS + 1).unwrap();
-    let all = recoveries();
+    let all = eventually!("a complete audit log", recoveries(), |all| all.len() == PARTITIONS + 1);
     assert!(all.iter().all(|line| line["status"] == "recovered"), "{all:#?}");
     assert!(audit.stop().unwrap().success());
     assert!(second.stop().unwrap().success());
@@ -747,11 +733,14 @@ fn workers_join_in_the_middle_and_leave_in_order() {
     let ground = Processes::new();
     let mut running = ground.recover(&[], &[]);
     // It has begun without any, and offers segments. However quick the disk is, there is time for a worker to come.
-    while ground.offers() == 0 {
-        assert!(running.runs(), "{:?}", running.wait());
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    running.freeze();
+    eventually!(
+        "an offered segment",
+        {
+            step(&mut running);
+            ground.offers()
+        },
+        |offers| *offers > 0
+    );
     let mut worker = ground.worker(1, &[]);
     ground.wait_for_work(worker.pid());
     // Told to stop, a worker finishes what it has in hand.
@@ -798,22 +787,18 @@ fn a_console_shows_how_far_it_is_and_what_came_of_it() {
     let mut console = binary::start("console", &ground.folders[3], &[&plan[..], &heard].concat(), &[]).unwrap();
     let recoveries = || {
         let url = format!("http://{address}/api/v1/recoveries");
-        let answer = trimtab_tests::http::once("GET", &url, None, None, Duration::from_secs(20)).ok()?;
+        let answer = trimtab_tests::http::once("GET", &url, None, None, LIMIT).ok()?;
         answer.json().ok()?.as_array().cloned()
     };
-    console.wait_until(Duration::from_secs(60), || recoveries().is_some()).unwrap();
+    eventually!("the console starts", (recoveries(), console.tail()), |(all, _)| all.is_some());
     let mut running = ground.recover(&[], &[]);
-    let first = loop {
-        if let Some(first) = recoveries().and_then(|all| all.first().cloned()) {
-            break first;
-        }
-        // It says something each half a second, however quick the disk is.
-        running.freeze();
-        std::thread::sleep(Duration::from_millis(600));
-        running.thaw();
-        std::thread::sleep(Duration::from_millis(50));
-        assert!(running.runs(), "{:?}", running.wait());
+    running.freeze();
+    let mut progress = || {
+        step_to_report(&mut running);
+        recoveries().unwrap()
     };
+    let first = eventually!("a progress report", progress(), |all| !all.is_empty()).remove(0);
+    running.thaw();
     assert_eq!(
         (&first["state"], &first["progress"]["partitions"][1]),
         (&"under way".into(), &PARTITIONS.into()),
@@ -824,8 +809,9 @@ fn a_console_shows_how_far_it_is_and_what_came_of_it() {
     let recorded = |all: &[serde_json::Value]| {
         all.iter().any(|one| one["state"] == "recovered" && one["partitions"]["recovered"] == PARTITIONS)
     };
-    console.wait_until(Duration::from_secs(60), || recoveries().is_some_and(|all| recorded(&all))).unwrap();
-    let all = recoveries().unwrap();
+    let all = eventually!("the final report", recoveries().unwrap(), |all| {
+        recorded(all) && all[0]["progress"]["phase"] == "done"
+    });
     assert_eq!((all.len(), &all[0]["run"]), (1, &first["run"]), "{all:?}");
     assert_eq!(
         (&all[0]["progress"]["phase"], &all[0]["segments"]),
@@ -852,5 +838,7 @@ fn what_the_documentation_says_about_recovery_can_be_typed() {
     let mut typist = typist.fill("/var/lib/trimtab", &top.path().display().to_string());
     let keys = ["finisher", "worker"].map(|of| ["keys", "new", &format!("{of}.seed")].map(str::to_owned).to_vec());
     typist.types(&keys);
-    typist.types(&commands("docs/recovery.md"));
+    for page in commands_for(Scenario::Recovery) {
+        typist.types(&page);
+    }
 }

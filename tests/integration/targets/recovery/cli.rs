@@ -4,22 +4,21 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::process::{Pid, Signal, kill_process};
 use trimtab_recovery::{DirState, Outcome, PartitionState, RunReport};
 use trimtab_tests::book::quickstart;
+use trimtab_tests::eventually;
 use trimtab_tests::ports::Port;
-use trimtab_tests::trimtab::{Ended, begin, run, start};
+use trimtab_tests::trimtab::{Ended, Running, begin, run, start};
 use trimtab_tests::typist::Typist;
 
 use super::support;
 
-use support::{content, fixture, large_log_dir};
+use support::{content, fixture, large_log_dir, step, step_to_report};
 
-/// Longer than anything here takes on the slowest machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// When the fixture's broker was killed.
 const NOW: &str = "2026-11-29T20:29:34.072Z";
 
@@ -282,14 +281,13 @@ fn a_limit_in_the_middle_exits_with_3_and_the_next_run_goes_on() {
     assert!(dir.join(".kafka_cleanshutdown").exists());
 }
 
-/// Waits until some segments are verified.
-fn wait_until_begun(dir: &Path) {
-    let journal = dir.join(".trimtab-recovery.journal");
-    let started = Instant::now();
-    while !fs::metadata(&journal).is_ok_and(|m| m.len() > 2_000) {
-        assert!(started.elapsed() < Duration::from_secs(20), "nothing begins");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+/// Runs a recovery until some segments are verified, and leaves it frozen.
+fn freeze_midway(running: &mut Running, dir: &Path) {
+    let mut journal_size = || {
+        step(running);
+        fs::metadata(dir.join(".trimtab-recovery.journal")).map_or(0, |file| file.len())
+    };
+    eventually!("verified segments in the journal", journal_size(), |bytes| *bytes > 2_000);
 }
 
 #[test]
@@ -297,9 +295,10 @@ fn a_signal_in_the_middle_exits_with_3() {
     let (_top, dir) = large();
     let state = tempfile::tempdir().unwrap();
     let name = dir.display().to_string();
-    let running = begin(state.path(), &["recover", &name, "--threads", "1"], &[]);
-    wait_until_begun(&dir);
+    let mut running = begin(state.path(), &["recover", &name, "--threads", "1"], &[]);
+    freeze_midway(&mut running, &dir);
     running.stop();
+    running.thaw();
     let ended = running.wait().exits(3);
     assert!(ended.err.contains("it was asked to stop; not verified yet: segments "), "{}", ended.err);
     assert!(!dir.join(".kafka_cleanshutdown").exists());
@@ -316,10 +315,9 @@ fn progress_is_told_line_by_line_when_piped() {
     large_log_dir(&more, "u", 4, 4, 12);
     let state = tempfile::tempdir().unwrap();
     let names = [dir.display().to_string(), more.display().to_string()];
-    let running = begin(state.path(), &["recover", &names[0], &names[1], "--threads", "1"], &[]);
-    wait_until_begun(&dir);
-    // However quick the disk is, this takes long enough to be told of.
-    running.freeze();
+    let mut running = begin(state.path(), &["recover", &names[0], &names[1], "--threads", "1"], &[]);
+    freeze_midway(&mut running, &dir);
+    // Elapsed time is the input: a progress line is printed every second.
     std::thread::sleep(Duration::from_millis(1_500));
     running.thaw();
     let ended = running.wait().exits(0);
@@ -352,25 +350,20 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
     let policies = data.replace("metadata-small.jsonl.gz", "topic-policies.json");
     let args = ["console", "--snapshot", &data, "--topic-policies", &policies, "--http", &port.address()];
     let mut console = start("console", state.path(), &args, &[]).unwrap();
-    console
-        .wait_until(PATIENCE, || {
-            fs::read_to_string(state.path().join("console.log")).unwrap_or_default().contains("\"running\"")
-        })
-        .unwrap();
+    eventually!("the console starts", fs::read_to_string(console.log()).unwrap(), |log| log.contains("\"running\""));
     assert_eq!(recoveries(&port), serde_json::json!([]));
     let name = dir.display().to_string();
     let begin = || begin(state.path(), &["recover", &name, "--now", NOW, "--threads", "1"], &[]);
     let mut running = begin();
-    wait_until_begun(&dir);
-    // However quick the disk is, it says something each half a second, and so does before it has ended.
-    while recoveries(&port) == serde_json::json!([]) {
-        running.freeze();
-        std::thread::sleep(Duration::from_millis(600));
-        running.thaw();
-        std::thread::sleep(Duration::from_millis(30));
-        assert!(running.runs(), "{:?}", running.wait());
-    }
-    running.freeze();
+    freeze_midway(&mut running, &dir);
+    eventually!(
+        "a progress report",
+        {
+            step_to_report(&mut running);
+            recoveries(&port)
+        },
+        |all| all[0]["progress"]["partitions"][1] == 6
+    );
     let shown = recoveries(&port)[0].clone();
     assert_eq!((&shown["log_dir"], &shown["state"]), (&name.as_str().into(), &"under way".into()), "{shown}");
     let progress = &shown["progress"];
@@ -386,7 +379,7 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
     let mut watching = TcpStream::connect(port.address()).unwrap();
     let ask = format!("GET /live/recovery HTTP/1.1\r\nHost: {}\r\n\r\n", port.address());
     watching.write_all(ask.as_bytes()).unwrap();
-    watching.set_read_timeout(Some(PATIENCE)).unwrap();
+    watching.set_read_timeout(Some(eventually::LIMIT)).unwrap();
     let pid = i32::try_from(running.pid()).ok().and_then(Pid::from_raw).unwrap();
     kill_process(pid, Signal::KILL).unwrap();
     assert_eq!(running.wait().code, -1);
@@ -403,12 +396,7 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
 
     // The next run goes on, and its end is told.
     let _ = begin().wait().exits(0);
-    let ended = Instant::now();
-    while recoveries(&port)[0]["state"] == "no word" {
-        assert!(ended.elapsed() < PATIENCE, "{}", recoveries(&port));
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    let shown = recoveries(&port);
+    let shown = eventually!("the final report", recoveries(&port), |all| all[0]["state"] == "recovered");
     assert_eq!((shown.as_array().unwrap().len(), &shown[0]["state"]), (1, &"recovered".into()), "{shown}");
     let progress = &shown[0]["progress"];
     assert_eq!((&progress["phase"], &progress["partitions"]), (&"done".into(), &serde_json::json!([6, 6])));

@@ -4,9 +4,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use trimtab_recovery::{CutPolicy, Options, Outcome};
+use trimtab_tests::eventually;
 use trimtab_tests::kafka::{KafkaRig, Load, Loaded, Loader, Mess, copy, mess};
 
 use super::damage;
@@ -99,39 +99,39 @@ fn judge(loader: &mut Loader, source: &Path, now_ms: i64, case: &Case) -> Result
     }
 }
 
-fn judge_all(cases: &[Case], clock_shift_ms: i64) {
+fn judge_all(cases: &[Case], clock_shifts_ms: &[i64]) {
     let (source, made) = everything();
     let mut loader = Loader::start().unwrap();
-    let failed: Vec<String> =
-        cases.iter().filter_map(|case| judge(&mut loader, &source, made + clock_shift_ms, case).err()).collect();
-    assert!(failed.is_empty(), "{} of {} cases:\n{}", failed.len(), cases.len(), failed.join("\n"));
+    for shift in clock_shifts_ms {
+        let failed: Vec<String> =
+            cases.iter().filter_map(|case| judge(&mut loader, &source, made + shift, case).err()).collect();
+        assert!(failed.is_empty(), "{} of {} cases at {shift} ms:\n{}", failed.len(), cases.len(), failed.join("\n"));
+    }
 }
 
 #[test]
 #[ignore = "needs Kafka"]
 fn damaged_logs_come_out_as_from_kafka() {
-    judge_all(damage::LOGS, 0);
+    judge_all(damage::LOGS, &[0]);
 }
 
 #[test]
 #[ignore = "needs Kafka"]
 fn damaged_indexes_and_snapshots_come_out_as_from_kafka() {
-    judge_all(damage::INDEXES, 0);
+    judge_all(damage::INDEXES, &[0]);
 }
 
 #[test]
 #[ignore = "needs Kafka"]
 fn k03_checkpoints_leftovers_and_names_come_out_as_from_kafka() {
-    judge_all(damage::OTHERS, 0);
+    judge_all(damage::OTHERS, &[0]);
 }
 
 #[test]
 #[ignore = "needs Kafka"]
 fn idle_producers_expire_as_in_kafka() {
     // Nobody, some (the first round is a few seconds older than the second), everybody.
-    for shift in [-3_600_000, DAY_MS - 4_000, DAY_MS - 2_000, DAY_MS + 3_600_000] {
-        judge_all(&damage::INDEXES[..8], shift);
-    }
+    judge_all(&damage::INDEXES[..8], &[-3_600_000, DAY_MS - 4_000, DAY_MS - 2_000, DAY_MS + 3_600_000]);
 }
 
 /// A small generator of random numbers, printed with each failure.
@@ -313,9 +313,12 @@ fn an_open_transaction_continues_and_every_record_is_read_back() {
     client.run("commit one").unwrap();
     client.run("abort two").unwrap();
     let count = |text: &str| text.split(' ').next().unwrap().parse::<u64>().unwrap();
-    let (all, committed) = (client.run("read t uncommitted").unwrap(), client.run("read t committed").unwrap());
+    let all = client.run("read t uncommitted").unwrap();
     assert_eq!(count(&all), count(&before) + 7);
-    assert_eq!(count(&committed), count(&before) + 7 - 50, "the aborted fifty are not shown");
+    // The broker writes transaction markers after it replies.
+    eventually!("all but the 50 aborted records", count(&client.run("read t committed").unwrap()), |committed| {
+        *committed == count(&before) + 7 - 50
+    });
 }
 
 #[test]
@@ -325,9 +328,13 @@ fn killed_in_the_middle_of_load_nothing_is_recovered_twice() {
     let mut client = rig.client().unwrap();
     client.run("create load 3 internal.segment.bytes=262144").unwrap();
     for partition in 0..3 {
-        client.run(&format!("stream load {partition} 60")).unwrap();
+        client.run(&format!("stream load {partition} 600")).unwrap();
     }
-    std::thread::sleep(Duration::from_secs(4));
+    let segments = |partition| {
+        let files = fs::read_dir(rig.log_dir().join(format!("load-{partition}"))).into_iter().flatten().flatten();
+        files.filter(|file| file.path().extension().is_some_and(|e| e == "log")).count()
+    };
+    eventually!("10 segments in each partition", [0, 1, 2].map(segments), |counts| counts.iter().all(|n| *n >= 10));
     rig.kill9().unwrap();
     drop(client);
     let copied = tempfile::tempdir().unwrap();
@@ -341,13 +348,10 @@ fn killed_in_the_middle_of_load_nothing_is_recovered_twice() {
     assert_eq!(recovered_lines(&rig.log_text().unwrap()), Vec::<&str>::new());
     let read = rig.client().unwrap().run("read load uncommitted").unwrap();
     assert!(!read.starts_with("0 "), "{read}");
+    a_running_broker_is_respected_and_kept_out(rig);
 }
 
-#[test]
-#[ignore = "needs Kafka"]
-fn a_running_broker_is_respected_and_kept_out() {
-    let mut rig = killed(KafkaRig::builder());
-    rig.start().unwrap();
+fn a_running_broker_is_respected_and_kept_out(mut rig: KafkaRig) {
     for check in [false, true] {
         let report = run(&Options { check, ..options(rig.log_dir(), 0) });
         assert_eq!(report.outcome, Outcome::Refused);

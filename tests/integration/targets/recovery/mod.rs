@@ -1,5 +1,5 @@
 //! Recovery of Kafka log dirs. Tests here need nothing but a file system; those against Kafka itself are in
-//! `recovery_kafka.rs`.
+//! `kafka.rs`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -366,6 +366,15 @@ fn child() {
     }
 }
 
+fn start_child(dir: &Path) -> std::process::Child {
+    std::process::Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "recovery::child", "--ignored"])
+        .env(CHILD, dir)
+        .stdout(std::process::Stdio::null())
+        .spawn()
+        .unwrap()
+}
+
 /// Kinds of damage whose repair takes several steps that depend on each other.
 const MANY_STEPS: [&[&str]; 7] = [
     &["bit flip in a payload", "no offset index, flushed, transactional"],
@@ -396,7 +405,8 @@ fn killed_at_any_moment_the_next_run_comes_to_the_same_end() {
         fs::remove_dir_all(&undisturbed).ok();
         trimtab_tests::kafka::copy(&damaged, &undisturbed).unwrap();
         let started = Instant::now();
-        run_well(&options(&undisturbed, FIXTURE_NOW));
+        assert!(start_child(&undisturbed).wait().unwrap().success());
+        assert!(undisturbed.join(".kafka_cleanshutdown").exists(), "the child process recovered nothing");
         let usual = started.elapsed().as_micros() as u64 + 20_000;
         for round in 0..rounds {
             let copy = source.with_file_name("killed");
@@ -404,12 +414,8 @@ fn killed_at_any_moment_the_next_run_comes_to_the_same_end() {
             trimtab_tests::kafka::copy(&damaged, &copy).unwrap();
             for _ in 0..3 {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-                let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-                    .args(["--exact", "recovery::child", "--ignored"])
-                    .env(CHILD, &copy)
-                    .stdout(std::process::Stdio::null())
-                    .spawn()
-                    .unwrap();
+                let mut child = start_child(&copy);
+                // Elapsed time is the input: a random kill delay.
                 std::thread::sleep(Duration::from_micros((state >> 33) % usual));
                 killed += u32::from(child.try_wait().unwrap().is_none());
                 child.kill().unwrap();
@@ -530,7 +536,7 @@ fn damage(segments: &mut [(i64, Vec<u8>)], (segment, place, kind): Damage) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(crate::proptest_config(400))]
 
     #[test]
     fn random_damage_is_cut_where_the_slow_reference_cuts(

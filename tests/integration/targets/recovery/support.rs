@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use trimtab_recovery::{CutPolicy, Options, Outcome, Properties, RunReport, Settings, Stop, recover};
 use trimtab_tests::kafka::unpack;
+use trimtab_tests::trimtab::Running;
 
 use super::reference::crc32c;
 
@@ -46,6 +47,7 @@ impl trimtab_recovery::Verifier for OutOfTime {
         control: &trimtab_recovery::Control,
     ) -> trimtab_recovery::Result<trimtab_recovery::SegmentReport> {
         if self.good.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
+            // Elapsed time is the input: the time limit must pass.
             std::thread::sleep(self.deadline.saturating_duration_since(Instant::now()));
         }
         trimtab_recovery::verify_segment(job, spool, control)
@@ -57,6 +59,21 @@ pub fn run_out_of_time(options: &Options, good: usize) -> RunReport {
     let deadline = Instant::now() + Duration::from_secs(3);
     let verifier = OutOfTime { good: AtomicUsize::new(good), deadline };
     trimtab_recovery::recover_with(options, &Stop::at(Some(deadline)), &|_| (), &verifier).expect("usable options")
+}
+
+/// Lets a recovery run for one time slice and freezes it, so that it cannot finish while the test observes it.
+pub fn step(running: &mut Running) {
+    assert!(running.runs(), "the recovery ended early");
+    running.thaw();
+    std::thread::sleep(Duration::from_millis(20));
+    running.freeze();
+}
+
+/// Like [`step`], after a pause that makes a progress report due.
+pub fn step_to_report(running: &mut Running) {
+    // Elapsed time is the input: progress is reported every 500 ms.
+    std::thread::sleep(Duration::from_millis(600));
+    step(running);
 }
 
 /// Runs a recovery that must succeed.
