@@ -196,8 +196,12 @@ pub(crate) fn closed_of(topic: &LedgerCandidate, id: i64) -> Option<i64> {
         LastLedger::Closed { closed_ms, .. } if is_last(topic, info) && info.closed_ms <= 0 => *closed_ms,
         _ => info.closed_ms,
     };
-    // No moment, whoever says it.
-    Some(closed_ms).filter(|closed| *closed > 0)
+    known_time(closed_ms)
+}
+
+/// A timestamp of 0 or less means that the time is unknown.
+fn known_time(ms: i64) -> Option<i64> {
+    (ms > 0 || mutant!(ZeroTimeInCheck)).then_some(ms)
 }
 
 /// Bytes that are known to be in a ledger after loading.
@@ -226,7 +230,7 @@ fn not_inside_retention(decision: &Decision, topic: &LedgerCandidate, now_ms: i6
             continue;
         }
         bytes = bytes.saturating_add(own);
-        let closed = if is_last(topic, info) { None } else { Some(info.closed_ms).filter(|closed| *closed > 0) };
+        let closed = if is_last(topic, info) { None } else { known_time(info.closed_ms) };
         let age_ms = closed.map(|closed| now_ms.saturating_sub(closed));
         let old = match retention.minutes {
             0 => age_ms.is_none_or(|age| age >= 0),

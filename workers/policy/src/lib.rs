@@ -8,6 +8,9 @@
 //! The rules follow what Pulsar's own broker does on loading and trimming a topic (`ManagedLedgerImpl` of 4.2), so that a
 //! decision predicts exactly what the broker will free.
 
+#[macro_use]
+mod mutant;
+
 mod check;
 mod check_kept;
 mod config;
@@ -15,6 +18,9 @@ mod coverage;
 mod decide;
 mod due;
 mod lint;
+#[cfg(feature = "mutants")]
+#[doc(hidden)]
+pub mod mutation;
 mod needs;
 mod orphan;
 mod pinned;

@@ -618,7 +618,7 @@ impl ShardWatch {
         let own_until = own.map_or(0, |own| seconds(own.until_ms));
         let fresh = Sighting { progress: number, since: now, last: now, own_until, sightings: 1, marked: false };
         let Some(known) = known else { return Some(fresh) };
-        let same = known.progress == number;
+        let same = known.progress == number || mutant!(IgnoreProgress);
         let ours = own.is_some_and(|own| own.chain.iter().any(|progress| number_of(progress) == known.progress));
         // A long time in which nobody looked counts for a week of it: a clock that jumped looks the same.
         let unseen = now.saturating_sub(known.last).saturating_sub(LONGEST_GAP_S);

@@ -4,6 +4,9 @@
 //! telemetry, the [`journal`], and the command line in [`cli`]. It decides nothing: rules are in `trimtab-policy`, what a
 //! system can do is in `trimtab-targets`.
 
+#[macro_use]
+mod mutant;
+
 pub mod activity;
 pub mod apply;
 pub mod cli;

@@ -227,7 +227,7 @@ impl Scans {
     pub async fn lead(&self, target: &str, leader: &Leader) -> Result<(), Failure> {
         // Readers say that they are alive meanwhile, so it may take more than one try.
         let by = |known: Option<Leader>| match known.map_or(0, |known| known.scan.fence) {
-            fence if fence > leader.scan.fence => Err(Failure::new(
+            fence if fence > leader.scan.fence && !mutant!(IgnoreLeaderFence) => Err(Failure::new(
                 Class::Gone,
                 format!("the lease of scan {} was lost: a later one has the fencing number {fence}", leader.scan.id),
             )),
@@ -333,7 +333,7 @@ impl Scans {
     pub async fn finish(&self, gate: &Gate, report: &ScanReport) -> Result<(), Failure> {
         let key = gate_key(gate.scan.id);
         let expect = match self.get::<Gate>(&key).await? {
-            Some((known, _)) if known.scan.fence > gate.scan.fence => {
+            Some((known, _)) if known.scan.fence > gate.scan.fence && !mutant!(IgnoreGateFence) => {
                 let (scan, fence) = (gate.scan.id, known.scan.fence);
                 let why = format!("scan {scan} was ended by a later lease, with the fencing number {fence}");
                 return Err(Failure::new(Class::Gone, why));
@@ -566,7 +566,7 @@ impl Scans {
     pub async fn reserve(&self, scan: Uuid, bytes: u64, caps: &Caps) -> Result<bool, Failure> {
         self.change(&format!("budget/{scan}"), |budget: &mut Budget| {
             let (acts, all) = (budget.acts + 1, budget.bytes.saturating_add(bytes));
-            if acts > caps.max_acts || all > caps.max_bytes {
+            if (acts > caps.max_acts || all > caps.max_bytes) && !mutant!(IgnoreBudget) {
                 return false;
             }
             (budget.acts, budget.bytes) = (acts, all);

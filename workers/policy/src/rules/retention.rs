@@ -65,12 +65,13 @@ impl AfterLoad {
 fn listed(info: &LedgerInfo) -> Option<Ledger> {
     // Entries that the list does not give make the ledger unknown, see `exclude::unknown_entries`; here it counts as data.
     let entries = info.entries.unwrap_or(i64::MAX);
+    let closed_ms = (info.closed_ms > 0 || mutant!(ZeroTimeInRules)).then_some(info.closed_ms);
     (entries > 0).then(|| Ledger {
         id: info.id,
         entries,
         bytes: info.bytes.unwrap_or(0).max(0),
-        closed_ms: (info.closed_ms > 0).then_some(info.closed_ms),
-        really_closed_ms: (info.closed_ms > 0).then_some(info.closed_ms),
+        closed_ms,
+        really_closed_ms: closed_ms,
         last: false,
         open: false,
     })

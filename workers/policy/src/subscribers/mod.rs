@@ -268,7 +268,7 @@ fn grace(subscriber: &Subscriber, rule: Option<&Rule>, now_ms: i64) -> Grace {
         // A mark from the future was made by a clock that nobody should trust.
         Some(mark) if mark.marked_ms <= now_ms => {
             let until = mark.marked_ms.saturating_add(grace_s.saturating_mul(1000));
-            if now_ms >= until { Grace::Over } else { Grace::Until(until) }
+            if now_ms >= until || mutant!(SkipGracePeriod) { Grace::Over } else { Grace::Until(until) }
         }
         Some(mark) => Grace::Until(mark.marked_ms.saturating_add(grace_s.saturating_mul(1000))),
         None => Grace::Unmarked(grace_s),

@@ -149,7 +149,7 @@ pub(super) fn stale<'a>(
         return keep("activity", "the time since when it is idle is not plausible".into());
     }
     let idle_s = now.saturating_sub(history.since_ms) / 1000;
-    if idle_s <= limit_s {
+    if idle_s <= limit_s && !mutant!(IgnoreIdleTime) {
         return keep("activity", format!("idle for {idle_s} s, {who} says {limit_s} s"));
     }
     let mut why = reason(STALE, format!("idle for {idle_s} s ({basis}), {who} says {limit_s} s"));

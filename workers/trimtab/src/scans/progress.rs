@@ -138,7 +138,7 @@ impl Progress {
 
     /// Whether all shards are in.
     pub fn finished(&self) -> bool {
-        self.report.shards >= u64::from(self.shards)
+        self.report.shards + u64::from(mutant!(FinishScanEarly)) >= u64::from(self.shards)
     }
 
     /// Whether a shard is in.
@@ -169,7 +169,7 @@ impl Progress {
 
     /// Adds a shard, once, and by whoever was told to read it by the present leader.
     pub fn merge(&mut self, index: u32, part: &Part, now_ms: i64) -> Merged {
-        if self.done.get(index) {
+        if self.done.get(index) && !mutant!(MergeShardTwice) {
             return Merged::Before;
         }
         if self.report.scan != part.report.scan {

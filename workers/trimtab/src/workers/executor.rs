@@ -245,7 +245,11 @@ impl Executor {
         let key = intent_key(decision);
         let known = {
             let mut intents = lock(&self.intents);
-            let known = intents.get(&key).copied();
+            let known = match intents.get(&key).copied() {
+                Some(Intent::Closed) if mutant!(ForgetFinishedAction) => None,
+                Some(Intent::Claimed | Intent::Running) if mutant!(ForgetRunningAction) => None,
+                known => known,
+            };
             match known {
                 None => drop(intents.insert(key.clone(), Intent::Claimed)),
                 Some(Intent::Open) => drop(intents.insert(key.clone(), Intent::Running)),
@@ -289,7 +293,7 @@ impl Executor {
             return Ok(self.now_ms().saturating_sub(leader.at_ms) > LEADER_SILENCE_MS);
         }
         let gate = self.parts.scans.gate(leader.scan.id).await?;
-        Ok(gate.is_none_or(|gate| gate.closed().is_none()))
+        Ok(gate.is_none_or(|gate| gate.closed().is_none()) || mutant!(IgnoreClosedGate))
     }
 
     async fn attempt(&self, decision: &Decision, out: &Out) -> Result<Ended, Failure> {
@@ -301,12 +305,15 @@ impl Executor {
         if let Ok(early) = u64::try_from(early_ms).map(Duration::from_millis)
             && early > Duration::ZERO
             && early <= parts.caps.max_clock_skew
+            && !mutant!(DropEarlyDecision)
         {
             // Not skipped: on a machine whose clock is a little behind the deciders', every decision is early.
             let why = format!("it is valid in {} ms by the clock of this machine", early.as_millis());
             return Err(Failure::Later { after: early, why });
         }
-        let mut seen = match parts.inventory.observe(&decision.subject).await? {
+        let seen = parts.inventory.observe(&decision.subject).await;
+        let seen = if mutant!(ReadErrorIsAbsence) { seen.or(Ok(None)) } else { seen };
+        let mut seen = match seen? {
             Some(seen) => seen,
             None => return Ok(Ended::skipped("gone", "it does not exist any more")),
         };
@@ -317,22 +324,28 @@ impl Executor {
             Candidate::Orphan(ledger) => reinstate_orphan(ledger, &decision),
         }
         let policy = parts.policy.with_stored(parts.activity.load_protections().await?);
+        let policy = if mutant!(IgnoreStoredProtections) { parts.policy.clone() } else { policy };
         let context = Context { scan: decision.scan, target: &parts.target, now_ms: self.now_ms() };
         let again = decide_any(&seen, &policy, &context).into_iter().find(|again| again.subject == decision.subject);
         let Some(again) = again else {
             return Ok(Ended::skipped("gone", "it does not exist any more"));
         };
         // The same act by the same name: a decision's own id tells of the version that was seen then, and the node may have been written since.
-        let again = Decision { id: decision.id, ..again };
+        let again = if mutant!(UseRevalidatedId) { again } else { Decision { id: decision.id, ..again } };
+        let again = if mutant!(SkipRevalidation) { decision.clone() } else { again };
         if let Some(protection) = protection_of(again.verdict, &again.reasons) {
             return Ok(Ended::skipped(PROTECTED, &protection.says));
         }
-        if let Some(changed) = difference(&decision, &again) {
+        if let Some(changed) = difference(&decision, &again)
+            && !mutant!(IgnoreDifference)
+        {
             let mut ended = Ended::skipped("changed", changed);
             ended.reasons.extend(again.reasons);
             return Ok(ended);
         }
-        if let Err(violation) = check_any(&again, &seen, &policy, context.now_ms) {
+        if let Err(violation) = check_any(&again, &seen, &policy, context.now_ms)
+            && !mutant!(SkipCheck)
+        {
             warn!(subject = decision.subject, %violation, "a decision would break a promise; this is a bug in the rules");
             return Ok(Ended::skipped("check", format!("it would break a promise: {violation}")));
         }
@@ -349,7 +362,9 @@ impl Executor {
             let says = "carrying it out would cross max_acts or max_bytes for its scan";
             return Ok(Ended::skipped("caps", says));
         }
-        if let Err(e) = self.intend(&again, &before, &seen).await {
+        if !mutant!(SkipIntent)
+            && let Err(e) = self.intend(&again, &before, &seen).await
+        {
             // It will be tried again, and must not count twice.
             if let Err(e) = parts.scans.give_back(decision.scan.id, bytes).await {
                 warn!(error = %e, "what was set aside for an act that was not begun still counts for its scan");
@@ -645,6 +660,7 @@ impl Worker for Executor {
             }
             // The bus may give that decision to somebody else, who finds nothing left to do.
             if self.left_open.swap(false, Ordering::Relaxed)
+                && !mutant!(AbandonOpenIntent)
                 && let Err(e) = self.close_open_intents(out).await
             {
                 warn!(error = %e, "what came of an act could not be recorded yet");
@@ -664,7 +680,9 @@ impl Worker for Executor {
             let Body::Decision(decision) = body else {
                 return Err(Failure::new(Class::Invalid, "an executor takes decisions only"));
             };
-            self.parts.trusted.check(event).map_err(|e| Failure::new(Class::Refused, e))?;
+            if !mutant!(SkipSignature) {
+                self.parts.trusted.check(event).map_err(|e| Failure::new(Class::Refused, e))?;
+            }
             if decision.target != self.parts.target {
                 let why =
                     format!("this executor acts on {:?}, the decision is for {:?}", self.parts.target, decision.target);
@@ -692,7 +710,9 @@ impl Worker for Executor {
                     Some(Intent::Open | Intent::Running | Intent::Closed) => {}
                 }
             }
-            if let Some(why) = gate.as_ref().and_then(|gate| gate.closed()) {
+            if let Some(why) = gate.as_ref().and_then(|gate| gate.closed())
+                && !mutant!(IgnoreClosedGate)
+            {
                 self.finish(&decision, Ended::skipped("caps", why), self.now_ms(), out).await?;
                 return Ok(());
             }

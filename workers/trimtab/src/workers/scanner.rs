@@ -569,6 +569,7 @@ impl Scanner {
         while let Some(item) = items.next().await {
             let item = match item {
                 Ok(item) => item,
+                Err(_) if mutant!(IgnoreShardError) => break,
                 Err(e) => return Ok(Err(e)),
             };
             let ScanReport { topics, unknown, proposed, .. } = scan.report;
