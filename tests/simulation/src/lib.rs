@@ -8,14 +8,17 @@
 
 pub mod cluster;
 pub mod hubs;
-pub mod mutants;
+mod invariant;
 mod process;
 mod protections;
 mod run;
+mod scenario;
 mod target;
 mod users;
 mod wires;
 mod world;
 
+pub use invariant::{Invariant, Violation};
 pub use run::{Ran, each, run};
+pub use scenario::Scenario;
 pub use world::Fault;

@@ -267,7 +267,7 @@ impl Process {
                 inventory: client.clone(),
                 act: client.clone(),
                 policy: policy(),
-                caps,
+                caps: Caps { max_bytes: self.world.lock().max_bytes.unwrap_or(caps.max_bytes), ..caps },
                 mode: Mode::Apply,
                 scans: scans.clone(),
                 activity,

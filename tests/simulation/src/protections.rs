@@ -5,6 +5,7 @@ use trimtab_events::{Protection, subscriber_subject};
 
 use crate::cluster::MINUTE;
 use crate::process::TARGET;
+use crate::scenario::Scenario;
 use crate::world::{State, World};
 
 /// A stored protection.
@@ -22,6 +23,14 @@ impl State {
             hold.covers.iter().any(|covered| covered == name)
                 && hold.since_ms < since_ms
                 && hold.until_ms.is_none_or(|until| at_ms < until)
+        })
+    }
+
+    /// Whether a protection of `name` was in force when it was stored and has expired by `at_ms`.
+    pub(crate) fn has_expired_protection(&self, name: &str, at_ms: i64) -> bool {
+        self.protections.values().any(|hold| {
+            hold.covers.iter().any(|covered| covered == name)
+                && hold.until_ms.is_some_and(|until| hold.since_ms < until && until <= at_ms)
         })
     }
 }
@@ -66,5 +75,9 @@ pub(crate) async fn toggle(world: &World, name: &str) {
     }
     let protection = Protection { subject: subject.clone(), by: "a person".to_owned(), until_ms: hold.until_ms };
     activity.protect(&protection).await.expect("the store in memory works");
-    world.lock().protections.insert(subject, hold);
+    let mut state = world.lock();
+    if hold.covers.len() > 1 {
+        state.scenarios.insert(Scenario::PartitionedTopicProtected);
+    }
+    state.protections.insert(subject, hold);
 }

@@ -1,6 +1,6 @@
 //! One run: a seed, and what came of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -16,7 +16,9 @@ use trimtab_events::{Loaded, subscriber_subject};
 
 use crate::cluster::{due, filled};
 use crate::hubs::{CONSUME_INTERVAL, Member};
+use crate::invariant::{Invariant, Violation};
 use crate::process::{Does, GRACE_S, Process, TARGET};
+use crate::scenario::Scenario;
 use crate::users;
 use crate::world::{FAULTY, Fault, State, WHOLE, Weather, World};
 
@@ -30,8 +32,10 @@ const PLENTY: u64 = 30;
 pub struct Ran {
     /// Everything that happened.
     pub log: String,
-    /// Promises that were broken.
-    pub wrong: Vec<String>,
+    /// The invariants that broke, in order.
+    pub violations: Vec<Violation>,
+    /// The scenarios that occurred.
+    pub scenarios: BTreeSet<Scenario>,
     /// How often each call went wrong in each way.
     pub reached: BTreeMap<(String, Fault), u64>,
     /// How often each call was made.
@@ -51,7 +55,19 @@ fn weather(rng: &mut fastrand::Rng) -> Weather {
     let weights = std::array::from_fn(|_| if rng.u8(0..3) == 0 { 0 } else { rng.u32(1..10) });
     let accident_minutes = if rng.u8(0..4) == 0 { 0 } else { rng.u32(1..60) };
     let answers_ms = if rng.u8(0..3) == 0 { rng.u64(100..6_000) } else { 0 };
-    Weather { answers_ms, one_in: rng.u32(20..1_000), weights, lost, twice, delayed, stale, accident_minutes }
+    // Uniform faults rarely hit the few calls that fencing protects.
+    let stalled_call = if rng.u8(0..6) == 0 { rng.choice(["get leader", "get gate", "put progress"]) } else { None };
+    Weather {
+        answers_ms,
+        one_in: rng.u32(20..1_000),
+        weights,
+        lost,
+        twice,
+        delayed,
+        stale,
+        accident_minutes,
+        stalled_call,
+    }
 }
 
 /// Which processes there are.
@@ -99,14 +115,15 @@ pub fn run(seed: u64) -> Ran {
     drop(runtime);
     let mut state = world.lock();
     for panic in PANICS.with_borrow_mut(std::mem::take) {
-        state.broken(format!("a panic: {panic}"));
+        state.broken(Invariant::NoPanic, format!("a panic: {panic}"));
     }
     for process in &processes {
         records(&mut state, process);
     }
     Ran {
         log: std::mem::take(&mut state.log),
-        wrong: std::mem::take(&mut state.wrong),
+        violations: std::mem::take(&mut state.violations),
+        scenarios: std::mem::take(&mut state.scenarios),
         reached: std::mem::take(&mut state.reached),
         made: std::mem::take(&mut state.made),
         acts: state.acts,
@@ -143,6 +160,7 @@ async fn whole(seed: u64, folder: &Path) -> (World, Vec<Process>) {
         let mut state = world.lock();
         state.caps = if state.rng.u8(0..8) == 0 { state.rng.u64(2..FEW) } else { PLENTY };
         state.scanners_caps = if state.rng.bool() { state.caps } else { PLENTY };
+        state.max_bytes = state.one_in(16).then(|| state.rng.u64(3_000..12_000));
     }
     world.lock().say("seed", format_args!("{seed}: {weather:?}"));
     let processes = processes(&world, folder);
@@ -183,7 +201,7 @@ async fn ended(world: &World) {
     for role in Role::ALL {
         let depth = bus.depth(role).await.unwrap_or(u64::MAX);
         if depth > 0 {
-            waiting.push(format!("{depth} events wait for {}", role.name()));
+            waiting.push((Invariant::QueuesDrain, format!("{depth} events wait for {}", role.name())));
         }
     }
     // What a clock that was ahead announced is moved as much later, and so is what is held together with it.
@@ -196,7 +214,10 @@ async fn ended(world: &World) {
         // What has been due for three scans.
         let left = due(&topic, now - hour);
         if known && !state.is_protected(&name, now, now) && !left.is_empty() {
-            waiting.push(format!("{name} still has the ledgers {left:?} of {:?}", filled(&topic)));
+            waiting.push((
+                Invariant::DueWorkIsDone,
+                format!("{name} still has the ledgers {left:?} of {:?}", filled(&topic)),
+            ));
         }
     }
     for (name, log) in state.hubs.topics.clone() {
@@ -213,16 +234,20 @@ async fn ended(world: &World) {
         let free = free && !wished && !log.members.keys().any(lately);
         let stale = |(_, member): &(&String, &Member)| moves(member);
         if let Some((member, _)) = log.members.iter().find(stale).filter(|_| free) {
-            waiting.push(format!("{member} of {name} still holds what ends at {end}"));
+            waiting.push((Invariant::DueWorkIsDone, format!("{member} of {name} still holds what ends at {end}")));
         }
     }
     // A limit that small holds much back: somebody has to let each scan go on.
-    if state.caps < FEW {
+    if state.caps < FEW || state.max_bytes.is_some() {
         waiting.clear();
     }
-    waiting.extend(users::left_open(&state).into_iter().map(|name| format!("{name} was left open")));
-    for what in waiting {
-        state.broken(format!("at the end: {what}"));
+    waiting.extend(
+        users::left_open(&state)
+            .into_iter()
+            .map(|name| (Invariant::TopicsAreUnloaded, format!("{name} was left open"))),
+    );
+    for (invariant, what) in waiting {
+        state.broken(invariant, format!("at the end: {what}"));
     }
 }
 
@@ -241,28 +266,41 @@ fn records(state: &mut State, process: &Process) {
             let times = open.entry(key.clone()).or_default();
             *times += 1;
             if *times > 1 {
-                wrong.push(format!("{key} was recorded as begun twice"));
+                wrong.push((Invariant::ActionRunsOnce, format!("{key} was recorded as begun twice")));
             }
         }
         RecordKind::Outcome => {
             let key = format!("{}/{}", text(&record.body["decision"]), text(&record.body["scan"]["id"]));
             open.remove(&key);
             let subject = &record.subject;
+            let reasons = record.body["reasons"].as_array().into_iter().flatten();
+            for refusal in reasons.filter(|reason| reason["rule"] == "check") {
+                wrong.push((Invariant::ExecutorCheckPasses, format!("{subject}: {}", text(&refusal["says"]))));
+            }
             let freed = record.body["freed"].as_array().map_or(&[][..], Vec::as_slice);
             let there = state.cluster.topics.get(subject).map(filled).unwrap_or_default();
             let there = freed.iter().filter_map(serde_json::Value::as_i64).filter(|id| there.contains(id));
-            wrong.extend(there.map(|id| format!("{subject}: ledger {id} was recorded as freed and is there")));
+            wrong.extend(there.map(|id| {
+                (Invariant::FreedLedgerIsGone, format!("{subject}: ledger {id} was recorded as freed and is there"))
+            }));
         }
         _ => {}
     });
     if let Err(e) = read {
-        wrong.push(e.to_string());
+        wrong.push((Invariant::AuditLogVerifies, e.to_string()));
     }
     if process.acts() {
-        wrong.extend(open.keys().map(|key| format!("{key} was begun, and what came of it is not recorded")));
+        wrong.extend(
+            open.keys().map(|key| {
+                (Invariant::IntentHasOutcome, format!("{key} was begun, and what came of it is not recorded"))
+            }),
+        );
     }
-    for what in wrong {
-        state.broken(format!("record {}: {what}", process.journal().file_name().unwrap_or_default().display()));
+    for (invariant, what) in wrong {
+        state.broken(
+            invariant,
+            format!("record {}: {what}", process.journal().file_name().unwrap_or_default().display()),
+        );
     }
 }
 

@@ -2,11 +2,15 @@
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
-use trimtab_events::{Candidate, Decision, LedgerCandidate, Loaded, Scope, TopicClass, Verdict, split_subscriber};
+use trimtab_events::{
+    Candidate, Decision, LedgerCandidate, Loaded, Partition, Scope, TopicClass, Verdict, split_subscriber,
+};
 use trimtab_targets::{Act, Class, Effect, Inventory, Item, Permit, ReadsOf, Record, Skipped, TargetError};
 
 use crate::cluster::MINUTE;
+use crate::invariant::Invariant;
 use crate::process::{GRACE_S, STALE_S};
+use crate::scenario::Scenario;
 use crate::world::{Hands, LAG, State};
 
 type Result<T> = std::result::Result<T, TargetError>;
@@ -119,28 +123,34 @@ impl Client {
         state.acts += 1;
         let mut wrong = Vec::new();
         if !state.intents.contains(&(who.clone(), key.clone())) {
-            wrong.push("called before its intent was on disk".to_owned());
+            wrong.push((Invariant::IntentBeforeAction, "called before its intent was on disk".to_owned()));
         }
         if state.forged.contains(&key) {
-            wrong.push("the decision is forged".to_owned());
+            wrong.push((Invariant::DecisionIsAuthentic, "the decision is forged".to_owned()));
         }
         let times = state.begun.entry((who.clone(), key.clone())).or_default();
         *times += 1;
         if *times > 1 {
-            wrong.push("carried out twice by one executor".to_owned());
+            wrong.push((Invariant::ActionRunsOnce, "carried out twice by one executor".to_owned()));
         }
-        let acts = state.of_scan.entry(decision.scan.id.to_string()).or_default();
-        *acts += 1;
-        let acts = *acts;
+        let used = state.of_scan.entry(decision.scan.id.to_string()).or_default();
+        *used = (used.0 + 1, used.1 + u64::try_from(decision.bytes).unwrap_or(0));
+        let (acts, bytes) = *used;
+        if let Some(limit) = state.max_bytes.filter(|limit| bytes > *limit) {
+            wrong.push((Invariant::WithinMaxBytes, format!("{bytes} bytes in one scan, {limit} are allowed")));
+        }
         if acts > state.caps {
-            wrong.push(format!("{acts} acts of one scan, {} are allowed", state.caps));
+            wrong.push((Invariant::WithinMaxActs, format!("{acts} acts of one scan, {} are allowed", state.caps)));
         }
         let taken = state.taken.get(&(who.clone(), key)).copied();
         let looked = state.looked.get(&(who, subject.clone())).copied();
         let since = match (taken, looked) {
             (Some(taken), Some(looked)) if looked >= taken => looked,
             _ => {
-                wrong.push(format!("not looked at since it was taken: taken {taken:?}, looked {looked:?}"));
+                wrong.push((
+                    Invariant::ReadBeforeAction,
+                    format!("not looked at since it was taken: taken {taken:?}, looked {looked:?}"),
+                ));
                 now
             }
         };
@@ -152,19 +162,26 @@ impl Client {
             story[begun..].iter().any(|(_, closed)| !closed)
         });
         if !open {
-            wrong.push("the gate of its scan was not open".to_owned());
+            wrong.push((Invariant::GateIsOpen, "the gate of its scan was not open".to_owned()));
         }
         let whole = split_subscriber(&subject).map_or(subject.clone(), |(log, _)| log.to_owned());
         // The executor's own clock ends a protection. It has decided again by that clock just before this call.
         if [&subject, &whole].iter().any(|name| state.is_protected(name, since, decision.decided_ms)) {
-            wrong.push("the resource is protected".to_owned());
+            wrong.push((Invariant::ProtectionIsRespected, "the resource is protected".to_owned()));
         }
-        wrong.extend(match decision.consume {
+        if [&subject, &whole].iter().any(|name| state.has_expired_protection(name, now)) {
+            state.scenarios.insert(Scenario::ActionAfterProtectionExpired);
+        }
+        if state.cluster.topics.get(&subject).is_some_and(|topic| matches!(topic.partition, Partition::Of { .. })) {
+            state.scenarios.insert(Scenario::ActionOnPartition);
+        }
+        let not_due = match decision.consume {
             None => unfounded(&state, decision, since),
             Some(_) => (decision.verdict != Verdict::Consume).then(|| format!("{} is no act", decision.verdict)),
-        });
-        for why in wrong {
-            state.broken(format!("{} {subject}: {why}", decision.verdict));
+        };
+        wrong.extend(not_due.map(|why| (Invariant::ActionIsDue, why)));
+        for (invariant, why) in wrong {
+            state.broken(invariant, format!("{} {subject}: {why}", decision.verdict));
         }
     }
 
@@ -273,8 +290,8 @@ impl Client {
             if member.is_none_or(|member| member.held != Some(id)) {
                 return;
             }
-            if let Some(why) = unfounded_move(state, &l, &n, to, now) {
-                state.broken(format!("consume {subject}: {why}"));
+            if let Some((invariant, why)) = unfounded_move(state, &l, &n, to, now) {
+                state.broken(invariant, format!("consume {subject}: {why}"));
             }
             state.say("hub", format_args!("{who} moves {n} of {l} to {to}"));
             state.moved += 1;
@@ -344,21 +361,24 @@ fn not_due(topic: &LedgerCandidate, decision: &Decision) -> Option<String> {
 }
 
 /// Why a subscriber must not be moved there, if so.
-fn unfounded_move(state: &State, log: &str, name: &str, to: i64, now: i64) -> Option<String> {
+fn unfounded_move(state: &State, log: &str, name: &str, to: i64, now: i64) -> Option<(Invariant, String)> {
     let topic = state.hubs.topics.get(log)?;
     let member = topic.members.get(name)?;
     let idle = now - member.alive_ms;
     if idle < STALE_S * 1000 - TOLERANCE {
-        return Some(format!("it was alive {} minutes ago", idle / MINUTE));
+        return Some((Invariant::SubscriberIsStale, format!("it was alive {} minutes ago", idle / MINUTE)));
     }
     let subject = trimtab_events::subscriber_subject(log, name);
     let marked = state.marked.get(&subject).filter(|(_, progress)| *progress == crate::hubs::progress(member.consumed));
     if marked.is_none_or(|(since, _)| now - since < GRACE_S * 1000 - TOLERANCE) {
-        return Some(format!("it was not announced in time: {marked:?}, it stands at {}", member.consumed));
+        return Some((
+            Invariant::GracePeriodIsOver,
+            format!("it was not announced in time: {marked:?}, it stands at {}", member.consumed),
+        ));
     }
     // Whatever closed range ends there may be gone by now; nothing beyond what was closed when it was decided is in it.
     let open = topic.ranges.iter().rev().find_map(|(_, end)| *end).unwrap_or(topic.last);
-    (to > open).then(|| format!("{to} lies in the open range, after {open}"))
+    (to > open).then(|| (Invariant::OpenRangeIsKept, format!("{to} lies in the open range, after {open}")))
 }
 
 impl Act for Client {

@@ -15,8 +15,9 @@ use trimtab_bus::{
 };
 use trimtab_events::{Announced, Body, Event, Mark, ScanReport, Status, split_subscriber};
 
+use crate::invariant::Invariant;
 use crate::target::SHARDS;
-use crate::world::{Hands, State, World};
+use crate::world::{EPOCH, Hands, State, World};
 
 type Result<T> = std::result::Result<T, BusError>;
 
@@ -121,12 +122,21 @@ fn ends(state: &mut State, report: &ScanReport) {
     let id = report.scan.id;
     let shards = if report.scope.topic.is_some() { 1 } else { SHARDS.len() as u64 };
     if report.shards != shards {
-        state.broken(format!("scan {id} ends with {} of {shards} shards", report.shards));
+        state.broken(Invariant::ScanIsComplete, format!("scan {id} ends with {} of {shards} shards", report.shards));
+    }
+    let permanent = state.topics.values().filter(|versions| versions.is_present_since(EPOCH)).count();
+    let least = (permanent + state.logs.len()) as u64;
+    if report.complete && report.scope.is_all() && report.topics < least {
+        let detail = format!("scan {id} is reported as complete with {} of at least {least} topics", report.topics);
+        state.broken(Invariant::ScanIsComplete, detail);
     }
     // A topic more or less may come or go while it is read, and each of them once.
     let most = state.topics.len() as u64 + state.logs.len() as u64;
     if report.topics > most {
-        state.broken(format!("scan {id} has counted {} topics, and there were never more than {most}", report.topics));
+        state.broken(
+            Invariant::ShardCountsOnce,
+            format!("scan {id} has counted {} topics, and there were never more than {most}", report.topics),
+        );
     }
 }
 
@@ -137,7 +147,7 @@ fn must_have_gone(state: &mut State, subject: &str, how: &str) {
     let topic = state.topics.get(whole).is_some_and(|versions| versions.since(hour).all(|topic| topic.is_some()));
     let log = state.logs.get(whole).is_some_and(|versions| versions.since(hour).all(|log| log.is_some()));
     if topic || log {
-        state.broken(format!("{how} {subject}: it is said not to exist, and it does"));
+        state.broken(Invariant::AbsenceIsReal, format!("{how} {subject}: it is said not to exist, and it does"));
     }
 }
 
@@ -277,21 +287,32 @@ fn watch(state: &mut State, key: &str, value: &[u8]) {
         state.gates.entry(scan.to_owned()).or_default().push((now, closed));
         let before = state.fences.insert(key.to_owned(), (fence, closed));
         if let Some((known, was_closed)) = before.filter(|(known, _)| *known > fence) {
-            state.broken(format!(
-                "the gate of scan {scan} by lease {known} (closed: {was_closed}) was replaced by lease {fence}'s"
-            ));
+            state.broken(
+                Invariant::GateIsFenced,
+                format!(
+                    "the gate of scan {scan} by lease {known} (closed: {was_closed}) was replaced by lease {fence}'s"
+                ),
+            );
         }
     } else if let Some(scan) = key.strip_prefix("progress/") {
+        // A read failure is listed under its shard, and a refusal by the safety check under its resource.
+        let failures = value["report"]["failed_shards"].as_object().into_iter().flatten();
+        for (subject, why) in failures.filter(|(part, _)| !SHARDS.contains(&part.as_str())) {
+            state.broken(Invariant::ScannerCheckPasses, format!("scan {scan}, {subject}: {why}"));
+        }
         let done = value["done"].as_str().unwrap_or_default().to_owned();
         let shards = value["report"]["shards"].as_u64().unwrap_or(0);
         let before = state.progress.insert(scan.to_owned(), (done.clone(), shards));
         if let Some((known, count)) = before.filter(|(known, count)| (*known == done) != (*count == shards)) {
-            state.broken(format!("scan {scan} has {shards} shards, {done}, after {count}, {known}"));
+            state.broken(
+                Invariant::ShardCountsOnce,
+                format!("scan {scan} has {shards} shards, {done}, after {count}, {known}"),
+            );
         }
     } else if key.starts_with("leader/") {
         let before = state.fences.insert(key.to_owned(), (fence, false));
         if let Some((known, _)) = before.filter(|(known, _)| *known > fence) {
-            state.broken(format!("lease {fence} leads after lease {known} has led"));
+            state.broken(Invariant::LeaderIsFenced, format!("lease {fence} leads after lease {known} has led"));
         }
     }
 }

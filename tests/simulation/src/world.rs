@@ -12,7 +12,9 @@ use trimtab_events::{LedgerCandidate, SubscriberCandidate};
 
 use crate::cluster::{Cluster, MINUTE};
 use crate::hubs::Hubs;
+use crate::invariant::{Invariant, Violation};
 use crate::protections::Hold;
+use crate::scenario::Scenario;
 
 /// Where the clock stands at the beginning, milliseconds since 1970.
 pub(crate) const EPOCH: i64 = 1_800_000_000_000;
@@ -65,6 +67,8 @@ pub(crate) struct Weather {
     pub(crate) answers_ms: u64,
     /// What else happens to processes and to what they share, by the minutes between two on average; 0 is never.
     pub(crate) accident_minutes: u32,
+    /// A store call that often takes longer than a lease, so that its caller continues after being replaced.
+    pub(crate) stalled_call: Option<&'static str>,
 }
 
 /// A process that is running, or was.
@@ -110,6 +114,11 @@ impl<T: Clone> Versions<T> {
         found.and_then(|(_, value)| value.as_ref())
     }
 
+    /// Whether the value is known to have existed without interruption since `ms`.
+    pub(crate) fn is_present_since(&self, ms: i64) -> bool {
+        self.0.front().is_some_and(|(first, _)| *first <= ms) && self.since(ms).all(|value| value.is_some())
+    }
+
     /// Everything that was there at some time since then.
     pub(crate) fn since(&self, ms: i64) -> impl Iterator<Item = Option<&T>> {
         let begun = self.0.iter().rposition(|(since, _)| *since <= ms).unwrap_or(0);
@@ -133,8 +142,10 @@ pub(crate) struct State {
     pub(crate) procs: Vec<Proc>,
     /// Everything that happened, a line each.
     pub(crate) log: String,
-    /// Promises that were broken, in words.
-    pub(crate) wrong: Vec<String>,
+    /// The invariants that broke, in order.
+    pub(crate) violations: Vec<Violation>,
+    /// The scenarios that occurred.
+    pub(crate) scenarios: BTreeSet<Scenario>,
     /// How often each call went wrong in each way, and how often it was made.
     pub(crate) reached: BTreeMap<(String, Fault), u64>,
     /// How often each call was made.
@@ -165,8 +176,8 @@ pub(crate) struct State {
     pub(crate) looked: BTreeMap<(String, String), i64>,
     /// Acts that a process began, by decision and scan.
     pub(crate) begun: BTreeMap<(String, String), u32>,
-    /// Acts begun of each scan.
-    pub(crate) of_scan: BTreeMap<String, u64>,
+    /// The number of actions started and their bytes, by scan.
+    pub(crate) of_scan: BTreeMap<String, (u64, u64)>,
     /// Decisions that nobody trusted made, as their executors would know them.
     pub(crate) forged: BTreeSet<String>,
     /// Marks by subscriber's subject: since when, with which progress.
@@ -184,6 +195,8 @@ pub(crate) struct State {
     pub(crate) caps: u64,
     /// Acts that a scan may propose: more than `caps` where only the executors were given a lower limit so far.
     pub(crate) scanners_caps: u64,
+    /// A `max_bytes` that only the executors have, so that no gate enforces it.
+    pub(crate) max_bytes: Option<u64>,
     /// Acts that the targets carried out.
     pub(crate) acts: u64,
     /// Subscribers that were moved.
@@ -208,7 +221,8 @@ impl World {
             quiet: false,
             procs: Vec::new(),
             log: String::new(),
-            wrong: Vec::new(),
+            violations: Vec::new(),
+            scenarios: BTreeSet::new(),
             reached: BTreeMap::new(),
             made: BTreeMap::new(),
             cluster: Cluster::default(),
@@ -233,6 +247,7 @@ impl World {
             excused: BTreeSet::new(),
             caps: 0,
             scanners_caps: 0,
+            max_bytes: None,
             acts: 0,
             moved: 0,
         };
@@ -257,10 +272,11 @@ impl State {
         let _ = writeln!(self.log, "{ms:>9} {who}: {what}");
     }
 
-    /// A promise was broken.
-    pub(crate) fn broken(&mut self, what: String) {
-        self.say("BROKEN", format_args!("{what}"));
-        self.wrong.push(what);
+    /// Records a violation.
+    pub(crate) fn broken(&mut self, invariant: Invariant, detail: String) {
+        let violation = Violation { invariant, detail };
+        self.say("BROKEN", format_args!("{violation}"));
+        self.violations.push(violation);
     }
 
     /// One in so many; never when 0.
@@ -273,6 +289,10 @@ impl State {
         match self.made.get_mut(label) {
             Some(count) => *count += 1,
             None => drop(self.made.insert(label.to_owned(), 1)),
+        }
+        if !self.quiet && self.weather.stalled_call == Some(label) && self.one_in(3) {
+            self.record_fault(who, label, Fault::Slow);
+            return Some((Fault::Slow, Duration::from_secs(self.rng.u64(30..300))));
         }
         if self.quiet || self.rng.u32(0..self.weather.one_in) != 0 {
             return None;
@@ -288,9 +308,13 @@ impl State {
         // Mostly a moment; sometimes longer than a lease, or than a taken event stays taken.
         let longest = if self.rng.u8(0..4) == 0 { 180_000 } else { 2_000 };
         let wait = Duration::from_millis(self.rng.u64(0..longest));
+        self.record_fault(who, label, fault);
+        Some((fault, wait))
+    }
+
+    fn record_fault(&mut self, who: &str, label: &str, fault: Fault) {
         *self.reached.entry((label.to_owned(), fault)).or_default() += 1;
         self.say(who, format_args!("{label} {fault:?}"));
-        Some((fault, wait))
     }
 
     /// Notes how a topic is from now on.
