@@ -6,9 +6,13 @@ ci:
 test:
     tests/run
 
-# What needs nothing but Rust.
+# The fast tests that need no server.
 quick:
     tests/run --quick
+
+# More seeds, more kills, mutants and an older nats-server.
+extended:
+    tests/run --extended
 
 # Formats, then lints.
 lint:
@@ -25,17 +29,17 @@ mess:
 
 # ZooKeeper over TLS. Not part of CI: the client's TLS brings a second cryptographic library, which takes minutes to build.
 zk-tls:
-    cargo test --locked -p trimtab-tests --features zk-tls --test faults tls:: -- --ignored
+    cargo test --locked -p trimtab-tests --features zk-tls --test services tls:: -- --ignored
 
 # Each call of a scan for orphans over the whole captured tree goes wrong once, in every way. Not part of CI, which does it over a part:
 # unoptimised it takes minutes, and an optimised build does.
 orphans-long:
-    cargo test --release --locked -p trimtab-tests --features long --test orphans faults:: -- --nocapture
+    cargo test --release --locked -p trimtab-tests --features long --test targets orphans::faults:: -- --nocapture
 
 # The model of the protocol with two decisions and every fault for each act. Not part of CI: it takes minutes and gigabytes.
 model-long:
     cargo test --locked -p trimtab-model --features long -- --nocapture --test-threads=1
 
-# Twenty-two changes of the workers' code, each of which the simulation must notice. Not part of CI: each is a build.
+# Injects bugs that the simulation must detect.
 mutants:
-    cargo run --profile test --locked -p trimtab-simulation -- mutants
+    cargo test --locked --workspace --features trimtab-simulation/mutants --test mutants
