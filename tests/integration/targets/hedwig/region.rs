@@ -40,7 +40,6 @@ pub(crate) fn quick() -> ActOptions {
         shown_within: Duration::from_secs(10),
         attach_rate: 0.0,
         acquire_rate: 0.0,
-        ..ActOptions::default()
     }
 }
 

@@ -143,6 +143,7 @@ pub(crate) async fn what_is_to_be_left_alone_is_seen_for_what_it_is() {
     waits.ask(1).await;
     ground.says("L", "waiting", "num_waiting", 1).await;
     ground.says("L", "bound", "push_bound", true).await;
+    ground.await_pending_count("L", "old").await;
     let log = ground.idle("L", &[]).await;
     let said: Vec<(String, String)> = decide(&log, Action::Reclaim)
         .iter()

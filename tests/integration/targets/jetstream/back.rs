@@ -71,8 +71,11 @@ pub(crate) async fn whoever_pulls_again_is_seen_and_loses_nothing() {
 /// A client that fetches for an instant only, between two looks: no look shows it, and it is heard. Where one may not listen, it is not.
 pub(crate) async fn whoever_fetches_for_an_instant_is_heard() {
     let ground = Ground::new().await;
-    let fetches =
-        [("SHORT", json!({ "batch": 10, "expires": 1_000_000 })), ("NOWAIT", json!({ "batch": 10, "no_wait": true }))];
+    // At `max_ack_pending` the server queues even a `no_wait` pull until redelivery, unless it expires.
+    let fetches = [
+        ("SHORT", json!({ "batch": 10, "expires": 1_000_000 })),
+        ("NOWAIT", json!({ "batch": 10, "no_wait": true, "expires": 1_000_000 })),
+    ];
     let cases =
         fetches.into_iter().flat_map(|(how, pull)| [Moment::Checked, Moment::Held].map(|at| (how, pull.clone(), at)));
     futures::future::join_all(cases.map(async |(how, pull, moment)| {

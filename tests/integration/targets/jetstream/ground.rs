@@ -189,6 +189,13 @@ impl Ground {
         eventually!(async format!("{key} is {value}"), self.info(stream, consumer).await, |info| info[key] == value);
     }
 
+    /// Waits until a consumer of all messages has counted the last one. The server acknowledges a publish before that.
+    pub(crate) async fn await_pending_count(&self, stream: &str, consumer: &str) {
+        let last = self.api(&format!("STREAM.INFO.{stream}"), Value::Null).await["state"]["last_seq"].as_u64();
+        let counted = |info: &Value| Some(info["delivered"]["stream_seq"].as_u64()? + info["num_pending"].as_u64()?);
+        eventually!(async "a current pending count", self.info(stream, consumer).await, |info| counted(info) >= last);
+    }
+
     /// Messages, bytes and first sequence of a stream.
     pub(crate) async fn held(&self, stream: &str) -> (u64, u64, u64) {
         let info = self.api(&format!("STREAM.INFO.{stream}"), Value::Null).await;
@@ -237,6 +244,9 @@ impl Ground {
         alive: &[&str],
         action: Action,
     ) -> (Decision, SubscriberCandidate) {
+        for name in alive.iter().chain([&consumer]) {
+            self.await_pending_count(stream, name).await;
+        }
         let log = self.idle(stream, alive).await;
         let decision = decide(&log, action)
             .into_iter()

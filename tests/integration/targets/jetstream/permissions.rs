@@ -46,6 +46,7 @@ pub(crate) async fn a_permission_that_is_missing_is_named_and_nothing_is_half_do
     ground.stream("P", json!({})).await;
     ground.consumer("P", "old", json!({})).await;
     ground.publish("p.a", 100).await;
+    ground.await_pending_count("P", "old").await;
 
     // What the account is called must be known: a name in the configuration, or leave to ask.
     let unnamed = account(&url, None, Some("scans")).await.err().unwrap();
