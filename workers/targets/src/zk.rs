@@ -124,8 +124,11 @@ impl Stat {
     }
 }
 
+#[derive(Default)]
 struct Session {
     client: RwLock<Option<zk::Client>>,
+    /// When and why the last connection attempt failed.
+    failure: Mutex<Option<(Instant, TargetError)>>,
 }
 
 /// A reader with its sessions.
@@ -180,11 +183,15 @@ impl Zk {
     /// # Errors
     /// When no server answers in time or credentials are refused.
     pub async fn connect(connection: Connection, options: ZkOptions, pace: Arc<Pace>) -> Result<Zk> {
-        let sessions = (0..options.sessions.max(1)).map(|_| Session { client: RwLock::new(None) }).collect();
-        let (next, opened) = (AtomicUsize::new(0), AtomicU64::new(0));
-        let this = Zk { connection, options, pace, sessions, next, committed: Mutex::default(), opened };
+        let this = Zk::disconnected(connection, options, pace);
         this.session(0).await?;
         Ok(this)
+    }
+
+    fn disconnected(connection: Connection, options: ZkOptions, pace: Arc<Pace>) -> Zk {
+        let sessions = (0..options.sessions.max(1)).map(|_| Session::default()).collect();
+        let (next, opened) = (AtomicUsize::new(0), AtomicU64::new(0));
+        Zk { connection, options, pace, sessions, next, committed: Mutex::default(), opened }
     }
 
     /// Requests that may usefully be in flight at once.
@@ -288,6 +295,8 @@ impl Zk {
 
     pub(crate) async fn session(&self, index: usize) -> Result<zk::Client> {
         let slot = &self.sessions[index % self.sessions.len()];
+        let requested = Instant::now();
+        let failure = || slot.failure.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = slot.client.read().await.as_ref().filter(|client| !client.state().is_terminated()) {
             return Ok(client.clone());
         }
@@ -295,7 +304,11 @@ impl Zk {
         if let Some(client) = slot.as_ref().filter(|client| !client.state().is_terminated()) {
             return Ok(client.clone());
         }
-        let client = self.open().await?;
+        // Otherwise each queued request would wait for a connection timeout of its own, one after another.
+        if let Some((_, error)) = failure().as_ref().filter(|(failed, _)| *failed > requested) {
+            return Err(error.clone());
+        }
+        let client = self.open().await.inspect_err(|e| *failure() = Some((Instant::now(), e.clone())))?;
         self.opened.fetch_add(1, Ordering::Relaxed);
         *slot = Some(client.clone());
         Ok(client)
@@ -488,5 +501,19 @@ mod tests {
             assert!(Connection::parse(bad).is_err(), "{bad}");
         }
         assert_eq!(Connection::parse("zk://a:2181/c/").unwrap().servers, "a:2181/c");
+    }
+
+    #[tokio::test]
+    async fn waiting_requests_share_one_failed_connection_attempt() {
+        // Accepts connections and never answers.
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let connection = Connection::parse(&format!("zk://{}", server.local_addr().unwrap())).unwrap();
+        let options = ZkOptions { sessions: 1, connect_timeout: Duration::from_millis(200), ..ZkOptions::default() };
+        let zk = Zk::disconnected(connection, options, Arc::new(Pace::new(0.0).unwrap()));
+        let results = futures::future::join_all((0..40).map(|_| zk.get("/node"))).await;
+        assert!(results.iter().all(|result| result.as_ref().is_err_and(|e| e.class == Class::Transient)));
+        server.set_nonblocking(true).unwrap();
+        let connections = server.incoming().take_while(std::result::Result::is_ok).count();
+        assert!(connections < 10, "{connections} connections for 40 requests");
     }
 }
