@@ -1,6 +1,7 @@
 //! The admin requests of a Pulsar action, as a mock broker receives them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
@@ -21,16 +22,36 @@ const TOPIC: &str = "order/n0000/t00000";
 const EXPIRE: &str = "POST subscription/s/expireMessages/3600";
 const TRIM: &str = "POST trim";
 const STATS: &str = "GET stats";
+const CURSORS: &str = "GET internalStats";
 const UNLOAD: &str = "PUT unload";
+
+fn call_name(request: &Request) -> String {
+    format!("{} {}", request.method, request.url.path().replace(&format!("/admin/v2/persistent/{TOPIC}/"), ""))
+}
 
 async fn mock_broker(calls: Recorder, producers: usize, consumers: usize) -> MockServer {
     let clients = |count| vec![json!({ "consumerName": "client" }); count];
     let stats =
         json!({ "publishers": clients(producers), "subscriptions": { "s": { "consumers": clients(consumers) } } });
     let respond = move |request: &Request| {
-        let path = request.url.path().replace(&format!("/admin/v2/persistent/{TOPIC}/"), "");
-        let status = if calls.log(&format!("{} {path}", request.method)) { 200 } else { 500 };
+        let status = if calls.log(&call_name(request)) { 200 } else { 500 };
         ResponseTemplate::new(status).set_body_json(&stats)
+    };
+    let broker = MockServer::start().await;
+    Mock::given(any()).respond_with(respond).mount(&broker).await;
+    broker
+}
+
+/// A consumer has come and gone, and its cursor is waiting for a ledger during the first two reads.
+async fn broker_with_unstored_acknowledgement(calls: Recorder) -> MockServer {
+    let reads = AtomicUsize::new(0);
+    let respond = move |request: &Request| {
+        let call = call_name(request);
+        calls.log(&call);
+        let switching = call == CURSORS && reads.fetch_add(1, Ordering::Relaxed) < 2;
+        let state = if switching { "SwitchingLedger" } else { "Open" };
+        ResponseTemplate::new(200)
+            .set_body_json(json!({ "msgOutCounter": 1, "cursors": { "other": { "state": state } } }))
     };
     let broker = MockServer::start().await;
     Mock::given(any()).respond_with(respond).mount(&broker).await;
@@ -46,6 +67,13 @@ pub(super) async fn expires_trims_and_unloads(server: &ZooKeeper) {
         ledgers: vec![topic.topic().unwrap().ledgers.present().unwrap()[0].id],
         ..decide(&topic, PolicyConfig::default(), trimtab_tests::now_ms())
     };
+    let action = |broker: &MockServer| {
+        let admin =
+            Admin::new(AdminOptions { urls: vec![broker.uri()], rate: 0.0, ..AdminOptions::default() }).unwrap();
+        let binary = Binary::new(BinaryOptions::default()).unwrap();
+        let options = ActOptions { settle: Duration::ZERO, ..ActOptions::default() };
+        PulsarAct::new(Arc::new(admin), Arc::new(binary), inventory.clone(), options)
+    };
     for (failing, producers, consumers, expected) in [
         (None, 0, 0, vec![EXPIRE, TRIM, STATS, UNLOAD]),
         (None, 1, 0, vec![EXPIRE, TRIM, STATS]),
@@ -58,14 +86,14 @@ pub(super) async fn expires_trims_and_unloads(server: &ZooKeeper) {
             calls.fail_last(&[call]);
         }
         let broker = mock_broker(calls.clone(), producers, consumers).await;
-        let admin =
-            Admin::new(AdminOptions { urls: vec![broker.uri()], rate: 0.0, ..AdminOptions::default() }).unwrap();
-        let binary = Binary::new(BinaryOptions::default()).unwrap();
-        let options = ActOptions { settle: Duration::ZERO, ..ActOptions::default() };
-        let action = PulsarAct::new(Arc::new(admin), Arc::new(binary), inventory.clone(), options);
-        let result = action.act(&decision, &topic, &calls, &permit()).await;
+        let result = action(&broker).act(&decision, &topic, &calls, &permit()).await;
         assert_eq!(calls.take(), expected, "{producers} producers, {consumers} consumers, failing: {failing:?}");
         // The mock broker never removes a ledger, so an accepted trim stays pending.
         assert_eq!(result.ok().map(|effect| effect.pending), expected.contains(&TRIM).then_some(true));
     }
+
+    let calls = Recorder::default();
+    let broker = broker_with_unstored_acknowledgement(calls.clone()).await;
+    action(&broker).act(&decision, &topic, &calls, &permit()).await.unwrap();
+    assert_eq!(calls.take(), [EXPIRE, TRIM, STATS, CURSORS, CURSORS, CURSORS, STATS, UNLOAD]);
 }

@@ -75,6 +75,7 @@ fn comes_and_goes_before_the_attach(ground: &Ground) {
         // The broker stores this asynchronously. The skipped action must not unload the topic before that.
         consumer.acknowledge(AckType::Individual, &[had]);
         consumer.close();
+        assert!(rest.stats(topic)["msgOutCounter"].as_u64() > Some(0), "the counter outlives the consumer");
     });
     assert_eq!(skipped(ground.consume_watched(topic, "s", entries[9], &hook)), Skip::Moved(entries[0]));
     assert!(!hook.reached(At::Act));

@@ -152,7 +152,7 @@ impl PulsarAct {
 
     /// Closes the topic again, unless somebody uses it by now.
     async fn close(&self, name: &TopicName, effect: &mut Effect) {
-        let (unloaded, why_not) = self.admin.close(name).await;
+        let (unloaded, why_not) = visit::close(&self.admin, name).await;
         effect.unloaded = unloaded;
         effect.notes.extend(why_not);
     }

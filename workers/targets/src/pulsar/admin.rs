@@ -106,6 +106,8 @@ pub(crate) struct Connected {
     pub(crate) subscriptions: HashMap<String, SubscriptionStats>,
     /// Transactions that are open on the topic. Not from old brokers.
     pub(crate) open_transactions: Option<i64>,
+    /// Messages sent to consumers since the topic was loaded, including consumers that have left.
+    pub(crate) delivered: u64,
 }
 
 /// A subscription, as its broker has it in memory.
@@ -188,6 +190,8 @@ pub struct ConnectedConsumer {
 #[serde(rename_all = "camelCase")]
 struct RawStats {
     ongoing_txn_count: Option<i64>,
+    #[serde(default)]
+    msg_out_counter: u64,
     #[serde(default)]
     publishers: Vec<serde_json::Value>,
     #[serde(default)]
@@ -483,6 +487,7 @@ impl Admin {
             consumers,
             subscriptions: raw.subscriptions,
             open_transactions: raw.ongoing_txn_count,
+            delivered: raw.msg_out_counter,
         })
     }
 
@@ -529,6 +534,12 @@ impl Admin {
     /// Whether a cursor has acknowledgements that wait for a new cursor ledger: those are lost when the topic is closed before it is
     /// made. False when the topic has no such cursor. Loads the topic when it is not loaded.
     pub(crate) async fn cursor_switches(&self, name: &TopicName, subscription: &str) -> Result<bool> {
+        let switching = self.switching_cursors(name).await?;
+        Ok(switching.iter().any(|cursor| *cursor == encode(subscription) || cursor == subscription))
+    }
+
+    /// The cursors that wait for a new cursor ledger.
+    pub(super) async fn switching_cursors(&self, name: &TopicName) -> Result<Vec<String>> {
         #[derive(Deserialize)]
         struct Raw {
             #[serde(default)]
@@ -538,11 +549,12 @@ impl Admin {
         struct RawCursor {
             state: Option<String>,
         }
-        let what = format!("asking how the cursor {subscription:?} of {} is stored", name.subject());
+        let what = format!("reading the cursor states of {}", name.subject());
         let answer = self.checked(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone()).await?;
         let raw: Raw = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))?;
-        let cursor = raw.cursors.get(&encode(subscription)).or_else(|| raw.cursors.get(subscription));
-        Ok(cursor.and_then(|cursor| cursor.state.as_deref()) == Some("SwitchingLedger"))
+        let switching =
+            raw.cursors.into_iter().filter(|(_, cursor)| cursor.state.as_deref() == Some("SwitchingLedger"));
+        Ok(switching.map(|(cursor, _)| cursor).collect())
     }
 
     /// What part of a message in chunks an entry is; none when it is a message, or several, by itself. Only its headers are asked
@@ -561,24 +573,6 @@ impl Admin {
             (Some(uuid), Some(id), Some(of)) if of > 1 => Some(Chunk { uuid: uuid.to_owned(), id, of }),
             _ => None,
         })
-    }
-
-    /// Closes a topic again after a visit, unless somebody uses it by now. Whether it was closed, and why not.
-    pub(crate) async fn close(&self, name: &TopicName) -> (bool, Option<String>) {
-        let closed = async {
-            let connected = self.connected(name).await?;
-            if connected.producers + connected.consumers > 0 {
-                let Connected { producers, consumers, .. } = connected;
-                return Ok(Some(format!("left open: {producers} producers and {consumers} consumers are connected")));
-            }
-            self.unload(name).await?;
-            Ok::<_, TargetError>(None)
-        };
-        match closed.await {
-            Ok(why_not) => (why_not.is_none(), why_not),
-            // A topic that stays open is no reason to call what was done there failed.
-            Err(e) => (false, Some(format!("the topic was not closed again: {e}"))),
-        }
     }
 
     /// What a topic sets for itself. Can load the topics of a bundle, see the module documentation of [`crate::pulsar`].

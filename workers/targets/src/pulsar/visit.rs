@@ -1,15 +1,18 @@
-//! What acts on topics have in common: trim, and look until the metadata shows it.
+//! The steps that actions on a topic share: trim, verify in the metadata, unload.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::act::ActOptions;
-use super::admin::Admin;
+use super::admin::{Admin, Connected};
 use super::inventory::PulsarInventory;
 use super::metadata::managed_ledger_info;
 use super::names::TopicName;
 use crate::error::{Class, Result, TargetError};
+
+/// How long an unload waits for the broker to store acknowledgements.
+const CURSOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether none of these ledgers is in the topic's list any more.
 async fn gone(inventory: &PulsarInventory, name: &TopicName, ledgers: &[i64]) -> Result<bool> {
@@ -43,6 +46,49 @@ pub(super) async fn trim(
         wait = (wait * 2).min(Duration::from_secs(1));
         if again && !gone(inventory, name, ledgers).await? {
             admin.trim(name).await?;
+        }
+    }
+}
+
+/// Closes a topic again after a visit, unless somebody uses it by now. Whether it was closed, and why not.
+pub(super) async fn close(admin: &Admin, name: &TopicName) -> (bool, Option<String>) {
+    let closed = async {
+        let mut connected = admin.connected(name).await?;
+        if connected.delivered > 0 && connected.producers + connected.consumers == 0 {
+            wait_for_cursor_ledgers(admin, name).await;
+            connected = admin.connected(name).await?;
+        }
+        if connected.producers + connected.consumers > 0 {
+            let Connected { producers, consumers, .. } = connected;
+            return Ok(Some(format!("left open: {producers} producers and {consumers} consumers are connected")));
+        }
+        admin.unload(name).await?;
+        Ok::<_, TargetError>(None)
+    };
+    match closed.await {
+        Ok(why_not) => (why_not.is_none(), why_not),
+        // A topic that stays open is no reason to call what was done there failed.
+        Err(e) => (false, Some(format!("the topic was not closed again: {e}"))),
+    }
+}
+
+/// An unload drops acknowledgements that wait for a cursor ledger, and the broker then redelivers their messages.
+///
+/// After a timeout or an error the unload still follows: the broker may delete a topic that stays loaded and inactive.
+async fn wait_for_cursor_ledgers(admin: &Admin, name: &TopicName) {
+    let deadline = Instant::now() + CURSOR_TIMEOUT;
+    loop {
+        match admin.switching_cursors(name).await {
+            Ok(cursors) if cursors.is_empty() => return,
+            Ok(_) if Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(50)).await,
+            cursors => {
+                tracing::warn!(
+                    topic = name.subject(),
+                    ?cursors,
+                    "acknowledgements may not be stored; expect redeliveries"
+                );
+                return;
+            }
         }
     }
 }

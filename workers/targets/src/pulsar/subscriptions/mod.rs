@@ -238,7 +238,7 @@ impl Subscriptions {
         // after a minute.
         let mut closed = (false, None);
         if visited && !subscriber.loaded {
-            closed = self.admin.close(topic).await;
+            closed = visit::close(&self.admin, topic).await;
         }
         let mut acted = match acted {
             Ok(acted) => acted,
