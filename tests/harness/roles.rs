@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -59,21 +58,6 @@ pub struct Settings {
 
 /// A worker: its role, and its name among those of its role.
 pub type Name = (Role, &'static str);
-
-/// Longer than anything takes on the slowest machine.
-pub const PATIENCE: Duration = Duration::from_secs(240);
-
-/// Waits until something is so.
-///
-/// # Panics
-/// When it is not so for long.
-pub fn until(what: &str, mut yes: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !yes() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(Duration::from_millis(25));
-    }
-}
 
 /// Workers with their keys, each with a state folder of its own; each can be killed and started again.
 #[derive(Debug)]

@@ -386,10 +386,10 @@ const MANY_STEPS: [&[&str]; 7] = [
     &["a swap behind a cleaned segment", "no offset index, flushed, and a bit flip", "an epoch beyond the end"],
 ];
 
-/// Rounds for each set of damage: TRIMTAB_KILL_ROUNDS, 6 by default.
+/// Rounds for each set of damage: TRIMTAB_RECOVERY_KILL_ROUNDS, 6 by default.
 #[test]
 fn killed_at_any_moment_the_next_run_comes_to_the_same_end() {
-    let rounds = std::env::var("TRIMTAB_KILL_ROUNDS").ok().and_then(|v| v.parse().ok()).unwrap_or(6_u32);
+    let rounds = std::env::var("TRIMTAB_RECOVERY_KILL_ROUNDS").ok().and_then(|v| v.parse().ok()).unwrap_or(6_u32);
     let (_top, source) = fixture();
     let all: Vec<&damage::Case> = [damage::LOGS, damage::INDEXES, damage::OTHERS].into_iter().flatten().collect();
     let mut state = 12_345_u64;
