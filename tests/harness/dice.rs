@@ -1,4 +1,4 @@
-//! Chance that can be had again.
+//! Seeded random numbers and delays.
 
 use std::time::Duration;
 

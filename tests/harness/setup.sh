@@ -29,7 +29,8 @@ use_build_cache() {
   exec 9>"$cache/locks/target"
   if ! flock --nonblock 9; then
     echo "Another test run uses $CARGO_TARGET_DIR. Waiting for it; set CARGO_TARGET_DIR to build elsewhere." >&2
-    flock 9
+    # Short waits let a signal end the script.
+    until flock --timeout 1 9; do :; done
   fi
   # Cargo compares modification times, so it would accept our crates as built from another checkout.
   mkdir -p target

@@ -1,4 +1,4 @@
-//! Somebody who types what the documentation says, command by command: see [`crate::book`].
+//! Runs the commands that [`crate::book`] extracts from the documentation.
 
 use std::collections::HashMap;
 use std::fs::File;

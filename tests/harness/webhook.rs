@@ -1,4 +1,4 @@
-//! Somebody who is told things by webhook, and may refuse them for a while.
+//! A webhook receiver that records notifications.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
