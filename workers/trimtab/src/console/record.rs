@@ -375,12 +375,12 @@ impl Records {
             Ok(chain) => {
                 let more = chain.records - state.records == AT_ONCE;
                 file.length = if more { 0 } else { length };
-                self.tell(db, acts)?;
                 let checked_ms = state.checked_ms.or_else(|| (!more).then(|| self.clock.now_ms()));
                 (File { records: chain.records, head: chain.head, checked_ms, ..state }, more)
             }
             Err(e) => {
                 warn!(error = %e, "the record cannot be believed");
+                acts.clear();
                 (File { damaged: Some(e.to_string()), ..state }, false)
             }
         };
@@ -389,6 +389,9 @@ impl Records {
         let before = states.get(path).cloned().unwrap_or_default();
         let (damaged, checked_ms) = (before.damaged.or(state.damaged), before.checked_ms.max(state.checked_ms));
         states.insert(path.to_owned(), File { damaged, checked_ms, ..state });
+        drop(states);
+        // Subscribers render the record count as soon as they are notified, so it must be stored first.
+        self.tell(db, acts)?;
         Ok(more)
     }
 
