@@ -16,7 +16,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 /// How a process is started; kept, so that it can be started again.
 #[derive(Debug, Clone)]
@@ -156,7 +156,8 @@ impl Process {
 
     /// Freezes it (SIGSTOP): its connections stay open, and nothing answers.
     pub fn freeze(&mut self) -> Result<()> {
-        self.signal(Signal::STOP)
+        self.signal(Signal::STOP)?;
+        wait_until_frozen(&self.child)
     }
 
     /// Lets it run on (SIGCONT).
@@ -202,6 +203,14 @@ impl Drop for Process {
             eprintln!("rig: {} could not be killed: {e:#}", self.name);
         }
     }
+}
+
+/// Waits until every thread of a child has stopped, or the child has exited. On a busy machine, threads run on after SIGSTOP is sent.
+pub(crate) fn wait_until_frozen(child: &Child) -> Result<()> {
+    let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(child)), options))
+        .with_context(|| format!("waiting for process {} to stop", child.id()))?;
+    Ok(())
 }
 
 fn command(spec: &Spec) -> Command {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::process::{Process, Spec};
+use crate::process::{Process, Spec, wait_until_frozen};
 
 /// The environment that shortens the failover timers to a third: lease 10 s, redelivery 20 s, ZooKeeper session 6.7 s.
 pub const SHORT_TIMERS: &[(&str, &str)] = &[("TRIMTAB_TEST_TIMER_DIVISOR", "3")];
@@ -152,6 +152,7 @@ impl Running {
     /// When it cannot be frozen.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
+        wait_until_frozen(&self.child).expect("freezing trimtab");
     }
 
     /// Lets it go on.
