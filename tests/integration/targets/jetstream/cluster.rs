@@ -24,6 +24,13 @@ async fn prepared(ground: &Ground, stream: &str) -> String {
     ground.stream(stream, json!({ "num_replicas": 3 })).await;
     ground.consumer(stream, "live", json!({})).await;
     ground.consumer(stream, "old", json!({})).await;
+    // A replica of an interest stream discards messages until it knows a consumer.
+    for name in ["live", "old"] {
+        eventually!(async format!("{name} on every node"), ground.info(stream, name).await, |info| {
+            let followers = info["cluster"]["replicas"].as_array().into_iter().flatten();
+            followers.filter(|follower| follower["current"] == true).count() == 2
+        });
+    }
     let subject = format!("{}.a", stream.to_lowercase());
     ground.publish(&subject, 100).await;
     ground.drain(stream, "live", 60).await;
@@ -134,7 +141,7 @@ async fn a_node_dies_in_the_middle_of_an_act(mut ground: Ground) -> Ground {
     for act in running {
         ended.push(act.await.unwrap());
     }
-    ground = blocking(ground, |ground| ground.rig.start(NODE).unwrap()).await;
+    ground = blocking(ground, |ground| ground.rig.rejoin(NODE).unwrap()).await;
     futures::future::join_all(ended.iter().map(async |(moment, stream, outcome)| {
         let what = format!("node {NODE} at {moment:?}: {outcome:?}");
         nothing_is_lost(&ground, stream, outcome, &what).await;

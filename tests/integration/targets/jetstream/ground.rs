@@ -158,10 +158,14 @@ impl Ground {
 
     /// Takes and acknowledges so many messages.
     pub(crate) async fn drain(&self, stream: &str, consumer: &str, count: usize) -> Vec<u64> {
-        let mut reader = self.reader(stream, consumer).await;
-        reader.ask(count).await;
-        let got = reader.take(count).await;
-        assert_eq!(got.len(), count, "{stream} {consumer}");
+        let mut got = Vec::new();
+        // In a cluster, a pull can miss a new consumer whose subscription has not reached every node.
+        eventually!(async format!("{count} messages for {stream}.{consumer}"), {
+            let (mut reader, missing) = (self.reader(stream, consumer).await, count - got.len());
+            reader.ask_so(json!({ "batch": missing, "expires": seconds(5) })).await;
+            got.extend(reader.receive(missing, true).await);
+            got.len()
+        }, |received| *received == count);
         got
     }
 
