@@ -1,5 +1,6 @@
 //! Tests of the workers, the bus, the console and the deployment files.
 
+mod accounting;
 mod bus;
 mod call_order;
 mod compose;
@@ -8,4 +9,7 @@ mod faults;
 mod metrics;
 mod nats_cli;
 mod protections;
+mod pulsar_auth;
+mod pulsar_confirm;
+mod pulsar_metadata;
 mod workers;

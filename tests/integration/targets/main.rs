@@ -7,6 +7,7 @@ mod orphans;
 mod pipeline;
 mod recovery;
 mod rig_smoke;
+mod stock;
 
 use proptest::test_runner::{Config, FileFailurePersistence};
 

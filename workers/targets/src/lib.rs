@@ -12,6 +12,7 @@ pub mod jetstream;
 mod pace;
 pub mod pulsar;
 pub mod snapshot;
+pub mod stores;
 mod traits;
 mod zk;
 mod zk_writes;

@@ -1,5 +1,7 @@
 //! What an operator sets: one TOML file, `TRIMTAB_…` variables over it, flags over both. Unknown keys are errors.
 
+mod full;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,6 +12,7 @@ use trimtab_policy::{Action, AgeRule, OrphanRules, Policy, PolicyConfig, Protect
 use trimtab_targets::Mode;
 use trimtab_targets::bookkeeper::Others;
 
+pub(crate) use self::full::FullConfig;
 use crate::sightings::KEPT;
 use crate::values::{field, parse_size};
 
@@ -693,49 +696,7 @@ impl Config {
     /// # Errors
     /// Names the key and where it was set.
     pub fn load(file: Option<&Path>) -> Result<Config, ConfigError> {
-        let mut sources = config::Config::builder();
-        if let Some(file) = file {
-            sources = sources.add_source(config::File::from(file).format(config::FileFormat::Toml));
-        }
-        let lists = [
-            "pulsar.admin",
-            "pulsar.service",
-            "pulsar.allowed_hosts",
-            "pulsar.system_cursors",
-            "keys.trusted_deciders",
-            "keys.trusted_executors",
-            "console.trusted_proxies",
-            "console.operators",
-            "console.hosts",
-        ];
-        let mut environment = config::Environment::with_prefix("TRIMTAB")
-            .prefix_separator("_")
-            .separator("__")
-            .try_parsing(true)
-            .list_separator(",");
-        for key in lists {
-            environment = environment.with_list_parse_key(key);
-        }
-        // `TRIMTAB_CONFIG` names the file itself, `TRIMTAB_TEST_…` and the like are not settings.
-        let own: BTreeMap<String, String> = std::env::vars()
-            .filter(|(name, _)| {
-                name.strip_prefix("TRIMTAB_").is_some_and(|rest| rest.contains("__") || is_top_level(rest))
-            })
-            .collect();
-        let environment = environment.source(Some(own.into_iter().collect()));
-        let built = sources.add_source(environment).build().map_err(|e| explain_syntax_error(&e))?;
-        let mut config: Config = built.try_deserialize().map_err(|e| ConfigError(e.to_string()))?;
-        // An empty variable is a list with nothing in it, not with one empty name.
-        for list in [
-            &mut config.keys.trusted_deciders,
-            &mut config.keys.trusted_executors,
-            &mut config.pulsar.admin,
-            &mut config.pulsar.service,
-        ] {
-            list.retain(|entry| !entry.is_empty());
-        }
-        config.check()?;
-        Ok(config)
+        FullConfig::load(file).map(|config| config.released)
     }
 
     /// Checks what the types cannot.

@@ -144,6 +144,7 @@ impl PulsarAct {
     }
 
     pub(super) async fn allow_registered(&self) -> Result<()> {
+        self.inventory.stores().check_migration().await?;
         let brokers = self.inventory.brokers().await?;
         self.admin.allow(&brokers.web).await;
         self.binary.allow(&brokers.binary).await;

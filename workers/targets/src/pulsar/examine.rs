@@ -5,8 +5,7 @@ use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use super::act::PulsarAct;
-use super::assemble::Settings;
-use super::inventory::PulsarInventory;
+use super::broker_settings::differences;
 use crate::finding::{Finding, ZK_RIGHTS, clock};
 
 /// Brokers that are asked. What one says of its settings the others mostly say too.
@@ -15,83 +14,6 @@ const ASKED: usize = 20;
 /// What to do where a broker says no.
 const BROKER_RIGHTS: &str =
     "give a token of a superuser (token_file); with less, trims may still be allowed, which only the first one tells";
-
-/// What the brokers' settings are called there and here, and what they are here.
-fn settings_here(settings: &Settings) -> [(&'static str, &'static str, String); 7] {
-    let number = |value: i64| value.to_string();
-    [
-        ("defaultRetentionTimeInMinutes", "default_retention_minutes", number(settings.default_retention.minutes)),
-        ("defaultRetentionSizeInMB", "default_retention_mib", number(settings.default_retention.mib)),
-        ("ttlDurationDefaultInSeconds", "default_ttl_s", number(settings.default_ttl_s)),
-        (
-            "managedLedgerOffloadDeletionLagMs",
-            "default_offload_deletion_lag_ms",
-            number(settings.default_offload_deletion_lag_ms),
-        ),
-        (
-            "subscriptionExpirationTimeMinutes",
-            "default_subscription_expiration_minutes",
-            number(settings.default_subscription_expiration_minutes),
-        ),
-        ("replicatorPrefix", "replicator_prefix", settings.replicator_prefix.clone()),
-        ("additionalSystemCursorNames", "system_cursors", sorted(&settings.system_cursors.join(","))),
-    ]
-}
-
-/// Names of a set, as brokers write one: `[a, b]` or `a,b`.
-fn sorted(text: &str) -> String {
-    let inside = text.trim().trim_start_matches('[').trim_end_matches(']');
-    let mut names: Vec<&str> = inside.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
-    names.sort_unstable();
-    names.join(",")
-}
-
-/// Where a broker is set otherwise than the configuration says. A setting that it does not know is no difference.
-fn differences(broker: &str, told: &HashMap<String, String>, settings: &Settings) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for (there, here, value) in settings_here(settings) {
-        let Some(said) = told.get(there) else { continue };
-        let said = if here == "system_cursors" { sorted(said) } else { said.trim().to_owned() };
-        if said != value {
-            found.push(Finding::bad(
-                format!("settings of {broker}"),
-                format!("{there} is {said:?} there, and pulsar.{here} is {value:?} here"),
-                format!("set pulsar.{here} to what the brokers have, or give their configuration with --broker-conf: what is proposed \
-                         depends on it"),
-            ));
-        }
-    }
-    found
-}
-
-impl PulsarInventory {
-    pub(super) async fn examined(&self) -> Vec<Finding> {
-        let mut found = Vec::new();
-        for (path, what) in [("/managed-ledgers", "tenants with topics"), ("/admin/policies", "tenants with policies")]
-        {
-            let name = format!("metadata, {path}");
-            found.push(match self.zk().children(path).await {
-                Ok(Some(children)) => Finding::good(name, format!("{} {what}", children.len())),
-                Ok(None) => Finding::bad(
-                    name,
-                    format!("there is no {path} at {}", self.zk().servers()),
-                    "check the address and its chroot: it is what the brokers have as metadataStoreUrl (or zookeeperServers)",
-                ),
-                Err(e) => Finding::failed(name, &e, ZK_RIGHTS),
-            });
-        }
-        found.push(match self.layout().await {
-            Ok(Ok(_)) => Finding::good("metadata, ledgers", format!("below {}", self.settings().ledgers_root)),
-            Ok(Err(why)) => Finding::bad(
-                "metadata, ledgers",
-                why,
-                "without it the size and age of each topic's last ledger stay unknown, and the topic keeps them",
-            ),
-            Err(e) => Finding::failed("metadata, ledgers", &e, ZK_RIGHTS),
-        });
-        found
-    }
-}
 
 impl PulsarAct {
     pub(super) async fn examined(&self) -> Vec<Finding> {
@@ -127,7 +49,7 @@ impl PulsarAct {
                         // It is told in whole seconds.
                         found.push(clock(format!("clock of {url}"), there + Duration::from_millis(500)));
                     }
-                    found.extend(differences(url, &greeting.settings, self.inventory.settings()));
+                    found.extend(differences(url, &greeting.settings, &self.inventory));
                 }
                 Err(e) => found.push(Finding::failed(name, &e, BROKER_RIGHTS)),
             }

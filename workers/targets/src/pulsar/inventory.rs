@@ -1,6 +1,9 @@
 //! The topics of a live cluster, from its ZooKeeper. No topic is loaded by looking.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+pub(super) mod ask;
+mod examine;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
@@ -11,7 +14,7 @@ use trimtab_events::{
     Seen, split_subscriber,
 };
 
-use super::admin::ToldCursor;
+use self::ask::AskBrokers;
 use super::assemble::{self, CHANGE_EVENTS, Namespace, Settings};
 use super::changes::Watches;
 use super::metadata::{CursorInfo, ManagedLedger};
@@ -23,6 +26,7 @@ use crate::bookkeeper::{Layout, layout_of};
 use crate::error::{Class, Result, TargetError};
 use crate::filter::FilterMatches;
 use crate::finding::Finding;
+use crate::stores::Stores;
 use crate::zk::{Stat, Zk};
 use crate::{Changes, Inventory, Item, Reads, ReadsOf};
 
@@ -30,18 +34,6 @@ use crate::{Changes, Inventory, Item, Reads, ReadsOf};
 const CURSOR_WINDOW: usize = 16;
 /// How often the cursors of a topic are listed, if some are gone each time by when they are read.
 const LISTINGS: usize = 3;
-
-/// Asks brokers for what the metadata does not say.
-pub trait AskBrokers: Send + Sync {
-    /// The policies of one topic, by its name without `-partition-<n>`.
-    fn topic_policies<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<TopicPolicies>>;
-    /// Where the subscriptions of a topic that is loaded stand, by their plain names.
-    fn standing<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<HashMap<String, ToldCursor>>>;
-    /// Records evidence that asking may erase. Must be stored before it returns.
-    fn record<'a>(&'a self, evidence: &'a [LedgerCandidate]) -> BoxFuture<'a, Result<()>>;
-    /// Tells and records what asking has done: brokers took bundles of this namespace, and load these topics of theirs.
-    fn loaded<'a>(&'a self, namespace: &'a str, topics: &'a [String]) -> BoxFuture<'a, Result<()>>;
-}
 
 /// Addresses of brokers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -64,7 +56,7 @@ pub struct CursorNode {
 /// The live inventory.
 pub struct PulsarInventory {
     matches: FilterMatches,
-    zk: Zk,
+    stores: Stores,
     settings: Settings,
     ask: Option<Arc<dyn AskBrokers>>,
     layout: OnceCell<std::result::Result<Layout, String>>,
@@ -86,8 +78,13 @@ struct Open {
 impl PulsarInventory {
     /// An inventory over a reader.
     pub fn new(zk: Zk, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
+        PulsarInventory::with_stores(Stores::new(zk), settings, ask)
+    }
+
+    /// An inventory of a cluster whose metadata may be spread over several stores.
+    pub fn with_stores(stores: Stores, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
         PulsarInventory {
-            zk,
+            stores,
             settings,
             ask,
             layout: OnceCell::new(),
@@ -98,7 +95,11 @@ impl PulsarInventory {
 
     /// The reader.
     pub fn zk(&self) -> &Zk {
-        &self.zk
+        self.stores.local()
+    }
+
+    pub(super) fn stores(&self) -> &Stores {
+        &self.stores
     }
 
     pub(super) fn settings(&self) -> &Settings {
@@ -108,9 +109,9 @@ impl PulsarInventory {
     pub(super) async fn layout(&self) -> Result<std::result::Result<Layout, String>> {
         let read = || async {
             let root = &self.settings.ledgers_root;
-            match self.zk.get(&format!("{root}/LAYOUT")).await? {
+            match self.stores.get(&format!("{root}/LAYOUT")).await? {
                 Some((value, _)) => Ok(layout_of(Some(&value))),
-                None if self.zk.stat(root).await?.is_some() => Ok(layout_of(None)),
+                None if self.stores.stat(root).await?.is_some() => Ok(layout_of(None)),
                 None => Ok(Err(format!("BookKeeper's root {root} does not exist; set ledgers_root"))),
             }
         };
@@ -134,8 +135,8 @@ impl PulsarInventory {
             pulsar_service_url_tls: Option<String>,
         }
         let mut all = Brokers::default();
-        for broker in self.zk.children("/loadbalance/brokers").await?.unwrap_or_default() {
-            if let Some((value, _)) = self.zk.get(&format!("/loadbalance/brokers/{broker}")).await?
+        for broker in self.stores.children("/loadbalance/brokers").await?.unwrap_or_default() {
+            if let Some((value, _)) = self.stores.get(&format!("/loadbalance/brokers/{broker}")).await?
                 && let Ok(raw) = serde_json::from_slice::<Raw>(&value)
             {
                 all.web.extend([raw.web_service_url, raw.web_service_url_tls].into_iter().flatten());
@@ -150,7 +151,7 @@ impl PulsarInventory {
     /// # Errors
     /// When it could not be read, or not be decoded.
     pub async fn list(&self, name: &TopicName) -> Result<Option<(ManagedLedger, LastLedger)>> {
-        let Some((value, _)) = self.zk.get_synced(&name.path()).await? else { return Ok(None) };
+        let Some((value, _)) = self.stores.get_synced(&name.path()).await? else { return Ok(None) };
         let list = super::metadata::managed_ledger_info(&value)
             .map_err(|e| TargetError::new(Class::Invalid, format!("reading the ledgers of {}", name.subject()), e))?;
         let last = match list.ledgers.last() {
@@ -166,7 +167,7 @@ impl PulsarInventory {
     /// When it could not be read, or not be decoded.
     pub async fn cursor(&self, name: &TopicName, cursor: &str) -> Result<Option<CursorNode>> {
         let path = format!("{}/{}", name.path(), names::encode(cursor));
-        let Some((value, stat)) = self.zk.get_synced(&path).await? else { return Ok(None) };
+        let Some((value, stat)) = self.stores.get_synced(&path).await? else { return Ok(None) };
         let what = || format!("reading the cursor {cursor:?} of {}", name.subject());
         let info = super::metadata::cursor_info(&value).map_err(|e| TargetError::new(Class::Invalid, what(), e))?;
         Ok(Some(CursorNode { seen: stat.seen(), info }))
@@ -194,16 +195,16 @@ impl PulsarInventory {
             Ok(path) => path,
             Err(why) => return Ok((LastLedger::Unknown { why }, None)),
         };
-        Ok(match self.zk.get(&path).await? {
+        Ok(match self.stores.get(&path).await? {
             Some((value, stat)) => (assemble::last_ledger(&value, stat), Some(stat.created_zxid)),
             None => (LastLedger::Missing, None),
         })
     }
 
     async fn namespace_policies(&self, name: &str) -> Result<Evidence<NamespacePolicies>> {
-        Ok(match self.zk.get(&format!("/admin/policies/{name}")).await? {
+        Ok(match self.stores.get(&format!("/admin/policies/{name}")).await? {
             Some((value, _)) => NamespacePolicies::parse(&value).map_or_else(Evidence::Unknown, Evidence::Present),
-            None if self.zk.stat("/admin/policies").await?.is_some() => Evidence::Absent,
+            None if self.stores.stat("/admin/policies").await?.is_some() => Evidence::Absent,
             None => Evidence::Unknown("/admin/policies does not exist here: policies may live in another store".into()),
         })
     }
@@ -216,7 +217,7 @@ impl PulsarInventory {
         only: Option<&[TopicName]>,
     ) -> Result<(Namespace, bool)> {
         let policies = self.namespace_policies(name).await?;
-        let boundaries = match self.zk.get(&format!("/admin/local-policies/{name}")).await? {
+        let boundaries = match self.stores.get(&format!("/admin/local-policies/{name}")).await? {
             Some((value, _)) => policies::boundaries(&value).map_or_else(Evidence::Unknown, Evidence::Present),
             None => Evidence::Absent,
         };
@@ -230,13 +231,13 @@ impl PulsarInventory {
     async fn change_events(&self, namespace: &str) -> Result<Vec<String>> {
         let mut all = vec!["__change_events".to_owned(), "__change_events-partition-0".to_owned()];
         let path = format!("/admin/partitioned-topics/{namespace}/persistent/__change_events");
-        let Some((value, _)) = self.zk.get(&path).await? else { return Ok(all) };
+        let Some((value, _)) = self.stores.get(&path).await? else { return Ok(all) };
         match policies::partitions(&value) {
             Evidence::Present(count) if count <= 1000 => {
                 all.extend((1..count).map(|index| format!("__change_events-partition-{index}")));
             }
             _ => {
-                let topics = self.zk.children(&format!("/managed-ledgers/{namespace}/persistent")).await?;
+                let topics = self.stores.children(&format!("/managed-ledgers/{namespace}/persistent")).await?;
                 all = topics.unwrap_or_default();
                 all.retain(|topic| is_change_events(topic));
             }
@@ -255,7 +256,7 @@ impl PulsarInventory {
         }
         for topic in change_events {
             let path = format!("/managed-ledgers/{namespace}/persistent/{topic}");
-            let Some((value, _)) = self.zk.get(&path).await? else { continue };
+            let Some((value, _)) = self.stores.get(&path).await? else { continue };
             let last = match super::metadata::managed_ledger_info(&value) {
                 Ok(list) => match list.ledgers.last() {
                     Some(info) => self.last_ledger(info.id).await?.0,
@@ -274,7 +275,7 @@ impl PulsarInventory {
 
     /// Policies that brokers keep below `/admin/topic-policies`. A topic's local ones go before its global ones.
     async fn stored_topic_level(&self, namespace: &str, only: Option<&[TopicName]>) -> Result<TopicLevel> {
-        let exists = || async { Ok::<_, TargetError>(self.zk.stat("/admin/topic-policies").await?.is_some()) };
+        let exists = || async { Ok::<_, TargetError>(self.stores.stat("/admin/topic-policies").await?.is_some()) };
         if !*self.stored_policies.get_or_try_init(exists).await? {
             return Ok(TopicLevel::Known(Arc::default()));
         }
@@ -283,10 +284,10 @@ impl PulsarInventory {
             let root = format!("/admin/topic-policies/{kind}/{namespace}/persistent");
             let nodes = match only {
                 Some(names) => names.iter().map(|name| names::encode(name.base())).collect::<BTreeSet<_>>(),
-                None => self.zk.children(&root).await?.unwrap_or_default().into_iter().collect(),
+                None => self.stores.children(&root).await?.unwrap_or_default().into_iter().collect(),
             };
             for encoded in nodes {
-                let Some((value, _)) = self.zk.get(&format!("{root}/{encoded}")).await? else { continue };
+                let Some((value, _)) = self.stores.get(&format!("{root}/{encoded}")).await? else { continue };
                 let Some(local) = names::decode(&encoded) else {
                     return Ok(TopicLevel::Unknown(format!("{root}/{encoded} is not a name of a topic")));
                 };
@@ -304,12 +305,12 @@ impl PulsarInventory {
     }
 
     async fn open(&self, name: &str) -> Result<Option<Open>> {
-        let Some(mut topics) = self.zk.children(&format!("/managed-ledgers/{name}/persistent")).await? else {
+        let Some(mut topics) = self.stores.children(&format!("/managed-ledgers/{name}/persistent")).await? else {
             return self.open_legacy(name).await;
         };
         let change_events: Vec<String> = topics.iter().filter(|t| is_change_events(t)).cloned().collect();
         let (facts, must_ask) = self.facts(name, &change_events, None).await?;
-        let partitioned = match self.zk.children(&format!("/admin/partitioned-topics/{name}/persistent")).await {
+        let partitioned = match self.stores.children(&format!("/admin/partitioned-topics/{name}/persistent")).await {
             Ok(names) => Evidence::Present(names.unwrap_or_default()),
             Err(e) => Evidence::Unknown(e.to_string()),
         };
@@ -344,11 +345,13 @@ impl PulsarInventory {
 
     /// Names from before Pulsar 2.0 have the cluster where others have the namespace.
     async fn open_legacy(&self, name: &str) -> Result<Option<Open>> {
-        let Some(namespaces) = self.zk.children(&format!("/managed-ledgers/{name}")).await? else { return Ok(None) };
+        let Some(namespaces) = self.stores.children(&format!("/managed-ledgers/{name}")).await? else {
+            return Ok(None);
+        };
         let mut legacy = Vec::new();
         for namespace in namespaces {
             let path = format!("/managed-ledgers/{name}/{namespace}/persistent");
-            let topics = self.zk.children(&path).await?.unwrap_or_default();
+            let topics = self.stores.children(&path).await?.unwrap_or_default();
             legacy.extend(topics.into_iter().map(|topic| format!("{name}/{namespace}/persistent/{topic}")));
         }
         Ok(Some(Open {
@@ -373,7 +376,7 @@ impl PulsarInventory {
         if let Some(known) = open.counts.lock().await.get(name.base()) {
             return Ok(known.clone());
         }
-        let count = match self.zk.get(&name.partitioned_path()).await? {
+        let count = match self.stores.get(&name.partitioned_path()).await? {
             Some((value, _)) => policies::partitions(&value),
             None => Evidence::Absent,
         };
@@ -391,12 +394,12 @@ impl PulsarInventory {
         if let Some(known) = open.locks.lock().await.get(&bundle).filter(|lock| ledger_created_zxid > **lock) {
             return Ok(Evidence::Present(*known));
         }
-        match self.zk.stat(&format!("/namespace/{}/{bundle}", open.name)).await? {
+        match self.stores.stat(&format!("/namespace/{}/{bundle}", open.name)).await? {
             Some(stat) if stat.ephemeral => {
                 open.locks.lock().await.insert(bundle, stat.created_zxid);
                 Ok(Evidence::Present(stat.created_zxid))
             }
-            _ if self.zk.stat("/loadbalance/extension").await?.is_some() => {
+            _ if self.stores.stat("/loadbalance/extension").await?.is_some() => {
                 Ok(Evidence::Unknown("the extensible load manager keeps the owners of bundles elsewhere".to_owned()))
             }
             _ => Ok(Evidence::Absent),
@@ -408,7 +411,7 @@ impl PulsarInventory {
         let path = name.path();
         let mut gone: Vec<String> = Vec::new();
         for _ in 0..LISTINGS {
-            let Some(listed) = self.zk.children_since(&path, seen).await? else {
+            let Some(listed) = self.stores.children_since(&path, seen).await? else {
                 return Ok(Evidence::Unknown("the topic went away while its cursors were read".to_owned()));
             };
             if let Some(name) = gone.iter().find(|name| listed.contains(name)) {
@@ -417,7 +420,7 @@ impl PulsarInventory {
             let read = |encoded: String| {
                 let path = format!("{path}/{encoded}");
                 async move {
-                    let got = self.zk.get(&path).await?;
+                    let got = self.stores.get(&path).await?;
                     let got = got.map(|(value, stat)| assemble::cursor(&encoded, stat, &value, &self.settings));
                     Ok::<_, TargetError>(got.ok_or(encoded))
                 }
@@ -441,7 +444,7 @@ impl PulsarInventory {
 
     /// One topic, with what `reads` asks for. None when it went away.
     async fn topic(&self, open: &Open, name: &TopicName, reads: ReadsOf<'_>) -> Result<Option<LedgerCandidate>> {
-        let (value, stat) = match self.zk.get(&name.path()).await {
+        let (value, stat) = match self.stores.get(&name.path()).await {
             Ok(Some(got)) => got,
             Ok(None) => return Ok(None),
             Err(e) if e.class() == Class::Refused => {
@@ -485,29 +488,6 @@ impl PulsarInventory {
         Ok(Some(topic))
     }
 
-    /// Where subscriptions stand whose position is in a cursor ledger: asked of the topic's broker, if it has the topic loaded. Asking
-    /// loads a topic that is not; should it be closed at this very moment, what is known was recorded before.
-    async fn ask_standing(&self, name: &TopicName, topic: &mut LedgerCandidate) -> Result<()> {
-        let Some(ask) = &self.ask else { return Ok(()) };
-        let hidden = |cursor: &Cursor| cursor.lower_bound && cursor.kind == CursorKind::Subscription;
-        if !topic.cursors.present().is_some_and(|cursors| cursors.iter().any(hidden)) || topic.loaded != Loaded::Yes {
-            return Ok(());
-        }
-        ask.record(std::slice::from_ref(topic)).await?;
-        // Without an answer they stay unknown, and are kept.
-        let Ok(told) = ask.standing(name).await else { return Ok(()) };
-        let Evidence::Present(cursors) = &mut topic.cursors else { return Ok(()) };
-        for cursor in cursors.iter_mut().filter(|cursor| hidden(cursor)) {
-            let (Some(told), Some(detail)) = (told.get(&cursor.name), &mut cursor.detail) else { continue };
-            detail.progress =
-                format!("{:x}.{}", detail.seen.created_zxid, super::metadata::digest_of(told.mark_delete, &told.holes));
-            detail.told = Some(told.told);
-            cursor.mark_delete = Evidence::Present(told.mark_delete);
-            cursor.lower_bound = false;
-        }
-        Ok(())
-    }
-
     /// The subscribers of a topic; of a partition, as seen over all partitions.
     async fn with_siblings(&self, open: &Open, name: &TopicName, topic: LedgerCandidate) -> Result<Candidate> {
         let others = match &topic.partition {
@@ -540,93 +520,6 @@ impl PulsarInventory {
                 "it is not among its own partitions",
             )
         })
-    }
-
-    /// Bundles of a namespace that a broker owns, as far as the default load manager tells.
-    async fn owned(&self, namespace: &str) -> Result<BTreeSet<String>> {
-        let bundles = self.zk.children(&format!("/namespace/{namespace}")).await?;
-        Ok(bundles.unwrap_or_default().into_iter().collect())
-    }
-
-    /// Topics that a question may load besides those asked about: a broker reads the namespace's topic of policies to answer, looks it
-    /// up as a client does, and loads the whole bundle if nobody had it.
-    async fn at_risk(&self, open: &Open, owned: &BTreeSet<String>, asked: &[TopicName]) -> Result<Vec<TopicName>> {
-        let asked: HashSet<String> = asked.iter().map(TopicName::subject).collect();
-        let path = format!("/managed-ledgers/{}/persistent", open.name);
-        let all = self.zk.children(&path).await?.unwrap_or_default();
-        let of = |topic: &String| TopicName::of_managed_ledger(&format!("{}/persistent/{topic}", open.name));
-        let mut bundles = BTreeSet::new();
-        for name in all.iter().filter(|topic| is_change_events(topic)).filter_map(of) {
-            match open.facts.bundle(&name) {
-                Ok(bundle) if owned.contains(&bundle) => {}
-                Ok(bundle) => drop(bundles.insert(bundle)),
-                // Nobody can tell: any of them.
-                Err(_) => {
-                    return Ok(all.iter().filter_map(of).filter(|name| !asked.contains(&name.subject())).collect());
-                }
-            }
-        }
-        let risk = |name: &TopicName| open.facts.bundle(name).is_ok_and(|bundle| bundles.contains(&bundle));
-        Ok(all.iter().filter_map(of).filter(|name| risk(name) && !asked.contains(&name.subject())).collect())
-    }
-
-    /// A namespace whose topic policies must be asked for: everything that the question may load is read and recorded before the first
-    /// call, since loading erases the evidence.
-    async fn ask_all(&self, open: &Open, names: &[TopicName], reads: ReadsOf<'_>) -> Result<Vec<Item>> {
-        let Some(ask) = self.ask.clone() else { return Ok(Vec::new()) };
-        let facts: &Open = open;
-        let owned = self.owned(&open.name).await?;
-        let more = self.at_risk(open, &owned, names).await?;
-        let read = |name: TopicName| async move {
-            let all = |topic: &LedgerCandidate| Reads { subscribers: reads(topic).subscribers, ..Reads::ALL };
-            let topic = self.topic(facts, &name, &all).await?;
-            Ok::<_, TargetError>(topic.map(|topic| (name, topic)))
-        };
-        let read_all = |names: &[TopicName]| {
-            let seen = stream::iter(names.to_vec()).map(read).buffered(self.zk.window());
-            seen.try_filter_map(|topic| futures::future::ready(Ok(topic))).try_collect::<Vec<_>>()
-        };
-        let (mut topics, others) = (read_all(names).await?, read_all(&more).await?);
-        let evidence: Vec<LedgerCandidate> = topics.iter().chain(&others).map(|(_, topic)| topic.clone()).collect();
-        ask.record(&evidence).await?;
-        let mut known: BTreeMap<String, TopicPolicies> = BTreeMap::new();
-        for (name, topic) in &mut topics {
-            if topic.class != trimtab_events::TopicClass::User {
-                continue;
-            }
-            let base = name.base_subject();
-            if !known.contains_key(&base) {
-                match ask.topic_policies(name).await {
-                    Ok(own) => {
-                        known.insert(base.clone(), own);
-                    }
-                    Err(e) => {
-                        let level = TopicLevel::Unknown(format!("asking a broker failed: {e}"));
-                        topic.policies = policies::effective(&open.facts.policies, &level, name, &self.settings);
-                        continue;
-                    }
-                }
-            }
-            let own = known.get(&base).copied().map(|own| (base, own));
-            let level = TopicLevel::Known(Arc::new(own.into_iter().collect()));
-            topic.policies = policies::effective(&open.facts.policies, &level, name, &self.settings);
-        }
-        // What a broker has taken over to answer, it loads by and by, and looks after from now on.
-        let taken: BTreeSet<String> = self.owned(&open.name).await?.difference(&owned).cloned().collect();
-        let is_taken = |name: &TopicName| open.facts.bundle(name).is_ok_and(|bundle| taken.contains(&bundle));
-        let loaded: Vec<String> = topics
-            .iter()
-            .chain(&others)
-            .filter(|(name, topic)| is_taken(name) && topic.class == trimtab_events::TopicClass::User)
-            .map(|(name, _)| name.subject())
-            .collect();
-        if !loaded.is_empty() {
-            ask.loaded(&open.name, &loaded).await?;
-        }
-        for (_, topic) in topics.iter_mut().filter(|(name, _)| is_taken(name)) {
-            topic.loaded = Loaded::Yes;
-        }
-        Ok(topics.into_iter().map(|(_, topic)| found(topic)).collect())
     }
 }
 
@@ -701,14 +594,14 @@ impl Inventory for PulsarInventory {
     }
 
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
-        cluster_identity(&self.zk).boxed()
+        cluster_identity(self.zk()).boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
         async move {
             let filter = ScopeFilter::new(scope)?;
             // Whoever asked may have heard of a change from a server that is ahead of ours.
-            self.zk.sync_all().await?;
+            self.stores.sync_all().await?;
             if let Some(topics) = filter.only_topics() {
                 let mut shards: Vec<String> = topics.iter().map(|topic| topic.namespace.clone()).collect();
                 shards.dedup();
@@ -720,17 +613,17 @@ impl Inventory for PulsarInventory {
             }
             let tenants = match filter.only_tenant() {
                 Some(tenant) => vec![tenant.to_owned()],
-                None => self.zk.children("/managed-ledgers").await?.ok_or_else(|| {
+                None => self.stores.children("/managed-ledgers").await?.ok_or_else(|| {
                     let why = "there is no such node; is the address (and its chroot) that of a Pulsar cluster?";
                     TargetError::new(Class::Invalid, "listing /managed-ledgers in ZooKeeper", why)
                 })?,
             };
             let list = |tenant: String| async move {
-                let namespaces = self.zk.children(&format!("/managed-ledgers/{tenant}")).await?.unwrap_or_default();
+                let namespaces = self.stores.children(&format!("/managed-ledgers/{tenant}")).await?.unwrap_or_default();
                 Ok::<_, TargetError>(namespaces.into_iter().map(|ns| format!("{tenant}/{ns}")).collect::<Vec<_>>())
             };
             let shards: Vec<Vec<String>> =
-                stream::iter(tenants).map(list).buffered(self.zk.window()).try_collect().await?;
+                stream::iter(tenants).map(list).buffered(self.stores.window()).try_collect().await?;
             Ok(shards.into_iter().flatten().filter(|shard| filter.shard(shard)).collect())
         }
         .boxed()
@@ -772,7 +665,7 @@ impl Inventory for PulsarInventory {
                 let open = open.clone();
                 async move { Ok(self.topic(&open, &name, reads).await?.map(found)) }
             };
-            let topics = stream::iter(names).map(read).buffered(self.zk.window());
+            let topics = stream::iter(names).map(read).buffered(self.stores.window());
             let topics = topics.filter_map(|got| futures::future::ready(got.transpose()));
             Ok::<_, TargetError>(stream::iter(odd).chain(topics).boxed())
         };
@@ -811,15 +704,15 @@ impl Inventory for PulsarInventory {
     }
 
     fn follow(&self) -> BoxFuture<'_, Result<Box<dyn Changes>>> {
-        async move { Ok(Box::new(Watches::set(&self.zk).await?) as Box<dyn Changes>) }.boxed()
+        async move { Ok(Box::new(Watches::set(self.zk()).await?) as Box<dyn Changes>) }.boxed()
     }
 
     fn operations(&self) -> u64 {
-        self.zk.pace().made()
+        self.zk().pace().made()
     }
 
     fn reachable(&self) -> BoxFuture<'_, Result<()>> {
-        self.zk.reachable().boxed()
+        self.stores.reachable().boxed()
     }
 
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {

@@ -7,7 +7,9 @@ mod act;
 mod admin;
 mod assemble;
 mod attach;
+pub mod auth;
 mod backlog;
+mod broker_settings;
 mod changes;
 mod examine;
 mod inventory;
@@ -24,12 +26,14 @@ pub mod wire;
 
 pub use crate::bookkeeper::ledger_metadata;
 pub use act::{ActOptions, PulsarAct};
-pub use admin::{Admin, AdminOptions, ConnectedConsumer, SubscriptionStats, ToldCursor};
+pub use admin::topics::{ConnectedConsumer, SubscriptionStats, ToldCursor};
+pub use admin::{Admin, AdminOptions};
 pub use assemble::Settings;
 pub use attach::{Binary, BinaryOptions};
 pub use backlog::{Backlog, Place, Row};
+pub use inventory::ask::AskBrokers;
 pub(crate) use inventory::cluster_identity;
-pub use inventory::{AskBrokers, CursorNode, PulsarInventory};
+pub use inventory::{CursorNode, PulsarInventory};
 pub use metadata::{
     CursorInfo, Hole, ManagedLedger, cursor_info, cursor_references, managed_ledger_info, topic_references,
 };

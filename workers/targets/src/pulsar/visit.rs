@@ -5,7 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::act::ActOptions;
-use super::admin::{Admin, Connected};
+use super::admin::Admin;
+use super::admin::topics::Connected;
 use super::inventory::PulsarInventory;
 use super::metadata::managed_ledger_info;
 use super::names::TopicName;

@@ -14,7 +14,7 @@ use super::table::{self};
 use super::{Context, Exit, Usage, runtime};
 use crate::apply::carry_out;
 use crate::clock::{Clock, timestamp};
-use crate::config::{Config, RunMode, System, show_bytes};
+use crate::config::{FullConfig, RunMode, System, show_bytes};
 use crate::plan::exceeded_limit;
 use crate::sign::{Signer, Trusted};
 use crate::worker::Out;
@@ -38,7 +38,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
     args.caps.apply(&mut config)?;
-    config.nats.url = args.nats.clone().or(config.nats.url);
+    config.nats.url = args.nats.clone().or(config.nats.url.take());
     // Naming a reviewed plan enables actions.
     config.mode = RunMode::Apply;
     let clock = Clock::system();
@@ -104,7 +104,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
 }
 
 /// The `apply` command for a plan that this process saved, with every given option that `apply` accepts too.
-pub(super) fn command_line(file: &Path, config: &Config) -> anyhow::Result<String> {
+pub(super) fn command_line(file: &Path, config: &FullConfig) -> anyhow::Result<String> {
     let mut root = super::command();
     root.build();
     let matches = root.clone().try_get_matches()?;
@@ -140,7 +140,7 @@ pub(super) fn command_line(file: &Path, config: &Config) -> anyhow::Result<Strin
 
 async fn execute(
     context: &Context,
-    config: &Config,
+    config: &FullConfig,
     executor: &Executor,
     out: &Out,
     decisions: &[Decision],

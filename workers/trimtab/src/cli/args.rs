@@ -11,7 +11,7 @@ use super::Usage;
 use super::broker_conf;
 use super::recover::RecoverArgs;
 use super::recovery::RecoveryArgs;
-use crate::config::{Config, RunMode, System};
+use crate::config::{FullConfig, RunMode, System};
 use crate::values::{parse_duration, parse_moment, parse_size, parse_until};
 
 /// Gives back the storage that log and ledger based messaging systems never reclaim by themselves.
@@ -67,8 +67,8 @@ pub struct Global {
 
 impl Global {
     /// The configuration: file, environment, broker's configuration.
-    pub(crate) fn config(&self) -> anyhow::Result<Config> {
-        let mut config = Config::load(self.config.as_deref())?;
+    pub(crate) fn config(&self) -> anyhow::Result<FullConfig> {
+        let mut config = FullConfig::load(self.config.as_deref())?;
         if let Some(file) = &self.broker_conf {
             broker_conf::apply(&mut config, file)?;
         }
@@ -168,6 +168,12 @@ pub struct SourceArgs {
     /// nats://host:port for the streams of NATS servers
     #[arg(long, value_name = "ADDRESS")]
     pub from: Option<String>,
+    /// Pulsar's configuration store, if it is separate (the brokers' configurationMetadataStoreUrl)
+    #[arg(long, value_name = "ADDRESS")]
+    pub configuration_metadata: Option<String>,
+    /// BookKeeper's metadata, if it is separate (the brokers' bookkeeperMetadataServiceUri)
+    #[arg(long, value_name = "ADDRESS")]
+    pub bookkeeper_metadata: Option<String>,
     /// What is looked for: `topic` (default), or `orphan` for ledgers of a Pulsar cluster that nothing names
     #[arg(long, value_enum, value_name = "KIND")]
     pub kind: Option<Kind>,
@@ -200,7 +206,7 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
-    pub(crate) fn apply(&self, config: &mut Config) -> Result<(), Usage> {
+    pub(crate) fn apply(&self, config: &mut FullConfig) -> Result<(), Usage> {
         match self.from.as_deref().map(|from| (from, from.strip_prefix("hedwig+"))) {
             Some((_, Some(region))) => {
                 config.system = System::Hedwig;
@@ -231,6 +237,8 @@ impl SourceArgs {
             }
             _ => {}
         }
+        set(&mut config.configuration_metadata, &self.configuration_metadata);
+        set(&mut config.bookkeeper_metadata, &self.bookkeeper_metadata);
         let pulsar = &mut config.pulsar;
         set(&mut pulsar.topic_policies_file, &self.topic_policies);
         set(&mut pulsar.token_file, &self.token_file);
@@ -304,7 +312,7 @@ pub struct CapArgs {
 }
 
 impl CapArgs {
-    pub(crate) fn apply(&self, config: &mut Config) -> anyhow::Result<()> {
+    pub(crate) fn apply(&self, config: &mut FullConfig) -> anyhow::Result<()> {
         let caps = &mut config.caps;
         caps.max_acts = self.max_acts.unwrap_or(caps.max_acts);
         caps.max_share = self.max_share.unwrap_or(caps.max_share);
@@ -416,7 +424,7 @@ pub struct BusArgs {
 }
 
 impl BusArgs {
-    pub(crate) fn apply(&self, config: &mut Config) {
+    pub(crate) fn apply(&self, config: &mut FullConfig) {
         set(&mut config.nats.url, &self.nats);
         set(&mut config.http.listen, &self.http);
     }
@@ -430,7 +438,7 @@ fn working(
     apply: bool,
     every: Option<Duration>,
     follow: bool,
-) -> anyhow::Result<Config> {
+) -> anyhow::Result<FullConfig> {
     let mut config = global.config()?;
     source.apply(&mut config)?;
     bus.apply(&mut config);
@@ -443,7 +451,7 @@ fn working(
 }
 
 impl RunArgs {
-    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<Config> {
+    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<FullConfig> {
         let mut config = working(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
         self.caps.apply(&mut config)?;
         Ok(config)
@@ -500,7 +508,7 @@ pub enum ConsoleCommand {
 }
 
 impl ConsoleArgs {
-    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<Config> {
+    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<FullConfig> {
         let mut config = working(global, &self.source, &self.bus, self.apply, self.every, false)?;
         set(&mut config.keys.seed_file, &self.seed_file);
         config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
@@ -548,7 +556,7 @@ pub struct RoleArgs {
 }
 
 impl RoleArgs {
-    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<Config> {
+    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<FullConfig> {
         let mut config = working(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
         set(&mut config.keys.seed_file, &self.seed_file);
         config.keys.trusted_deciders.extend(self.trust_decider.iter().cloned());

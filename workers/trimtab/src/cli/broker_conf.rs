@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use trimtab_recovery::Properties;
 
-use crate::config::{Config, ConfigError};
+use crate::config::{ConfigError, FullConfig};
 
 /// Takes over what the file says.
 ///
 /// # Errors
 /// When it cannot be read, or a value is not what its name asks for.
-pub(crate) fn apply(config: &mut Config, path: &Path) -> Result<(), ConfigError> {
+pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigError> {
     let properties = Properties::read(path).map_err(|error| match error {
         trimtab_recovery::Error::Io { reason, .. } => {
             ConfigError(format!("{} cannot be read: {reason}; check the path and its permissions", path.display()))
@@ -28,7 +28,7 @@ pub(crate) fn apply(config: &mut Config, path: &Path) -> Result<(), ConfigError>
     Ok(())
 }
 
-fn one(config: &mut Config, key: &str, value: &str) -> Result<(), String> {
+fn one(config: &mut FullConfig, key: &str, value: &str) -> Result<(), String> {
     let number = || {
         value.parse::<i64>().map_err(|_| {
             format!("{value:?} is not a whole number; write it without a unit, quotes or a comment, such as 60")
@@ -78,7 +78,7 @@ mod tests {
         let text = "# c\nfullScanTrimLedgerInterval=3600\nfullScanMaximumMetadataConcurrencyPerSecond = 50\n\
             metadataStoreUrl=zk:a:2181/x\nttlDurationDefaultInSeconds=7\nadditionalSystemCursorNames=a, b\nother=1\n";
         std::fs::write(&path, text).unwrap();
-        let mut config = Config::default();
+        let mut config = FullConfig::default();
         apply(&mut config, &path).unwrap();
         assert_eq!((config.every, config.limits.metadata_rate), (Some(Duration::from_secs(3600)), 50.0));
         assert_eq!(config.pulsar.metadata.as_deref(), Some("zk://a:2181/x"));

@@ -10,7 +10,7 @@ use trimtab_events::Scope;
 use super::args::{ConsoleArgs, ConsoleCommand};
 use super::process::{Process, Source, Told, stop_on_signals};
 use super::{Context, Exit, Usage, plan, roles, runtime};
-use crate::config::{Config, RunMode};
+use crate::config::{FullConfig, RunMode};
 use crate::console::{Grade, Hands, new_token};
 use crate::sign::{Signer, Trusted};
 
@@ -37,7 +37,7 @@ pub(crate) async fn run(context: &Context, args: ConsoleArgs) -> anyhow::Result<
 /// Serves it until it is told to stop.
 pub(crate) async fn serve(
     context: &Context,
-    config: Config,
+    config: FullConfig,
     scope: Scope,
     snapshot: Option<PathBuf>,
 ) -> anyhow::Result<Exit> {

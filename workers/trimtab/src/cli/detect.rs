@@ -5,14 +5,14 @@ use std::path::Path;
 use trimtab_targets::snapshot::Contents;
 
 use super::Usage;
-use crate::config::{Config, HedwigConfig, System};
+use crate::config::{FullConfig, HedwigConfig, System};
 
 /// Sets `system` and `hedwig.region` from the snapshot, if they have their default values and the file does not contain
 /// that default. Call it before the policy or the target name is derived from `config`.
 ///
 /// # Errors
 /// When the file cannot be read, contradicts the configuration, or has several regions and none is selected.
-pub(crate) fn detect_snapshot(config: &mut Config, file: &Path) -> anyhow::Result<()> {
+pub(crate) fn detect_snapshot(config: &mut FullConfig, file: &Path) -> anyhow::Result<()> {
     let has_configured = |found: &Contents| match config.system {
         System::Pulsar | System::Bookkeeper => found.pulsar,
         System::Hedwig => found.hedwig_regions.contains(&config.hedwig.region),

@@ -9,7 +9,7 @@ use trimtab_targets::{Finding, Grade};
 
 use super::args::DoctorArgs;
 use super::{Context, Exit, runtime};
-use crate::config::{Config, RunMode, System, show_bytes};
+use crate::config::{Config, FullConfig, RunMode, System, show_bytes};
 use crate::journal;
 use crate::sign::{Signer, Trusted};
 
@@ -29,7 +29,7 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
     args.bus.apply(&mut config);
     let mut sections = vec![Section { name: "this host".to_owned(), found: here(&config) }];
     for system in configured(&config) {
-        let name = Config { system, ..config.clone() }.target().to_owned();
+        let name = Config { system, ..config.released.clone() }.target().to_owned();
         sections.push(Section { name, found: target(&config, system).await });
     }
     if sections.len() == 1 {
@@ -51,7 +51,7 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
 }
 
 /// The systems that the configuration says something about: the one to work on, and others whose address it has.
-fn configured(config: &Config) -> Vec<System> {
+fn configured(config: &FullConfig) -> Vec<System> {
     // Both are read from the same address: it is that of the one to work on.
     let of_the_cluster = if config.system == System::Bookkeeper { System::Bookkeeper } else { System::Pulsar };
     let addresses = [
@@ -88,9 +88,10 @@ fn tell(context: &Context, section: &Section) -> anyhow::Result<()> {
 }
 
 /// A target: can it be read, and can its owners be called.
-async fn target(config: &Config, system: System) -> Vec<Finding> {
+async fn target(config: &FullConfig, system: System) -> Vec<Finding> {
     // Nothing is asked of brokers about topics here, so no evidence need be kept.
-    let mut config = Config { system, ..config.clone() };
+    let mut config = config.clone();
+    config.system = system;
     config.pulsar.ask_brokers = false;
     let live = match runtime::live(&config, None).await {
         Ok(live) => live,
@@ -111,7 +112,7 @@ async fn target(config: &Config, system: System) -> Vec<Finding> {
 }
 
 #[cfg(feature = "nats")]
-async fn bus(config: &Config) -> Vec<Finding> {
+async fn bus(config: &FullConfig) -> Vec<Finding> {
     let mut config = config.clone();
     config.nats.create = false;
     let wires = match runtime::wires(&config, &runtime::instance()).await {
@@ -150,12 +151,12 @@ async fn bus(config: &Config) -> Vec<Finding> {
 }
 
 #[cfg(not(feature = "nats"))]
-async fn bus(_config: &Config) -> Vec<Finding> {
+async fn bus(_config: &FullConfig) -> Vec<Finding> {
     vec![Finding::bad("connection", "this build cannot reach NATS", "build it with the feature nats")]
 }
 
 /// What is on this host: the state folder, the records in it, keys and other secrets.
-fn here(config: &Config) -> Vec<Finding> {
+fn here(config: &FullConfig) -> Vec<Finding> {
     let mut found = vec![match config.mode {
         RunMode::DryRun => Finding::good("mode", "dry-run: nothing is changed"),
         RunMode::Apply => Finding::good("mode", "apply: acts are carried out, within the limits"),
@@ -224,7 +225,7 @@ fn state(folder: &Path) -> Vec<Finding> {
 }
 
 /// Files with secrets, by where the configuration names them.
-fn secrets(config: &Config) -> Vec<(&'static str, &Path)> {
+fn secrets(config: &FullConfig) -> Vec<(&'static str, &Path)> {
     let named = [
         ("pulsar.token_file", &config.pulsar.token_file),
         ("pulsar.key_file", &config.pulsar.key_file),
@@ -309,14 +310,14 @@ mod tests {
     #[test]
     fn every_file_with_a_secret_is_looked_at() {
         // Whoever adds such a key adds it to the list.
-        let text = serde_json::to_string(&Config::default()).unwrap();
+        let text = FullConfig::default().to_json().unwrap().to_string();
         let named = |word: &str| text.matches(&format!("{word}\":")).count();
         // `key_file` is in `nkey_file`, too.
         let keys = ["token_file", "password_file", "key_file", "creds_file", "seed_file", "digest_file", "sasl_file"];
         let configured: usize = keys.iter().map(|word| named(word)).sum();
-        let mut config = Config::default();
+        let mut config = FullConfig::default();
         let some = || Some(std::path::PathBuf::from("/x"));
-        let (pulsar, hedwig, nats) = (&mut config.pulsar, &mut config.hedwig, &mut config.nats);
+        let Config { pulsar, hedwig, nats, .. } = &mut config.released;
         (pulsar.token_file, pulsar.key_file, pulsar.zk_digest_file) = (some(), some(), some());
         (pulsar.zk_sasl_file, pulsar.zk_key_file) = (some(), some());
         (hedwig.zk_digest_file, hedwig.zk_sasl_file, hedwig.zk_key_file) = (some(), some(), some());

@@ -9,7 +9,7 @@ use trimtab_targets::Connection;
 
 use super::args::InitArgs;
 use super::{Exit, Usage, broker_conf};
-use crate::config::{Config, System};
+use crate::config::{Config, FullConfig, System};
 
 /// How often a person may answer wrongly. A program that answers gets no second try.
 const TRIES: usize = 5;
@@ -178,9 +178,9 @@ fn written(asker: &mut Asker<'_>) -> anyhow::Result<String> {
 
 fn pulsar(asker: &mut Asker<'_>, out: &mut String) -> anyhow::Result<()> {
     let conf = asker.maybe("A broker's configuration file (broker.conf), for its defaults?", |path| {
-        broker_conf::apply(&mut Config::default(), Path::new(path)).map_err(|e| e.to_string())
+        broker_conf::apply(&mut FullConfig::default(), Path::new(path)).map_err(|e| e.to_string())
     })?;
-    let mut known = Config::default();
+    let mut known = FullConfig::default();
     if let Some(conf) = &conf {
         broker_conf::apply(&mut known, Path::new(conf))?;
     }

@@ -11,10 +11,10 @@ use trimtab_targets::{Inventory, Pace};
 use super::Usage;
 use super::runtime::nats::Login;
 use super::runtime::{Live, instance};
-use crate::config::{Config, JetStreamAccount};
+use crate::config::{FullConfig, JetStreamAccount};
 
 /// Connects to all configured accounts.
-pub(super) async fn live(config: &Config) -> anyhow::Result<Live> {
+pub(super) async fn live(config: &FullConfig) -> anyhow::Result<Live> {
     let url = config.jetstream.url.as_deref().ok_or_else(|| {
         Usage(
             "no servers are known: give --from nats://host:port, or set jetstream.url in the configuration".to_owned(),
@@ -50,7 +50,7 @@ fn wire(connection: Connection) -> Wire {
     Wire { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) }
 }
 
-fn options(config: &Config, url: &str, account: &JetStreamAccount) -> anyhow::Result<NatsOptions> {
+fn options(config: &FullConfig, url: &str, account: &JetStreamAccount) -> anyhow::Result<NatsOptions> {
     let jetstream = &config.jetstream;
     let login = Login {
         user: account.user.as_deref(),

@@ -19,7 +19,7 @@ use super::args::{
 use super::{Context, Exit, Usage, command, init, runtime};
 use crate::clock::Clock;
 #[cfg(feature = "nats")]
-use crate::config::Config;
+use crate::config::FullConfig;
 use crate::sign::Signer;
 
 /// `config`
@@ -28,7 +28,7 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
         ConfigCommand::Init(args) => return init::init(args),
         ConfigCommand::Check => {
             let config = context.global.config()?;
-            println!("{}", serde_json::to_string_pretty(&config)?);
+            println!("{:#}", config.to_json()?);
             let targets = [&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name];
             super::print_warnings(&config.policy()?.lint(&targets.map(String::as_str)));
         }
@@ -143,7 +143,7 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
 
 /// Writes what must be there for somebody who may make it, and prints how.
 #[cfg(feature = "nats")]
-fn write_definitions(config: &Config, folder: &Path) -> anyhow::Result<Exit> {
+fn write_definitions(config: &FullConfig, folder: &Path) -> anyhow::Result<Exit> {
     std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
     for definition in trimtab_bus::JetStream::definitions(&runtime::nats_options(config)?, &BUCKETS)? {
         let trimtab_bus::Definition { stream, consumer, config } = definition;

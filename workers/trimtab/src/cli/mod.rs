@@ -96,7 +96,7 @@ pub fn main() -> ExitCode {
     // The first client of any kind needs it; it fails only when somebody did it before.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Started outside the runtime: the exporter has a blocking client of its own.
-    let telemetry = args.global.config().map(|config| config.telemetry).unwrap_or_default();
+    let telemetry = args.global.config().map(|config| config.released.telemetry).unwrap_or_default();
     let telemetry = match telemetry::start(args.command.role(), &telemetry) {
         Ok(telemetry) => telemetry,
         Err(e) => {

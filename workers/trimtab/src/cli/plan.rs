@@ -17,14 +17,14 @@ use super::planning::PlanSession;
 use super::table::{self, Groups};
 use super::{Context, Exit, runtime};
 use crate::clock::{Clock, ago, timestamp};
-use crate::config::{Config, System, show_bytes};
+use crate::config::{FullConfig, System, show_bytes};
 use crate::plan::{Planned, Spool};
 
 /// `plan`
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
-    config.nats.url = args.nats.clone().or(config.nats.url);
+    config.nats.url = args.nats.clone().or(config.nats.url.take());
     if let Some(file) = &args.snapshot {
         super::detect::detect_snapshot(&mut config, file)?;
     }
@@ -90,7 +90,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
 
 /// What a snapshot file holds, and when it was taken, if it says so.
 pub(crate) fn from_file(
-    config: &Config,
+    config: &FullConfig,
     file: &Path,
     now_ms: Option<i64>,
 ) -> anyhow::Result<(Arc<dyn Inventory>, Option<i64>)> {
@@ -122,7 +122,7 @@ fn print_plan(
     spool: &mut Spool,
     groups: &Groups,
     args: &PlanArgs,
-    config: &Config,
+    config: &FullConfig,
 ) -> anyhow::Result<()> {
     if args.explain.is_some() {
         explain(spool, head.now_ms, args.explain.as_deref() == Some(""))?;

@@ -7,7 +7,7 @@ use trimtab_targets::Inventory;
 
 use super::process::Process;
 use super::runtime::{Live, StoreAccess};
-use crate::config::Config;
+use crate::config::FullConfig;
 use crate::plan::Planner;
 
 /// A planner and the process that keeps its store and rate limits open.
@@ -19,7 +19,7 @@ pub(super) struct PlanSession {
 impl PlanSession {
     /// `live` is `None` for a snapshot. With `remember`, the scan is added to the history if the store can be locked.
     pub(super) async fn open(
-        config: &Config,
+        config: &FullConfig,
         inventory: Arc<dyn Inventory>,
         live: Option<&Live>,
         remember: bool,
@@ -41,7 +41,7 @@ impl PlanSession {
 }
 
 /// Also returns whether history may be written.
-async fn open_store(config: &Config, remember: bool) -> anyhow::Result<(Process, bool)> {
+async fn open_store(config: &FullConfig, remember: bool) -> anyhow::Result<(Process, bool)> {
     let open = |access| Process::open_store(config.clone(), access);
     if remember {
         match open(StoreAccess::Exclusive).await {

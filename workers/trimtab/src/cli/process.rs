@@ -18,7 +18,7 @@ use super::runtime::{self, Live, StoreAccess, Wires};
 use crate::activity::Activity;
 use crate::clock::Clock;
 use crate::cluster;
-use crate::config::{Config, ConfigError, System, secret};
+use crate::config::{ConfigError, FullConfig, System, secret};
 use crate::console::{Access, Console, ConsoleParts, Hands};
 use crate::follow::{FollowState, Follower, FollowerParts};
 use crate::http::{self, Check, Served};
@@ -83,7 +83,7 @@ where
 
 /// Workers of one process, with everything they need.
 pub(crate) struct Process {
-    pub(crate) config: Config,
+    pub(crate) config: FullConfig,
     pub(crate) instance: String,
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<Metrics>,
@@ -107,19 +107,19 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) async fn open(config: Config, instance: String) -> anyhow::Result<Process> {
+    pub(crate) async fn open(config: FullConfig, instance: String) -> anyhow::Result<Process> {
         let wires = runtime::wires(&config, &instance).await?;
         Ok(Process::new(config, instance, wires))
     }
 
     /// A process that uses the configured store and publishes no events.
-    pub(crate) async fn open_store(config: Config, access: StoreAccess) -> anyhow::Result<Process> {
+    pub(crate) async fn open_store(config: FullConfig, access: StoreAccess) -> anyhow::Result<Process> {
         let instance = runtime::instance();
         let wires = runtime::store_only(&config, &instance, access).await?;
         Ok(Process::new(config, instance, wires))
     }
 
-    fn new(config: Config, instance: String, wires: Wires) -> Process {
+    fn new(config: FullConfig, instance: String, wires: Wires) -> Process {
         let scans = Scans::new(wires.store.clone());
         Process {
             config,

@@ -239,7 +239,7 @@ async fn workers(
 ) -> Result<Option<Workers>> {
     let mut config = context.global.config()?;
     config.nats.url = Some(url.to_owned());
-    config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file);
+    config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
     let signer = roles::signer(&config, "finisher")?;
     let trusted = Trusted::new(args.trust_worker.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
     let lanes = match args.shared.lanes(options.dirs.iter().chain(&options.optional_dirs)) {

@@ -42,7 +42,7 @@ pub struct RecoveryArgs {
 pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.bus.apply(&mut config);
-    config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file);
+    config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
     if !config.has_shared_store() {
         anyhow::bail!(Usage(
             "`recovery` verifies for another process over NATS: give --nats URL. In one process, use `recover`"

@@ -5,10 +5,10 @@ use trimtab_bus::Role;
 use super::args::RoleArgs;
 use super::process::{Process, Told, stop_on_signals};
 use super::{Context, Exit, Usage, runtime};
-use crate::config::{Config, RunMode};
+use crate::config::{FullConfig, RunMode};
 use crate::sign::{Signer, Trusted};
 
-pub(super) fn signer(config: &Config, role: &str) -> anyhow::Result<Signer> {
+pub(super) fn signer(config: &FullConfig, role: &str) -> anyhow::Result<Signer> {
     let file = config.keys.seed_file.as_deref().ok_or_else(|| {
         Usage(format!(
             "a {role} signs what it emits: make a key with `trimtab keys new FILE` and give --seed-file FILE. The others trust it \

@@ -13,7 +13,7 @@ use super::runtime::{self};
 use super::table::{self, Groups};
 use super::{Context, Exit, Usage};
 use crate::clock::Clock;
-use crate::config::{Config, RunMode};
+use crate::config::{FullConfig, RunMode};
 use crate::console::Hands;
 use crate::journal::{Entry, RecordKind};
 use crate::once::{Judgement, Ran};
@@ -44,7 +44,7 @@ pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit
 }
 
 /// Only looks: no event leaves this process, so no executor elsewhere acts on it.
-async fn look(context: &Context, config: &Config, scope: &Scope) -> anyhow::Result<Exit> {
+async fn look(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::Result<Exit> {
     let stop = CancellationToken::new();
     stop_on_signals(&stop);
     let clock = Clock::system();
@@ -78,7 +78,7 @@ async fn look(context: &Context, config: &Config, scope: &Scope) -> anyhow::Resu
     }
 }
 
-async fn act(context: &Context, config: Config, scope: Scope) -> anyhow::Result<Exit> {
+async fn act(context: &Context, config: FullConfig, scope: Scope) -> anyhow::Result<Exit> {
     let mut process = Process::open(config, runtime::instance()).await?;
     stop_on_signals(&process.stop);
     if process.config.nats.url.is_none()

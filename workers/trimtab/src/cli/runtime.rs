@@ -1,26 +1,28 @@
 //! Wiring: from a configuration to a target, a bus, a store and a record.
 
+mod brokers;
+mod ledgers;
+mod metadata;
+
 use std::collections::HashMap;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use futures::future::{BoxFuture, FutureExt};
 use tracing::warn;
 use trimtab_bus::{Bus, BusOptions, InProcess, SqliteStore, Store};
-use trimtab_events::{LedgerCandidate, Retention};
-use trimtab_targets::bookkeeper::{LedgerAct, LedgerInventory, LedgerOptions, Others};
+use trimtab_events::LedgerCandidate;
 use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubOptions, Hubs, Trust};
-use trimtab_targets::pulsar::wire::TlsOptions;
 use trimtab_targets::pulsar::{
-    ActOptions, Admin, AdminOptions, AskBrokers, Binary, BinaryOptions, PulsarAct, PulsarInventory, Settings,
-    ToldCursor, TopicName, TopicPolicies, topic_policies_file,
+    ActOptions, Admin, AskBrokers, Binary, PulsarAct, PulsarInventory, ToldCursor, TopicName, TopicPolicies,
 };
-use trimtab_targets::{Act, Class, Connection, Inventory, Pace, TargetError, Tls, Zk, ZkOptions};
+use trimtab_targets::{Act, Class, Inventory, Pace, TargetError};
 
+pub(crate) use self::ledgers::{ledger_inventory, ledger_options};
+pub(crate) use self::metadata::settings;
 use super::Usage;
 use crate::clock::Clock;
-use crate::config::{Config, System, ZkAccess, secret};
+use crate::config::{FullConfig, System};
 use crate::journal::{Entry, Journal, RecordKind};
 use crate::share::{Limited, Paced};
 use crate::timers;
@@ -37,18 +39,17 @@ pub(crate) struct Live {
 }
 
 /// Connects to the configured target. `journal` is where evidence goes before brokers are asked for anything.
-pub(crate) async fn live(config: &Config, journal: Option<Arc<Journal>>) -> anyhow::Result<Live> {
+pub(crate) async fn live(config: &FullConfig, journal: Option<Arc<Journal>>) -> anyhow::Result<Live> {
     match config.system {
         System::Pulsar => {
-            let Pulsar { inventory, admin, pace } = pulsar(config, journal).await?;
-            let binary = Arc::new(Binary::new(binary_options(config)?)?);
+            let Pulsar { inventory, admin, binary, pace } = pulsar(config, journal).await?;
             let options = ActOptions { settle: config.limits.settle, ..ActOptions::default() };
             let calls: Vec<(_, Arc<dyn Limited>)> = vec![("calls", admin.calls().clone())];
             let act = Arc::new(PulsarAct::new(admin, binary, inventory.clone(), options));
             Ok(Live { inventory, act, pace, calls })
         }
         System::Hedwig => hedwig_region(config).await,
-        System::Bookkeeper => ledgers(config).await,
+        System::Bookkeeper => ledgers::live(config).await,
         #[cfg(feature = "nats")]
         System::JetStream => super::jetstream::live(config).await,
         #[cfg(not(feature = "nats"))]
@@ -59,7 +60,7 @@ pub(crate) async fn live(config: &Config, journal: Option<Arc<Journal>>) -> anyh
 }
 
 /// Validates scopes with the names of the configured target.
-pub(crate) fn scope_check(config: &Config) -> ScopeCheck {
+pub(crate) fn scope_check(config: &FullConfig) -> ScopeCheck {
     match config.system {
         System::Hedwig => {
             let settings = hedwig_settings(config);
@@ -72,36 +73,14 @@ pub(crate) fn scope_check(config: &Config) -> ScopeCheck {
 }
 
 /// The permanent identity in a fingerprint. JetStream has none: its actions and undos compare creation times instead.
-pub(crate) fn unique_identity(config: &Config, fingerprint: &[String]) -> Option<String> {
+pub(crate) fn unique_identity(config: &FullConfig, fingerprint: &[String]) -> Option<String> {
     fingerprint.first().filter(|_| config.system != System::JetStream).cloned()
 }
 
-async fn ledgers(config: &Config) -> anyhow::Result<Live> {
-    let (inventory, pace) = ledger_inventory(config).await?;
-    let act = Arc::new(LedgerAct::new(inventory.clone()));
-    Ok(Live { inventory, act, pace, calls: Vec::new() })
-}
-
-/// Connects to the metadata of the configured Pulsar cluster's ledgers.
-pub(crate) async fn ledger_inventory(config: &Config) -> anyhow::Result<(Arc<LedgerInventory>, Arc<Pace>)> {
-    let address = config.pulsar.metadata.as_deref();
-    let (zk, pace) = reader(config, address, config.pulsar.zk(), "pulsar").await?;
-    // The look before an act goes through sessions of its own, under the same limit.
-    let again = connect(config, address, config.pulsar.zk(), "pulsar", pace.clone()).await?;
-    Ok((Arc::new(LedgerInventory::new(zk, again, ledger_options(config))), pace))
-}
-
-/// Where the ledgers are, and what else may name them.
-pub(crate) fn ledger_options(config: &Config) -> LedgerOptions {
-    let bookkeeper = &config.bookkeeper;
-    let others = Others { distributed_logs: bookkeeper.distributed_logs.clone(), hedwig: bookkeeper.hedwig.clone() };
-    LedgerOptions { root: config.pulsar.ledgers_root.clone(), others }
-}
-
 /// Connects to the configured region of Hedwig.
-async fn hedwig_region(config: &Config) -> anyhow::Result<Live> {
+async fn hedwig_region(config: &FullConfig) -> anyhow::Result<Live> {
     let region = &config.hedwig;
-    let (zk, pace) = reader(config, region.metadata.as_deref(), region.zk(), "hedwig").await?;
+    let (zk, pace) = metadata::reader(config, region.metadata.as_deref(), region.zk(), "hedwig").await?;
     let inventory = Arc::new(HedwigInventory::new(zk, hedwig_settings(config)));
     let tls = match (&region.ca_file, region.trust_anyone) {
         (Some(_), true) => anyhow::bail!(Usage("hedwig.ca_file and hedwig.trust_anyone exclude each other".to_owned())),
@@ -127,7 +106,7 @@ async fn hedwig_region(config: &Config) -> anyhow::Result<Live> {
 }
 
 /// Where the region is, and what its hubs are set to.
-pub(crate) fn hedwig_settings(config: &Config) -> hedwig::Settings {
+pub(crate) fn hedwig_settings(config: &FullConfig) -> hedwig::Settings {
     let region = &config.hedwig;
     hedwig::Settings {
         prefix: region.prefix.clone(),
@@ -137,150 +116,26 @@ pub(crate) fn hedwig_settings(config: &Config) -> hedwig::Settings {
     }
 }
 
-/// A reader of a system's ZooKeeper, with its part of the limit.
-async fn reader(
-    config: &Config,
-    address: Option<&str>,
-    access: ZkAccess<'_>,
-    system: &str,
-) -> anyhow::Result<(Zk, Arc<Pace>)> {
-    let pace = Arc::new(Pace::new(config.limits.metadata_rate).map_err(|e| Usage(e.to_string()))?);
-    Ok((connect(config, address, access, system, pace.clone()).await?, pace))
-}
-
-async fn connect(
-    config: &Config,
-    address: Option<&str>,
-    access: ZkAccess<'_>,
-    system: &str,
-    pace: Arc<Pace>,
-) -> anyhow::Result<Zk> {
-    let address = address.ok_or_else(|| {
-        let scheme = if system == "pulsar" { "zk" } else { "hedwig+zk" };
-        Usage(format!(
-            "no metadata address is known: give --from {scheme}://host:port, or set {system}.metadata in the configuration"
-        ))
-    })?;
-    let mut connection = Connection::parse(address).map_err(|e| Usage(e.to_string()))?;
-    secure(&mut connection, access)?;
-    let session_timeout = timers::scaled(ZkOptions::default().session_timeout);
-    let options = ZkOptions {
-        sessions: config.limits.sessions,
-        window: config.limits.window,
-        session_timeout,
-        ..ZkOptions::default()
-    };
-    Ok(Zk::connect(connection, options, pace).await?)
-}
-
 /// A Pulsar cluster.
 pub(crate) struct Pulsar {
     pub(crate) inventory: Arc<PulsarInventory>,
     admin: Arc<Admin>,
+    binary: Arc<Binary>,
     pace: Arc<Pace>,
 }
 
 /// Connects to the configured Pulsar cluster.
-pub(crate) async fn pulsar(config: &Config, journal: Option<Arc<Journal>>) -> anyhow::Result<Pulsar> {
-    let (zk, pace) = reader(config, config.pulsar.metadata.as_deref(), config.pulsar.zk(), "pulsar").await?;
-    let admin = Arc::new(Admin::new(admin_options(config)?)?);
+pub(crate) async fn pulsar(config: &FullConfig, journal: Option<Arc<Journal>>) -> anyhow::Result<Pulsar> {
+    let pace = metadata::rate_limiter(config)?;
+    let stores = metadata::stores(config, &pace).await?;
+    let (admin, binary) = brokers::clients(config)?;
     let ask = match (config.pulsar.ask_brokers, journal) {
         (true, Some(journal)) => Some(Arc::new(Asking { admin: admin.clone(), journal }) as Arc<dyn AskBrokers>),
         (true, None) => anyhow::bail!(Usage("--ask-brokers needs a record to keep the evidence in".to_owned())),
         (false, _) => None,
     };
-    let inventory = Arc::new(PulsarInventory::new(zk, settings(config)?, ask));
-    Ok(Pulsar { inventory, admin, pace })
-}
-
-fn secure(connection: &mut Connection, access: ZkAccess<'_>) -> anyhow::Result<()> {
-    let pair = |file: &Path| {
-        let text = secret(file)?;
-        let pair = text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
-        pair.ok_or_else(|| anyhow::Error::new(Usage(format!("{} does not hold user:password", file.display()))))
-    };
-    let digest = access.digest.map(pair).transpose()?;
-    connection.digest = digest.map(|(user, password)| format!("{user}:{password}"));
-    connection.sasl = access.sasl.map(pair).transpose()?;
-    let identity = match (access.cert, access.key) {
-        (Some(cert), Some(key)) => Some((secret(cert)?, secret(key)?)),
-        (None, None) => None,
-        _ => anyhow::bail!(Usage("zk_cert_file and zk_key_file go together".to_owned())),
-    };
-    connection.tls = match (access.ca, identity) {
-        (Some(ca), identity) => Some(Tls { ca: secret(ca)?, identity }),
-        (None, None) => None,
-        (None, Some(_)) => anyhow::bail!(Usage(
-            "zk_cert_file needs zk_ca_file: the certificate authority that ZooKeeper's own certificate is signed by"
-                .to_owned()
-        )),
-    };
-    Ok(())
-}
-
-/// What only a broker's configuration says, as configured.
-pub(crate) fn settings(config: &Config) -> anyhow::Result<Settings> {
-    let pulsar = &config.pulsar;
-    let topic_policies = match &pulsar.topic_policies_file {
-        Some(file) => {
-            let text = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
-            let known = topic_policies_file(&text).map_err(|why| Usage(format!("{}: {why}", file.display())))?;
-            Some(Arc::new(known))
-        }
-        None => None,
-    };
-    Ok(Settings {
-        default_retention: Retention { minutes: pulsar.default_retention_minutes, mib: pulsar.default_retention_mib },
-        default_ttl_s: pulsar.default_ttl_s,
-        default_offload_deletion_lag_ms: pulsar.default_offload_deletion_lag_ms,
-        default_subscription_expiration_minutes: pulsar.default_subscription_expiration_minutes,
-        replicator_prefix: pulsar.replicator_prefix.clone(),
-        system_cursors: pulsar.system_cursors.clone(),
-        ledgers_root: pulsar.ledgers_root.clone(),
-        topic_policies,
-    })
-}
-
-/// The authorities that brokers' certificates may come from besides the system's, and who we are.
-fn certificates(config: &Config) -> anyhow::Result<TlsOptions> {
-    let pulsar = &config.pulsar;
-    let read = |path: &Path| std::fs::read(path).with_context(|| format!("reading {}", path.display()));
-    let identity_pem = match (&pulsar.cert_file, &pulsar.key_file) {
-        (Some(cert), Some(key)) => Some([read(cert)?, read(key)?].concat()),
-        (None, None) => None,
-        _ => anyhow::bail!(Usage("cert_file and key_file go together".to_owned())),
-    };
-    Ok(TlsOptions { ca_pem: pulsar.ca_file.as_deref().map(read).transpose()?, identity_pem })
-}
-
-/// The binary protocol goes to the same brokers, with the same credentials, by TLS wherever the admin API does.
-fn binary_options(config: &Config) -> anyhow::Result<BinaryOptions> {
-    let pulsar = &config.pulsar;
-    Ok(BinaryOptions {
-        urls: pulsar.service.clone(),
-        allowed_hosts: pulsar.allowed_hosts.clone(),
-        tls: pulsar.admin.iter().any(|url| url.starts_with("https:")),
-        token: pulsar.token_file.as_deref().map(secret).transpose()?,
-        certificates: certificates(config)?,
-        request_timeout: config.limits.broker_timeout,
-        ..BinaryOptions::default()
-    })
-}
-
-fn admin_options(config: &Config) -> anyhow::Result<AdminOptions> {
-    let pulsar = &config.pulsar;
-    let TlsOptions { ca_pem, identity_pem } = certificates(config)?;
-    Ok(AdminOptions {
-        urls: pulsar.admin.clone(),
-        allowed_hosts: pulsar.allowed_hosts.clone(),
-        token: pulsar.token_file.as_deref().map(secret).transpose()?,
-        ca_pem,
-        identity_pem,
-        timeout: config.limits.broker_timeout,
-        concurrency: config.limits.broker_concurrency,
-        rate: config.limits.broker_rate,
-        ..AdminOptions::default()
-    })
+    let inventory = Arc::new(PulsarInventory::with_stores(stores, settings(config)?, ask));
+    Ok(Pulsar { inventory, admin, binary, pace })
 }
 
 /// Asks brokers for topic policies, and where subscriptions stand, after the evidence was recorded.
@@ -338,7 +193,7 @@ impl Asking {
 }
 
 /// The record of a role in the state folder.
-pub(crate) fn journal(config: &Config, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
+pub(crate) fn journal(config: &FullConfig, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
     let path = config.state_dir()?.join("audit").join(format!("{name}.jsonl"));
     Ok(Arc::new(Journal::open(&path, clock)?))
 }
@@ -366,7 +221,7 @@ pub(crate) struct Wires {
 
 /// The queues' numbers. Deliveries are not tries: an event that has to wait for a scan's end is given back without fault, so the
 /// bus gives up only what crashed its worker very often.
-fn bus_options(config: &Config) -> BusOptions {
+fn bus_options(config: &FullConfig) -> BusOptions {
     let most = config.caps.max_acts.saturating_add(10_000);
     let ack_wait = timers::scaled(BusOptions::default().ack_wait);
     BusOptions { ack_wait, max_deliver: 1_000, queue_events: most, ..BusOptions::default() }
@@ -385,7 +240,7 @@ pub(crate) enum StoreAccess {
 
 pub(crate) const STORE_FILE: &str = "state.db";
 
-fn open_local_store(config: &Config, access: StoreAccess) -> anyhow::Result<SqliteStore> {
+fn open_local_store(config: &FullConfig, access: StoreAccess) -> anyhow::Result<SqliteStore> {
     let missing = |folder: std::path::PathBuf| matches!(folder.join(STORE_FILE).try_exists(), Ok(false));
     if access == StoreAccess::ReadOnly && config.state_dir().map_or(true, missing) {
         return Ok(SqliteStore::open_shared(":memory:")?);
@@ -397,7 +252,7 @@ fn open_local_store(config: &Config, access: StoreAccess) -> anyhow::Result<Sqli
 }
 
 /// Where the configured store is, without credentials.
-pub(crate) fn describe_store(config: &Config) -> anyhow::Result<String> {
+pub(crate) fn describe_store(config: &FullConfig) -> anyhow::Result<String> {
     Ok(match config.nats.url.as_deref() {
         None => config.state_dir()?.join(STORE_FILE).display().to_string(),
         Some("spawn") => format!("NATS in {}", config.state_dir()?.join("nats").display()),
@@ -416,7 +271,7 @@ pub(crate) fn without_credentials(urls: &str) -> String {
 }
 
 /// Opens the configured bus and store for exclusive use.
-pub(crate) async fn wires(config: &Config, instance: &str) -> anyhow::Result<Wires> {
+pub(crate) async fn wires(config: &FullConfig, instance: &str) -> anyhow::Result<Wires> {
     #[cfg(feature = "nats")]
     if let Some(url) = &config.nats.url {
         return nats::wires(config, url, instance).await;
@@ -425,7 +280,7 @@ pub(crate) async fn wires(config: &Config, instance: &str) -> anyhow::Result<Wir
 }
 
 /// Opens the configured store with an in-process bus. The streams on NATS, whose sizes depend on `max_acts`, are not checked.
-pub(crate) async fn store_only(config: &Config, instance: &str, access: StoreAccess) -> anyhow::Result<Wires> {
+pub(crate) async fn store_only(config: &FullConfig, instance: &str, access: StoreAccess) -> anyhow::Result<Wires> {
     let Some(url) = &config.nats.url else {
         return Ok(Wires {
             bus: Arc::new(InProcess::new(bus_options(config))),
@@ -457,10 +312,11 @@ pub(super) mod nats {
     use trimtab_bus::{Credentials, InProcess, JetStream, KvStore, NatsOptions, Tls};
 
     use super::super::spawn::{Spawned, running_url};
-    use super::{Arc, Config, StoreAccess, Usage, Wires, bus_options, secret};
+    use super::{Arc, FullConfig, StoreAccess, Usage, Wires, bus_options};
+    use crate::config::secret;
 
     /// The address to connect to, and the server if this process had to start one.
-    async fn resolve(config: &Config, url: &str, access: StoreAccess) -> anyhow::Result<(String, Option<Spawned>)> {
+    async fn resolve(config: &FullConfig, url: &str, access: StoreAccess) -> anyhow::Result<(String, Option<Spawned>)> {
         if url != "spawn" {
             return Ok((url.to_owned(), None));
         }
@@ -475,7 +331,7 @@ pub(super) mod nats {
     }
 
     pub(super) async fn store_only(
-        config: &Config,
+        config: &FullConfig,
         url: &str,
         instance: &str,
         access: StoreAccess,
@@ -485,14 +341,14 @@ pub(super) mod nats {
         Ok(Wires { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
     }
 
-    pub(super) async fn wires(config: &Config, url: &str, instance: &str) -> anyhow::Result<Wires> {
+    pub(super) async fn wires(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Wires> {
         let (url, server) = resolve(config, url, StoreAccess::Exclusive).await?;
         let nats = Arc::new(JetStream::connect(options(config, &url, instance)?).await?);
         Ok(Wires { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
     }
 
     /// What streams are to be like, where no server is asked.
-    pub(crate) fn definition_options(config: &Config) -> anyhow::Result<NatsOptions> {
+    pub(crate) fn definition_options(config: &FullConfig) -> anyhow::Result<NatsOptions> {
         options(config, "", "")
     }
 
@@ -521,7 +377,7 @@ pub(super) mod nats {
         }
     }
 
-    fn options(config: &Config, url: &str, instance: &str) -> anyhow::Result<NatsOptions> {
+    fn options(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<NatsOptions> {
         let nats = &config.nats;
         let login = Login {
             user: nats.user.as_deref(),

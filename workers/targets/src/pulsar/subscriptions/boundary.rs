@@ -9,7 +9,7 @@ use trimtab_events::Position;
 use super::hold::{Going, Held};
 use super::outcome::{Skip, Subscriber};
 use super::{Subscriptions, TargetError};
-use crate::pulsar::admin::Chunk;
+use crate::pulsar::admin::topics::Chunk;
 
 /// Entries that are looked at to find where a message begins.
 const LOOK_BACK: usize = 200;

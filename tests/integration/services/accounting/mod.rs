@@ -1,0 +1,1 @@
+//! The summary of a plan or scan accounts for every byte.

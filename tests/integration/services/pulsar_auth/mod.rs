@@ -1,0 +1,1 @@
+//! Authentication and proxies for Pulsar brokers.

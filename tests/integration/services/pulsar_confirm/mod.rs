@@ -1,0 +1,1 @@
+//! What brokers must confirm before an action.

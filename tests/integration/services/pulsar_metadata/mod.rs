@@ -1,0 +1,1 @@
+//! Pulsar's metadata stores and what is read from them.

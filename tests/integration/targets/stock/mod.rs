@@ -1,0 +1,1 @@
+//! Pulsar with stock broker settings.

@@ -1,0 +1,33 @@
+//! The metadata checks of `doctor`.
+
+use super::PulsarInventory;
+use crate::finding::{Finding, ZK_RIGHTS};
+
+impl PulsarInventory {
+    pub(super) async fn examined(&self) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for (path, what) in [("/managed-ledgers", "tenants with topics"), ("/admin/policies", "tenants with policies")]
+        {
+            let name = format!("metadata, {path}");
+            found.push(match self.zk().children(path).await {
+                Ok(Some(children)) => Finding::good(name, format!("{} {what}", children.len())),
+                Ok(None) => Finding::bad(
+                    name,
+                    format!("there is no {path} at {}", self.zk().servers()),
+                    "check the address and its chroot: it is what the brokers have as metadataStoreUrl (or zookeeperServers)",
+                ),
+                Err(e) => Finding::failed(name, &e, ZK_RIGHTS),
+            });
+        }
+        found.push(match self.layout().await {
+            Ok(Ok(_)) => Finding::good("metadata, ledgers", format!("below {}", self.settings().ledgers_root)),
+            Ok(Err(why)) => Finding::bad(
+                "metadata, ledgers",
+                why,
+                "without it the size and age of each topic's last ledger stay unknown, and the topic keeps them",
+            ),
+            Err(e) => Finding::failed("metadata, ledgers", &e, ZK_RIGHTS),
+        });
+        found
+    }
+}

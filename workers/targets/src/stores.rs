@@ -1,0 +1,131 @@
+//! The metadata stores of a Pulsar cluster, read as one tree.
+
+use serde::Deserialize;
+
+use crate::error::{Class, Result, TargetError};
+use crate::zk::{Stat, Zk};
+
+/// The node that records a migration to another store.
+pub(crate) const MIGRATION: &str = "/pulsar/migration-coordinator/migration";
+
+const CONFIGURATION_ROOTS: [&str; 4] =
+    ["/admin/policies", "/admin/clusters", "/admin/partitioned-topics", "/admin/topic-policies/global"];
+
+/// The local store, and the configuration and BookKeeper stores if they are separate.
+pub struct Stores {
+    local: Zk,
+    configuration: Option<Zk>,
+    /// With the root of the ledgers.
+    bookkeeper: Option<(Zk, String)>,
+}
+
+impl Stores {
+    /// All metadata is in one store.
+    pub fn new(local: Zk) -> Stores {
+        Stores { local, configuration: None, bookkeeper: None }
+    }
+
+    /// Reads policies from a separate configuration store.
+    #[must_use]
+    pub fn with_configuration(self, store: Zk) -> Stores {
+        Stores { configuration: Some(store), ..self }
+    }
+
+    /// Reads everything below `root` from a separate store.
+    #[must_use]
+    pub fn with_bookkeeper(self, store: Zk, root: &str) -> Stores {
+        Stores { bookkeeper: Some((store, root.to_owned())), ..self }
+    }
+
+    /// The store with topics, cursors and brokers.
+    pub fn local(&self) -> &Zk {
+        &self.local
+    }
+
+    /// The address of the configuration store, if it is separate.
+    pub fn separate_configuration(&self) -> Option<&str> {
+        self.configuration.as_ref().map(Zk::servers)
+    }
+
+    /// The address of the BookKeeper metadata, if it is separate.
+    pub fn separate_bookkeeper(&self) -> Option<&str> {
+        self.bookkeeper.as_ref().map(|(store, _)| store.servers())
+    }
+
+    /// The store that holds a path.
+    pub(crate) fn of(&self, path: &str) -> &Zk {
+        let below = |root: &str| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        match (&self.configuration, &self.bookkeeper) {
+            (Some(store), _) if CONFIGURATION_ROOTS.into_iter().any(below) => store,
+            (_, Some((store, root))) if below(root) => store,
+            _ => &self.local,
+        }
+    }
+
+    pub(crate) fn all(&self) -> Vec<&Zk> {
+        let bookkeeper = self.bookkeeper.as_ref().map(|(store, _)| store);
+        [Some(&self.local), self.configuration.as_ref(), bookkeeper].into_iter().flatten().collect()
+    }
+
+    /// Fails if a migration has left a store behind as a frozen copy.
+    pub(crate) async fn check_migration(&self) -> Result<()> {
+        for store in self.all() {
+            if let Some((flag, _)) = store.get_synced(MIGRATION).await? {
+                let what = format!("reading the metadata at {}", store.servers());
+                check_migration_flag(&flag).map_err(|why| TargetError::new(Class::Refused, what, why))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
+        self.of(path).get(path).await
+    }
+
+    pub(crate) async fn get_synced(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
+        self.of(path).get_synced(path).await
+    }
+
+    pub(crate) async fn stat(&self, path: &str) -> Result<Option<Stat>> {
+        self.of(path).stat(path).await
+    }
+
+    pub(crate) async fn children(&self, path: &str) -> Result<Option<Vec<String>>> {
+        self.of(path).children(path).await
+    }
+
+    pub(crate) async fn children_since(&self, path: &str, seen: &Stat) -> Result<Option<Vec<String>>> {
+        self.of(path).children_since(path, seen).await
+    }
+
+    pub(crate) fn window(&self) -> usize {
+        self.local.window()
+    }
+
+    pub(crate) async fn sync_all(&self) -> Result<()> {
+        futures::future::try_join_all(self.all().into_iter().map(Zk::sync_all)).await.map(drop)
+    }
+
+    pub(crate) async fn reachable(&self) -> Result<()> {
+        futures::future::try_join_all(self.all().into_iter().map(Zk::reachable)).await.map(drop)
+    }
+}
+
+/// Checks the value of [`MIGRATION`]. After a failed migration the old store is authoritative again.
+pub(crate) fn check_migration_flag(value: &[u8]) -> std::result::Result<(), String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Flag {
+        phase: String,
+        target_url: Option<String>,
+    }
+    let Flag { phase, target_url } = serde_json::from_slice(value)
+        .map_err(|e| format!("the migration flag {MIGRATION} cannot be decoded: {e}; check the migration status"))?;
+    if ["NOT_STARTED", "FAILED"].contains(&phase.as_str()) {
+        return Ok(());
+    }
+    let target = target_url.as_deref().unwrap_or("another store");
+    Err(format!(
+        "a metadata migration to {target} is in phase {phase}, so this store is outdated; stop using trimtab with it"
+    ))
+}

@@ -1,0 +1,127 @@
+//! Loads the configuration, including the keys that [`Config`] has no field for.
+//!
+//! A new field in a released struct would break the programs that construct it, so new keys are kept here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
+
+use config::{Map, Source, Value, ValueKind};
+use serde::de::DeserializeOwned;
+
+use super::{Config, ConfigError, explain_syntax_error, is_top_level};
+
+/// The configuration that commands use.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FullConfig {
+    pub(crate) released: Config,
+    /// `pulsar.configuration_metadata`
+    pub(crate) configuration_metadata: Option<String>,
+    /// `pulsar.bookkeeper_metadata`
+    pub(crate) bookkeeper_metadata: Option<String>,
+    /// `bookkeeper.exclusive`
+    pub(crate) exclusive_bookkeeper: bool,
+    explicit: BTreeSet<String>,
+}
+
+impl FullConfig {
+    /// Reads a file, if one is given, and the environment over it.
+    pub(crate) fn load(file: Option<&Path>) -> Result<FullConfig, ConfigError> {
+        let mut sources = config::Config::builder();
+        if let Some(file) = file {
+            sources = sources.add_source(config::File::from(file).format(config::FileFormat::Toml));
+        }
+        let lists = [
+            "pulsar.admin",
+            "pulsar.service",
+            "pulsar.allowed_hosts",
+            "pulsar.system_cursors",
+            "keys.trusted_deciders",
+            "keys.trusted_executors",
+            "console.trusted_proxies",
+            "console.operators",
+            "console.hosts",
+        ];
+        let mut environment = config::Environment::with_prefix("TRIMTAB")
+            .prefix_separator("_")
+            .separator("__")
+            .try_parsing(true)
+            .list_separator(",");
+        for key in lists {
+            environment = environment.with_list_parse_key(key);
+        }
+        // `TRIMTAB_CONFIG` names the file itself, `TRIMTAB_TEST_…` and the like are not settings.
+        let own: BTreeMap<String, String> = std::env::vars()
+            .filter(|(name, _)| {
+                name.strip_prefix("TRIMTAB_").is_some_and(|rest| rest.contains("__") || is_top_level(rest))
+            })
+            .collect();
+        let environment = environment.source(Some(own.into_iter().collect()));
+        let built = sources.add_source(environment).build().map_err(|e| explain_syntax_error(&e))?;
+        let mut config = FullConfig::from_sources(built).map_err(|e| ConfigError(e.to_string()))?;
+        let Config { keys, pulsar, .. } = &mut config.released;
+        // An empty variable is a list with nothing in it, not with one empty name.
+        for list in [&mut keys.trusted_deciders, &mut keys.trusted_executors, &mut pulsar.admin, &mut pulsar.service] {
+            list.retain(|entry| !entry.is_empty());
+        }
+        config.check()?;
+        Ok(config)
+    }
+
+    fn from_sources(sources: config::Config) -> Result<FullConfig, config::ConfigError> {
+        let mut root = sources.collect()?;
+        let mut explicit = BTreeSet::new();
+        for (section, value) in &root {
+            match &value.kind {
+                ValueKind::Table(table) => explicit.extend(table.keys().map(|key| format!("{section}.{key}"))),
+                _ => explicit.extend([section.clone()]),
+            }
+        }
+        Ok(FullConfig {
+            configuration_metadata: take(&mut root, "pulsar", "configuration_metadata")?,
+            bookkeeper_metadata: take(&mut root, "pulsar", "bookkeeper_metadata")?,
+            exclusive_bookkeeper: take(&mut root, "bookkeeper", "exclusive")?.unwrap_or(false),
+            released: Value::from(root).try_deserialize()?,
+            explicit,
+        })
+    }
+
+    /// Whether the file or the environment sets a key, such as `pulsar.metadata`.
+    pub(crate) fn is_explicit(&self, key: &str) -> bool {
+        self.explicit.contains(key)
+    }
+
+    /// Every key with its value.
+    pub(crate) fn to_json(&self) -> serde_json::Result<serde_json::Value> {
+        let mut json = serde_json::to_value(&self.released)?;
+        json["pulsar"]["configuration_metadata"] = self.configuration_metadata.clone().into();
+        json["pulsar"]["bookkeeper_metadata"] = self.bookkeeper_metadata.clone().into();
+        json["bookkeeper"]["exclusive"] = self.exclusive_bookkeeper.into();
+        Ok(json)
+    }
+}
+
+/// Removes a key, which [`Config`] would reject as unknown.
+fn take<T: DeserializeOwned>(
+    root: &mut Map<String, Value>,
+    section: &str,
+    key: &str,
+) -> Result<Option<T>, config::ConfigError> {
+    let Some(ValueKind::Table(table)) = root.get_mut(section).map(|value| &mut value.kind) else { return Ok(None) };
+    let value = table.remove(key).map(Value::try_deserialize).transpose();
+    value.map_err(|e| config::ConfigError::Message(format!("{section}.{key}: {e}")))
+}
+
+impl Deref for FullConfig {
+    type Target = Config;
+
+    fn deref(&self) -> &Config {
+        &self.released
+    }
+}
+
+impl DerefMut for FullConfig {
+    fn deref_mut(&mut self) -> &mut Config {
+        &mut self.released
+    }
+}
