@@ -100,6 +100,8 @@ pub struct Admin {
 /// The answer to a call that reached a broker.
 #[derive(Debug)]
 struct Answer {
+    /// The URL that answered, after redirects.
+    url: Url,
     status: StatusCode,
     headers: HeaderMap,
     body: Vec<u8>,
@@ -270,7 +272,7 @@ impl Admin {
         })?;
         let headers = response.headers().clone();
         let body = response.bytes().await.map_err(failed)?.to_vec();
-        Ok((Answer { status, headers, body }, to.filter(|_| status.is_redirection())))
+        Ok((Answer { url: url.clone(), status, headers, body }, to.filter(|_| status.is_redirection())))
     }
 
     /// One call, followed to the broker that answers it.
