@@ -54,3 +54,6 @@ impl<T> Evidence<T> {
         }
     }
 }
+
+/// Ends the `progress` of a Pulsar cursor that has pending delayed messages.
+pub const DELAYED_SUFFIX: &str = ".delayed";

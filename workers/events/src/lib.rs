@@ -26,7 +26,7 @@ pub use candidate::{Candidate, LedgerPage, MAX_PAGE, OrphanPage, Page, Subscribe
 pub use data::Data;
 pub use decision::{Consume, Decision, Expire, Holder, Reason, Stale, Verdict};
 pub use envelope::{Body, Event, Invalid, MAX_EVENT_BYTES, Trace};
-pub use evidence::{CHANGE_EVENTS_OPEN, Evidence, NOT_READ};
+pub use evidence::{CHANGE_EVENTS_OPEN, DELAYED_SUFFIX, Evidence, NOT_READ};
 pub use ids::{SHARDS, decision_id, event_id, key_of, shard_of};
 pub use jetstream::{
     Aged, DeliverPolicy, JetStreamConsumer, JetStreamRest, JetStreamStream, StreamOwner, StreamRetention,

@@ -37,6 +37,7 @@ pub use due::due;
 pub use needs::{Needs, needs};
 pub use orphan::{check_orphan, decide_orphan, reinstate_orphan};
 pub use pinned::annotate;
+pub use pinned::forbids_loading;
 pub use policy::Policy;
 pub use protections::{PROTECTED, StoredProtections, protection_of};
 pub use subscribers::{abridge, check_subscriber, decide_subscribers, holds, narrow, reinstate};

@@ -121,3 +121,16 @@ pub fn annotate(candidate: &mut Candidate, policy: &Policy, context: &Context<'_
         Candidate::Orphan(_) => {}
     }
 }
+
+/// Why a topic must not be loaded as a side effect. Its broker would apply the TTL and the retention, and may delete it.
+pub fn forbids_loading(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Option<Reason> {
+    let holds = policy.topic_holds(context.target, topic, context.now_ms);
+    let names = subscriptions(topic).map(|(_, cursor)| Some(cursor.name.as_str()));
+    [None].into_iter().chain(names).find_map(|name| {
+        holds.reason(name).or_else(|| {
+            let rule = policy.topic_rule(context.target, topic, name)?;
+            let keeps = matches!(rule.action, Action::Keep | Action::Report) || rule.retains() || rule.ttl_s.is_some();
+            keeps.then(|| reason("rule", format!("rule {} limits what may be deleted", rule.name)))
+        })
+    })
+}

@@ -2,6 +2,7 @@
 //!
 //! Nothing here decides. What a target cannot do it does not implement.
 
+pub mod address;
 pub mod bookkeeper;
 mod error;
 mod filter;
@@ -21,6 +22,7 @@ pub use error::{Class, TargetError, Undecodable};
 pub use finding::{Finding, Grade, clock};
 pub use pace::{Calls, CallsTo, Pace, PaceError, Slot};
 pub use traits::{
-    Act, Change, Changes, Effect, Inventory, Item, Mode, Permit, Reads, ReadsOf, Record, Shard, Skipped, Undo,
+    Act, Change, Changes, Confirmation, Effect, Inventory, Item, LoadGuard, Mode, Permit, Reads, ReadsOf, Record,
+    Shard, Skipped, Undo,
 };
 pub use zk::{Connection, Stat, Tls, Zk, ZkOptions};

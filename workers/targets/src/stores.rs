@@ -1,7 +1,10 @@
 //! The metadata stores of a Pulsar cluster, read as one tree.
 
+mod store;
+
 use serde::Deserialize;
 
+pub use self::store::MetadataStore;
 use crate::error::{Class, Result, TargetError};
 use crate::zk::{Stat, Zk};
 
@@ -14,9 +17,9 @@ const CONFIGURATION_ROOTS: [&str; 4] =
 /// The local store, and the configuration and BookKeeper stores if they are separate.
 pub struct Stores {
     local: Zk,
-    configuration: Option<Zk>,
+    configuration: Option<Box<dyn MetadataStore>>,
     /// With the root of the ledgers.
-    bookkeeper: Option<(Zk, String)>,
+    bookkeeper: Option<(Box<dyn MetadataStore>, String)>,
 }
 
 impl Stores {
@@ -27,14 +30,14 @@ impl Stores {
 
     /// Reads policies from a separate configuration store.
     #[must_use]
-    pub fn with_configuration(self, store: Zk) -> Stores {
-        Stores { configuration: Some(store), ..self }
+    pub fn with_configuration(self, store: impl MetadataStore + 'static) -> Stores {
+        Stores { configuration: Some(Box::new(store)), ..self }
     }
 
     /// Reads everything below `root` from a separate store.
     #[must_use]
-    pub fn with_bookkeeper(self, store: Zk, root: &str) -> Stores {
-        Stores { bookkeeper: Some((store, root.to_owned())), ..self }
+    pub fn with_bookkeeper(self, store: impl MetadataStore + 'static, root: &str) -> Stores {
+        Stores { bookkeeper: Some((Box::new(store), root.to_owned())), ..self }
     }
 
     /// The store with topics, cursors and brokers.
@@ -44,34 +47,44 @@ impl Stores {
 
     /// The address of the configuration store, if it is separate.
     pub fn separate_configuration(&self) -> Option<&str> {
-        self.configuration.as_ref().map(Zk::servers)
+        self.configuration.as_deref().map(MetadataStore::address)
     }
 
     /// The address of the BookKeeper metadata, if it is separate.
     pub fn separate_bookkeeper(&self) -> Option<&str> {
-        self.bookkeeper.as_ref().map(|(store, _)| store.servers())
+        self.bookkeeper.as_ref().map(|(store, _)| store.address())
     }
 
     /// The store that holds a path.
-    pub(crate) fn of(&self, path: &str) -> &Zk {
+    pub(crate) fn of(&self, path: &str) -> &dyn MetadataStore {
         let below = |root: &str| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         match (&self.configuration, &self.bookkeeper) {
-            (Some(store), _) if CONFIGURATION_ROOTS.into_iter().any(below) => store,
-            (_, Some((store, root))) if below(root) => store,
+            (Some(store), _) if CONFIGURATION_ROOTS.into_iter().any(below) => store.as_ref(),
+            (_, Some((store, root))) if below(root) => store.as_ref(),
             _ => &self.local,
         }
     }
 
-    pub(crate) fn all(&self) -> Vec<&Zk> {
-        let bookkeeper = self.bookkeeper.as_ref().map(|(store, _)| store);
-        [Some(&self.local), self.configuration.as_ref(), bookkeeper].into_iter().flatten().collect()
+    /// The store of a path, for a watch, a transaction or a snapshot.
+    pub(crate) fn zookeeper(&self, path: &str) -> Result<&Zk> {
+        let store = self.of(path);
+        let what = || format!("using {path} at {}", store.address());
+        store.zookeeper().ok_or_else(|| TargetError::new(Class::Invalid, what(), "this command needs ZooKeeper"))
+    }
+
+    pub(crate) fn all(&self) -> Vec<&dyn MetadataStore> {
+        let bookkeeper = self.bookkeeper.as_ref().map(|(store, _)| store.as_ref());
+        [Some(&self.local as &dyn MetadataStore), self.configuration.as_deref(), bookkeeper]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Fails if a migration has left a store behind as a frozen copy.
     pub(crate) async fn check_migration(&self) -> Result<()> {
         for store in self.all() {
             if let Some((flag, _)) = store.get_synced(MIGRATION).await? {
-                let what = format!("reading the metadata at {}", store.servers());
+                let what = format!("reading the metadata at {}", store.address());
                 check_migration_flag(&flag).map_err(|why| TargetError::new(Class::Refused, what, why))?;
             }
         }
@@ -91,7 +104,7 @@ impl Stores {
     }
 
     pub(crate) async fn children(&self, path: &str) -> Result<Option<Vec<String>>> {
-        self.of(path).children(path).await
+        Ok(self.of(path).children(path).await?.map(|(names, _)| names))
     }
 
     pub(crate) async fn children_since(&self, path: &str, seen: &Stat) -> Result<Option<Vec<String>>> {
@@ -103,11 +116,11 @@ impl Stores {
     }
 
     pub(crate) async fn sync_all(&self) -> Result<()> {
-        futures::future::try_join_all(self.all().into_iter().map(Zk::sync_all)).await.map(drop)
+        futures::future::try_join_all(self.all().into_iter().map(|store| store.sync())).await.map(drop)
     }
 
     pub(crate) async fn reachable(&self) -> Result<()> {
-        futures::future::try_join_all(self.all().into_iter().map(Zk::reachable)).await.map(drop)
+        futures::future::try_join_all(self.all().into_iter().map(|store| store.reachable())).await.map(drop)
     }
 }
 

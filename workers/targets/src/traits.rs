@@ -224,8 +224,38 @@ impl Undo {
     }
 }
 
+/// Returns why a topic must not be loaded as a side effect of an action, or `None` if it may be.
+pub type LoadGuard<'a> = &'a (dyn Fn(&LedgerCandidate) -> Option<String> + Send + Sync);
+
+/// What the server reported before an action.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Confirmation {
+    /// The answers, for the audit log. Null if nothing was asked.
+    pub answers: serde_json::Value,
+    /// Why the action must not run.
+    pub refusal: Option<Skipped>,
+    /// How the answers differ from the metadata or the configuration.
+    pub differences: Vec<String>,
+    /// What the confirmation caused, for the outcome.
+    pub side_effects: Vec<String>,
+}
+
 /// Carries out decisions through the owner.
 pub trait Act: Send + Sync {
+    /// Asks the server to confirm what a decision assumes, and corrects `seen` with its answers. The caller must decide
+    /// again before it calls [`Act::act`].
+    fn confirm<'a>(
+        &'a self,
+        _decision: &'a Decision,
+        _seen: &'a mut Candidate,
+        _guard: LoadGuard<'a>,
+        _record: &'a dyn Record,
+        _permit: &'a Permit,
+    ) -> BoxFuture<'a, Result<Confirmation>> {
+        Box::pin(futures::future::ready(Ok(Confirmation::default())))
+    }
+
     /// Carries out one decision, which the caller has checked on `seen` a moment ago. Returns once the metadata shows the
     /// effect, or the time allowed for that is over.
     fn act<'a>(
@@ -245,6 +275,11 @@ pub trait Act: Send + Sync {
         _permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
         Box::pin(futures::future::ready(Ok(Effect::default())))
+    }
+
+    /// Fails while the target rejects the credentials.
+    fn check_credentials(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(futures::future::ready(Ok(())))
     }
 
     /// What can be said of the owners before anything is carried out: whether they can be reached, and let us in. Changes nothing.

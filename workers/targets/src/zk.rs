@@ -11,6 +11,7 @@ use trimtab_events::Seen;
 use zookeeper_client as zk;
 
 use crate::Pace;
+use crate::address::StoreAddress;
 use crate::error::{Class, Result, TargetError};
 
 /// Where ZooKeeper is, and how to get in.
@@ -42,20 +43,12 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// From an address, `zk://host:port,host:port/chroot` (`zk:host:port…` is understood too).
+    /// From an address, `zk://host:port,host:port/chroot` or any other spelling of [`StoreAddress`].
     ///
     /// # Errors
     /// When it is not such an address.
     pub fn parse(address: &str) -> Result<Connection> {
-        let servers = address.strip_prefix("zk://").or_else(|| address.strip_prefix("zk:")).unwrap_or_default();
-        let hosts = servers.split('/').next().unwrap_or_default();
-        if hosts.is_empty()
-            || hosts.split(',').any(|host| host.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()))
-        {
-            let why = "expected zk://host:port,host:port/chroot";
-            return Err(TargetError::new(Class::Invalid, format!("reading the address {address:?}"), why));
-        }
-        let servers = servers.trim_end_matches('/').to_owned();
+        let servers = StoreAddress::parse(address)?.servers();
         Ok(Connection { servers, digest: None, sasl: None, tls: None })
     }
 }

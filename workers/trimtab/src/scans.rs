@@ -345,6 +345,9 @@ impl Scans {
         if report.complete && report.stopped.is_none() && report.scope.topics.is_empty() {
             self.put(&last_key(&report.target, &report.scope), &report.topics).await?;
         }
+        if !report.scope.exclude.is_empty() {
+            self.put(&exclusions_key(gate.scan.id), &report.scope.exclude).await?;
+        }
         self.store.put(BUCKET, &key, &written(gate)?, expect).await?;
         Ok(())
     }
@@ -455,7 +458,15 @@ impl Scans {
     /// # Errors
     /// When the store fails.
     pub async fn forget_gate(&self, scan: Uuid) -> Result<(), Failure> {
+        if !self.exclusions(scan).await?.is_empty() {
+            self.store.delete(BUCKET, &exclusions_key(scan), Expect::Anything).await?;
+        }
         Ok(self.store.delete(BUCKET, &gate_key(scan), Expect::Anything).await?)
+    }
+
+    /// The exclusions of a finished scan, which its decisions do not carry.
+    pub(crate) async fn exclusions(&self, scan: Uuid) -> Result<Vec<String>, Failure> {
+        Ok(self.get(&exclusions_key(scan)).await?.map(|(exclusions, _)| exclusions).unwrap_or_default())
     }
 
     /// The gate of a scan, once it has ended.
@@ -699,6 +710,11 @@ fn tally_of(scan: Uuid) -> String {
 
 fn warnings_key(target: &str) -> String {
     format!("last/warnings/{target}")
+}
+
+fn exclusions_key(scan: Uuid) -> String {
+    // Released NATS permissions let scanners write below last/.
+    format!("last/exclusions/{scan}")
 }
 
 fn last_key(target: &str, scope: &Scope) -> String {

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
-use trimtab_events::{Candidate, Decision, Loaded, Position, Seen, Verdict};
+use trimtab_events::{Candidate, CursorKind, Decision, Loaded, Position, Seen, Verdict};
 
 use super::admin::Admin;
 use super::attach::Binary;
+use super::broker_settings::BrokerSettings;
 use super::inventory::PulsarInventory;
 use super::metadata::Hole;
 use super::names::TopicName;
-use super::preload::PreloadGuard;
+use super::preload::Prepared;
+use super::recent::Recent;
 use super::subscriptions::{
     Acted, Consume, Delete, Outcome, Restore, Skip, Standing, Step, Steps, Subscriber, SubscriptionOptions,
     Subscriptions, Trim,
@@ -20,7 +22,7 @@ use super::subscriptions::{
 use super::visit;
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
-use crate::{Act, Effect, Inventory, Permit, Record, Skipped, Undo};
+use crate::{Act, Confirmation, Effect, Inventory, LoadGuard, Permit, Record, Skipped, Undo};
 
 /// Times of an act.
 #[derive(Debug, Clone)]
@@ -43,7 +45,10 @@ pub struct PulsarAct {
     pub(super) binary: Arc<Binary>,
     pub(super) inventory: Arc<PulsarInventory>,
     subscriptions: Subscriptions,
-    preload: PreloadGuard,
+    /// By namespace.
+    pub(super) prepared: Recent<Prepared>,
+    /// By broker address.
+    pub(super) settings: Recent<Result<Arc<BrokerSettings>>>,
     options: ActOptions,
 }
 
@@ -57,7 +62,7 @@ impl PulsarAct {
     ) -> PulsarAct {
         let times = SubscriptionOptions { times: options.clone(), ..SubscriptionOptions::default() };
         let subscriptions = Subscriptions::new(admin.clone(), binary.clone(), inventory.clone(), times);
-        PulsarAct { admin, binary, inventory, subscriptions, preload: PreloadGuard::default(), options }
+        PulsarAct { admin, binary, inventory, subscriptions, prepared: Recent::new(), settings: Recent::new(), options }
     }
 
     /// The topic's name, once the brokers that may own it are known.
@@ -69,13 +74,25 @@ impl PulsarAct {
         Ok(name)
     }
 
-    /// Trims, and looks until the metadata shows it. After an expiry the trim is asked for again: expiring is asynchronous, and
-    /// a trim before its end frees nothing.
-    async fn trim(&self, name: &TopicName, decision: &Decision, effect: &mut Effect) -> Result<()> {
-        let again = decision.verdict == Verdict::ExpireThenTrim;
-        if !visit::trim(&self.admin, &self.inventory, &self.options, name, &decision.ledgers, again).await? {
+    /// Trims, and waits until the metadata shows it.
+    async fn trim(&self, name: &TopicName, decision: &Decision, seen: &Candidate, effect: &mut Effect) -> Result<()> {
+        // The broker expires messages and removes an unused deduplication cursor in the background.
+        let cursors = seen.topic().and_then(|topic| topic.cursors.present());
+        let has_dedup = cursors.into_iter().flatten().any(|cursor| cursor.kind == CursorKind::Dedup);
+        let retry = match decision.verdict == Verdict::ExpireThenTrim || has_dedup {
+            true => visit::Retry::after_cursor_change(*loaded(seen) == Loaded::Yes),
+            false => visit::Retry::Never,
+        };
+        let planned = &decision.ledgers;
+        let left = visit::trim(&self.admin, &self.inventory, &self.options, name, planned, retry).await?;
+        if let Some(first) = left.first() {
             effect.pending = true;
-            effect.notes.push(format!("the metadata does not show it after {} s", self.options.settle.as_secs()));
+            effect.notes.push(format!(
+                "the broker deleted {} of {} ledgers within {} s; ledger {first} remains, and the next scan retries",
+                planned.len() - left.len(),
+                planned.len(),
+                self.options.settle.as_secs()
+            ));
         }
         Ok(())
     }
@@ -120,7 +137,7 @@ impl PulsarAct {
             return Err(TargetError::new(Class::Invalid, what(), "it does not say of which topic"));
         };
         self.allow_registered().await?;
-        self.preload.prepare(self.inventory.zk(), &self.admin, &topic).await?;
+        self.prevent_preloading(&topic, record).await?;
         let subscriber = Subscriber {
             topic,
             subscription: consume.subscription.clone(),
@@ -247,7 +264,7 @@ impl PulsarAct {
             Some(seen) => *loaded(&seen) == Loaded::Yes,
             None => return Err(failed("the topic is gone")),
         };
-        self.preload.prepare(self.inventory.zk(), &self.admin, &topic).await?;
+        self.prevent_preloading(&topic, record).await?;
         let job = Restore {
             subscriber: Subscriber { topic, subscription: consume.subscription.clone(), cursor: *seen, loaded },
             left_at: undo.after.as_ref().and_then(|after| after.position),
@@ -259,6 +276,17 @@ impl PulsarAct {
 }
 
 impl Act for PulsarAct {
+    fn confirm<'a>(
+        &'a self,
+        decision: &'a Decision,
+        seen: &'a mut Candidate,
+        guard: LoadGuard<'a>,
+        record: &'a dyn Record,
+        _permit: &'a Permit,
+    ) -> BoxFuture<'a, Result<Confirmation>> {
+        self.confirm_with_broker(decision, seen, guard, record).boxed()
+    }
+
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
         self.examined().boxed()
     }
@@ -282,14 +310,14 @@ impl Act for PulsarAct {
                 return self.on_subscriber(decision, seen, record, permit).await;
             }
             let name = self.reachable(decision).await?;
-            self.preload.prepare(self.inventory.zk(), &self.admin, &name).await?;
+            self.prevent_preloading(&name, record).await?;
             let mut effect = Effect::default();
             let mut visited = false;
             let done = async {
                 if decision.verdict == Verdict::ExpireThenTrim {
                     self.expire(&name, decision, &mut visited, &mut effect).await?;
                 }
-                self.trim(&name, decision, &mut effect).await
+                self.trim(&name, decision, seen, &mut effect).await
             };
             let done = done.await;
             // Also after a failed call: it may have loaded the topic, and a loaded topic without subscriptions is deleted whole

@@ -1,15 +1,15 @@
 //! From nodes to candidates: the one place where what was read becomes evidence, for live metadata and snapshots alike.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use trimtab_events::{
-    CHANGE_EVENTS_OPEN, Cursor, CursorDetail, CursorKind, Evidence, LastLedger, LedgerCandidate, Loaded, NOT_READ,
-    Partition, Retention,
+    Cursor, CursorDetail, CursorKind, DELAYED_SUFFIX, Evidence, LastLedger, LedgerCandidate, Loaded, NOT_READ,
+    Partition, Retention, TopicClass,
 };
 
 use super::metadata;
-use super::names::{self, TopicName};
+use super::names::{self, SegmentName, TopicName};
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::bookkeeper::{LedgerState, ledger_metadata};
 use crate::zk::Stat;
@@ -56,6 +56,8 @@ pub(crate) struct Namespace {
     pub(crate) policies: Evidence<NamespacePolicies>,
     pub(crate) boundaries: Evidence<Vec<u32>>,
     pub(crate) topic_level: TopicLevel,
+    /// The encoded names of its scalable topics.
+    pub(crate) scalable: BTreeSet<String>,
 }
 
 impl Namespace {
@@ -65,6 +67,20 @@ impl Namespace {
             policies: Evidence::not_read(),
             boundaries: Evidence::not_read(),
             topic_level: TopicLevel::Unknown(NOT_READ.to_owned()),
+            scalable: BTreeSet::new(),
+        }
+    }
+
+    /// Makes the cursors of a topic that was converted to a scalable one immovable: a subscription spans all segments.
+    pub(crate) fn pin_converted(&self, name: &TopicName, cursors: &mut Evidence<Vec<Cursor>>) {
+        if let Evidence::Present(cursors) = cursors
+            && !self.scalable.is_empty()
+            && self.scalable.contains(&names::encode(name.base()))
+        {
+            cursors
+                .iter_mut()
+                .filter(|cursor| cursor.kind.expires())
+                .for_each(|cursor| cursor.kind = CursorKind::System);
         }
     }
 
@@ -78,24 +94,6 @@ impl Namespace {
         }
     }
 }
-
-/// Whether a namespace's `__change_events` topic holds anything, from its node and that of its last ledger.
-pub(crate) fn change_events_empty(value: &[u8], last: &LastLedger) -> Result<bool, String> {
-    let list = metadata::managed_ledger_info(value).map_err(|e| format!("__change_events: {e}"))?;
-    let Some((last_info, before)) = list.ledgers.split_last() else { return Ok(true) };
-    let listed_empty = before.iter().all(|info| info.entries == Some(0)) && last_info.entries.unwrap_or(0) == 0;
-    match last {
-        _ if !listed_empty => Ok(false),
-        LastLedger::Closed { entries: 0, .. } | LastLedger::Missing => Ok(true),
-        LastLedger::Closed { .. } => Ok(false),
-        LastLedger::Open => Err(CHANGE_EVENTS_OPEN.to_owned()),
-        LastLedger::Unknown { why } => Err(format!("the last ledger of __change_events is not known: {why}")),
-    }
-}
-
-/// The text for a namespace whose topic policies cannot be learned from the metadata.
-pub(crate) const CHANGE_EVENTS: &str =
-    "they are kept in the namespace's __change_events topic; give --topic-policies FILE or --ask-brokers";
 
 /// A topic from its own node: cursors, last ledger and number of partitions are not read yet.
 pub(crate) fn topic(
@@ -129,6 +127,23 @@ pub(crate) fn topic(
     }
 }
 
+/// Turns the candidate that [`topic`] made from a segment's node into that segment. Its class rules out every action.
+pub(crate) fn segment(name: SegmentName, topic: LedgerCandidate, last: LastLedger) -> LedgerCandidate {
+    let loaded = if matches!(last, LastLedger::Closed { .. }) { Loaded::No } else { topic.loaded };
+    LedgerCandidate {
+        subject: name.subject,
+        class: TopicClass::UnknownName,
+        partition: Partition::None,
+        last,
+        loaded,
+        ..topic
+    }
+}
+
+/// Why no topic can be evaluated if the BookKeeper metadata is empty.
+pub(crate) const NO_LEDGERS: &str =
+    "the BookKeeper metadata has no ledgers; give the brokers' bookkeeperMetadataServiceUri with --bookkeeper-metadata";
+
 /// What BookKeeper says of the last ledger, from its node.
 pub(crate) fn last_ledger(value: &[u8], stat: Stat) -> LastLedger {
     match ledger_metadata(value) {
@@ -140,11 +155,11 @@ pub(crate) fn last_ledger(value: &[u8], stat: Stat) -> LastLedger {
     }
 }
 
-/// Whether a broker has a topic loaded whose last ledger is open: loading always creates a ledger, so one that is older than
-/// the lock of the bundle's present owner was left by a broker that died. Both numbers are positions in one log.
-pub(crate) fn loaded(ledger_created_zxid: i64, lock: &Evidence<i64>) -> Loaded {
+/// Whether a topic with an open last ledger is loaded. Loading writes the ledger list, so a list that is older than the
+/// bundle's lock was left by a broker that died. Unlike the ledger, both nodes are in the local store.
+pub(crate) fn loaded(list_modified_zxid: i64, lock: &Evidence<i64>) -> Loaded {
     match lock {
-        Evidence::Present(lock_created_zxid) if ledger_created_zxid > *lock_created_zxid => Loaded::Yes,
+        Evidence::Present(lock_created_zxid) if list_modified_zxid > *lock_created_zxid => Loaded::Yes,
         Evidence::Present(_) | Evidence::Absent => Loaded::LeftOver,
         Evidence::Unknown(why) => Loaded::Unknown { why: why.clone() },
     }
@@ -165,7 +180,12 @@ pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Setting
             last_active_ms: info.last_active_ms,
             detail: Some(CursorDetail {
                 seen: stat.seen(),
-                progress: format!("{:x}.{}", stat.created_zxid, info.digest),
+                progress: format!(
+                    "{:x}.{}{}",
+                    stat.created_zxid,
+                    info.digest,
+                    if info.has_delayed_messages() { DELAYED_SUFFIX } else { "" }
+                ),
                 replicated: info.replicated(),
                 idle_since_ms: info.idle_since_ms,
                 told: None,

@@ -3,35 +3,42 @@
 //! Whatever interrupts the session ends them: a server does not tell what happened while no connection was there, not even when the client
 //! sets its watches again (ZOOKEEPER-4698). Who goes on sets new ones, and reads everything after that.
 
+use std::collections::HashMap;
+
 use futures::future::{BoxFuture, FutureExt, select_all};
 use zookeeper_client as zk;
 
 use super::names::{self, TopicName};
 use crate::error::{Class, Result, TargetError};
-use crate::zk::Zk;
+use crate::stores::{MIGRATION, Stores};
 use crate::{Change, Changes};
 
-/// Where topics, the policies of namespaces, and the policies that brokers may keep for topics are.
-const ROOTS: [&str; 3] = ["/managed-ledgers", "/admin/policies", "/admin/topic-policies"];
+/// Topics, namespace policies, stored topic policies and the migration flag.
+const ROOTS: [&str; 5] =
+    ["/managed-ledgers", "/admin/policies", "/admin/topic-policies/local", "/admin/topic-policies/global", MIGRATION];
 
 /// Watches over the metadata, on a session of their own.
 pub(super) struct Watches {
-    /// Ends the session with the watches.
-    _client: zk::Client,
+    /// One session per store, which ends with the watches.
+    _clients: HashMap<String, zk::Client>,
     watchers: Vec<zk::PersistentWatcher>,
     over: bool,
 }
 
 impl Watches {
     /// Opens a session and sets the watches. Once this returns, nothing that changes is missed before [`Change::Missed`].
-    pub(super) async fn set(zk: &Zk) -> Result<Watches> {
-        let client = zk.open().await?;
+    pub(super) async fn set(stores: &Stores) -> Result<Watches> {
+        let mut clients = HashMap::new();
         let mut watchers = Vec::with_capacity(ROOTS.len());
         for root in ROOTS {
+            let zk = stores.zookeeper(root)?;
+            if !clients.contains_key(zk.servers()) {
+                clients.insert(zk.servers().to_owned(), zk.open().await?);
+            }
             let what = || format!("setting a persistent recursive watch on {root} in ZooKeeper");
             let failed = |class, why: String| Err(TargetError::new(class, what(), why));
             zk.pace().one().await;
-            let set = client.watch(root, zk::AddWatchMode::PersistentRecursive);
+            let set = clients[zk.servers()].watch(root, zk::AddWatchMode::PersistentRecursive);
             match tokio::time::timeout(zk.options.request_timeout, set).await {
                 Ok(Ok(watcher)) => watchers.push(watcher),
                 Ok(Err(e @ (zk::Error::NoAuth | zk::Error::AuthFailed))) => {
@@ -48,7 +55,7 @@ impl Watches {
                 }
             }
         }
-        Ok(Watches { _client: client, watchers, over: false })
+        Ok(Watches { _clients: clients, watchers, over: false })
     }
 }
 
@@ -61,6 +68,10 @@ impl Changes for Watches {
                 if event.event_type == zk::EventType::Session {
                     self.over = true;
                     return Change::Missed(format!("the session with the watches is {:?}", event.session_state));
+                }
+                if event.path == MIGRATION {
+                    self.over = true;
+                    return Change::Missed("the state of a metadata migration has changed".to_owned());
                 }
                 if let Some(change) = change_of(&event.path) {
                     return change;

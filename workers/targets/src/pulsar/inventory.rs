@@ -2,24 +2,25 @@
 
 pub(super) mod ask;
 mod examine;
+mod namespace;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::OnceCell;
 use trimtab_events::{
-    CHANGE_EVENTS_OPEN, Candidate, Cursor, CursorKind, Evidence, LastLedger, LedgerCandidate, Loaded, Partition, Scope,
-    Seen, split_subscriber,
+    Candidate, Cursor, CursorKind, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, Scope, Seen,
+    TopicClass, split_subscriber,
 };
 
 use self::ask::AskBrokers;
-use super::assemble::{self, CHANGE_EVENTS, Namespace, Settings};
+use self::namespace::Open;
+use super::assemble::{self, Namespace, Settings};
 use super::changes::Watches;
 use super::metadata::{CursorInfo, ManagedLedger};
-use super::names::{self, TopicName};
-use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
+use super::names::{self, SegmentName, TopicName};
+use super::policies::TopicLevel;
 use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
 use crate::bookkeeper::{Layout, layout_of};
@@ -60,19 +61,6 @@ pub struct PulsarInventory {
     settings: Settings,
     ask: Option<Arc<dyn AskBrokers>>,
     layout: OnceCell<std::result::Result<Layout, String>>,
-    stored_policies: OnceCell<bool>,
-}
-
-/// A namespace while it is scanned.
-struct Open {
-    name: String,
-    facts: Namespace,
-    topics: Vec<String>,
-    legacy: Vec<String>,
-    partitioned: Evidence<Vec<String>>,
-    counts: Mutex<HashMap<String, Evidence<u32>>>,
-    locks: Mutex<HashMap<String, i64>>,
-    must_ask: bool,
 }
 
 impl PulsarInventory {
@@ -83,14 +71,7 @@ impl PulsarInventory {
 
     /// An inventory of a cluster whose metadata may be spread over several stores.
     pub fn with_stores(stores: Stores, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
-        PulsarInventory {
-            stores,
-            settings,
-            ask,
-            layout: OnceCell::new(),
-            stored_policies: OnceCell::new(),
-            matches: FilterMatches::default(),
-        }
+        PulsarInventory { stores, settings, ask, layout: OnceCell::new(), matches: FilterMatches::default() }
     }
 
     /// The reader.
@@ -112,7 +93,9 @@ impl PulsarInventory {
             match self.stores.get(&format!("{root}/LAYOUT")).await? {
                 Some((value, _)) => Ok(layout_of(Some(&value))),
                 None if self.stores.stat(root).await?.is_some() => Ok(layout_of(None)),
-                None => Ok(Err(format!("BookKeeper's root {root} does not exist; set ledgers_root"))),
+                None => Ok(Err(format!(
+                    "BookKeeper's root {root} does not exist; set ledgers_root or --bookkeeper-metadata"
+                ))),
             }
         };
         self.layout.get_or_try_init(read).await.cloned()
@@ -154,10 +137,7 @@ impl PulsarInventory {
         let Some((value, _)) = self.stores.get_synced(&name.path()).await? else { return Ok(None) };
         let list = super::metadata::managed_ledger_info(&value)
             .map_err(|e| TargetError::new(Class::Invalid, format!("reading the ledgers of {}", name.subject()), e))?;
-        let last = match list.ledgers.last() {
-            Some(info) => self.last_ledger(info.id).await?.0,
-            None => LastLedger::Missing,
-        };
+        let last = self.last_ledger(&list.ledgers).await?;
         Ok(Some((list, last)))
     }
 
@@ -189,229 +169,30 @@ impl PulsarInventory {
         [root.clone(), format!("{root}/LAYOUT")]
     }
 
-    /// The last ledger of a topic, and the transaction that made it.
-    async fn last_ledger(&self, id: i64) -> Result<(LastLedger, Option<i64>)> {
-        let path = match self.ledger_path(id).await? {
+    /// False for the root that cluster initialisation formats even if the brokers use another BookKeeper.
+    pub(super) async fn has_ledgers(&self) -> Result<bool> {
+        let nodes = self.stores.children(&self.settings.ledgers_root).await?.unwrap_or_default();
+        Ok(nodes.iter().any(|node| node.trim_start_matches('L').parse::<u64>().is_ok()))
+    }
+
+    async fn last_ledger(&self, list: &[LedgerInfo]) -> Result<LastLedger> {
+        let Some(last) = list.last() else { return Ok(LastLedger::Missing) };
+        let path = match self.ledger_path(last.id).await? {
             Ok(path) => path,
-            Err(why) => return Ok((LastLedger::Unknown { why }, None)),
+            Err(why) => return Ok(LastLedger::Unknown { why }),
         };
         Ok(match self.stores.get(&path).await? {
-            Some((value, stat)) => (assemble::last_ledger(&value, stat), Some(stat.created_zxid)),
-            None => (LastLedger::Missing, None),
+            Some((value, stat)) => assemble::last_ledger(&value, stat),
+            None if self.has_ledgers().await? => LastLedger::Missing,
+            None => LastLedger::Unknown { why: assemble::NO_LEDGERS.to_owned() },
         })
-    }
-
-    async fn namespace_policies(&self, name: &str) -> Result<Evidence<NamespacePolicies>> {
-        Ok(match self.stores.get(&format!("/admin/policies/{name}")).await? {
-            Some((value, _)) => NamespacePolicies::parse(&value).map_or_else(Evidence::Unknown, Evidence::Present),
-            None if self.stores.stat("/admin/policies").await?.is_some() => Evidence::Absent,
-            None => Evidence::Unknown("/admin/policies does not exist here: policies may live in another store".into()),
-        })
-    }
-
-    /// What counts for all topics of a namespace, or for those named only; and whether brokers must be asked for their policies.
-    async fn facts(
-        &self,
-        name: &str,
-        change_events: &[String],
-        only: Option<&[TopicName]>,
-    ) -> Result<(Namespace, bool)> {
-        let policies = self.namespace_policies(name).await?;
-        let boundaries = match self.stores.get(&format!("/admin/local-policies/{name}")).await? {
-            Some((value, _)) => policies::boundaries(&value).map_or_else(Evidence::Unknown, Evidence::Present),
-            None => Evidence::Absent,
-        };
-        let topic_level = self.topic_level(name, change_events, only).await?;
-        let must_ask = self.ask.is_some()
-            && matches!(&topic_level, TopicLevel::Unknown(why) if [CHANGE_EVENTS, CHANGE_EVENTS_OPEN].contains(&why.as_str()));
-        Ok((Namespace { policies, boundaries, topic_level }, must_ask))
-    }
-
-    /// The topics that a namespace may keep its topics' policies in, without listing its topics. Not all of them need exist.
-    async fn change_events(&self, namespace: &str) -> Result<Vec<String>> {
-        let mut all = vec!["__change_events".to_owned(), "__change_events-partition-0".to_owned()];
-        let path = format!("/admin/partitioned-topics/{namespace}/persistent/__change_events");
-        let Some((value, _)) = self.stores.get(&path).await? else { return Ok(all) };
-        match policies::partitions(&value) {
-            Evidence::Present(count) if count <= 1000 => {
-                all.extend((1..count).map(|index| format!("__change_events-partition-{index}")));
-            }
-            _ => {
-                let topics = self.stores.children(&format!("/managed-ledgers/{namespace}/persistent")).await?;
-                all = topics.unwrap_or_default();
-                all.retain(|topic| is_change_events(topic));
-            }
-        }
-        Ok(all)
-    }
-
-    async fn topic_level(
-        &self,
-        namespace: &str,
-        change_events: &[String],
-        only: Option<&[TopicName]>,
-    ) -> Result<TopicLevel> {
-        if let Some(known) = &self.settings.topic_policies {
-            return Ok(TopicLevel::Known(known.clone()));
-        }
-        for topic in change_events {
-            let path = format!("/managed-ledgers/{namespace}/persistent/{topic}");
-            let Some((value, _)) = self.stores.get(&path).await? else { continue };
-            let last = match super::metadata::managed_ledger_info(&value) {
-                Ok(list) => match list.ledgers.last() {
-                    Some(info) => self.last_ledger(info.id).await?.0,
-                    None => LastLedger::Missing,
-                },
-                Err(e) => LastLedger::Unknown { why: e.to_string() },
-            };
-            match assemble::change_events_empty(&value, &last) {
-                Ok(true) => {}
-                Ok(false) => return Ok(TopicLevel::Unknown(CHANGE_EVENTS.to_owned())),
-                Err(why) => return Ok(TopicLevel::Unknown(why)),
-            }
-        }
-        self.stored_topic_level(namespace, only).await
-    }
-
-    /// Policies that brokers keep below `/admin/topic-policies`. A topic's local ones go before its global ones.
-    async fn stored_topic_level(&self, namespace: &str, only: Option<&[TopicName]>) -> Result<TopicLevel> {
-        let exists = || async { Ok::<_, TargetError>(self.stores.stat("/admin/topic-policies").await?.is_some()) };
-        if !*self.stored_policies.get_or_try_init(exists).await? {
-            return Ok(TopicLevel::Known(Arc::default()));
-        }
-        let mut all: BTreeMap<String, TopicPolicies> = BTreeMap::new();
-        for kind in ["global", "local"] {
-            let root = format!("/admin/topic-policies/{kind}/{namespace}/persistent");
-            let nodes = match only {
-                Some(names) => names.iter().map(|name| names::encode(name.base())).collect::<BTreeSet<_>>(),
-                None => self.stores.children(&root).await?.unwrap_or_default().into_iter().collect(),
-            };
-            for encoded in nodes {
-                let Some((value, _)) = self.stores.get(&format!("{root}/{encoded}")).await? else { continue };
-                let Some(local) = names::decode(&encoded) else {
-                    return Ok(TopicLevel::Unknown(format!("{root}/{encoded} is not a name of a topic")));
-                };
-                match policies::stored_topic_policies(&value) {
-                    Ok(own) => {
-                        let entry = all.entry(format!("persistent://{namespace}/{local}")).or_default();
-                        entry.retention = own.retention.or(entry.retention);
-                        entry.ttl_s = own.ttl_s.or(entry.ttl_s);
-                    }
-                    Err(why) => return Ok(TopicLevel::Unknown(format!("{root}/{encoded}: {why}"))),
-                }
-            }
-        }
-        Ok(TopicLevel::Known(Arc::new(all)))
-    }
-
-    async fn open(&self, name: &str) -> Result<Option<Open>> {
-        let Some(mut topics) = self.stores.children(&format!("/managed-ledgers/{name}/persistent")).await? else {
-            return self.open_legacy(name).await;
-        };
-        let change_events: Vec<String> = topics.iter().filter(|t| is_change_events(t)).cloned().collect();
-        let (facts, must_ask) = self.facts(name, &change_events, None).await?;
-        let partitioned = match self.stores.children(&format!("/admin/partitioned-topics/{name}/persistent")).await {
-            Ok(names) => Evidence::Present(names.unwrap_or_default()),
-            Err(e) => Evidence::Unknown(e.to_string()),
-        };
-        topics.sort_unstable();
-        Ok(Some(Open {
-            name: name.to_owned(),
-            facts,
-            topics,
-            legacy: Vec::new(),
-            partitioned,
-            counts: Mutex::default(),
-            locks: Mutex::default(),
-            must_ask,
-        }))
-    }
-
-    /// A namespace of which only some topics are looked at: it is not listed.
-    async fn open_for(&self, namespace: &str, names: &[TopicName]) -> Result<Open> {
-        let change_events = self.change_events(namespace).await?;
-        let (facts, must_ask) = self.facts(namespace, &change_events, Some(names)).await?;
-        Ok(Open {
-            name: namespace.to_owned(),
-            facts,
-            topics: Vec::new(),
-            legacy: Vec::new(),
-            partitioned: Evidence::not_read(),
-            counts: Mutex::default(),
-            locks: Mutex::default(),
-            must_ask,
-        })
-    }
-
-    /// Names from before Pulsar 2.0 have the cluster where others have the namespace.
-    async fn open_legacy(&self, name: &str) -> Result<Option<Open>> {
-        let Some(namespaces) = self.stores.children(&format!("/managed-ledgers/{name}")).await? else {
-            return Ok(None);
-        };
-        let mut legacy = Vec::new();
-        for namespace in namespaces {
-            let path = format!("/managed-ledgers/{name}/{namespace}/persistent");
-            let topics = self.stores.children(&path).await?.unwrap_or_default();
-            legacy.extend(topics.into_iter().map(|topic| format!("{name}/{namespace}/persistent/{topic}")));
-        }
-        Ok(Some(Open {
-            name: name.to_owned(),
-            facts: Namespace::unread(),
-            topics: Vec::new(),
-            legacy,
-            partitioned: Evidence::not_read(),
-            counts: Mutex::default(),
-            locks: Mutex::default(),
-            must_ask: false,
-        }))
-    }
-
-    async fn partition_count(&self, open: &Open, name: &TopicName) -> Result<Evidence<u32>> {
-        if let Evidence::Present(all) = &open.partitioned {
-            let encoded = names::encode(name.base());
-            if all.binary_search(&encoded).is_err() {
-                return Ok(Evidence::Absent);
-            }
-        }
-        if let Some(known) = open.counts.lock().await.get(name.base()) {
-            return Ok(known.clone());
-        }
-        let count = match self.stores.get(&name.partitioned_path()).await? {
-            Some((value, _)) => policies::partitions(&value),
-            None => Evidence::Absent,
-        };
-        open.counts.lock().await.insert(name.base().to_owned(), count.clone());
-        Ok(count)
-    }
-
-    /// The lock of a topic's bundle, read after the ledger it is compared with.
-    async fn lock(&self, open: &Open, name: &TopicName, ledger_created_zxid: i64) -> Result<Evidence<i64>> {
-        let bundle = match open.facts.bundle(name) {
-            Ok(bundle) => bundle,
-            Err(why) => return Ok(Evidence::Unknown(why)),
-        };
-        // A lock that was seen to be older than the ledger stays so; anything else may have changed.
-        if let Some(known) = open.locks.lock().await.get(&bundle).filter(|lock| ledger_created_zxid > **lock) {
-            return Ok(Evidence::Present(*known));
-        }
-        match self.stores.stat(&format!("/namespace/{}/{bundle}", open.name)).await? {
-            Some(stat) if stat.ephemeral => {
-                open.locks.lock().await.insert(bundle, stat.created_zxid);
-                Ok(Evidence::Present(stat.created_zxid))
-            }
-            _ if self.stores.stat("/loadbalance/extension").await?.is_some() => {
-                Ok(Evidence::Unknown("the extensible load manager keeps the owners of bundles elsewhere".to_owned()))
-            }
-            _ => Ok(Evidence::Absent),
-        }
     }
 
     /// The cursors of a topic whose node was seen with this stat.
-    async fn cursors(&self, name: &TopicName, seen: &Stat) -> Result<Evidence<Vec<Cursor>>> {
-        let path = name.path();
+    async fn cursors(&self, path: &str, seen: &Stat) -> Result<Evidence<Vec<Cursor>>> {
         let mut gone: Vec<String> = Vec::new();
         for _ in 0..LISTINGS {
-            let Some(listed) = self.stores.children_since(&path, seen).await? else {
+            let Some(listed) = self.stores.children_since(path, seen).await? else {
                 return Ok(Evidence::Unknown("the topic went away while its cursors were read".to_owned()));
             };
             if let Some(name) = gone.iter().find(|name| listed.contains(name)) {
@@ -453,39 +234,49 @@ impl PulsarInventory {
             Err(e) => return Err(e),
         };
         let mut topic = assemble::topic(name, stat, &value, &open.facts, &self.settings);
-        if topic.class != trimtab_events::TopicClass::User {
+        if !matches!(topic.class, TopicClass::User | TopicClass::System) {
             return Ok(Some(topic));
         }
-        if let Partition::Of { index, count } = &topic.partition
-            && count.is_not_read()
-            && reads(&topic).partition
-        {
-            topic.partition = Partition::Of { index: *index, count: self.partition_count(open, name).await? };
+        let needs_count = |topic: &LedgerCandidate| {
+            matches!(&topic.partition, Partition::Of { count, .. } if count.is_not_read()) && reads(topic).partition
+        };
+        if needs_count(&topic) {
+            self.read_partitioned(open, name, &mut topic).await?;
         }
         if reads(&topic).last {
-            let list = topic.ledgers.present().and_then(|list| list.last()).map(|info| info.id);
-            let Some(id) = list else { return Ok(Some(topic)) };
-            let (last, created_zxid) = self.last_ledger(id).await?;
-            topic.loaded = match (&last, created_zxid) {
-                (LastLedger::Open, Some(created)) => assemble::loaded(created, &self.lock(open, name, created).await?),
-                (LastLedger::Unknown { why }, _) => Loaded::Unknown { why: why.clone() },
+            let Some(list) = topic.ledgers.present().filter(|list| !list.is_empty()) else { return Ok(Some(topic)) };
+            topic.last = self.last_ledger(list).await?;
+            topic.loaded = match &topic.last {
+                LastLedger::Open => {
+                    assemble::loaded(stat.modified_zxid, &self.lock(open, name, stat.modified_zxid).await?)
+                }
+                LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
                 _ => Loaded::No,
             };
-            topic.last = last;
         }
         if topic.cursors.is_not_read() && reads(&topic).cursors {
-            topic.cursors = self.cursors(name, &stat).await?;
+            topic.cursors = self.cursors(&name.path(), &stat).await?;
+            open.facts.pin_converted(name, &mut topic.cursors);
             if reads(&topic).subscribers {
                 self.ask_standing(name, &mut topic).await?;
             }
-            if let Partition::Of { index, count } = &topic.partition
-                && count.is_not_read()
-                && reads(&topic).partition
-            {
-                topic.partition = Partition::Of { index: *index, count: self.partition_count(open, name).await? };
+            if needs_count(&topic) {
+                self.read_partitioned(open, name, &mut topic).await?;
             }
         }
         Ok(Some(topic))
+    }
+
+    /// One segment of a scalable topic. `None` if it was deleted.
+    async fn segment(&self, open: &Open, name: SegmentName, path: &str) -> Result<Option<LedgerCandidate>> {
+        let path = format!("/managed-ledgers/{path}");
+        let Some((value, stat)) = self.stores.get(&path).await? else { return Ok(None) };
+        let mut topic = assemble::topic(&name.topic, stat, &value, &open.facts, &self.settings);
+        let last = self.last_ledger(topic.ledgers.present().map_or(&[], Vec::as_slice)).await?;
+        if topic.cursors.is_not_read() {
+            topic.cursors = self.cursors(&path, &stat).await?;
+        }
+        Ok(Some(assemble::segment(name, topic, last)))
     }
 
     /// The subscribers of a topic; of a partition, as seen over all partitions.
@@ -566,10 +357,6 @@ pub(crate) async fn cluster_identity(zk: &Zk) -> Result<String> {
     Ok(format!("pulsar {zxid:x}@{at_ms}"))
 }
 
-fn is_change_events(encoded: &str) -> bool {
-    encoded == "__change_events" || encoded.starts_with("__change_events-partition-")
-}
-
 fn unreadable(name: &TopicName, facts: &Namespace, settings: &Settings, error: &TargetError) -> LedgerCandidate {
     let stat = Stat {
         created_zxid: 0,
@@ -602,6 +389,7 @@ impl Inventory for PulsarInventory {
             let filter = ScopeFilter::new(scope)?;
             // Whoever asked may have heard of a change from a server that is ahead of ours.
             self.stores.sync_all().await?;
+            self.stores.check_migration().await?;
             if let Some(topics) = filter.only_topics() {
                 let mut shards: Vec<String> = topics.iter().map(|topic| topic.namespace.clone()).collect();
                 shards.dedup();
@@ -638,12 +426,15 @@ impl Inventory for PulsarInventory {
                 names.extend(topics.iter().filter(|name| name.namespace == shard && filter.topic(name)).cloned());
                 self.open_for(shard, &names).await?
             } else {
-                let Some(mut open) = self.open(shard).await? else { return Ok(stream::empty().boxed()) };
-                let mut paths = std::mem::take(&mut open.legacy);
-                let topics = std::mem::take(&mut open.topics);
-                paths.extend(topics.into_iter().map(|topic| format!("{shard}/persistent/{topic}")));
-                names.reserve(paths.len());
-                for path in paths {
+                let mut open = self.open(shard).await?;
+                names.reserve(open.paths.len());
+                for path in std::mem::take(&mut open.paths) {
+                    if let Some(segment) = SegmentName::of_managed_ledger(&path) {
+                        if filter.topic(&segment.topic) {
+                            odd.extend(self.segment(&open, segment, &path).await?.map(found).map(Ok));
+                        }
+                        continue;
+                    }
                     match TopicName::of_managed_ledger(&path) {
                         Some(name) if filter.topic(&name) => names.push(name),
                         Some(_) => {}
@@ -656,7 +447,10 @@ impl Inventory for PulsarInventory {
             };
             // A topic's partitions one after the other, in the order of their numbers.
             names.sort_by(|a, b| (a.base(), a.partition).cmp(&(b.base(), b.partition)));
-            if open.must_ask {
+            if self.ask.is_some()
+                && open.facts.policies.present().is_some()
+                && matches!(open.facts.topic_level, TopicLevel::Unknown(_))
+            {
                 odd.extend(self.ask_all(&open, &names, reads).await?.into_iter().map(Ok));
                 return Ok(stream::iter(odd).boxed());
             }
@@ -685,16 +479,7 @@ impl Inventory for PulsarInventory {
             };
             let open = self.open_for(&name.namespace, std::slice::from_ref(&name)).await?;
             let reads = |_: &LedgerCandidate| Reads { subscribers: subscriber.is_some(), ..Reads::ALL };
-            let topic = if open.must_ask {
-                let asked = self.ask_all(&open, std::slice::from_ref(&name), &reads).await?;
-                asked.into_iter().find_map(|item| match item {
-                    Item::Candidate(Candidate::Ledger(topic)) => Some(*topic),
-                    _ => None,
-                })
-            } else {
-                self.topic(&open, &name, &reads).await?
-            };
-            let Some(topic) = topic else { return Ok(None) };
+            let Some(topic) = self.topic(&open, &name, &reads).await? else { return Ok(None) };
             match subscriber {
                 None => Ok(Some(Candidate::Ledger(Box::new(subscribers::without_details(topic))))),
                 Some(_) => self.with_siblings(&open, &name, topic).await.map(Some),
@@ -704,7 +489,7 @@ impl Inventory for PulsarInventory {
     }
 
     fn follow(&self) -> BoxFuture<'_, Result<Box<dyn Changes>>> {
-        async move { Ok(Box::new(Watches::set(self.zk()).await?) as Box<dyn Changes>) }.boxed()
+        async move { Ok(Box::new(Watches::set(&self.stores).await?) as Box<dyn Changes>) }.boxed()
     }
 
     fn operations(&self) -> u64 {

@@ -162,6 +162,15 @@ impl CursorInfo {
         self.cursor_ledger.is_some()
     }
 
+    /// Only the bucket tracker stores this; the default in-memory tracker leaves no trace.
+    pub(crate) fn has_delayed_messages(&self) -> bool {
+        self.cursor_properties.iter().any(|(name, _)| name.starts_with(BUCKET))
+    }
+
+    pub(crate) fn has_compacted_ledger(&self) -> bool {
+        self.properties.iter().any(|(name, _)| name == COMPACTED)
+    }
+
     /// The subscription is kept in step with other clusters.
     pub fn replicated(&self) -> bool {
         self.properties.iter().any(|(name, value)| name == "pulsar.replicated.subscription" && *value != 0)
@@ -261,7 +270,7 @@ pub fn managed_ledger_info(value: &[u8]) -> Result<ManagedLedger, Undecodable> {
     if let Some(pair) = ledgers.windows(2).find(|pair| pair[0].id == pair[1].id) {
         return Err(bad(format!("the list has ledger {} twice", pair[0].id)));
     }
-    let shadow = raw.properties.iter().any(|property| property.key == "PULSAR.SHADOW_SOURCE");
+    let shadow = raw.properties.iter().any(|property| property.key == SHADOW_SOURCE);
     Ok(ManagedLedger { ledgers, terminated: raw.terminated.is_some(), shadow })
 }
 
@@ -347,6 +356,8 @@ pub struct CursorReferences {
     pub buckets: Vec<i64>,
 }
 
+/// The property that marks a shadow topic.
+pub(super) const SHADOW_SOURCE: &str = "PULSAR.SHADOW_SOURCE";
 /// Property that names the compacted form of a topic.
 const COMPACTED: &str = "CompactedTopicLedger";
 /// Begins the properties that Pulsar keeps for itself.

@@ -35,8 +35,8 @@ impl TopicName {
             count += 1;
         }
         let parts = &parts[..count];
-        let domain = parts.iter().position(|part| *part == "persistent")?;
-        if !(domain == 2 || domain == 3) || parts.len() != domain + 2 || parts.iter().any(|part| part.is_empty()) {
+        let domain = count.checked_sub(2)?;
+        if !(domain == 2 || domain == 3) || parts[domain] != "persistent" || parts.iter().any(|part| part.is_empty()) {
             return None;
         }
         let encoded = parts[domain + 1];
@@ -120,6 +120,32 @@ impl TopicName {
     pub fn bundle_hash(&self) -> u32 {
         crc32fast::hash(self.subject().as_bytes())
     }
+}
+
+/// A segment of a scalable topic (Pulsar 5).
+pub(crate) struct SegmentName {
+    /// The scalable topic, under the name that scopes and policies use.
+    pub(crate) topic: TopicName,
+    /// `segment://tenant/namespace/topic/0000-ffff-0`.
+    pub(crate) subject: String,
+}
+
+impl SegmentName {
+    /// From the path below `/managed-ledgers/`: `tenant/namespace/segment/encoded-topic/0000-ffff-0`.
+    pub(crate) fn of_managed_ledger(path: &str) -> Option<SegmentName> {
+        let mut parts = path.splitn(5, '/');
+        let [Some(tenant), Some(namespace), Some("segment"), Some(topic), Some(id)] = [(); 5].map(|()| parts.next())
+        else {
+            return None;
+        };
+        let topic = TopicName::of_parts(format!("{tenant}/{namespace}"), decode(topic)?);
+        is_segment_id(id).then(|| SegmentName { subject: format!("segment://{}/{id}", topic.plain()), topic })
+    }
+}
+
+/// Whether a name is a hash range followed by a number.
+pub(crate) fn is_segment_id(name: &str) -> bool {
+    name.split('-').count() == 3 && name.split('-').all(|part| u64::from_str_radix(part, 16).is_ok())
 }
 
 /// The partition number: digits without leading zeros after the last `-partition-`, with something before it.

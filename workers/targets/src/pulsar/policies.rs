@@ -10,6 +10,7 @@ use serde::Deserialize;
 use trimtab_events::{Evidence, Level, Policies, Retention, Setting};
 
 use super::assemble::Settings;
+use super::metadata::SHADOW_SOURCE;
 use super::names::TopicName;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -94,6 +95,11 @@ pub(crate) fn partitions(value: &[u8]) -> Evidence<u32> {
     }
 }
 
+/// Whether a partitioned topic is a shadow. The nodes of its partitions do not show it.
+pub(crate) fn is_shadow(value: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(value).is_ok_and(|topic| !topic["properties"][SHADOW_SOURCE].is_null())
+}
+
 /// What one topic sets for itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TopicPolicies {
@@ -105,6 +111,19 @@ pub struct TopicPolicies {
     pub subscription_expiration_minutes: Option<i64>,
 }
 
+impl TopicPolicies {
+    /// Takes each policy that is not set from `fallback`.
+    pub(crate) fn or(self, fallback: TopicPolicies) -> TopicPolicies {
+        TopicPolicies {
+            retention: self.retention.or(fallback.retention),
+            ttl_s: self.ttl_s.or(fallback.ttl_s),
+            subscription_expiration_minutes: self
+                .subscription_expiration_minutes
+                .or(fallback.subscription_expiration_minutes),
+        }
+    }
+}
+
 /// The topic-level policies of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TopicLevel {
@@ -114,8 +133,8 @@ pub enum TopicLevel {
     Unknown(String),
 }
 
-/// Reads a `--topic-policies` file: JSON, topic → `{"retention": [minutes, MiB], "ttl": seconds}`. It is taken to be complete:
-/// topics it does not name have no policies of their own.
+/// Reads a `--topic-policies` file. It maps topics to `{"retention": [minutes, MiB], "ttl": seconds,
+/// "subscription_expiration": minutes}`. A topic that it does not name has no policies of its own.
 ///
 /// # Errors
 /// What is wrong with it.
@@ -125,15 +144,24 @@ pub fn topic_policies_file(text: &str) -> Result<BTreeMap<String, TopicPolicies>
     struct Raw {
         retention: Option<(i64, i64)>,
         ttl: Option<i64>,
+        subscription_expiration: Option<i64>,
     }
-    let raw: BTreeMap<String, Raw> = serde_json::from_str(text).map_err(|e| e.to_string())?;
+    let raw: BTreeMap<String, Raw> =
+        serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|e| e.to_string())?;
     raw.into_iter()
         .map(|(topic, raw)| {
             let name = TopicName::of_subject(&topic).ok_or_else(|| {
                 format!("{topic:?} is not a topic's name; expected persistent://tenant/namespace/topic")
             })?;
             let retention = raw.retention.map(|(minutes, mib)| Retention { minutes, mib });
-            Ok((name.base_subject(), TopicPolicies { retention, ttl_s: raw.ttl, ..TopicPolicies::default() }))
+            Ok((
+                name.base_subject(),
+                TopicPolicies {
+                    retention,
+                    ttl_s: raw.ttl,
+                    subscription_expiration_minutes: raw.subscription_expiration,
+                },
+            ))
         })
         .collect()
 }

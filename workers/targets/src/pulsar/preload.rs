@@ -1,62 +1,129 @@
-//! Keeps an action from loading the neighbours of its topic.
-//!
-//! To load a topic, a broker reads the namespace's system topics as a client. If such a lookup assigns a bundle,
-//! the broker preloads every topic in it and applies its retention and TTL to them, protected or not. An admin request
-//! assigns the bundle without preloading, so one is sent first.
+//! Keeps an action from loading the neighbours of its topic. See [`super::system_bundles`] for the cause.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, OnceCell};
+use futures::stream::{self, StreamExt, TryStreamExt};
+use serde_json::json;
 use tokio::time::Instant;
+use trimtab_events::{Candidate, LedgerCandidate};
 
-use super::admin::Admin;
-use super::names::{SYSTEM, TopicName};
-use crate::error::{Class, Result};
-use crate::zk::Zk;
+use super::act::PulsarAct;
+use super::broker_settings::BrokerSettings;
+use super::names::TopicName;
+use super::system_bundles::{SystemBundles, preload_refusal, shield_one};
+use super::visit;
+use crate::error::{Class, Result, TargetError};
+use crate::{Inventory, LoadGuard, Record};
 
-/// How long the bundles are assumed to keep their owner. A burst of actions in one namespace then costs one check.
-const VALID_FOR: Duration = Duration::from_secs(5);
+/// Preloading counts as finished after this time without a newly loaded topic.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Neighbours that are read or unloaded concurrently.
+const WINDOW: usize = 8;
 
-/// The namespaces that were prepared recently.
-#[derive(Default)]
-pub(super) struct PreloadGuard(Mutex<HashMap<String, Preparation>>);
-
-type Preparation = (Instant, Arc<OnceCell<()>>);
-
-impl PreloadGuard {
-    /// Call this before any request that loads `topic`.
-    pub(super) async fn prepare(&self, zk: &Zk, admin: &Admin, topic: &TopicName) -> Result<()> {
-        let (_, done) = {
-            let mut recent = self.0.lock().await;
-            recent.retain(|_, (started, _)| started.elapsed() < VALID_FOR);
-            recent.entry(topic.namespace.clone()).or_insert_with(|| (Instant::now(), Arc::default())).clone()
-        };
-        done.get_or_try_init(|| assign_bundles(zk, admin, topic)).await.copied()
-    }
+/// Whether topics of a namespace can be loaded.
+#[derive(Clone)]
+pub(super) enum Prepared {
+    Ready { change_events: Vec<TopicName> },
+    Refused(String),
 }
 
-/// Makes sure that the bundles of the namespace's system topics have an owner.
-async fn assign_bundles(zk: &Zk, admin: &Admin, topic: &TopicName) -> Result<()> {
-    for name in SYSTEM {
-        let Some(system) = TopicName::of_subject(&format!("{}/{name}", topic.namespace)) else { continue };
-        if !assign_if_exists(zk, admin, &system).await? {
-            let mut partition = 0;
-            while assign_if_exists(zk, admin, &system.sibling(partition)).await? {
-                partition += 1;
+impl PulsarAct {
+    /// Assigns the bundles of a namespace's system topics. Call it before any other request that assigns a bundle.
+    pub(super) async fn prepare_namespace(
+        &self,
+        namespace: &str,
+        broker: Option<&BrokerSettings>,
+        guard: LoadGuard<'_>,
+        record: &dyn Record,
+        side_effects: &mut Vec<String>,
+    ) -> Result<Prepared> {
+        let prepare = async {
+            let system = SystemBundles::new(self.inventory.stores(), namespace, broker);
+            let (mut change_events, exposed) = system.change_events().await?;
+            let states = self.observe_all(exposed.iter().flat_map(|bundle| bundle.topics.clone()).collect()).await?;
+            let objection = |name: &TopicName| {
+                let topic = states.get(&name.subject())?;
+                let shadow = || topic.shadow.then(|| "a shadow topic trims the ledgers of its source".to_owned());
+                guard(topic).or_else(shadow).map(|why| format!("{} ({why})", topic.subject))
+            };
+            let importance = |topics: &[TopicName]| (topics.iter().find_map(objection).is_some(), topics.len());
+            let at_risk = shield_one(&mut change_events, exposed, importance);
+            if let Some(topic) = at_risk.iter().find_map(objection) {
+                return Ok(Prepared::Refused(preload_refusal(namespace, &topic)));
+            }
+            let before: Vec<_> = at_risk.iter().filter_map(|name| states.get(&name.subject())).collect();
+            if !before.is_empty() {
+                record.record(json!({ "may_be_preloaded": before })).await?;
+            }
+            let mut assigned = Ok(());
+            for topic in [change_events.clone(), system.transaction_topics().await?].concat() {
+                assigned = self.admin.assign_bundle(&topic).await;
+                if assigned.is_err() {
+                    break;
+                }
+            }
+            // A request that timed out may have started the preloading too.
+            if !matches!(&assigned, Err(e) if e.class() == Class::Refused) {
+                side_effects.extend(self.unload_neighbours(at_risk, &states, record).await?);
+            }
+            assigned.map(|()| Prepared::Ready { change_events })
+        };
+        self.prepared.get(namespace, prepare).await
+    }
+
+    /// As [`PulsarAct::prepare_namespace`], for a caller that does not know the protections.
+    pub(super) async fn prevent_preloading(&self, topic: &TopicName, record: &dyn Record) -> Result<()> {
+        let broker = self.broker_settings(None).await.ok();
+        let guard = |_: &LedgerCandidate| Some("not part of the action".to_owned());
+        match self.prepare_namespace(&topic.namespace, broker.as_deref(), &guard, record, &mut Vec::new()).await? {
+            Prepared::Ready { .. } => Ok(()),
+            Prepared::Refused(why) => {
+                Err(TargetError::new(Class::Refused, format!("loading {}", topic.subject()), why))
             }
         }
     }
-    Ok(())
-}
 
-async fn assign_if_exists(zk: &Zk, admin: &Admin, topic: &TopicName) -> Result<bool> {
-    if zk.stat(&topic.path()).await?.is_none() {
-        return Ok(false);
+    async fn observe_all(&self, topics: Vec<TopicName>) -> Result<HashMap<String, LedgerCandidate>> {
+        let observe = |name: TopicName| async move { self.inventory.observe(&name.subject()).await };
+        let seen: Vec<_> = stream::iter(topics).map(observe).buffered(WINDOW).try_collect().await?;
+        let topics = seen.iter().flatten().filter_map(Candidate::topic);
+        Ok(topics.map(|topic| (topic.subject.clone(), topic.clone())).collect())
     }
-    match admin.connected(topic).await {
-        Err(e) if e.class() != Class::Gone => Err(e),
-        _ => Ok(true),
+
+    /// Unloads the preloaded topics before the broker deletes them as inactive. Returns a note if there were any.
+    async fn unload_neighbours(
+        &self,
+        mut waiting: Vec<TopicName>,
+        before: &HashMap<String, LedgerCandidate>,
+        record: &dyn Record,
+    ) -> Result<Option<String>> {
+        let (mut preloaded, mut unloaded, mut last_load) = (0, 0, Instant::now());
+        while !waiting.is_empty() && last_load.elapsed() < QUIET_PERIOD {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let mut loaded = Vec::new();
+            for name in std::mem::take(&mut waiting) {
+                let stat = self.inventory.stores().stat(&name.path()).await?;
+                let (Some(stat), Some(before)) = (stat, before.get(&name.subject())) else { continue };
+                // Loading adds a ledger to the list, unless the topic is terminated.
+                let is_loaded =
+                    stat.seen() != before.seen || (before.terminated && last_load.elapsed() > QUIET_PERIOD / 2);
+                if is_loaded { &mut loaded } else { &mut waiting }.push(name);
+            }
+            let unload = |name: TopicName| async move {
+                let (unloaded, note) = visit::close(&self.admin, &name).await;
+                record.record(json!({ "preloaded": name.subject(), "unloaded": unloaded, "note": note })).await?;
+                Ok::<_, TargetError>(unloaded)
+            };
+            for result in stream::iter(loaded).map(unload).buffered(WINDOW).collect::<Vec<_>>().await {
+                (preloaded, unloaded, last_load) = (preloaded + 1, unloaded + usize::from(result?), Instant::now());
+            }
+        }
+        Ok((preloaded > 0).then(|| {
+            format!(
+                "the broker preloaded {preloaded} topics and {unloaded} were unloaded again; the audit log names them"
+            )
+        }))
     }
 }

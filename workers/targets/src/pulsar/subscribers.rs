@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use trimtab_events::{
-    Candidate, Cursor, CursorKind, Evidence, LedgerCandidate, Log, Partition, Policies, Subscriber,
+    Candidate, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Log, Partition, Policies, Subscriber,
     SubscriberCandidate, SubscriberClass,
 };
 
@@ -82,8 +82,10 @@ pub(crate) fn subscribers_of(topic: &LedgerCandidate, group: &[LedgerCandidate],
 /// A topic as it travels when only its ledgers matter.
 pub(crate) fn without_details(mut topic: LedgerCandidate) -> LedgerCandidate {
     if let Evidence::Present(cursors) = &mut topic.cursors {
-        // Expiry needs to know which subscriptions are replicated.
-        cursors.iter_mut().for_each(|cursor| drop(cursor.detail.take_if(|detail| !detail.replicated)));
+        // Expiry needs to know which subscriptions are replicated or have delayed messages.
+        cursors.iter_mut().for_each(|cursor| {
+            drop(cursor.detail.take_if(|detail| !detail.replicated && !detail.progress.ends_with(DELAYED_SUFFIX)))
+        });
     }
     topic
 }

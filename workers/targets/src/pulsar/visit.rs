@@ -1,8 +1,10 @@
 //! The steps that actions on a topic share: trim, verify in the metadata, unload.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trimtab_events::{LedgerInfo, Position};
 
 use super::act::ActOptions;
 use super::admin::Admin;
@@ -15,40 +17,70 @@ use crate::error::{Class, Result, TargetError};
 /// How long an unload waits for the broker to store acknowledgements.
 const CURSOR_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether none of these ledgers is in the topic's list any more.
-async fn gone(inventory: &PulsarInventory, name: &TopicName, ledgers: &[i64]) -> Result<bool> {
-    let Some((value, _)) = inventory.zk().get(&name.path()).await? else { return Ok(true) };
-    let list = managed_ledger_info(&value)
-        .map_err(|e| TargetError::new(Class::Invalid, format!("reading {} again", name.subject()), e))?;
-    Ok(!list.ledgers.iter().any(|info| ledgers.contains(&info.id)))
+/// How long repeated trims may fail before the topic is reloaded.
+const RELOAD_AFTER: Duration = Duration::from_secs(1);
+
+/// What to do while a trim has not freed the planned ledgers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Retry {
+    Never,
+    Repeat,
+    /// Also reload the topic once. That stores the cursors and moves them off a ledger's last entry, which can
+    /// otherwise take `managedLedgerCursorPositionFlushSeconds` (60 s by default).
+    Reload,
 }
 
-/// Trims, and looks until the metadata shows that these ledgers are gone; false when the time allowed for that is over. `again`:
-/// the trim is asked for each time it does not, since what is to make it possible may not be finished.
+impl Retry {
+    pub(super) fn after_cursor_change(was_loaded: bool) -> Retry {
+        if was_loaded { Retry::Repeat } else { Retry::Reload }
+    }
+}
+
+/// The planned ledgers that the topic still lists.
+async fn remaining(inventory: &PulsarInventory, name: &TopicName, planned: &HashSet<i64>) -> Result<Vec<LedgerInfo>> {
+    let Some((value, _)) = inventory.stores().get(&name.path()).await? else { return Ok(Vec::new()) };
+    let list = managed_ledger_info(&value)
+        .map_err(|e| TargetError::new(Class::Invalid, format!("reading {} again", name.subject()), e))?;
+    Ok(list.ledgers.into_iter().filter(|info| planned.contains(&info.id)).collect())
+}
+
+/// Trims, and waits until the metadata shows that the ledgers are gone. Returns those that remain after the timeout.
 pub(super) async fn trim(
     admin: &Admin,
     inventory: &PulsarInventory,
     times: &ActOptions,
     name: &TopicName,
     ledgers: &[i64],
-    again: bool,
-) -> Result<bool> {
-    let deadline = Instant::now() + times.settle;
+    mut retry: Retry,
+) -> Result<Vec<i64>> {
+    let (started, planned) = (Instant::now(), ledgers.iter().copied().collect());
     let mut wait = times.look_every;
     admin.trim(name).await?;
     loop {
-        if gone(inventory, name, ledgers).await? {
-            return Ok(true);
-        }
-        if Instant::now() + wait > deadline {
-            return Ok(false);
+        let left = remaining(inventory, name, &planned).await?;
+        if left.is_empty() || started.elapsed() + wait > times.settle {
+            return Ok(left.iter().map(|info| info.id).collect());
         }
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(Duration::from_secs(1));
-        if again && !gone(inventory, name, ledgers).await? {
+        if retry != Retry::Never
+            && let Some(last) = remaining(inventory, name, &planned).await?.last()
+        {
+            if retry == Retry::Reload && started.elapsed() > RELOAD_AFTER && is_acknowledged(admin, name, last).await {
+                wait_for_cursor_ledgers(admin, name).await;
+                close(admin, name).await;
+                (retry, wait) = (Retry::Repeat, times.look_every);
+            }
             admin.trim(name).await?;
         }
     }
+}
+
+/// Whether every subscription has acknowledged a whole ledger. An earlier unload would interrupt the expiry.
+async fn is_acknowledged(admin: &Admin, name: &TopicName, ledger: &LedgerInfo) -> bool {
+    let Some(entries) = ledger.entries else { return false };
+    let end = Position { ledger: ledger.id, entry: entries - 1 };
+    admin.standing(name).await.is_ok_and(|cursors| cursors.values().all(|cursor| cursor.mark_delete >= end))
 }
 
 /// Closes a topic again after a visit, unless somebody uses it by now. Whether it was closed, and why not.

@@ -1,13 +1,35 @@
 //! A broker's own configuration file (`broker.conf`), as far as it says something about us. With PIP-219's two names.
 
+use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Once;
 use std::time::Duration;
 
 use trimtab_recovery::Properties;
+use trimtab_targets::address::{BOOKKEEPER_STORE_KEY, CONFIGURATION_STORE_KEYS, LOCAL_STORE_KEYS, StoreAddress};
 
 use crate::config::{ConfigError, FullConfig};
 
-/// Takes over what the file says.
+/// Each configuration key with the broker settings that supply it, in order of precedence.
+const KEYS: [(&str, &[&str]); 12] = [
+    ("every", &["fullScanTrimLedgerInterval"]),
+    (
+        "limits.metadata_rate",
+        &["fullScanMaximumMetadataConcurrencyPerSecond", "fullScanMaximumZooKeeperRequestsPerSecond"],
+    ),
+    ("pulsar.metadata", &LOCAL_STORE_KEYS),
+    ("pulsar.configuration_metadata", &CONFIGURATION_STORE_KEYS),
+    ("pulsar.bookkeeper_metadata", &[BOOKKEEPER_STORE_KEY]),
+    ("pulsar.default_retention_minutes", &["defaultRetentionTimeInMinutes"]),
+    ("pulsar.default_retention_mib", &["defaultRetentionSizeInMB"]),
+    ("pulsar.default_ttl_s", &["ttlDurationDefaultInSeconds"]),
+    ("pulsar.default_subscription_expiration_minutes", &["subscriptionExpirationTimeMinutes"]),
+    ("pulsar.default_offload_deletion_lag_ms", &["managedLedgerOffloadDeletionLagMs"]),
+    ("pulsar.replicator_prefix", &["replicatorPrefix"]),
+    ("pulsar.system_cursors", &["additionalSystemCursorNames"]),
+];
+
+/// Applies the file's settings to the keys that neither the configuration file nor the environment sets.
 ///
 /// # Errors
 /// When it cannot be read, or a value is not what its name asks for.
@@ -18,47 +40,62 @@ pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigEr
         }
         other => ConfigError(other.to_string()),
     })?;
-    for (number, key, value) in properties.entries() {
-        let value = value.trim();
-        if !value.is_empty() {
-            one(config, key, value)
-                .map_err(|why| ConfigError(format!("{} line {number}: {key}: {why}", path.display())))?;
+    // The last assignment of a name counts, even if it is empty.
+    let entries: HashMap<_, _> = properties.entries().map(|(line, name, value)| (name, (line, value.trim()))).collect();
+    if !KEYS.iter().flat_map(|(_, names)| *names).any(|name| entries.contains_key(name)) {
+        // A command can load its configuration several times.
+        static WARNING: Once = Once::new();
+        let warning = format!("{} has no broker setting that trimtab uses; is it a broker.conf?", path.display());
+        WARNING.call_once(|| super::print_warnings(&[warning]));
+    }
+    let first_set = |names: &[&'static str]| {
+        names.iter().find_map(|name| entries.get(name).filter(|(_, value)| !value.is_empty()).map(|set| (*name, *set)))
+    };
+    let local = first_set(&LOCAL_STORE_KEYS).and_then(|(_, (_, value))| StoreAddress::parse(value).ok());
+    for (key, names) in KEYS {
+        if let Some((name, (line, value))) = first_set(names).filter(|_| !config.is_explicit(key)) {
+            set_key(config, key, value, local.as_ref())
+                .map_err(|why| ConfigError(format!("{} line {line}: {name}: {why}", path.display())))?;
         }
     }
     Ok(())
 }
 
-fn one(config: &mut FullConfig, key: &str, value: &str) -> Result<(), String> {
+fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), String> {
+    let address = || StoreAddress::parse(value).map_err(|e| e.to_string());
+    // A store that equals the file's local store must follow --from, which may reach it under another name.
+    let is_local = |address: &StoreAddress| local.is_some_and(|local| local.is_same_store(address));
+    let has_root = config.is_explicit("pulsar.ledgers_root");
     let number = || {
         value.parse::<i64>().map_err(|_| {
             format!("{value:?} is not a whole number; write it without a unit, quotes or a comment, such as 60")
         })
     };
-    let pulsar = &mut config.pulsar;
+    let pulsar = &mut config.released.pulsar;
     match key {
-        "fullScanTrimLedgerInterval" => {
+        "every" => {
             let seconds = u64::try_from(number()?).map_err(|_| "it is negative".to_owned())?;
             config.every = (seconds > 0).then(|| Duration::from_secs(seconds));
         }
-        "fullScanMaximumMetadataConcurrencyPerSecond" | "fullScanMaximumZooKeeperRequestsPerSecond" => {
+        "limits.metadata_rate" => {
             config.limits.metadata_rate = number()? as f64;
         }
-        "metadataStoreUrl" => match value.strip_prefix("zk:") {
-            Some(servers) => pulsar.metadata = Some(format!("zk://{}", servers.trim_start_matches("//"))),
-            None => {
-                return Err(format!(
-                    "{value:?} is not a ZooKeeper address (zk:host:port); other stores are not supported"
-                ));
-            }
+        "pulsar.metadata" => pulsar.metadata = Some(address()?.to_string()),
+        "pulsar.configuration_metadata" => {
+            config.configuration_metadata = (!is_local(&address()?)).then(|| value.to_owned())
+        }
+        "pulsar.bookkeeper_metadata" => match StoreAddress::parse_bookkeeper(value).map_err(|e| e.to_string())? {
+            (store, _) if !is_local(&store) => config.bookkeeper_metadata = Some(value.to_owned()),
+            (_, root) if !has_root => pulsar.ledgers_root = root,
+            _ => {}
         },
-        "zookeeperServers" => pulsar.metadata = Some(format!("zk://{value}")),
-        "defaultRetentionTimeInMinutes" => pulsar.default_retention_minutes = number()?,
-        "defaultRetentionSizeInMB" => pulsar.default_retention_mib = number()?,
-        "ttlDurationDefaultInSeconds" => pulsar.default_ttl_s = number()?,
-        "subscriptionExpirationTimeMinutes" => pulsar.default_subscription_expiration_minutes = number()?,
-        "managedLedgerOffloadDeletionLagMs" => pulsar.default_offload_deletion_lag_ms = number()?,
-        "replicatorPrefix" => value.clone_into(&mut pulsar.replicator_prefix),
-        "additionalSystemCursorNames" => {
+        "pulsar.default_retention_minutes" => pulsar.default_retention_minutes = number()?,
+        "pulsar.default_retention_mib" => pulsar.default_retention_mib = number()?,
+        "pulsar.default_ttl_s" => pulsar.default_ttl_s = number()?,
+        "pulsar.default_subscription_expiration_minutes" => pulsar.default_subscription_expiration_minutes = number()?,
+        "pulsar.default_offload_deletion_lag_ms" => pulsar.default_offload_deletion_lag_ms = number()?,
+        "pulsar.replicator_prefix" => value.clone_into(&mut pulsar.replicator_prefix),
+        "pulsar.system_cursors" => {
             pulsar.system_cursors =
                 value.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect();
         }

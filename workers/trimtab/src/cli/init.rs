@@ -194,6 +194,12 @@ fn pulsar(asker: &mut Asker<'_>, out: &mut String) -> anyhow::Result<()> {
     let token = asker.maybe("A file with the token for brokers?", file)?;
     writeln!(out, "[pulsar]\n# The brokers' metadataStoreUrl, chroot included. It is only read.")?;
     writeln!(out, "metadata = {}", quoted(&metadata))?;
+    for (key, address) in [("configuration", &known.configuration_metadata), ("bookkeeper", &known.bookkeeper_metadata)]
+    {
+        if let Some(address) = address {
+            writeln!(out, "{key}_metadata = {}", quoted(address))?;
+        }
+    }
     optional(out, "zk_digest_file", digest.as_deref(), "`user:password` for ZooKeeper", "/etc/trimtab/zk")?;
     writeln!(out, "# Brokers that are asked to trim; without any, those registered in the metadata.")?;
     match admin {

@@ -134,7 +134,16 @@ pub(crate) async fn pulsar(config: &FullConfig, journal: Option<Arc<Journal>>) -
         (true, None) => anyhow::bail!(Usage("--ask-brokers needs a record to keep the evidence in".to_owned())),
         (false, _) => None,
     };
-    let inventory = Arc::new(PulsarInventory::with_stores(stores, settings(config)?, ask));
+    let mut inventory = PulsarInventory::with_stores(stores, settings(config)?, ask);
+    if config.pulsar.ask_brokers {
+        match inventory.adopt_broker_settings(&admin).await {
+            Ok(differences) => {
+                differences.iter().for_each(|difference| warn!("{difference}; using the broker's value"))
+            }
+            Err(error) => warn!(%error, "cannot read the broker's defaults; using the configured ones"),
+        }
+    }
+    let inventory = Arc::new(inventory);
     Ok(Pulsar { inventory, admin, binary, pace })
 }
 
@@ -164,17 +173,8 @@ impl AskBrokers for Asking {
         .boxed()
     }
 
-    fn loaded<'a>(&'a self, namespace: &'a str, topics: &'a [String]) -> BoxFuture<'a, Result<(), TargetError>> {
-        let shown = topics.iter().take(20).map(String::as_str).collect::<Vec<_>>().join(", ");
-        warn!(
-            namespace,
-            topics = topics.len(),
-            shown,
-            "asking for topic policies made a broker take bundles of this namespace: it loads these topics, trims them itself, and \
-             their cursors' times are those of now; how they were before is in the record"
-        );
-        let body = serde_json::json!({ "loaded_by_asking": topics });
-        self.write(namespace, body, "recording what asking a broker has loaded").boxed()
+    fn admin(&self) -> Option<&Admin> {
+        Some(&self.admin)
     }
 }
 

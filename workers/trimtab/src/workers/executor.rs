@@ -1,6 +1,7 @@
 //! Carries out decisions: looks again, decides again, sets aside a budget, records the intent, acts, and judges by looking once more.
 
 mod retry;
+mod revalidate;
 mod verify;
 
 use std::collections::{BTreeSet, HashMap};
@@ -15,12 +16,10 @@ use trimtab_events::{
     Announced, Body, Candidate, Decision, Event, Notice, Outcome, Reason, Status, SubscriberCandidate, TopicState,
     Verdict, event_id,
 };
-use trimtab_policy::{
-    Context, PROTECTED, Policy, check_any, decide_any, narrow, protection_of, reinstate, reinstate_orphan,
-};
-use trimtab_targets::{Act, Class, Effect, Inventory, Mode, Permit, Record, TargetError};
+use trimtab_policy::{Policy, narrow, reinstate, reinstate_orphan};
+use trimtab_targets::{Act, Class, Confirmation, Effect, Inventory, Mode, Permit, Record, TargetError};
 
-use self::verify::{RESTART, difference, freed, judge, state_of, state_of_gone, status_after_restart};
+use self::verify::{RESTART, freed, judge, state_of, state_of_gone, status_after_restart};
 use super::source;
 use crate::activity::Activity;
 use crate::clock::{Clock, timestamp};
@@ -125,6 +124,11 @@ struct Ended {
 }
 
 impl Ended {
+    fn with_notes(mut self, notes: Vec<String>) -> Ended {
+        self.reasons.extend(notes.into_iter().map(|note| reason("call", note)));
+        self
+    }
+
     fn skipped(rule: &'static str, says: impl Into<String>) -> Ended {
         let reasons = vec![reason(rule, says)];
         Ended { status: Status::Skipped, reasons, before: None, after: None, unloaded: false, freed_bytes: None }
@@ -323,38 +327,13 @@ impl Executor {
             Candidate::Subscriber(log) => self.remember(log, &mut decision).await?,
             Candidate::Orphan(ledger) => reinstate_orphan(ledger, &decision),
         }
-        let policy = parts.policy.with_stored(parts.activity.load_protections().await?);
-        let policy = if mutant!(IgnoreStoredProtections) { parts.policy.clone() } else { policy };
-        let context = Context { scan: decision.scan, target: &parts.target, now_ms: self.now_ms() };
-        let again = decide_any(&seen, &policy, &context).into_iter().find(|again| again.subject == decision.subject);
-        let Some(again) = again else {
-            return Ok(Ended::skipped("gone", "it does not exist any more"));
+        let (again, confirmation) = match self.revalidate(&decision, &mut seen, &permit).await? {
+            Ok(confirmed) => confirmed,
+            Err(ended) => return Ok(*ended),
         };
-        // The same act by the same name: a decision's own id tells of the version that was seen then, and the node may have been written since.
-        let again = if mutant!(UseRevalidatedId) { again } else { Decision { id: decision.id, ..again } };
-        let again = if mutant!(SkipRevalidation) { decision.clone() } else { again };
-        if let Some(protection) = protection_of(again.verdict, &again.reasons) {
-            return Ok(Ended::skipped(PROTECTED, &protection.says));
-        }
-        if let Some(changed) = difference(&decision, &again)
-            && !mutant!(IgnoreDifference)
-        {
-            let mut ended = Ended::skipped("changed", changed);
-            ended.reasons.extend(again.reasons);
-            return Ok(ended);
-        }
-        if let Err(violation) = check_any(&again, &seen, &policy, context.now_ms)
-            && !mutant!(SkipCheck)
-        {
-            warn!(subject = decision.subject, %violation, "a decision would break a promise; this is a bug in the rules");
-            return Ok(Ended::skipped("check", format!("it would break a promise: {violation}")));
-        }
-        if context.now_ms > decision.expires_ms || context.now_ms < decision.not_before_ms {
-            return Ok(Ended::skipped("expired", EXPIRED));
-        }
         let before = state_of(&again, &seen);
         if again.verdict == Verdict::Mark {
-            self.intend(&again, &before, &seen).await?;
+            self.intend(&again, &before, &seen, &confirmation).await?;
             return self.mark(&again, &seen, before, out).await;
         }
         let bytes = u64::try_from(again.bytes).unwrap_or(0);
@@ -363,7 +342,7 @@ impl Executor {
             return Ok(Ended::skipped("caps", says));
         }
         if !mutant!(SkipIntent)
-            && let Err(e) = self.intend(&again, &before, &seen).await
+            && let Err(e) = self.intend(&again, &before, &seen, &confirmation).await
         {
             // It will be tried again, and must not count twice.
             if let Err(e) = parts.scans.give_back(decision.scan.id, bytes).await {
@@ -371,7 +350,7 @@ impl Executor {
             }
             return Err(e);
         }
-        self.act(&again, &seen, before, &permit).await
+        Ok(self.act(&again, &seen, before, &permit).await?.with_notes(confirmation.side_effects))
     }
 
     /// Gives the subscribers of a log what is known of them: marks, and the histories of the decision where they have not moved
@@ -444,13 +423,25 @@ impl Executor {
 
     /// Records what is about to be done. It is on disk when this returns; without that, nothing is done.
     /// The evidence goes with it: a visit rewrites the times in cursors' nodes.
-    async fn intend(&self, decision: &Decision, before: &TopicState, evidence: &Candidate) -> Result<(), Failure> {
+    async fn intend(
+        &self,
+        decision: &Decision,
+        before: &TopicState,
+        evidence: &Candidate,
+        confirmation: &Confirmation,
+    ) -> Result<(), Failure> {
         let entry = Entry {
             kind: RecordKind::Intent,
             id: decision.id.to_string(),
             subject: decision.subject.clone(),
             trace_id: telemetry::trace_id(&Span::current()),
-            body: serde_json::json!({ "decision": decision, "before": before, "evidence": evidence, "cluster": self.cluster }),
+            body: serde_json::json!({
+                "decision": decision,
+                "before": before,
+                "evidence": evidence,
+                "cluster": self.cluster,
+                "confirmation": confirmation.answers,
+            }),
         };
         self.written(self.parts.journal.write(entry).await)?;
         lock(&self.intents).insert(intent_key(decision), Intent::Running);

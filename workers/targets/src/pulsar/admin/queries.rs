@@ -1,41 +1,147 @@
-//! Admin API calls that read settings and policies.
+//! Admin API calls that read settings and policies. None of them loads a user's topic.
 
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use trimtab_events::Retention;
 
-use super::Admin;
+use super::{Admin, Answer};
 use crate::error::{Class, Result, TargetError};
+use crate::pulsar::broker_settings::BrokerSettings;
 use crate::pulsar::names::{TopicName, percent};
 use crate::pulsar::policies::TopicPolicies;
 
-impl Admin {
-    /// What a topic sets for itself. Can load the topics of a bundle, see the module documentation of [`crate::pulsar`].
-    ///
-    /// # Errors
-    /// When the broker does not answer or the answer is not understood.
-    pub async fn topic_policies(&self, name: &TopicName) -> Result<TopicPolicies> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Raw {
-            retention_time_in_minutes: i64,
-            #[serde(rename = "retentionSizeInMB")]
-            retention_size_in_mb: i64,
-        }
-        let base = format!("persistent/{}/{}", name.namespace, percent(name.base()));
-        let retention: Option<Raw> = self.optional(&format!("{base}/retention"), name).await?;
-        let ttl_s: Option<i64> = self.optional(&format!("{base}/messageTTL"), name).await?;
-        let retention =
-            retention.map(|raw| Retention { minutes: raw.retention_time_in_minutes, mib: raw.retention_size_in_mb });
-        Ok(TopicPolicies { retention, ttl_s, ..TopicPolicies::default() })
+impl Answer {
+    /// The web address of the broker or proxy that answered.
+    fn broker(&self) -> String {
+        let url = self.url.as_str();
+        url.split_once("/admin/v2/").map_or(url, |(base, _)| base).to_owned()
     }
 
-    async fn optional<T: serde::de::DeserializeOwned>(&self, path: &str, name: &TopicName) -> Result<Option<T>> {
-        let what = format!("asking for the policies of {}", name.base_subject());
-        let answer = self.checked(Method::GET, path, what.clone()).await?;
-        if answer.body.iter().all(u8::is_ascii_whitespace) {
-            return Ok(None);
+    fn decode<T: DeserializeOwned>(&self, what: &str) -> Result<T> {
+        // Brokers send an empty body for a value that is not set.
+        let body = if self.body.trim_ascii().is_empty() { b"null" } else { self.body.as_slice() };
+        serde_json::from_slice(body).map_err(|e| {
+            TargetError::new(Class::Invalid, what, format!("unexpected answer from {}: {e}", self.broker()))
+        })
+    }
+}
+
+impl Admin {
+    async fn get_json<T: DeserializeOwned>(&self, path: &str, what: String) -> Result<T> {
+        self.checked(Method::GET, path, what.clone()).await?.decode(&what)
+    }
+
+    /// The policies that a topic sets for itself. A local policy takes precedence over a global one.
+    ///
+    /// Call [`Admin::assign_bundle`] for the namespace's `__change_events` first, or the broker may preload topics.
+    ///
+    /// # Errors
+    /// If the broker does not answer or the answer is not understood.
+    pub async fn topic_policies(&self, name: &TopicName) -> Result<TopicPolicies> {
+        self.topic_policies_and_owner(name).await.map(|(policies, _)| policies)
+    }
+
+    /// As [`Admin::topic_policies`], with the address of the broker that answered.
+    pub(crate) async fn topic_policies_and_owner(&self, name: &TopicName) -> Result<(TopicPolicies, String)> {
+        #[derive(Deserialize)]
+        struct RawRetention {
+            #[serde(rename = "retentionTimeInMinutes")]
+            minutes: i64,
+            #[serde(rename = "retentionSizeInMB")]
+            mib: i64,
         }
-        serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))
+        // Older brokers have no such policy and answer 404. If the topic is missing instead, the next call fails.
+        let subscription_expiration_minutes = match self.topic_policy(name, "subscriptionExpirationTime").await {
+            Err(e) if e.class() == Class::Gone => None,
+            answer => answer?.0,
+        };
+        let (retention, _) = self.topic_policy(name, "retention").await?;
+        let retention = retention.map(|RawRetention { minutes, mib }| Retention { minutes, mib });
+        let (ttl_s, owner) = self.topic_policy(name, "messageTTL").await?;
+        Ok((TopicPolicies { retention, ttl_s, subscription_expiration_minutes }, owner))
+    }
+
+    /// The replication clusters that a topic sets for itself; empty if it sets none.
+    pub(crate) async fn topic_clusters(&self, name: &TopicName) -> Result<Vec<String>> {
+        Ok(self.topic_policy(name, "replication").await?.0.unwrap_or_default())
+    }
+
+    async fn topic_policy<T: DeserializeOwned>(&self, name: &TopicName, policy: &str) -> Result<(Option<T>, String)> {
+        // `applied=true` leaves out the global policy, so each scope is requested.
+        match self.scoped_policy(name, policy, "").await? {
+            (None, _) => self.scoped_policy(name, policy, "?isGlobal=true").await,
+            local => Ok(local),
+        }
+    }
+
+    async fn scoped_policy<T: DeserializeOwned>(
+        &self,
+        name: &TopicName,
+        policy: &str,
+        query: &str,
+    ) -> Result<(Option<T>, String)> {
+        let what = format!("reading the {policy} policy of {}", name.base_subject());
+        let path = format!("persistent/{}/{}/{policy}{query}", name.namespace, percent(name.base()));
+        let answer = self.call(Method::GET, &path, &what).await?;
+        if answer.status == StatusCode::METHOD_NOT_ALLOWED {
+            if String::from_utf8_lossy(&answer.body).contains("policies is disabled") {
+                return Ok((None, answer.broker()));
+            }
+            // A path that an older broker does not know can match another of its routes.
+            return Err(TargetError::new(Class::Gone, what, "the broker or a proxy does not allow this request (405)"));
+        }
+        self.judge(&answer, &what)?;
+        Ok((answer.decode(&what)?, answer.broker()))
+    }
+
+    /// The policies of a namespace as the broker has them. Null if the answer is empty.
+    pub(crate) async fn namespace_policies(&self, namespace: &str) -> Result<Value> {
+        self.get_json(&format!("namespaces/{namespace}"), format!("reading the policies of {namespace}")).await
+    }
+
+    /// The runtime settings of one broker, or of the first that answers. Needs a superuser.
+    pub(crate) async fn runtime_settings(&self, broker: Option<&str>) -> Result<BrokerSettings> {
+        if let Some(url) = broker {
+            return Ok(BrokerSettings::new(url.to_owned(), self.greet(url).await?.settings));
+        }
+        let what = "reading brokers/configuration/runtime";
+        let answer = self.checked(Method::GET, "brokers/configuration/runtime", what.to_owned()).await?;
+        Ok(BrokerSettings::new(answer.broker(), answer.decode(what)?))
+    }
+
+    /// The ledgers of a topic in the broker's metadata store.
+    pub(crate) async fn stored_ledgers(&self, name: &TopicName) -> Result<Vec<i64>> {
+        #[derive(Deserialize)]
+        struct Info {
+            ledgers: Vec<Ledger>,
+        }
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Ledger {
+            ledger_id: i64,
+        }
+        let what = format!("reading the internal-info of {}", name.subject());
+        let info: Info = self.get_json(&format!("{}/internal-info", name.admin_path()), what).await?;
+        Ok(info.ledgers.into_iter().map(|ledger| ledger.ledger_id).collect())
+    }
+
+    /// Gives the bundle of a system topic an owner without preloading the bundle. The topic need not exist.
+    ///
+    /// # Errors
+    /// If the broker does not answer, or does not serve the namespace.
+    pub async fn assign_bundle(&self, system_topic: &TopicName) -> Result<()> {
+        match self.connected(system_topic).await {
+            Err(e) if e.class() != Class::Gone => Err(e),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the broker shows that a system topic has no entries, compacted ones included.
+    pub(crate) async fn is_empty(&self, system_topic: &TopicName) -> bool {
+        let what = format!("reading the internal statistics of {}", system_topic.subject());
+        let stats = self.get_json::<Value>(&format!("{}/internalStats", system_topic.admin_path()), what).await;
+        stats.is_ok_and(|stats| stats["numberOfEntries"] == 0 && stats["compactedLedger"]["ledgerId"] == -1)
     }
 }

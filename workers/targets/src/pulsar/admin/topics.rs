@@ -36,6 +36,9 @@ pub struct SubscriptionStats {
     /// The same, as others call it. Some say both.
     #[serde(default)]
     is_replicated: bool,
+    /// Messages that wait for their delivery time.
+    #[serde(default)]
+    pub(crate) msg_delayed: u64,
     /// When something was last delivered, milliseconds since 1970. 0 after the topic was loaded: not known, which is not never.
     #[serde(default)]
     pub last_consumed_timestamp: i64,

@@ -9,11 +9,13 @@ use trimtab_events::{Candidate, Cursor, Evidence, LastLedger, LedgerCandidate, L
 
 use super::sort::{Place, place};
 use crate::Item;
-use crate::pulsar::assemble::{self, CHANGE_EVENTS, Namespace, Settings};
-use crate::pulsar::names::{self, TopicName};
+use crate::pulsar::assemble::{self, Namespace, Settings};
+use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
+use crate::pulsar::names::{self, SegmentName, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::pulsar::scope::ScopeFilter;
 use crate::snapshot::Node;
+use crate::stores::check_migration_flag;
 
 /// Where a finished topic goes; false when no more are wanted.
 type Emit<'e> = &'e mut dyn FnMut(Item) -> bool;
@@ -33,12 +35,15 @@ pub(super) struct Assembler<'f> {
     locks_seen: (Option<u64>, u64),
     locks: BTreeMap<String, i64>,
     stored: BTreeMap<String, TopicPolicies>,
-    change_events: Result<bool, String>,
+    /// Why a stored policy could not be decoded.
+    stored_error: Option<String>,
+    change_events: Contents,
     /// The namespace's facts have what was learned of its topics' own policies.
     level_known: bool,
     topics: (Option<u64>, u64),
-    partitioned: Option<(String, Evidence<u32>)>,
-    ledgers: BTreeMap<i64, (LastLedger, i64)>,
+    /// The latest partitioned topic: name, partition count, and whether it is a shadow.
+    partitioned: Option<(String, Evidence<u32>, bool)>,
+    ledgers: BTreeMap<i64, LastLedger>,
     topic: Option<Open>,
     wanted: bool,
 }
@@ -67,7 +72,8 @@ impl<'f> Assembler<'f> {
             locks_seen: (None, 0),
             locks: BTreeMap::new(),
             stored: BTreeMap::new(),
-            change_events: Ok(true),
+            stored_error: None,
+            change_events: Contents::Empty,
             level_known: false,
             topics: (None, 0),
             partitioned: None,
@@ -81,6 +87,11 @@ impl<'f> Assembler<'f> {
     pub(super) fn node(&mut self, node: Node<'_>, emit: Emit<'_>) -> Result<bool, String> {
         match place(node.path, &self.settings.ledgers_root) {
             Place::Elsewhere => {}
+            Place::Migration => check_migration_flag(node.value)?,
+            Place::Scalable(shard, encoded) => {
+                self.enter(shard, emit)?;
+                self.facts.scalable.insert(encoded.to_owned());
+            }
             Place::PoliciesRoot => self.has_policies = true,
             Place::LedgersRoot => self.has_ledgers = true,
             Place::PartitionedRoot => self.has_partitioned = true,
@@ -118,12 +129,13 @@ impl<'f> Assembler<'f> {
             Place::Partitioned(shard, encoded) => {
                 self.enter(shard, emit)?;
                 self.finish_topic(emit);
-                self.partitioned = Some((encoded.to_owned(), policies::partitions(node.value)));
+                self.partitioned =
+                    Some((encoded.to_owned(), policies::partitions(node.value), policies::is_shadow(node.value)));
             }
             Place::Ledger(id) => {
                 // Its topic follows, so the one before it has all its cursors.
                 self.finish_topic(emit);
-                self.ledgers.insert(id, (assemble::last_ledger(node.value, node.stat), node.stat.created_zxid));
+                self.ledgers.insert(id, assemble::last_ledger(node.value, node.stat));
             }
             Place::Topic(shard, path) => {
                 self.enter(shard, emit)?;
@@ -135,6 +147,13 @@ impl<'f> Assembler<'f> {
                     return Err(format!("the cursor {} does not follow its topic", node.path));
                 };
                 open.cursors.push(assemble::cursor(encoded, node.stat, node.value, &self.settings));
+                if encoded == COMPACTION_CURSOR
+                    && is_change_events(&open.name.local)
+                    && let Some(list) = open.candidate.ledgers.present()
+                {
+                    let contents = Contents::of_compaction_cursor(list, node.value);
+                    self.note_change_events(contents);
+                }
             }
         }
         Ok(self.wanted)
@@ -156,12 +175,13 @@ impl<'f> Assembler<'f> {
         self.facts = Namespace {
             policies: absent_or(self.has_policies, "/admin/policies"),
             boundaries: Evidence::Unknown("the snapshot has no local policies for its namespace".to_owned()),
-            topic_level: TopicLevel::Known(Arc::default()),
+            ..Namespace::unread()
         };
         self.locks_seen = (None, 0);
         self.locks.clear();
         self.stored.clear();
-        self.change_events = Ok(true);
+        self.stored_error = None;
+        self.change_events = Contents::Empty;
         self.level_known = false;
         self.topics = (None, 0);
         self.partitioned = None;
@@ -190,53 +210,59 @@ impl<'f> Assembler<'f> {
         match own.and_then(|name| policies::stored_topic_policies(value).map(|own| (name, own))) {
             Ok((name, own)) => {
                 let entry = self.stored.entry(format!("persistent://{}/{name}", self.shard)).or_default();
-                let (first, second) = if local { (own, *entry) } else { (*entry, own) };
-                entry.retention = first.retention.or(second.retention);
-                entry.ttl_s = first.ttl_s.or(second.ttl_s);
+                *entry = if local { own.or(*entry) } else { entry.or(own) };
             }
-            Err(why) => self.change_events = Err(format!("stored topic policies: {why}")),
+            Err(why) => self.stored_error = Some(format!("stored topic policies: {why}")),
         }
     }
 
     /// What is known of the policies that topics set for themselves, once the namespace's own part is over.
     fn topic_level(&self) -> TopicLevel {
-        match (&self.settings.topic_policies, &self.change_events) {
-            (Some(known), _) => TopicLevel::Known(known.clone()),
-            (None, Ok(true)) => TopicLevel::Known(Arc::new(self.stored.clone())),
-            (None, Ok(false)) => TopicLevel::Unknown(CHANGE_EVENTS.to_owned()),
-            (None, Err(why)) => TopicLevel::Unknown(why.clone()),
+        match &self.stored_error {
+            Some(why) => TopicLevel::Unknown(why.clone()),
+            None => self.change_events.topic_level(self.stored.clone(), self.settings.topic_policies.as_ref()),
         }
     }
 
-    fn last_of(&self, id: Option<i64>) -> (LastLedger, Option<i64>) {
-        match id.and_then(|id| self.ledgers.get(&id)) {
-            Some((last, created)) => (last.clone(), Some(*created)),
-            None if self.has_ledgers => (LastLedger::Missing, None),
-            None => (LastLedger::Unknown { why: "the snapshot does not have all ledgers".to_owned() }, None),
+    fn last_ledger(&self, topic: &LedgerCandidate) -> LastLedger {
+        match topic.ledgers.present().and_then(|list| self.ledgers.get(&list.last()?.id)) {
+            Some(last) => last.clone(),
+            None if self.has_ledgers => LastLedger::Missing,
+            None => LastLedger::Unknown {
+                why: "the snapshot does not have all ledgers; if they are in another store, take it with --bookkeeper-metadata".to_owned(),
+            },
         }
     }
 
     fn begin_topic(&mut self, path: &str, node: &Node<'_>, emit: Emit<'_>) {
-        self.topics.1 += 1;
-        let Some(name) = TopicName::of_managed_ledger(path) else {
+        // The namespace's node counts neither segments nor names from before Pulsar 2.0.
+        self.topics.1 += u64::from(path.split('/').nth(2) == Some("persistent"));
+        let segment = SegmentName::of_managed_ledger(path);
+        let name = segment.as_ref().map(|segment| segment.topic.clone());
+        let Some(name) = name.or_else(|| TopicName::of_managed_ledger(path)) else {
             return self.send(Item::Problem(format!("{} is not a topic's name: kept", node.path)), emit);
         };
-        let odd = name.class == TopicClass::UnknownName;
-        let decoded = odd.then(|| names::decode(&name.local)).flatten();
-        if decoded.as_ref().unwrap_or(&name.local).starts_with("__change_events") {
-            self.note_change_events(node.value);
-        }
         if !std::mem::replace(&mut self.level_known, true) {
             self.facts.topic_level = self.topic_level();
         }
         let mut candidate = assemble::topic(&name, node.stat, node.value, &self.facts, &self.settings);
-        if candidate.class == TopicClass::User {
-            let id = candidate.ledgers.present().and_then(|list| list.last()).map(|info| info.id);
-            let (last, created) = self.last_of(id);
-            candidate.loaded = self.loaded(&name, &last, created);
+        let last = self.last_ledger(&candidate);
+        let decoded = (name.class == TopicClass::UnknownName).then(|| names::decode(&name.local)).flatten();
+        if is_change_events(decoded.as_ref().unwrap_or(&name.local)) {
+            self.note_change_events(match &candidate.ledgers {
+                Evidence::Present(list) => Contents::of_ledgers(list, &last),
+                other => Contents::Unreadable(other.unknown().unwrap_or_default().to_owned()),
+            });
+        }
+        if let Some(segment) = segment {
+            candidate = assemble::segment(segment, candidate, last);
+        } else if matches!(candidate.class, TopicClass::User | TopicClass::System) {
+            candidate.loaded = self.loaded(&name, &last, node.stat.modified_zxid);
             candidate.last = last;
             if let Partition::Of { index, .. } = candidate.partition {
-                candidate.partition = Partition::Of { index, count: self.partition_count(&name) };
+                let (count, shadow) = self.partitioned_topic(&name);
+                candidate.partition = Partition::Of { index, count };
+                candidate.shadow |= shadow;
             }
         }
         self.ledgers.clear();
@@ -244,27 +270,18 @@ impl<'f> Assembler<'f> {
         self.topic = Some(Open { path, name, candidate, children: node.stat.children, cursors: Vec::new() });
     }
 
-    fn note_change_events(&mut self, value: &[u8]) {
+    fn note_change_events(&mut self, contents: Contents) {
         self.level_known = false;
-        let list = crate::pulsar::metadata::managed_ledger_info(value);
-        let id = list.ok().and_then(|list| list.ledgers.last().map(|info| info.id));
-        let (last, _) = self.last_of(id);
-        match (assemble::change_events_empty(value, &last), &self.change_events) {
-            (Ok(true), _) | (_, Err(_)) => {}
-            (other, Ok(_)) => self.change_events = other,
-        }
+        self.change_events = contents.max(self.change_events.clone());
     }
 
-    fn loaded(&self, name: &TopicName, last: &LastLedger, created: Option<i64>) -> Loaded {
-        match (last, created) {
-            (LastLedger::Open, Some(created)) => {
-                let lock = match self.facts.bundle(name) {
-                    Ok(bundle) => self.lock(&bundle),
-                    Err(why) => Evidence::Unknown(why),
-                };
-                assemble::loaded(created, &lock)
+    fn loaded(&self, name: &TopicName, last: &LastLedger, list_modified_zxid: i64) -> Loaded {
+        match last {
+            LastLedger::Open => {
+                let lock = self.facts.bundle(name).map_or_else(Evidence::Unknown, |bundle| self.lock(&bundle));
+                assemble::loaded(list_modified_zxid, &lock)
             }
-            (LastLedger::Unknown { why }, _) => Loaded::Unknown { why: why.clone() },
+            LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
             _ => Loaded::No,
         }
     }
@@ -282,11 +299,11 @@ impl<'f> Assembler<'f> {
         }
     }
 
-    fn partition_count(&self, name: &TopicName) -> Evidence<u32> {
+    fn partitioned_topic(&self, name: &TopicName) -> (Evidence<u32>, bool) {
         match &self.partitioned {
-            Some((encoded, count)) if *encoded == names::encode(name.base()) => count.clone(),
-            _ if self.has_partitioned => Evidence::Absent,
-            _ => Evidence::Unknown("the snapshot has no /admin/partitioned-topics".to_owned()),
+            Some((encoded, count, shadow)) if *encoded == names::encode(name.base()) => (count.clone(), *shadow),
+            _ if self.has_partitioned => (Evidence::Absent, false),
+            _ => (Evidence::Unknown("the snapshot has no /admin/partitioned-topics".to_owned()), false),
         }
     }
 
@@ -300,6 +317,10 @@ impl<'f> Assembler<'f> {
             (0, _) => Evidence::Absent,
             _ => Evidence::Present(open.cursors),
         };
+        if let Some(why) = open.candidate.cursors.unknown().filter(|_| is_change_events(&open.name.local)) {
+            self.note_change_events(Contents::Unreadable(why.to_owned()));
+        }
+        self.facts.pin_converted(&open.name, &mut open.candidate.cursors);
         if self.filter.shard(&self.shard) && self.filter.topic(&open.name) {
             self.send(Item::Candidate(Candidate::Ledger(Box::new(open.candidate))), emit);
         }

@@ -11,14 +11,19 @@ use rusqlite::{Connection, params};
 use crate::error::{Class, Result, TargetError};
 use crate::pulsar::assemble::Settings;
 use crate::pulsar::metadata::managed_ledger_info;
-use crate::pulsar::names::{TopicName, ledger_id};
+use crate::pulsar::names::{SegmentName, TopicName, is_segment_id, ledger_id};
 use crate::snapshot::{Lines, Node, invalid, parse_line};
+use crate::stores::MIGRATION;
 
 /// What a path is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place<'p> {
     /// Not needed.
     Elsewhere,
+    /// The migration flag.
+    Migration,
+    /// A scalable topic: namespace and encoded name.
+    Scalable(&'p str, &'p str),
     /// `/admin/policies`: the part is in the file.
     PoliciesRoot,
     /// BookKeeper's root.
@@ -72,6 +77,7 @@ pub(crate) fn place<'p>(path: &'p str, ledgers_root: &str) -> Place<'p> {
         return managed(path, rest);
     }
     match path {
+        MIGRATION => return Place::Migration,
         "/namespace" => return Place::LocksRoot,
         "/loadbalance/extension" => return Place::OtherLocks,
         _ => {}
@@ -82,6 +88,12 @@ pub(crate) fn place<'p>(path: &'p str, ledgers_root: &str) -> Place<'p> {
             Some((shard, bundle)) if !bundle.contains('/') => Place::Lock(shard, bundle),
             _ => Place::Elsewhere,
         };
+    }
+    if let Some((shard, topic)) = path.strip_prefix("/topics/").and_then(shard_and_rest)
+        && !topic.is_empty()
+        && !topic.contains('/')
+    {
+        return Place::Scalable(shard, topic);
     }
     let Some(admin) = path.strip_prefix("/admin/") else { return Place::Elsewhere };
     admin_place(admin)
@@ -122,14 +134,16 @@ fn managed<'p>(path: &'p str, rest: &'p str) -> Place<'p> {
         *place = part;
         count += 1;
     }
-    match &parts[..count] {
+    let cursor = |encoded: &'p str| Place::Cursor { topic: &path[..path.len() - encoded.len() - 1], encoded };
+    match parts[..count] {
         ["persistent"] => Place::Namespace(shard),
         ["persistent", _] => Place::Topic(shard, rest),
+        ["persistent", _, name] => cursor(name),
+        ["segment", _, id] if is_segment_id(id) => Place::Topic(shard, rest),
+        ["segment", _, id, name] if is_segment_id(id) => cursor(name),
         // Names from before Pulsar 2.0: the namespace stands where the domain stands now.
         [_, "persistent", _] => Place::Topic(shard, rest),
-        ["persistent", _, cursor] | [_, "persistent", _, cursor] => {
-            Place::Cursor { topic: &path[..path.len() - cursor.len() - 1], encoded: cursor }
-        }
+        [_, "persistent", _, name] => cursor(name),
         _ => Place::Elsewhere,
     }
 }
@@ -141,15 +155,18 @@ fn order(place: &Place<'_>) -> Option<(String, String, String, i64)> {
     let own = |shard: &str, rank| Some((shard.to_owned(), String::new(), String::new(), rank));
     match place {
         Place::Elsewhere | Place::Ledger(_) => None,
-        Place::PoliciesRoot | Place::LedgersRoot | Place::PartitionedRoot | Place::LocksRoot | Place::OtherLocks => {
-            own("", 0)
-        }
+        Place::Migration
+        | Place::PoliciesRoot
+        | Place::LedgersRoot
+        | Place::PartitionedRoot
+        | Place::LocksRoot
+        | Place::OtherLocks => own("", 0),
         Place::Namespace(shard) => own(shard, 1),
         Place::Policies(shard) => own(shard, 2),
         Place::LocalPolicies(shard) => own(shard, 3),
         Place::Locks(shard) => own(shard, 4),
         Place::Lock(shard, _) => own(shard, 5),
-        Place::StoredPolicies { shard, .. } => own(shard, 6),
+        Place::StoredPolicies { shard, .. } | Place::Scalable(shard, _) => own(shard, 6),
         Place::Partitioned(shard, encoded) => Some(((*shard).to_owned(), format!("b{encoded}"), String::new(), 0)),
         Place::Topic(shard, path) => Some(topic_order(shard, path, 1)),
         Place::Cursor { topic, .. } => {
@@ -164,6 +181,8 @@ fn topic_order(shard: &str, path: &str, rank: i64) -> (String, String, String, i
     let encoded = path.rsplit('/').next().unwrap_or_default();
     let base = if encoded.starts_with("__change_events") {
         format!("a{encoded}")
+    } else if SegmentName::of_managed_ledger(path).is_some() {
+        "c".to_owned()
     } else {
         let name = TopicName::of_managed_ledger(path);
         let base = name.filter(|name| name.partition.is_some()).map(|name| crate::pulsar::names::encode(name.base()));
@@ -233,7 +252,7 @@ pub(super) fn sorted(
     db.execute_batch(setup).map_err(failed)?;
     let mut lines = Lines::open(path)?;
     let (mut value, mut last_value) = (Vec::new(), Vec::new());
-    let mut tree = Tree::default();
+    let (mut tree, mut has_ledgers) = (Tree::default(), false);
     let load = db.transaction().map_err(failed)?;
     {
         let mut node = load.prepare("INSERT OR REPLACE INTO node VALUES (?, ?, ?, ?, ?, ?)").map_err(failed)?;
@@ -245,6 +264,7 @@ pub(super) fn sorted(
             let place = place(&line.path, &settings.ledgers_root);
             tree.line(&line.path, stat.children, &place, &settings.ledgers_root);
             if let Place::Ledger(id) = place {
+                has_ledgers = true;
                 ledger.execute(params![id, line.path, lines.bytes()]).map_err(failed)?;
             } else if let Some((shard, base, topic, rank)) = order(&place) {
                 node.execute(params![shard, base, topic, rank, line.path, lines.bytes()]).map_err(failed)?;
@@ -254,7 +274,7 @@ pub(super) fn sorted(
     load.commit().map_err(failed)?;
     let missing: Vec<String> = tree.missing("/managed-ledgers").collect();
     let mut roots = vec![&*settings.ledgers_root, "/namespace"];
-    roots.retain(|root| tree.missing(root).next().is_some());
+    roots.retain(|root| tree.missing(root).next().is_some() || (!has_ledgers && *root == settings.ledgers_root));
     drop(tree);
     let mut nodes = db.prepare("SELECT line FROM node ORDER BY shard, base, topic, rank, path").map_err(failed)?;
     let mut ledger = db.prepare("SELECT line FROM ledger WHERE id = ?").map_err(failed)?;

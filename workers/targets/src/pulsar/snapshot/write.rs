@@ -10,7 +10,7 @@ use crate::Inventory;
 use crate::error::{Class, Result, TargetError};
 use crate::pulsar::inventory::PulsarInventory;
 use crate::pulsar::metadata::managed_ledger_info;
-use crate::pulsar::names::TopicName;
+use crate::pulsar::names::{SegmentName, TopicName};
 use crate::pulsar::scope::ScopeFilter;
 use crate::snapshot::{Sink, SnapshotTotals, node, to_file};
 
@@ -31,8 +31,11 @@ async fn write_all(inventory: &PulsarInventory, scope: &Scope, sink: &mut Sink, 
     let root = node("/", &value, &stat);
     let header = json!({"order": "scan-1", "source": inventory.identity().await?, "taken_ms": now_ms});
     sink.line(root.clone(), header)?;
-    for path in inventory.ledger_roots() {
-        one(inventory, sink, &path).await?;
+    // With the root in the file, a ledger that is not there counts as missing instead of unknown.
+    if inventory.has_ledgers().await? {
+        for path in inventory.ledger_roots() {
+            one(inventory, sink, &path).await?;
+        }
     }
     for path in
         ["/admin/policies", "/admin/partitioned-topics", "/managed-ledgers", "/namespace", "/loadbalance/extension"]
@@ -48,32 +51,22 @@ async fn write_all(inventory: &PulsarInventory, scope: &Scope, sink: &mut Sink, 
 }
 
 async fn one(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<bool> {
-    match inventory.zk().get_full(path).await? {
+    match inventory.stores().zookeeper(path)?.get_full(path).await? {
         Some((value, stat)) => sink.line(node(path, &value, &stat), json!({})).map(|()| true),
         None => Ok(false),
     }
 }
 
 async fn children(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<()> {
-    for name in inventory.zk().children(path).await?.unwrap_or_default() {
+    for name in inventory.stores().children(path).await?.unwrap_or_default() {
         one(inventory, sink, &format!("{path}/{name}")).await?;
     }
     Ok(())
 }
 
 async fn namespace(inventory: &PulsarInventory, sink: &mut Sink, shard: &str, filter: &ScopeFilter) -> Result<()> {
-    let zk = inventory.zk();
     let root = format!("/managed-ledgers/{shard}/persistent");
-    let Some(topics) = zk.children(&root).await? else {
-        // Names from before Pulsar 2.0.
-        for namespace in zk.children(&format!("/managed-ledgers/{shard}")).await?.unwrap_or_default() {
-            let below = format!("/managed-ledgers/{shard}/{namespace}/persistent");
-            let topics = zk.children(&below).await?.unwrap_or_default();
-            let paths = topics.into_iter().map(|topic| format!("{shard}/{namespace}/persistent/{topic}")).collect();
-            topics_of(inventory, sink, shard, paths, &[], filter).await?;
-        }
-        return Ok(());
-    };
+    let paths = inventory.managed_ledgers(shard).await?;
     if filter.whole_namespaces() {
         one(inventory, sink, &root).await?;
     }
@@ -87,8 +80,12 @@ async fn namespace(inventory: &PulsarInventory, sink: &mut Sink, shard: &str, fi
     for kind in ["global", "local"] {
         children(inventory, sink, &format!("/admin/topic-policies/{kind}/{shard}/persistent")).await?;
     }
-    let partitioned = zk.children(&format!("/admin/partitioned-topics/{shard}/persistent")).await?.unwrap_or_default();
-    let paths = topics.into_iter().map(|topic| format!("{shard}/persistent/{topic}")).collect();
+    children(inventory, sink, &format!("/topics/{shard}")).await?;
+    let partitioned = inventory
+        .stores()
+        .children(&format!("/admin/partitioned-topics/{shard}/persistent"))
+        .await?
+        .unwrap_or_default();
     topics_of(inventory, sink, shard, paths, &partitioned, filter).await
 }
 
@@ -99,7 +96,7 @@ async fn topic(inventory: &PulsarInventory, path: &str) -> Result<Vec<serde_json
     let mut lines = Vec::new();
     if let Some(info) = managed_ledger_info(&value).ok().and_then(|list| list.ledgers.last().cloned())
         && let Some(path) = inventory.ledger_node(info.id).await?
-        && let Some((value, stat)) = inventory.zk().get_full(&path).await?
+        && let Some((value, stat)) = inventory.stores().zookeeper(&path)?.get_full(&path).await?
     {
         lines.push(node(&path, &value, &stat));
     }
@@ -128,8 +125,11 @@ async fn topics_of(
     filter: &ScopeFilter,
 ) -> Result<()> {
     let wanted = |(base, path): &(String, String)| {
+        let name = SegmentName::of_managed_ledger(path)
+            .map(|segment| segment.topic)
+            .or_else(|| TopicName::of_managed_ledger(path));
         // What tells whether topic policies are known always comes along.
-        base.starts_with('a') || TopicName::of_managed_ledger(path).is_none_or(|name| filter.topic(&name))
+        base.starts_with('a') || name.is_none_or(|name| filter.topic(&name))
     };
     let mut keyed: Vec<(String, String)> =
         paths.into_iter().map(|path| (super::sort::base_order(&path), path)).filter(wanted).collect();

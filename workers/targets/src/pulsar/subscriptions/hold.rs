@@ -163,6 +163,13 @@ impl Subscriptions {
         if stats.replicated() {
             return Err(Skip::Protected("the subscription is kept in step with other clusters".to_owned()).into());
         }
+        if stats.consumers.is_empty() && stats.msg_delayed > 0 {
+            return Err(Skip::Protected(format!(
+                "{subscription:?} has {} pending delayed messages",
+                stats.msg_delayed
+            ))
+            .into());
+        }
         if stats.consumers.is_empty() {
             return Ok(connected.open_transactions);
         }

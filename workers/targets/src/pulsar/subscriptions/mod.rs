@@ -229,7 +229,9 @@ impl Subscriptions {
         let trimmed = match (&acted, trim) {
             // Again and again: a trim looks at the position that is stored, and that is a moment behind what the broker says.
             (Ok(_), Trim::These(ledgers)) if !ledgers.is_empty() => {
-                visit::trim(&self.admin, &self.inventory, &self.options.times, topic, ledgers, true).await
+                let retry = visit::Retry::after_cursor_change(subscriber.loaded);
+                let left = visit::trim(&self.admin, &self.inventory, &self.options.times, topic, ledgers, retry).await;
+                left.map(|left| left.is_empty())
             }
             (Ok(_), Trim::Whatever) => self.admin.trim(topic).await.map(|()| true),
             _ => Ok(true),

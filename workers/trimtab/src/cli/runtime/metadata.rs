@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use trimtab_events::Retention;
+use trimtab_targets::address::StoreAddress;
 use trimtab_targets::pulsar::{Settings, topic_policies_file};
 use trimtab_targets::stores::Stores;
 use trimtab_targets::{Connection, Pace, Tls, Zk, ZkOptions};
@@ -20,15 +21,29 @@ pub(super) fn rate_limiter(config: &FullConfig) -> anyhow::Result<Arc<Pace>> {
 
 /// Connects to the stores of the Pulsar cluster.
 pub(super) async fn stores(config: &FullConfig, pace: &Arc<Pace>) -> anyhow::Result<Stores> {
-    let open = |address| connect(config, address, config.pulsar.zk(), "pulsar", pace.clone());
-    let mut stores = Stores::new(open(config.pulsar.metadata.as_deref()).await?);
-    if let Some(address) = &config.configuration_metadata {
-        stores = stores.with_configuration(open(Some(address)).await?);
+    let (local, access) = (config.pulsar.metadata.as_deref(), config.pulsar.zk());
+    let mut stores = Stores::new(connect(config, local, access, "pulsar", pace.clone()).await?);
+    let local = StoreAddress::parse(stores.local().servers())?;
+    let separate = |address: Option<StoreAddress>| address.filter(|address| !address.is_same_store(&local));
+    let open = |address: StoreAddress| async move {
+        connect(config, Some(&address.to_string()), access, "pulsar", pace.clone()).await
+    };
+    let configuration = config.configuration_metadata.as_deref().map(StoreAddress::parse).transpose();
+    if let Some(address) = separate(configuration.map_err(|e| Usage(e.to_string()))?) {
+        stores = stores.with_configuration(open(address).await?);
     }
-    if let Some(address) = &config.bookkeeper_metadata {
-        stores = stores.with_bookkeeper(open(Some(address)).await?, &config.pulsar.ledgers_root);
+    let (bookkeeper, root) = bookkeeper_location(config)?;
+    if let Some(address) = separate(bookkeeper) {
+        stores = stores.with_bookkeeper(open(address).await?, &root);
     }
     Ok(stores)
+}
+
+/// The BookKeeper store, if one is configured, and the root of the ledgers.
+pub(super) fn bookkeeper_location(config: &FullConfig) -> Result<(Option<StoreAddress>, String), Usage> {
+    let Some(text) = &config.bookkeeper_metadata else { return Ok((None, config.pulsar.ledgers_root.clone())) };
+    let (address, root) = StoreAddress::parse_bookkeeper(text).map_err(|e| Usage(e.to_string()))?;
+    Ok((Some(address), root))
 }
 
 /// A reader of a system's ZooKeeper, with its part of the limit.
@@ -110,7 +125,7 @@ pub(crate) fn settings(config: &FullConfig) -> anyhow::Result<Settings> {
         default_subscription_expiration_minutes: pulsar.default_subscription_expiration_minutes,
         replicator_prefix: pulsar.replicator_prefix.clone(),
         system_cursors: pulsar.system_cursors.clone(),
-        ledgers_root: pulsar.ledgers_root.clone(),
+        ledgers_root: bookkeeper_location(config)?.1,
         topic_policies,
     })
 }

@@ -1,0 +1,249 @@
+//! Reads what all topics of a namespace share: policies, partition counts and bundle owners.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use tokio::sync::{Mutex, OnceCell};
+use trimtab_events::{Evidence, LedgerCandidate, Partition};
+
+use super::PulsarInventory;
+use crate::error::{Result, TargetError};
+use crate::pulsar::assemble::Namespace;
+use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
+use crate::pulsar::metadata::managed_ledger_info;
+use crate::pulsar::names::{self, TopicName};
+use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
+
+/// A namespace while it is scanned.
+pub(super) struct Open {
+    pub(super) name: String,
+    pub(super) facts: Namespace,
+    /// The managed ledgers to scan, as paths below `/managed-ledgers/`.
+    pub(super) paths: Vec<String>,
+    partitioned: Evidence<Vec<String>>,
+    /// The partition count of each partitioned topic, and whether it is a shadow.
+    counts: Mutex<HashMap<String, (Evidence<u32>, bool)>>,
+    locks: Mutex<HashMap<String, i64>>,
+    oldest_broker: OnceCell<i64>,
+}
+
+impl Open {
+    fn new(name: &str, facts: Namespace) -> Open {
+        let (counts, locks, oldest_broker) = Default::default();
+        Open {
+            name: name.to_owned(),
+            facts,
+            paths: Vec::new(),
+            partitioned: Evidence::not_read(),
+            counts,
+            locks,
+            oldest_broker,
+        }
+    }
+}
+
+impl PulsarInventory {
+    async fn namespace_policies(&self, name: &str) -> Result<Evidence<NamespacePolicies>> {
+        Ok(match self.stores.get(&format!("/admin/policies/{name}")).await? {
+            Some((value, _)) => NamespacePolicies::parse(&value).map_or_else(Evidence::Unknown, Evidence::Present),
+            None if self.stores.stat("/admin/policies").await?.is_some() => Evidence::Absent,
+            None => Evidence::Unknown("/admin/policies does not exist; give the brokers' configurationMetadataStoreUrl with --configuration-metadata".into()),
+        })
+    }
+
+    /// What counts for all topics of a namespace, or for those named only.
+    async fn facts(&self, name: &str, change_events: &[String], only: Option<&[TopicName]>) -> Result<Namespace> {
+        let policies = self.namespace_policies(name).await?;
+        let boundaries = match self.stores.get(&format!("/admin/local-policies/{name}")).await? {
+            Some((value, _)) => policies::boundaries(&value).map_or_else(Evidence::Unknown, Evidence::Present),
+            None => Evidence::Absent,
+        };
+        let topic_level = self.topic_level(name, change_events, only).await?;
+        let scalable = self.stores.children(&format!("/topics/{name}")).await?.into_iter().flatten().collect();
+        Ok(Namespace { policies, boundaries, topic_level, scalable })
+    }
+
+    /// The topics that a namespace may keep its topics' policies in, without listing its topics. Not all of them need exist.
+    async fn change_events(&self, namespace: &str) -> Result<Vec<String>> {
+        let mut all = vec!["__change_events".to_owned(), "__change_events-partition-0".to_owned()];
+        let path = format!("/admin/partitioned-topics/{namespace}/persistent/__change_events");
+        let Some((value, _)) = self.stores.get(&path).await? else { return Ok(all) };
+        match policies::partitions(&value) {
+            Evidence::Present(count) if count <= 1000 => {
+                all.extend((1..count).map(|index| format!("__change_events-partition-{index}")));
+            }
+            _ => {
+                let topics = self.stores.children(&format!("/managed-ledgers/{namespace}/persistent")).await?;
+                all = topics.unwrap_or_default();
+                all.retain(|topic| is_change_events(topic));
+            }
+        }
+        Ok(all)
+    }
+
+    async fn topic_level(
+        &self,
+        namespace: &str,
+        change_events: &[String],
+        only: Option<&[TopicName]>,
+    ) -> Result<TopicLevel> {
+        let mut contents = Contents::Empty;
+        for topic in change_events {
+            contents = contents.max(self.contents(&format!("/managed-ledgers/{namespace}/persistent/{topic}")).await?);
+        }
+        let file = self.settings.topic_policies.as_ref().filter(|_| self.ask.is_none());
+        let stored = self.stored_topic_policies(namespace, only).await?;
+        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| contents.topic_level(stored, file)))
+    }
+
+    async fn contents(&self, path: &str) -> Result<Contents> {
+        let Some((value, _)) = self.stores.get(path).await? else { return Ok(Contents::Empty) };
+        let list = match managed_ledger_info(&value) {
+            Ok(list) => list.ledgers,
+            Err(e) => return Ok(Contents::Unreadable(e.to_string())),
+        };
+        let listed = Contents::of_ledgers(&list, &self.last_ledger(&list).await?);
+        let cursor = self.stores.get(&format!("{path}/{COMPACTION_CURSOR}")).await?;
+        Ok(listed.max(cursor.map_or(Contents::Empty, |(value, _)| Contents::of_compaction_cursor(&list, &value))))
+    }
+
+    /// The policies below `/admin/topic-policies`, or why they cannot be decoded. Local ones take precedence.
+    async fn stored_topic_policies(
+        &self,
+        namespace: &str,
+        only: Option<&[TopicName]>,
+    ) -> Result<std::result::Result<BTreeMap<String, TopicPolicies>, String>> {
+        if self.stores.separate_configuration().is_none() && self.stores.stat("/admin/topic-policies").await?.is_none()
+        {
+            return Ok(Ok(BTreeMap::new()));
+        }
+        let mut all: BTreeMap<String, TopicPolicies> = BTreeMap::new();
+        for kind in ["global", "local"] {
+            let root = format!("/admin/topic-policies/{kind}/{namespace}/persistent");
+            let nodes = match only {
+                Some(names) => names.iter().map(|name| names::encode(name.base())).collect::<BTreeSet<_>>(),
+                None => self.stores.children(&root).await?.unwrap_or_default().into_iter().collect(),
+            };
+            for encoded in nodes {
+                let Some((value, _)) = self.stores.get(&format!("{root}/{encoded}")).await? else { continue };
+                let Some(local) = names::decode(&encoded) else {
+                    return Ok(Err(format!("{root}/{encoded} is not a name of a topic")));
+                };
+                match policies::stored_topic_policies(&value) {
+                    Ok(own) => {
+                        let entry = all.entry(format!("persistent://{namespace}/{local}")).or_default();
+                        *entry = own.or(*entry);
+                    }
+                    Err(why) => return Ok(Err(format!("{root}/{encoded}: {why}"))),
+                }
+            }
+        }
+        Ok(Ok(all))
+    }
+
+    /// The managed ledgers of a namespace, as paths below `/managed-ledgers/`.
+    pub(crate) async fn managed_ledgers(&self, namespace: &str) -> Result<Vec<String>> {
+        let below = |path: String| async move {
+            let names = self.stores.children(&format!("/managed-ledgers/{path}")).await?.unwrap_or_default();
+            Ok::<Vec<_>, TargetError>(names.into_iter().map(|name| format!("{path}/{name}")).collect())
+        };
+        let mut paths = Vec::new();
+        for domain in below(namespace.to_owned()).await? {
+            let parents = match domain.rsplit('/').next() {
+                Some("persistent") => vec![domain],
+                Some("segment") => below(domain).await?,
+                // Names from before Pulsar 2.0 have one more level.
+                _ => vec![format!("{domain}/persistent")],
+            };
+            for parent in parents {
+                paths.extend(below(parent).await?);
+            }
+        }
+        Ok(paths)
+    }
+
+    pub(super) async fn open(&self, name: &str) -> Result<Open> {
+        let paths = self.managed_ledgers(name).await?;
+        if paths.is_empty() {
+            return Ok(Open::new(name, Namespace::unread()));
+        }
+        let topics = paths.iter().filter_map(|path| path.rsplit('/').next());
+        let change_events: Vec<String> = topics.filter(|topic| is_change_events(topic)).map(str::to_owned).collect();
+        let facts = self.facts(name, &change_events, None).await?;
+        let partitioned = match self.stores.children(&format!("/admin/partitioned-topics/{name}/persistent")).await {
+            Ok(names) => Evidence::Present(names.unwrap_or_default()),
+            Err(e) => Evidence::Unknown(e.to_string()),
+        };
+        Ok(Open { paths, partitioned, ..Open::new(name, facts) })
+    }
+
+    /// Opens a namespace for some of its topics, without listing it.
+    pub(super) async fn open_for(&self, namespace: &str, names: &[TopicName]) -> Result<Open> {
+        let change_events = self.change_events(namespace).await?;
+        Ok(Open::new(namespace, self.facts(namespace, &change_events, Some(names)).await?))
+    }
+
+    /// Adds the metadata of the partitioned topic to one of its partitions.
+    pub(super) async fn read_partitioned(
+        &self,
+        open: &Open,
+        name: &TopicName,
+        topic: &mut LedgerCandidate,
+    ) -> Result<()> {
+        let Partition::Of { count, .. } = &mut topic.partition else { return Ok(()) };
+        let unlisted =
+            open.partitioned.present().is_some_and(|all| all.binary_search(&names::encode(name.base())).is_err());
+        let mut known = open.counts.lock().await.get(name.base()).cloned();
+        if known.is_none()
+            && !unlisted
+            && let Some((value, _)) = self.stores.get(&name.partitioned_path()).await?
+        {
+            let read = known.insert((policies::partitions(&value), policies::is_shadow(&value)));
+            open.counts.lock().await.insert(name.base().to_owned(), read.clone());
+        }
+        let (partitions, shadow) = known.unwrap_or((Evidence::Absent, false));
+        *count = partitions;
+        topic.shadow |= shadow;
+        Ok(())
+    }
+
+    /// The revision at which the longest-running broker registered.
+    async fn oldest_broker(&self) -> Result<i64> {
+        let mut oldest = i64::MAX;
+        for broker in self.stores.children("/loadbalance/brokers").await?.unwrap_or_default() {
+            let stat = self.stores.stat(&format!("/loadbalance/brokers/{broker}")).await?;
+            oldest = oldest.min(stat.map_or(i64::MAX, |stat| stat.created_zxid));
+        }
+        Ok(oldest)
+    }
+
+    /// The lock of a topic's bundle, read after the ledger list that it is compared with.
+    pub(super) async fn lock(&self, open: &Open, name: &TopicName, list_modified_zxid: i64) -> Result<Evidence<i64>> {
+        if !self.stores.of("/namespace").orders_revisions() {
+            return Ok(Evidence::Unknown(
+                "the metadata store does not order the revisions of different nodes".to_owned(),
+            ));
+        }
+        let bundle = match open.facts.bundle(name) {
+            Ok(bundle) => bundle,
+            Err(why) => return Ok(Evidence::Unknown(why)),
+        };
+        // A lock that was seen to be older than the list stays so; anything else may have changed.
+        if let Some(known) = open.locks.lock().await.get(&bundle).filter(|lock| list_modified_zxid > **lock) {
+            return Ok(Evidence::Present(*known));
+        }
+        match self.stores.stat(&format!("/namespace/{}/{bundle}", open.name)).await? {
+            Some(stat) if stat.ephemeral => {
+                open.locks.lock().await.insert(bundle, stat.created_zxid);
+                Ok(Evidence::Present(stat.created_zxid))
+            }
+            _ if self.stores.stat("/loadbalance/extension").await?.is_some() => {
+                // No running broker can have loaded a topic that was last written before all of them started.
+                if list_modified_zxid < *open.oldest_broker.get_or_try_init(|| self.oldest_broker()).await? {
+                    return Ok(Evidence::Absent);
+                }
+                Ok(Evidence::Unknown("the extensible load manager keeps the owners of bundles elsewhere".to_owned()))
+            }
+            _ => Ok(Evidence::Absent),
+        }
+    }
+}

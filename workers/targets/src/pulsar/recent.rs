@@ -1,0 +1,36 @@
+//! A short-lived cache, so that a burst of actions shares one check.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, OnceCell};
+use tokio::time::Instant;
+
+use crate::error::Result;
+
+const VALID_FOR: Duration = Duration::from_secs(5);
+
+type Entry<T> = Arc<OnceCell<(Instant, T)>>;
+
+pub(super) struct Recent<T>(Mutex<HashMap<String, Entry<T>>>);
+
+impl<T: Clone> Recent<T> {
+    pub(super) fn new() -> Recent<T> {
+        Recent(Mutex::default())
+    }
+
+    /// Returns the recent value, or computes it while other callers wait. Errors are not cached.
+    pub(super) async fn get(&self, key: &str, compute: impl Future<Output = Result<T>>) -> Result<T> {
+        let entry = {
+            let mut entries = self.0.lock().await;
+            entries.retain(|_, entry| match entry.get() {
+                Some((computed, _)) => computed.elapsed() < VALID_FOR,
+                None => Arc::strong_count(entry) > 1,
+            });
+            entries.entry(key.to_owned()).or_default().clone()
+        };
+        let computed = entry.get_or_try_init(|| async { compute.await.map(|value| (Instant::now(), value)) }).await;
+        computed.map(|(_, value)| value.clone())
+    }
+}
