@@ -1,6 +1,9 @@
 //! What an operator sets: one TOML file, `TRIMTAB_…` variables over it, flags over both. Unknown keys are errors.
 
+mod auth_params;
+pub(crate) mod client_conf;
 mod full;
+mod oauth2;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,6 +16,7 @@ use trimtab_targets::Mode;
 use trimtab_targets::bookkeeper::Others;
 
 pub(crate) use self::full::FullConfig;
+use self::oauth2::OAuth2Config;
 use crate::sightings::KEPT;
 use crate::values::{field, parse_size};
 

@@ -1,5 +1,7 @@
 //! Finding the owner: redirects, tokens, TLS.
 
+mod credentials;
+
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
@@ -13,15 +15,17 @@ use trimtab_tests::http;
 use trimtab_tests::ports::Port;
 use trimtab_tests::pulsar::{Part, PulsarRig, SUPERUSER};
 
+use self::credentials::Certificates;
 use super::ground::{At, Ground, Hook, acting, cluster, done, online, permit};
 
 #[test]
-#[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
+#[ignore = "needs Pulsar, BookKeeper, ZooKeeper and openssl"]
 fn two_brokers_that_ask_for_tokens() {
     let tls_ports = [Port::take().unwrap(), Port::take().unwrap()];
-    let builder = PulsarRig::builder().tokens().tls();
+    let files = Certificates::create();
+    let builder = files.configure(PulsarRig::builder().tokens().tls());
     let mut rig = cluster(builder.setting("brokerServicePortTls", &tls_ports[0].number().to_string()));
-    a_broker_by_tls(&rig, &tls_ports[0]);
+    a_broker_by_tls(&rig, &tls_ports[0], &files);
 
     let servers = Arc::get_mut(&mut rig).unwrap();
     servers.set("brokerServicePortTls", &tls_ports[1].number().to_string());
@@ -132,7 +136,7 @@ fn a_broker_dies(ground: &Ground, second: Pid) {
     assert!(owed == read[10..] || owed == read, "{owed:?} after {answered:?}");
 }
 
-fn a_broker_by_tls(rig: &Arc<PulsarRig>, port: &Port) {
+fn a_broker_by_tls(rig: &Arc<PulsarRig>, port: &Port, files: &Certificates) {
     let url = format!("pulsar+ssl://{}", port.address());
     let binary = BinaryOptions {
         urls: vec![url.clone()],
@@ -168,4 +172,7 @@ fn a_broker_by_tls(rig: &Arc<PulsarRig>, port: &Port) {
     let garbage = BinaryOptions { urls: vec![plain], token: token.clone(), ..BinaryOptions::default() };
     assert_eq!(consume(garbage, entries[6]).unwrap_err().class(), Class::Transient);
     assert_eq!(ground.rest.owed(topic, "s"), &entries[6..]);
+
+    credentials::client_certificate_moves_a_subscription(&ground, files);
+    credentials::oauth2_tokens_are_renewed(&ground, files, &url);
 }

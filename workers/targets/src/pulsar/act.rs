@@ -287,6 +287,10 @@ impl Act for PulsarAct {
         self.confirm_with_broker(decision, seen, guard, record).boxed()
     }
 
+    fn check_credentials(&self) -> BoxFuture<'_, Result<()>> {
+        self.credentials_accepted().boxed()
+    }
+
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
         self.examined().boxed()
     }

@@ -3,21 +3,26 @@
 //!
 //! Source: Pulsar 4.2's `PersistentTopics` resource, as captured from a real broker.
 
+mod auth;
 mod queries;
+pub(super) mod reason;
 pub(super) mod topics;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode, Url};
-use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::{Instrument, field, info_span};
 
+use self::reason::{chain, is_certificate_rejection, reason_of};
+use super::auth::{Credentials, redact};
 use super::examine::Greeting;
+use super::wire::TlsOptions;
 use crate::error::{Class, Result, TargetError};
 use crate::{Calls, CallsTo};
 
@@ -25,7 +30,7 @@ use crate::{Calls, CallsTo};
 #[derive(Clone)]
 pub struct AdminOptions {
     /// Web addresses of brokers, `http(s)://host:port`. Calls start at the first that answers; redirects go only to these and
-    /// to brokers registered in the metadata.
+    /// to brokers registered in the metadata. A path is kept as a prefix, for HTTP proxies.
     pub urls: Vec<String>,
     /// Further `host:port` that redirects may go to.
     pub allowed_hosts: Vec<String>,
@@ -90,6 +95,8 @@ struct BackOff {
 pub struct Admin {
     http: reqwest::Client,
     options: AdminOptions,
+    credentials: Arc<Credentials>,
+    saw_unauthorized: AtomicBool,
     urls: Vec<Url>,
     allowed: Mutex<Vec<(String, u16)>>,
     registered: Mutex<Vec<Url>>,
@@ -140,21 +147,9 @@ impl Admin {
             }
         };
         let urls: Vec<Url> = options.urls.iter().map(parse).collect::<Result<_>>()?;
-        let mut http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).timeout(options.timeout);
-        if let Some(pem) = &options.ca_pem {
-            let certs = reqwest::Certificate::from_pem_bundle(pem);
-            for cert in
-                certs.map_err(|e| invalid("reading the certificate authorities of the brokers", e.to_string()))?
-            {
-                http = http.add_root_certificate(cert);
-            }
-        }
-        if let Some(pem) = &options.identity_pem {
-            let identity = reqwest::Identity::from_pem(pem);
-            http = http
-                .identity(identity.map_err(|e| invalid("reading the client certificate for brokers", e.to_string()))?);
-        }
-        let http = http.build().map_err(|e| invalid("making an HTTP client", e.to_string()))?;
+        let certificates = TlsOptions { ca_pem: options.ca_pem.clone(), identity_pem: options.identity_pem.clone() };
+        let http = certificates.http_client().map_err(|why| invalid("setting up TLS to brokers", why))?;
+        let http = http.timeout(options.timeout).build().map_err(|e| invalid("creating the HTTP client", chain(&e)))?;
         let mut allowed: Vec<(String, u16)> = urls.iter().filter_map(host_of).collect();
         for host in &options.allowed_hosts {
             let url = Url::parse(&format!("https://{host}")).ok();
@@ -169,6 +164,8 @@ impl Admin {
         let calls = calls.map_err(|e| invalid("reading the rate of calls to brokers", e.to_string()))?;
         Ok(Admin {
             http,
+            credentials: Arc::new(Credentials::fixed(options.token.clone())),
+            saw_unauthorized: AtomicBool::new(false),
             options,
             urls,
             allowed: Mutex::new(allowed),
@@ -176,6 +173,12 @@ impl Admin {
             calls: Arc::new(calls),
             brokers: Mutex::default(),
         })
+    }
+
+    /// Takes tokens from `credentials` instead of the options.
+    #[must_use]
+    pub fn with_credentials(self, credentials: Arc<Credentials>) -> Admin {
+        Admin { credentials, ..self }
     }
 
     /// The limits on its calls, of which a part may be lent.
@@ -186,12 +189,15 @@ impl Admin {
     /// Lets redirects go to these web addresses too: the brokers registered in the metadata. Calls start there when no address
     /// is configured.
     pub async fn allow(&self, web_urls: &[String]) {
-        let urls: Vec<Url> = web_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
+        let mut urls: Vec<Url> = web_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
         let mut allowed = self.allowed.lock().await;
         for pair in urls.iter().filter_map(host_of) {
             if !allowed.contains(&pair) {
                 allowed.push(pair);
             }
+        }
+        if self.uses_tls() && urls.iter().any(|url| url.scheme() == "https") {
+            urls.retain(|url| url.scheme() == "https");
         }
         *self.registered.lock().await = urls;
     }
@@ -209,7 +215,13 @@ impl Admin {
     }
 
     /// One request to one broker: in its turn, and none while it is left alone.
-    async fn send(&self, method: &Method, url: &Url, what: &str) -> Answered<(Answer, Option<Url>)> {
+    async fn send(
+        &self,
+        method: &Method,
+        url: &Url,
+        token: Option<&str>,
+        what: &str,
+    ) -> Answered<(Answer, Option<Url>)> {
         let broker = self.broker(url).await?;
         let _slot = broker.calls.slot().await;
         let until = broker.back_off.lock().await.until;
@@ -229,7 +241,7 @@ impl Admin {
             server.port = url.port_or_known_default().map(i64::from),
             url.path = url.path(),
         );
-        let sent = self.send_once(method, url, what).instrument(span.clone()).await;
+        let sent = self.send_once(method, url, token, what).instrument(span.clone()).await;
         if let Ok((answer, _)) = &sent {
             span.record("http.response.status_code", i64::from(answer.status.as_u16()));
         }
@@ -244,15 +256,25 @@ impl Admin {
         sent
     }
 
-    async fn send_once(&self, method: &Method, url: &Url, what: &str) -> Answered<(Answer, Option<Url>)> {
+    async fn send_once(
+        &self,
+        method: &Method,
+        url: &Url,
+        token: Option<&str>,
+        what: &str,
+    ) -> Answered<(Answer, Option<Url>)> {
         let mut request = self.http.request(method.clone(), url.clone());
-        if let Some(token) = &self.options.token {
+        if let Some(token) = token {
             request = request.bearer_auth(token);
         }
         if !matches!(*method, Method::GET | Method::HEAD) {
             request = request.header("content-type", "application/json").body("");
         }
         let failed = |e: reqwest::Error| {
+            if is_certificate_rejection(&e) {
+                let why = format!("{}; set pulsar.cert_file to a client certificate that the broker trusts", chain(&e));
+                return Unanswered { error: TargetError::new(Class::Refused, what, why), unsent: true };
+            }
             let why = if e.is_timeout() {
                 format!(
                     "no answer within {} s; whether it was carried out is not known",
@@ -271,7 +293,10 @@ impl Admin {
             TargetError::new(Class::Transient, what.to_owned(), format!("a redirect to no address: {e}"))
         })?;
         let headers = response.headers().clone();
-        let body = response.bytes().await.map_err(failed)?.to_vec();
+        let mut body = response.bytes().await.map_err(failed)?.to_vec();
+        if let Some(token) = token.filter(|_| !status.is_success()) {
+            body = redact(&String::from_utf8_lossy(&body), token).into_bytes();
+        }
         Ok((Answer { url: url.clone(), status, headers, body }, to.filter(|_| status.is_redirection())))
     }
 
@@ -298,10 +323,9 @@ impl Admin {
     }
 
     async fn call_from(&self, base: &Url, method: &Method, path: &str, what: &str) -> Answered<Answer> {
-        let mut url =
-            base.join(&format!("/admin/v2/{path}")).map_err(|e| TargetError::new(Class::Bug, what.to_owned(), e))?;
+        let mut url = endpoint(base, path);
         for _ in 0..=MAX_REDIRECTS {
-            let (answer, redirect) = self.send(method, &url, what).await?;
+            let (answer, redirect) = self.send_authenticated(method, &url, what).await?;
             let Some(to) = redirect else { return Ok(answer) };
             if !may_follow(&url, &to, &self.allowed.lock().await) {
                 let why = format!(
@@ -324,10 +348,7 @@ impl Admin {
         }
         let says = reason_of(&answer.body);
         let (class, advice) = match status.as_u16() {
-            401 | 403 => (
-                Class::Refused,
-                "; check the token and that its role may do this: trimming wants a tenant's admin or a superuser",
-            ),
+            401 | 403 => (Class::Refused, "; check the token or certificate, and the permissions of its role"),
             404 => (Class::Gone, ""),
             405 | 409 => (Class::Refused, ""),
             400 | 406 | 422 => (Class::Invalid, ""),
@@ -388,34 +409,34 @@ fn host_of(url: &Url) -> Option<(String, u16)> {
     Some((url.host_str()?.to_ascii_lowercase(), url.port_or_known_default()?))
 }
 
-/// The reason in a broker's answer, short and on one line.
-fn reason_of(body: &[u8]) -> String {
-    #[derive(Deserialize)]
-    struct Raw {
-        reason: String,
-    }
-    let text = match serde_json::from_slice::<Raw>(body) {
-        Ok(raw) => raw.reason,
-        Err(_) => String::from_utf8_lossy(body).into_owned(),
-    };
-    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    line.chars().take(300).collect()
-}
-
-fn chain(e: &dyn std::error::Error) -> String {
-    let mut text = e.to_string();
-    let mut source = e.source();
-    while let Some(next) = source {
-        text.push_str(": ");
-        text.push_str(&next.to_string());
-        source = next.source();
-    }
-    text
+/// The URL of an admin path. `base` is a broker or proxy address, or the URL of an earlier call to it.
+fn endpoint(base: &Url, path: &str) -> Url {
+    let directory = format!("{}/", base.path());
+    let prefix = directory.split("/admin/v2/").next().unwrap_or_default().trim_end_matches('/');
+    let (path, query) = path.split_once('?').map_or((path, None), |(path, query)| (path, Some(query)));
+    let mut url = base.clone();
+    url.set_path(&format!("{prefix}/admin/v2/{path}"));
+    url.set_query(query);
+    url
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn endpoint_keeps_the_prefix_and_the_query() {
+        for (base, prefix) in [
+            ("", ""),
+            ("/admin/v2", ""),
+            ("/p", "/p"),
+            ("/p/q/", "/p/q"),
+            ("/p/admin/v2/persistent/admin/v2/t?a=1", "/p"),
+        ] {
+            let url = endpoint(&format!("http://h{base}").parse().unwrap(), "a%2Fb?c=d");
+            assert_eq!(url.as_str(), format!("http://h{prefix}/admin/v2/a%2Fb?c=d"));
+        }
+    }
 
     #[test]
     fn a_redirect_keeps_to_known_brokers_and_to_https() {

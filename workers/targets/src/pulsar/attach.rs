@@ -7,7 +7,8 @@ use std::time::Duration;
 use rustls::ClientConfig;
 use tokio::sync::Mutex;
 
-use super::wire::{BrokerAddress, Connection, ConnectionOptions, Owner, ServerError, TlsOptions, WireError};
+use super::auth::{Credentials, plaintext_refusal};
+use super::wire::{BrokerAddress, Connection, ConnectionOptions, Login, Owner, ServerError, TlsOptions, WireError};
 use crate::error::{Class, Result, TargetError};
 
 /// How brokers are reached over the binary protocol.
@@ -63,6 +64,9 @@ type Host = (String, u16);
 /// Makes connections to the brokers that own topics.
 pub struct Binary {
     options: BinaryOptions,
+    credentials: Arc<Credentials>,
+    /// The broker that rejected the credentials last.
+    rejected_by: Mutex<Option<BrokerAddress>>,
     urls: Vec<BrokerAddress>,
     configured: Vec<Host>,
     registered: Mutex<Vec<BrokerAddress>>,
@@ -74,6 +78,17 @@ pub struct Binary {
 enum Lost {
     Wire(WireError),
     Refused(String),
+    Credentials(TargetError),
+}
+
+impl Lost {
+    fn into_error(self, what: String) -> TargetError {
+        match self {
+            Lost::Wire(e) => wire_error(what, &e),
+            Lost::Refused(why) => TargetError::new(Class::Refused, what, why),
+            Lost::Credentials(e) => TargetError::new(e.class, what, e),
+        }
+    }
 }
 
 impl From<WireError> for Lost {
@@ -99,11 +114,45 @@ impl Binary {
             let what = || format!("reading the allowed host {host:?}");
             configured.push(host_of(&address.ok_or_else(|| invalid(what(), "expected host:port".to_owned()))?));
         }
-        let binary = Binary { options, urls, configured, registered: Mutex::default(), client: OnceLock::new() };
+        let binary = Binary {
+            credentials: Arc::new(Credentials::fixed(options.token.clone())),
+            rejected_by: Mutex::default(),
+            options,
+            urls,
+            configured,
+            registered: Mutex::default(),
+            client: OnceLock::new(),
+        };
         if binary.options.tls || binary.urls.iter().any(|url| url.tls) {
             binary.client().map_err(|why| invalid("setting up TLS to brokers".to_owned(), why))?;
         }
         Ok(binary)
+    }
+
+    /// Takes tokens from `credentials` instead of the options.
+    #[must_use]
+    pub fn with_credentials(self, credentials: Arc<Credentials>) -> Binary {
+        Binary { credentials, ..self }
+    }
+
+    fn uses_tls(&self) -> bool {
+        let TlsOptions { ca_pem, identity_pem } = &self.options.certificates;
+        self.options.tls
+            || self.credentials.is_tls_only()
+            || ca_pem.is_some()
+            || identity_pem.is_some()
+            || self.urls.iter().any(|url| url.tls)
+    }
+
+    /// Whether lookups start at the TLS addresses of the registered brokers.
+    fn starts_with_tls(&self, registered: &[BrokerAddress]) -> bool {
+        self.options.tls || (self.uses_tls() && registered.iter().any(|address| address.tls))
+    }
+
+    /// Connects again to the broker that rejected the credentials, if any did.
+    pub(super) async fn recheck_credentials(&self) -> Result<()> {
+        let Some(address) = self.rejected_by.lock().await.take() else { return Ok(()) };
+        self.greet(&address.to_string()).await
     }
 
     /// Addresses where look-ups may start: those that are configured, or else those that are registered.
@@ -111,15 +160,16 @@ impl Binary {
         if !self.options.urls.is_empty() {
             return self.options.urls.clone();
         }
-        let tls = |address: &&String| BrokerAddress::parse(address).is_ok_and(|parsed| parsed.tls == self.options.tls);
-        registered.iter().filter(tls).cloned().collect()
+        let registered: Vec<_> = registered.iter().filter_map(|address| BrokerAddress::parse(address).ok()).collect();
+        let tls = self.starts_with_tls(&registered);
+        registered.iter().filter(|address| address.tls == tls).map(BrokerAddress::to_string).collect()
     }
 
     /// Whether a broker lets us in.
     pub(super) async fn greet(&self, address: &str) -> Result<()> {
         let what = || format!("connecting to {address}");
         let parsed = BrokerAddress::parse(address).map_err(|why| TargetError::new(Class::Invalid, what(), why))?;
-        self.open(&parsed, None).await.map(drop).map_err(|e| wire_error(what(), &e))
+        self.open(&parsed, None).await.map(drop).map_err(|e| e.into_error(what()))
     }
 
     /// Lets look-ups lead to these addresses too, and start there when no address is configured: the brokers registered in the
@@ -133,18 +183,44 @@ impl Binary {
         self.client.get_or_init(|| self.options.certificates.client()).clone()
     }
 
-    async fn open(&self, address: &BrokerAddress, proxied: Option<&str>) -> std::result::Result<Connection, WireError> {
+    /// Connects, and tries once more if the token is rejected and another is available.
+    async fn open(&self, address: &BrokerAddress, proxied: Option<&str>) -> std::result::Result<Connection, Lost> {
+        if !address.tls && self.uses_tls() && self.credentials.has_token() {
+            let instead = "pulsar.service to pulsar+ssl:// addresses";
+            return Err(Lost::Refused(plaintext_refusal(&address.to_string(), instead)));
+        }
+        let token = self.credentials.token().await.map_err(Lost::Credentials)?;
+        let mut opened = self.open_with(address, proxied, token.clone()).await;
+        if opened.as_ref().is_err_and(is_rejection) {
+            let renewed = self.credentials.token_after(token.as_deref()).await.map_err(Lost::Credentials)?;
+            if renewed != token {
+                opened = self.open_with(address, proxied, renewed).await;
+            }
+        }
+        if opened.as_ref().is_err_and(is_rejection) {
+            *self.rejected_by.lock().await = Some(address.clone());
+        }
+        Ok(opened?)
+    }
+
+    async fn open_with(
+        &self,
+        address: &BrokerAddress,
+        proxied: Option<&str>,
+        token: Option<String>,
+    ) -> std::result::Result<Connection, WireError> {
         let tls = match address.tls {
             true => Some(self.client().map_err(|why| WireError::Connect(address.to_string(), why))?),
             false => None,
         };
         let options = ConnectionOptions {
-            token: self.options.token.clone(),
+            token,
             tls,
             connect_timeout: self.options.connect_timeout,
             request_timeout: self.options.request_timeout,
         };
-        Connection::open(address, proxied, &options).await
+        let login = Login { credentials: self.credentials.clone(), ..options.login(address.tls) };
+        Connection::open_as(address, proxied, &options, login).await
     }
 
     /// A connection to the broker that owns a topic. To be called only when some broker owns it already, or the one that takes it
@@ -155,7 +231,7 @@ impl Binary {
     pub async fn owner(&self, topic: &str) -> Result<Connection> {
         let what = format!("finding the owner of {topic}");
         let registered = self.registered.lock().await.clone();
-        let tls = self.options.tls;
+        let tls = self.starts_with_tls(&registered);
         let starts: Vec<&BrokerAddress> = match self.urls.is_empty() {
             true => registered.iter().filter(|address| address.tls == tls).collect(),
             false => self.urls.iter().collect(),
@@ -164,9 +240,8 @@ impl Binary {
         for start in starts {
             match self.owner_from(start, topic, &registered).await {
                 Ok(connection) => return Ok(connection),
-                Err(Lost::Refused(why)) => return Err(TargetError::new(Class::Refused, what, why)),
                 Err(Lost::Wire(e @ WireError::Connect(..))) => lost = Some(e),
-                Err(Lost::Wire(e)) => return Err(wire_error(what, &e)),
+                Err(e) => return Err(e.into_error(what)),
             }
         }
         match lost {
@@ -202,13 +277,15 @@ impl Binary {
             }
             if owner.connect && owner.through_proxy {
                 let (host, port) = host_of(&next);
-                return Ok(self.open(&at, Some(&format!("{host}:{port}"))).await?);
+                return self.open(&at, Some(&format!("{host}:{port}"))).await;
             }
             if next != at {
                 drop(connection);
                 connection = self.open(&next, None).await.map_err(|e| match e {
                     // Not that of the start: to begin elsewhere would lead here again.
-                    WireError::Connect(whom, why) => WireError::Ended(format!("no connection to {whom}: {why}")),
+                    Lost::Wire(WireError::Connect(whom, why)) => {
+                        WireError::Ended(format!("no connection to {whom}: {why}")).into()
+                    }
                     other => other,
                 })?;
             }
@@ -241,6 +318,10 @@ fn next_address(at: &BrokerAddress, owner: &Owner) -> std::result::Result<Broker
     }
 }
 
+fn is_rejection(error: &WireError) -> bool {
+    matches!(error, WireError::Refused(refusal) if refusal.error() == Some(ServerError::Authentication))
+}
+
 fn host_of(address: &BrokerAddress) -> Host {
     (address.host.clone(), address.port)
 }
@@ -250,7 +331,7 @@ pub(super) fn wire_error(what: impl Into<String>, error: &WireError) -> TargetEr
     let (class, advice) = match error {
         WireError::Refused(refusal) => match refusal.error() {
             Some(ServerError::Authentication | ServerError::Authorization) => {
-                (Class::Refused, "; check the token and that its role may consume from this topic")
+                (Class::Refused, "; check the token or certificate, and that its role may consume from this topic")
             }
             Some(ServerError::TopicNotFound | ServerError::SubscriptionNotFound) => (Class::Gone, ""),
             Some(ServerError::NotAllowed | ServerError::ProducerBusy | ServerError::UnsupportedVersion) => {

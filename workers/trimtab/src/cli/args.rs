@@ -11,7 +11,7 @@ use super::Usage;
 use super::broker_conf;
 use super::recover::RecoverArgs;
 use super::recovery::RecoveryArgs;
-use crate::config::{FullConfig, RunMode, System};
+use crate::config::{FullConfig, RunMode, System, client_conf};
 use crate::values::{parse_duration, parse_moment, parse_size, parse_until};
 
 /// Gives back the storage that log and ledger based messaging systems never reclaim by themselves.
@@ -63,6 +63,9 @@ pub struct Global {
     /// fullScanMaximumMetadataConcurrencyPerSecond (as --metadata-rate)
     #[arg(long, global = true, value_name = "FILE")]
     pub broker_conf: Option<PathBuf>,
+    /// Pulsar's client.conf: defaults for the broker addresses, credentials and TLS files
+    #[arg(long, global = true, value_name = "FILE")]
+    pub client_conf: Option<PathBuf>,
 }
 
 impl Global {
@@ -72,6 +75,10 @@ impl Global {
         if let Some(file) = &self.broker_conf {
             broker_conf::apply(&mut config, file)?;
         }
+        if let Some(file) = &self.client_conf {
+            client_conf::apply(&mut config, file)?;
+        }
+        config.check_credentials()?;
         if let Some(dir) = &self.state_dir {
             config.state_dir = Some(dir.clone());
         }
@@ -191,10 +198,10 @@ pub struct SourceArgs {
     /// ZooKeeper sessions
     #[arg(long, value_name = "N")]
     pub sessions: Option<usize>,
-    /// Web address of a broker, http(s)://host:port; may be repeated
+    /// Web address of a broker or proxy, http(s)://host:port, with an optional path prefix; may be repeated
     #[arg(long, value_name = "URL")]
     pub admin: Vec<String>,
-    /// File with the token for brokers
+    /// File with the token for brokers; a new token takes effect without a restart
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// PEM certificate authorities for https to brokers

@@ -5,6 +5,7 @@ mod args;
 mod audit;
 mod broker_conf;
 mod console;
+mod credentials_check;
 mod dead;
 #[cfg(feature = "nats")]
 mod demo;

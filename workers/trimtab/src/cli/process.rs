@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::future::OptionFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
@@ -14,11 +15,12 @@ use trimtab_events::{Protection, Scope};
 use trimtab_targets::Inventory;
 
 use super::Usage;
+use super::credentials_check::CredentialsCheck;
 use super::runtime::{self, Live, StoreAccess, Wires};
 use crate::activity::Activity;
 use crate::clock::Clock;
 use crate::cluster;
-use crate::config::{ConfigError, FullConfig, System, secret};
+use crate::config::{ConfigError, FullConfig, RunMode, System, secret};
 use crate::console::{Access, Console, ConsoleParts, Hands};
 use crate::follow::{FollowState, Follower, FollowerParts};
 use crate::http::{self, Check, Served};
@@ -490,9 +492,15 @@ impl Process {
         }
         if let Some(live) = told.live {
             let inventory = live.inventory.clone();
+            let acts = self.config.mode == RunMode::Apply && told.queue != Role::Scanner;
+            let credentials = (acts || self.config.pulsar.ask_brokers).then(|| CredentialsCheck::new(live.act.clone()));
             checks.push(check("target", move || {
                 let inventory = inventory.clone();
-                async move { inventory.reachable().await.map_err(|e| e.to_string()) }
+                let accepted = OptionFuture::from(credentials.clone().map(CredentialsCheck::run));
+                async move {
+                    let (reachable, accepted) = tokio::join!(inventory.reachable(), accepted);
+                    reachable.map_err(|e| e.to_string()).and(accepted.unwrap_or(Ok(())))
+                }
             }));
         }
         if let Some(follow) = told.follow.clone() {

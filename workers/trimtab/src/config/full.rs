@@ -8,8 +8,9 @@ use std::path::Path;
 
 use config::{Map, Source, Value, ValueKind};
 use serde::de::DeserializeOwned;
+use trimtab_targets::pulsar::auth::Secret;
 
-use super::{Config, ConfigError, explain_syntax_error, is_top_level};
+use super::{Config, ConfigError, OAuth2Config, explain_syntax_error, is_top_level};
 
 /// The configuration that commands use.
 #[derive(Debug, Clone, Default)]
@@ -21,6 +22,10 @@ pub(crate) struct FullConfig {
     pub(crate) bookkeeper_metadata: Option<String>,
     /// `bookkeeper.exclusive`
     pub(crate) exclusive_bookkeeper: bool,
+    /// `pulsar.oauth2`. `--token-file` overrides it.
+    pub(crate) oauth2: Option<OAuth2Config>,
+    /// A token written into `client.conf`.
+    pub(crate) inline_token: Option<Secret>,
     explicit: BTreeSet<String>,
 }
 
@@ -81,6 +86,8 @@ impl FullConfig {
             configuration_metadata: take(&mut root, "pulsar", "configuration_metadata")?,
             bookkeeper_metadata: take(&mut root, "pulsar", "bookkeeper_metadata")?,
             exclusive_bookkeeper: take(&mut root, "bookkeeper", "exclusive")?.unwrap_or(false),
+            oauth2: take(&mut root, "pulsar", "oauth2")?,
+            inline_token: None,
             released: Value::from(root).try_deserialize()?,
             explicit,
         })
@@ -91,12 +98,30 @@ impl FullConfig {
         self.explicit.contains(key)
     }
 
+    /// Checks the broker credentials, after `client.conf` has supplied its defaults.
+    pub(crate) fn check_credentials(&self) -> Result<(), ConfigError> {
+        let why = match &self.oauth2 {
+            Some(_) if self.pulsar.token_file.is_some() => {
+                "pulsar.token_file and pulsar.oauth2 are both set; remove one"
+            }
+            Some(OAuth2Config { key: None, .. }) => {
+                "OAuth2 needs a key file; set pulsar.oauth2.credentials_file, or privateKey in client.conf"
+            }
+            _ => return Ok(()),
+        };
+        Err(ConfigError(why.to_owned()))
+    }
+
     /// Every key with its value.
     pub(crate) fn to_json(&self) -> serde_json::Result<serde_json::Value> {
         let mut json = serde_json::to_value(&self.released)?;
         json["pulsar"]["configuration_metadata"] = self.configuration_metadata.clone().into();
         json["pulsar"]["bookkeeper_metadata"] = self.bookkeeper_metadata.clone().into();
         json["bookkeeper"]["exclusive"] = self.exclusive_bookkeeper.into();
+        json["pulsar"]["oauth2"] = serde_json::to_value(&self.oauth2)?;
+        if let Some(token) = &self.inline_token {
+            json["pulsar"]["token_file"] = token.to_string().into();
+        }
         Ok(json)
     }
 }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::future::{Fuse, FutureExt};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -20,11 +21,12 @@ use tokio::sync::{mpsc, oneshot};
 use trimtab_events::Position;
 
 use super::address::BrokerAddress;
-use super::frame::{Frame, FrameError, encode};
+use super::frame::{Frame, FrameError, encode_message};
+use super::login::Login;
 use super::proto::*;
+use crate::pulsar::admin::reason::one_line;
+use crate::pulsar::auth::{Credentials, redact};
 
-/// The version of the protocol that we say we speak: the first that answers acknowledgements is 17.
-const PROTOCOL_VERSION: i32 = 19;
 /// How long a broker may take to read a command.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of the one consumer.
@@ -90,7 +92,7 @@ impl Refusal {
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // A broker's text can hold a stack trace.
-        let says: String = self.says.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(300).collect();
+        let says = one_line(&self.says);
         match self.error() {
             Some(error) => write!(f, "{error:?}: {says}"),
             None => write!(f, "error {}: {says}", self.code),
@@ -109,6 +111,17 @@ pub struct ConnectionOptions {
     pub connect_timeout: Duration,
     /// How long one request may take.
     pub request_timeout: Duration,
+}
+
+impl ConnectionOptions {
+    /// Authenticates with the fixed token, or else with the client certificate if the connection uses TLS.
+    pub(in crate::pulsar) fn login(&self, tls: bool) -> Login {
+        Login {
+            token: self.token.clone(),
+            certificate: tls && self.tls.as_ref().is_some_and(|config| config.client_auth_cert_resolver.has_certs()),
+            credentials: Arc::new(Credentials::fixed(self.token.clone())),
+        }
+    }
 }
 
 impl std::fmt::Debug for ConnectionOptions {
@@ -187,7 +200,17 @@ impl Connection {
         proxied: Option<&str>,
         options: &ConnectionOptions,
     ) -> Result<Connection, WireError> {
-        match tokio::time::timeout(options.connect_timeout, Connection::connect(address, proxied, options)).await {
+        Connection::open_as(address, proxied, options, options.login(address.tls)).await
+    }
+
+    pub(in crate::pulsar) async fn open_as(
+        address: &BrokerAddress,
+        proxied: Option<&str>,
+        options: &ConnectionOptions,
+        login: Login,
+    ) -> Result<Connection, WireError> {
+        let connecting = Connection::connect(address, proxied, options, login);
+        match tokio::time::timeout(options.connect_timeout, connecting).await {
             Ok(connected) => connected,
             Err(_) => {
                 let why = format!("nothing within {} s", options.connect_timeout.as_secs());
@@ -200,6 +223,7 @@ impl Connection {
         address: &BrokerAddress,
         proxied: Option<&str>,
         options: &ConnectionOptions,
+        login: Login,
     ) -> Result<Connection, WireError> {
         let failed = |why: String| WireError::Connect(address.to_string(), why);
         let tcp = TcpStream::connect((address.host.as_str(), address.port)).await;
@@ -213,7 +237,7 @@ impl Connection {
         } else {
             Box::new(tcp)
         };
-        Connection::greet(stream, proxied, options).await
+        Connection::greet(stream, proxied, options, login).await
     }
 
     /// Says hello and waits for the answer, on a stream to a broker.
@@ -221,26 +245,26 @@ impl Connection {
         stream: Box<dyn Stream>,
         proxied: Option<&str>,
         options: &ConnectionOptions,
+        login: Login,
     ) -> Result<Connection, WireError> {
         let mut link = Link { stream, received: BytesMut::with_capacity(4096), sending: BytesMut::new() };
-        let hello = CommandConnect {
-            client_version: concat!("trimtab ", env!("CARGO_PKG_VERSION")).to_owned(),
-            auth_data: options.token.as_ref().map(|token| token.clone().into_bytes()),
-            protocol_version: Some(PROTOCOL_VERSION),
-            auth_method_name: options.token.as_ref().map(|_| "token".to_owned()),
-            proxy_to_broker_url: proxied.map(str::to_owned),
-        };
-        link.send(&hello.into()).await?;
-        let command = link.receive().await?.command;
+        link.send(&login.connect_command(proxied)).await?;
+        let mut command = link.receive().await?.command;
+        if command.command_type() == Some(CommandType::AuthChallenge) {
+            link.send(&login.challenge_response()?).await?;
+            command = link.receive().await?.command;
+        }
         let server = match (command.command_type(), command.connected, command.error) {
             (Some(CommandType::Connected), Some(connected), _) => connected.server_version,
-            (Some(CommandType::Error), _, Some(error)) => return Err(WireError::Refused(refusal(error))),
-            (Some(CommandType::AuthChallenge), ..) => return Err(WireError::Garbage(CHALLENGE.to_owned())),
+            (Some(CommandType::Error), _, Some(error)) => {
+                let says = redact(&error.message, login.token.as_deref().unwrap_or_default());
+                return Err(WireError::Refused(Refusal { code: error.error, says }));
+            }
             (kind, ..) => return Err(unexpected(kind, command.kind, "a greeting")),
         };
         let (requests, incoming) = mpsc::channel(8);
         let signals = Arc::new(Signals::default());
-        tokio::spawn(serve(link, incoming, signals.clone()));
+        tokio::spawn(serve(link, incoming, signals.clone(), login));
         Ok(Connection { requests, signals, timeout: options.request_timeout, next: 1, server })
     }
 
@@ -466,8 +490,6 @@ fn refusal(error: CommandError) -> Refusal {
     Refusal { code: error.error, says: error.message }
 }
 
-const CHALLENGE: &str = "the broker asks for a further step of authentication, which tokens do not have";
-
 fn unexpected(kind: Option<CommandType>, number: i32, wanted: &str) -> WireError {
     match kind {
         Some(kind) => WireError::Garbage(format!("{kind:?} came where {wanted} was expected")),
@@ -490,9 +512,9 @@ struct Link {
 }
 
 impl Link {
-    async fn send(&mut self, command: &BaseCommand) -> Result<(), WireError> {
+    async fn send(&mut self, command: &impl prost::Message) -> Result<(), WireError> {
         self.sending.clear();
-        encode(command, &mut self.sending)?;
+        encode_message(command, &mut self.sending)?;
         let written = async {
             self.stream.write_all(&self.sending).await?;
             self.stream.flush().await
@@ -519,7 +541,9 @@ impl Link {
 }
 
 /// Serves a connection until nobody wants it any more, or it breaks; whoever waits then hears why.
-async fn serve(mut link: Link, mut requests: mpsc::Receiver<Request>, signals: Arc<Signals>) {
+async fn serve(mut link: Link, mut requests: mpsc::Receiver<Request>, signals: Arc<Signals>, mut login: Login) {
+    // Polled alongside the stream: probes must be answered while a token is requested.
+    let mut renewal = std::pin::pin!(Fuse::terminated());
     let mut waiting = HashMap::new();
     let why = loop {
         tokio::select! {
@@ -527,6 +551,10 @@ async fn serve(mut link: Link, mut requests: mpsc::Receiver<Request>, signals: A
             biased;
             frame = link.receive() => {
                 let handled = match frame {
+                    Ok(frame) if frame.command.command_type() == Some(CommandType::AuthChallenge) => {
+                        renewal.set(login.clone().renew().fuse());
+                        continue;
+                    }
                     Ok(frame) => heard(frame.command, &mut waiting, &signals),
                     Err(e) => Err(e),
                 };
@@ -535,6 +563,13 @@ async fn serve(mut link: Link, mut requests: mpsc::Receiver<Request>, signals: A
                     Ok(Some(reply)) => if let Err(e) = link.send(&reply).await { break e },
                     Err(e) => break e,
                 }
+            }
+            renewed = &mut renewal => {
+                let respond = async {
+                    login = renewed?;
+                    link.send(&login.challenge_response()?).await
+                };
+                if let Err(e) = respond.await { break e }
             }
             request = requests.recv() => {
                 let Some(Request { id, command, guard, answer }) = request else { return };
@@ -576,7 +611,6 @@ fn heard(
         Some(CommandType::Message) => {
             return Err(WireError::Garbage("the broker sends a message, which nobody asked for".to_owned()));
         }
-        Some(CommandType::AuthChallenge) => return Err(WireError::Garbage(CHALLENGE.to_owned())),
         Some(CommandType::Error) => {
             let error = command.error.clone().ok_or_else(missing)?;
             let Some(answer) = waiting.remove(&error.request_id) else {

@@ -77,6 +77,10 @@ fn length_at(received: &BytesMut, at: usize) -> Option<usize> {
 /// # Errors
 /// When it is longer than [`MAX_FRAME`].
 pub fn encode(command: &BaseCommand, into: &mut BytesMut) -> Result<(), FrameError> {
+    encode_message(command, into)
+}
+
+pub(super) fn encode_message(command: &impl Message, into: &mut BytesMut) -> Result<(), FrameError> {
     let length = command.encoded_len();
     let (Ok(total), Ok(short)) = (u32::try_from(length + 4), u32::try_from(length)) else {
         return Err(FrameError::TooLong(length));

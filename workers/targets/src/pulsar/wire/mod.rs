@@ -7,6 +7,7 @@
 mod address;
 mod connection;
 mod frame;
+mod login;
 mod proto;
 #[cfg(test)]
 mod recorded;
@@ -17,5 +18,6 @@ pub use connection::{
     Attach, Attachment, Connection, ConnectionOptions, Disturbance, LastMessage, Owner, Refusal, WireError,
 };
 pub use frame::{Frame, FrameError, MAX_FRAME, encode};
+pub(super) use login::Login;
 pub use proto::*;
 pub use tls::TlsOptions;

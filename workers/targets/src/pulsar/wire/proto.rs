@@ -42,7 +42,7 @@ pub struct CommandConnect {
     /// The protocol's version that we speak.
     #[prost(int32, optional, tag = "4")]
     pub protocol_version: Option<i32>,
-    /// What the credentials are: `token`.
+    /// What the credentials are: `token` or `tls`.
     #[prost(string, optional, tag = "5")]
     pub auth_method_name: Option<String>,
     /// For a proxy: the broker to go on to, `host:port`.
@@ -341,7 +341,7 @@ pub enum CommandType {
     GetLastMessageId = 29,
     /// [`CommandGetLastMessageIdResponse`].
     GetLastMessageIdResponse = 30,
-    /// A further step of authentication, which tokens do not have.
+    /// The broker asks for credentials again.
     AuthChallenge = 36,
     /// [`CommandAckResponse`].
     AckResponse = 38,

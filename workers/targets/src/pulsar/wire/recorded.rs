@@ -129,7 +129,8 @@ async fn connected() -> (Connection, Broker) {
         broker.hears_this(HELLO).await;
         broker.says(CONNECTED).await;
     };
-    let (connection, ()) = tokio::join!(Connection::greet(Box::new(ours), None, &options), greeting);
+    let (connection, ()) =
+        tokio::join!(Connection::greet(Box::new(ours), None, &options, options.login(false)), greeting);
     (connection.unwrap(), broker)
 }
 
@@ -163,7 +164,7 @@ async fn a_greeting_is_what_it_should_be() {
             theirs.write_all(&says).await.unwrap();
             theirs.shutdown().await.unwrap();
         };
-        tokio::join!(Connection::greet(Box::new(ours), None, &options), answer).0
+        tokio::join!(Connection::greet(Box::new(ours), None, &options, options.login(false)), answer).0
     };
     assert_eq!(greet(bytes(CONNECTED)).await.unwrap().server(), "Pulsar Server4.2.4");
     // No frame at all, one that is far too long, one of another kind, a refusal, and half a frame.

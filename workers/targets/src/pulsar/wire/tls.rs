@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, Error, InconsistentKeys};
 use rustls_platform_verifier::Verifier;
 
 /// PEM texts for TLS to brokers.
@@ -42,15 +43,38 @@ impl TlsOptions {
             .with_custom_certificate_verifier(Arc::new(verifier));
         let config = match &self.identity_pem {
             None => builder.with_no_client_auth(),
-            Some(pem) => {
-                let what = "the client certificate for brokers";
-                let key = PrivateKeyDer::from_pem_slice(pem).map_err(|e| format!("{what}: its key: {e}"))?;
-                builder
-                    .with_client_auth_cert(certificates(Some(pem), what)?, key)
-                    .map_err(|e| format!("{what}: {e}"))?
-            }
+            Some(pem) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity(pem)?))),
         };
         Ok(Arc::new(config))
+    }
+
+    /// An HTTP client with these certificates. It follows no redirects, since requests carry credentials.
+    pub(in crate::pulsar) fn http_client(&self) -> Result<reqwest::ClientBuilder, String> {
+        let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+        if self.ca_pem.is_none() && self.identity_pem.is_none() {
+            return Ok(builder);
+        }
+        let mut config = Arc::unwrap_or_clone(self.client()?);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(builder.tls_backend_preconfigured(config))
+    }
+}
+
+fn identity(pem: &[u8]) -> Result<CertifiedKey, String> {
+    let what = "the client certificate for brokers";
+    // The parser's own message can quote a line of the key.
+    let key = PrivateKeyDer::from_pem_slice(pem)
+        .map_err(|_| format!("{what}: found no private key; supply it as unencrypted PEM"))?;
+    let key = rustls::crypto::ring::sign::any_supported_type(&key)
+        .map_err(|e| format!("{what}: {e}; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"))?;
+    let identity = CertifiedKey::new(certificates(Some(pem), what)?, key);
+    match identity.keys_match() {
+        // rustls cannot parse X.509 v1, which OpenSSL 3.0 issues by default. Only the broker needs to parse it.
+        Ok(()) | Err(Error::InvalidCertificate(CertificateError::Other(_))) => Ok(identity),
+        Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
+            Err(format!("{what}: the key belongs to another certificate; supply a matching pair"))
+        }
+        Err(e) => Err(format!("{what}: {e}")),
     }
 }
 

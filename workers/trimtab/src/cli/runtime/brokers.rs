@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use trimtab_targets::pulsar::auth::{Credentials, OAuth2Options, Secret};
 use trimtab_targets::pulsar::wire::TlsOptions;
 use trimtab_targets::pulsar::{Admin, AdminOptions, Binary, BinaryOptions};
 
@@ -12,47 +13,80 @@ use crate::config::{FullConfig, secret};
 
 /// The clients for the admin API and the binary protocol. Neither connects yet.
 pub(super) fn clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {
-    Ok((Arc::new(Admin::new(admin_options(config)?)?), Arc::new(Binary::new(binary_options(config)?)?)))
-}
-
-/// The authorities that brokers' certificates may come from besides the system's, and who we are.
-fn certificates(config: &FullConfig) -> anyhow::Result<TlsOptions> {
     let pulsar = &config.pulsar;
-    let read = |path: &Path| std::fs::read(path).with_context(|| format!("reading {}", path.display()));
-    let identity_pem = match (&pulsar.cert_file, &pulsar.key_file) {
-        (Some(cert), Some(key)) => Some([read(cert)?, read(key)?].concat()),
-        (None, None) => None,
-        _ => anyhow::bail!(Usage("cert_file and key_file go together".to_owned())),
-    };
-    Ok(TlsOptions { ca_pem: pulsar.ca_file.as_deref().map(read).transpose()?, identity_pem })
-}
-
-/// The binary protocol goes to the same brokers, with the same credentials, by TLS wherever the admin API does.
-fn binary_options(config: &FullConfig) -> anyhow::Result<BinaryOptions> {
-    let pulsar = &config.pulsar;
-    Ok(BinaryOptions {
-        urls: pulsar.service.clone(),
-        allowed_hosts: pulsar.allowed_hosts.clone(),
-        tls: pulsar.admin.iter().any(|url| url.starts_with("https:")),
-        token: pulsar.token_file.as_deref().map(secret).transpose()?,
-        certificates: certificates(config)?,
-        request_timeout: config.limits.broker_timeout,
-        ..BinaryOptions::default()
-    })
-}
-
-fn admin_options(config: &FullConfig) -> anyhow::Result<AdminOptions> {
-    let pulsar = &config.pulsar;
-    let TlsOptions { ca_pem, identity_pem } = certificates(config)?;
-    Ok(AdminOptions {
+    let certificates = certificates(config)?;
+    let https = has_scheme(&pulsar.admin, "https");
+    let has_certificate = pulsar.cert_file.is_some();
+    let tls = https || has_certificate || pulsar.ca_file.is_some() || has_scheme(&pulsar.service, "pulsar+ssl");
+    let credentials = Arc::new(credentials(config)?.tls_only(tls));
+    let admin = Admin::new(AdminOptions {
         urls: pulsar.admin.clone(),
         allowed_hosts: pulsar.allowed_hosts.clone(),
-        token: pulsar.token_file.as_deref().map(secret).transpose()?,
-        ca_pem,
-        identity_pem,
+        ca_pem: certificates.ca_pem.clone(),
+        identity_pem: certificates.identity_pem.clone(),
         timeout: config.limits.broker_timeout,
         concurrency: config.limits.broker_concurrency,
         rate: config.limits.broker_rate,
         ..AdminOptions::default()
-    })
+    })?;
+    let binary = Binary::new(BinaryOptions {
+        urls: pulsar.service.clone(),
+        allowed_hosts: pulsar.allowed_hosts.clone(),
+        tls: https,
+        certificates,
+        request_timeout: config.limits.broker_timeout,
+        ..BinaryOptions::default()
+    })?;
+    Ok((Arc::new(admin.with_credentials(credentials.clone())), Arc::new(binary.with_credentials(credentials))))
+}
+
+fn has_scheme(urls: &[String], scheme: &str) -> bool {
+    urls.iter().any(|url| reqwest::Url::parse(url).is_ok_and(|url| url.scheme() == scheme))
+}
+
+/// Files are read once here so that a wrong path fails at startup.
+fn credentials(config: &FullConfig) -> anyhow::Result<Credentials> {
+    if let Some(file) = &config.pulsar.token_file {
+        secret(file)?;
+        return Ok(Credentials::from_token(Secret::File(file.clone())));
+    }
+    let Some((oauth2, key)) = config.oauth2.as_ref().and_then(|oauth2| Some((oauth2, oauth2.key.clone()?))) else {
+        return Ok(config.inline_token.clone().map(Credentials::from_token).unwrap_or_default());
+    };
+    if let Secret::File(file) = &key {
+        secret(file)?;
+    }
+    let non_empty = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
+    let mut options = OAuth2Options::new(key);
+    options.issuer_url = non_empty(&oauth2.issuer_url);
+    options.audience = non_empty(&oauth2.audience);
+    options.scope = non_empty(&oauth2.scope);
+    options.certificates = authorities(oauth2.ca_file.as_deref().or(config.pulsar.ca_file.as_deref()))?;
+    Ok(Credentials::from_oauth2(options))
+}
+
+fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
+    std::fs::read(path).with_context(|| format!("reading {}", path.display()))
+}
+
+fn authorities(file: Option<&Path>) -> anyhow::Result<TlsOptions> {
+    let Some(file) = file else { return Ok(TlsOptions::default()) };
+    let options = TlsOptions { ca_pem: Some(read(file)?), identity_pem: None };
+    options.client().map_err(|why| anyhow::anyhow!("cannot use {}: {why}", file.display()))?;
+    Ok(options)
+}
+
+/// Validates the certificates here, where an error can name the file.
+fn certificates(config: &FullConfig) -> anyhow::Result<TlsOptions> {
+    let mut options = authorities(config.pulsar.ca_file.as_deref())?;
+    match (&config.pulsar.cert_file, &config.pulsar.key_file) {
+        (Some(cert), Some(key)) => {
+            options.identity_pem = Some([read(cert)?, read(key)?].join(&b'\n'));
+            let (cert, key) = (cert.display(), key.display());
+            options.client().map_err(|why| anyhow::anyhow!("cannot use {cert} with the key {key}: {why}"))?;
+        }
+        (None, None) => {}
+        _ => anyhow::bail!(Usage("pulsar.cert_file and key_file go together; set both or neither".to_owned())),
+    }
+    Ok(options)
 }

@@ -1,0 +1,46 @@
+//! The readiness check for the target's credentials.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use trimtab_targets::{Act, Class};
+
+/// `/readyz` needs no authentication, so its callers must not determine the load on brokers.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// A slower probe continues in the background, and a later check reports its result.
+const WAIT: Duration = Duration::from_millis(500);
+
+/// Remembers the last definite result: a slow or unreachable broker does not change readiness.
+pub(super) struct CredentialsCheck {
+    act: Arc<dyn Act>,
+    probing: Arc<Semaphore>,
+    result: Mutex<Result<(), String>>,
+}
+
+impl CredentialsCheck {
+    pub(super) fn new(act: Arc<dyn Act>) -> Arc<CredentialsCheck> {
+        Arc::new(CredentialsCheck { act, probing: Arc::new(Semaphore::new(1)), result: Mutex::new(Ok(())) })
+    }
+
+    pub(super) async fn run(self: Arc<Self>) -> Result<(), String> {
+        if let Ok(permit) = self.probing.clone().try_acquire_owned() {
+            let (check, (done, finished)) = (self.clone(), tokio::sync::oneshot::channel());
+            tokio::spawn(async move {
+                check.probe().await;
+                let _ = done.send(());
+                tokio::time::sleep(MIN_INTERVAL).await;
+                drop(permit);
+            });
+            let _ = tokio::time::timeout(WAIT, finished).await;
+        }
+        self.result.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    async fn probe(&self) {
+        match self.act.check_credentials().await {
+            Err(e) if e.class() != Class::Refused => {}
+            result => *self.result.lock().unwrap_or_else(PoisonError::into_inner) = result.map_err(|e| e.to_string()),
+        }
+    }
+}

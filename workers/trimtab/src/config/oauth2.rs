@@ -1,0 +1,40 @@
+//! The `[pulsar.oauth2]` section.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use trimtab_targets::pulsar::auth::Secret;
+
+/// The OAuth2 client credentials flow.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct OAuth2Config {
+    /// Pulsar's JSON key file. A path, a `file:` URL or a `data:` URL.
+    #[serde(rename = "credentials_file", serialize_with = "show_key", deserialize_with = "key_file")]
+    pub(crate) key: Option<Secret>,
+    pub(crate) issuer_url: Option<String>,
+    pub(crate) audience: Option<String>,
+    pub(crate) scope: Option<String>,
+    /// Certificate authorities of the issuer. Defaults to `pulsar.ca_file`.
+    pub(crate) ca_file: Option<PathBuf>,
+}
+
+impl OAuth2Config {
+    pub(super) fn with_defaults(self, defaults: OAuth2Config) -> OAuth2Config {
+        OAuth2Config {
+            key: self.key.or(defaults.key),
+            issuer_url: self.issuer_url.or(defaults.issuer_url),
+            audience: self.audience.or(defaults.audience),
+            scope: self.scope.or(defaults.scope),
+            ca_file: self.ca_file.or(defaults.ca_file),
+        }
+    }
+}
+
+fn show_key<S: Serializer>(key: &Option<Secret>, serializer: S) -> Result<S::Ok, S::Error> {
+    key.as_ref().map(Secret::to_string).serialize(serializer)
+}
+
+fn key_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Secret>, D::Error> {
+    super::auth_params::parse_key(&String::deserialize(deserializer)?).map(Some).map_err(serde::de::Error::custom)
+}
