@@ -1,7 +1,7 @@
 //! Expire: the broker moves a subscription over messages that are older than a number of seconds, as they are at the moment of the call.
 //!
-//! `targets/src/pulsar/act.rs` (`PulsarAct::expire`), `pulsar/admin.rs` (`POST …/expireMessages/{seconds}`). The owner checks the age of
-//! each message. It does not check the number: that is the time to live that was read a moment ago.
+//! The broker uses the caller's number and checks no policy. The model's read is therefore the confirmation with the
+//! broker (`targets/src/pulsar/confirm.rs`), not the metadata, which can have another TTL.
 
 use crate::protocol::{Effect, Kind, Next};
 
@@ -13,6 +13,8 @@ const MESSAGES: u8 = 2;
 pub(crate) enum By {
     /// Expire what is older than this: Pulsar.
     Age,
+    /// The same, with an outdated TTL that the broker did not confirm.
+    UnconfirmedAge,
     /// Skip everything, whatever that is by then.
     All,
 }
@@ -81,11 +83,20 @@ impl Kind for Expire {
     const ONE_EFFECT: bool = false;
 
     fn world(&self) -> Topic {
-        Topic { older: [1, 0], end: MESSAGES, cursor: 0, stored: 0, ttl: 0, raises: u8::from(self.raised), takes: 1 }
+        Topic {
+            older: [1, 0],
+            end: MESSAGES,
+            cursor: 0,
+            stored: 0,
+            ttl: u8::from(self.by == By::UnconfirmedAge),
+            raises: u8::from(self.raised),
+            takes: 1,
+        }
     }
 
     fn read(&self, topic: &Topic, _part: u8, look: &mut Look) {
-        *look = Look { stored: topic.stored, older: topic.older[usize::from(topic.ttl)], ttl: topic.ttl };
+        let ttl = if self.by == By::UnconfirmedAge { 0 } else { topic.ttl };
+        *look = Look { stored: topic.stored, older: topic.older[usize::from(ttl)], ttl };
     }
 
     fn decide(&self, look: &Look) -> Option<Decided> {
@@ -131,7 +142,7 @@ impl Kind for Expire {
 
     fn arrive(&self, topic: &mut Topic, ttl: u8) -> Effect {
         let to = match self.by {
-            By::Age => topic.older[usize::from(ttl)],
+            By::Age | By::UnconfirmedAge => topic.older[usize::from(ttl)],
             By::All => topic.end,
         };
         let changed = to > topic.cursor;
@@ -165,7 +176,8 @@ mod tests {
 
     #[test]
     fn each_guard_that_is_taken_away_breaks_a_promise() {
-        breaks("expire without the owner's check of ages", model(By::All, false), SAFE);
+        breaks("expire without the broker's confirmation", model(By::UnconfirmedAge, false), SAFE);
+        breaks("expire without an age", model(By::All, false), SAFE);
         let guarded = |guards| model(By::Age, false).guarded(guards);
         breaks("expire without a second look", guarded(Guards { look_again: false, ..Guards::CODE }), DUE);
         breaks("expire recorded afterwards", guarded(Guards { record: false, ..Guards::CODE }), RECORDED);

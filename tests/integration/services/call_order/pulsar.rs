@@ -11,7 +11,7 @@ use trimtab_targets::pulsar::{
     ActOptions, Admin, AdminOptions, Binary, BinaryOptions, PulsarAct, PulsarInventory, Settings,
 };
 use trimtab_targets::{Act, Inventory};
-use wiremock::matchers::any;
+use wiremock::matchers::{any, path_regex};
 use wiremock::{Mock, MockServer, Request, ResponseTemplate};
 
 use super::fixture::{decide, permit};
@@ -29,6 +29,14 @@ fn call_name(request: &Request) -> String {
     format!("{} {}", request.method, request.url.path().replace(&format!("/admin/v2/persistent/{TOPIC}/"), ""))
 }
 
+/// Answers the requests that prepare the namespace without recording them.
+async fn start_broker() -> MockServer {
+    let broker = MockServer::start().await;
+    let empty = ResponseTemplate::new(200).set_body_json(json!({}));
+    Mock::given(path_regex("/runtime$|/__change_events/")).respond_with(empty).mount(&broker).await;
+    broker
+}
+
 async fn mock_broker(calls: Recorder, producers: usize, consumers: usize) -> MockServer {
     let clients = |count| vec![json!({ "consumerName": "client" }); count];
     let stats =
@@ -37,7 +45,7 @@ async fn mock_broker(calls: Recorder, producers: usize, consumers: usize) -> Moc
         let status = if calls.log(&call_name(request)) { 200 } else { 500 };
         ResponseTemplate::new(status).set_body_json(&stats)
     };
-    let broker = MockServer::start().await;
+    let broker = start_broker().await;
     Mock::given(any()).respond_with(respond).mount(&broker).await;
     broker
 }
@@ -53,7 +61,7 @@ async fn broker_with_unstored_acknowledgement(calls: Recorder) -> MockServer {
         ResponseTemplate::new(200)
             .set_body_json(json!({ "msgOutCounter": 1, "cursors": { "other": { "state": state } } }))
     };
-    let broker = MockServer::start().await;
+    let broker = start_broker().await;
     Mock::given(any()).respond_with(respond).mount(&broker).await;
     broker
 }

@@ -71,7 +71,7 @@ fn done_is_what_the_metadata_shows() {
     let never = stage.broker(ResponseTemplate::new(204));
     let acted = act_on(&ground, 8, &config, &[never.url()], &[]);
     assert_eq!((acted.ended.code, acted.outcome["status"].as_str()), (4, Some("pending")), "{acted:#?}");
-    assert!(acted.says().contains("does not show it after 2 s"), "{}", acted.says());
+    assert!(acted.says().contains("0 of 3 ledgers within 2 s"), "{}", acted.says());
     nothing_freed(&ground, 8, &acted);
 
     // Half of it: what is gone counts, the act does not count as done.

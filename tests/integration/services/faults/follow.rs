@@ -197,7 +197,7 @@ async fn what_changes_or_falls_due_is_looked_at_and_little_else() {
     let (follower, _) = crew.follow("first");
     eventually!(async "the first full scan ends", crew.full_scans(), |scans| *scans == 1);
     let whole = proxy.record().operations();
-    assert_eq!(proxy.record().counts()[&Op::AddWatch], 3, "{:?}", proxy.record().counts());
+    assert_eq!(proxy.record().counts()[&Op::AddWatch], 5, "{:?}", proxy.record().counts());
     eventually!(
         async "the candidate queue is empty",
         crew.bus.depth(Role::Decider).await.unwrap(),

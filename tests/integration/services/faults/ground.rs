@@ -130,10 +130,24 @@ impl Stage {
         broker
     }
 
-    /// One that answers 404 to everything.
+    /// A broker with default settings that answers 404 to everything else.
     pub(crate) fn bare(&self) -> Broker<'_> {
-        Broker { server: self.runtime.block_on(MockServer::start()), stage: self }
+        let server = self.runtime.block_on(MockServer::start());
+        let answer = |request: &Request| match request.url.path().ends_with("/runtime") {
+            true => ResponseTemplate::new(200).set_body_string("{}"),
+            false => ResponseTemplate::new(404),
+        };
+        self.runtime.block_on(Mock::given(is_confirmation).respond_with(answer).mount(&server));
+        Broker { server, stage: self }
     }
+}
+
+/// The requests that precede an action. `pulsar_confirm` tests them.
+fn is_confirmation(request: &Request) -> bool {
+    let path = request.url.path();
+    ["/configuration/runtime", "/internal-info", "/__change_events/", "/v2/namespaces/"]
+        .iter()
+        .any(|part| path.contains(part))
 }
 
 pub(crate) struct Broker<'a> {
@@ -161,8 +175,10 @@ impl Broker<'_> {
         self.stage.runtime.block_on(mock.mount(&self.server));
     }
 
+    /// All requests except confirmations.
     pub(crate) fn requests(&self) -> Vec<Request> {
-        self.stage.runtime.block_on(self.server.received_requests()).unwrap()
+        let all = self.stage.runtime.block_on(self.server.received_requests()).unwrap();
+        all.into_iter().filter(|request| !is_confirmation(request)).collect()
     }
 
     /// What was asked for: the last part of each path, in order.

@@ -3,7 +3,7 @@
 
 mod apply;
 mod cases;
-mod cli;
+pub(crate) mod cli;
 mod clusters;
 mod compatibility;
 mod console;
@@ -11,7 +11,7 @@ mod entry_points;
 mod matrix;
 mod names;
 mod nats;
-mod pulsar;
+pub(crate) mod pulsar;
 mod shares;
 mod stores;
 mod subscribers;

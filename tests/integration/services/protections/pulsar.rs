@@ -84,6 +84,17 @@ fn requested_topic(request: &Request) -> Option<String> {
 
 /// Accepts every call. A trim removes all ledgers but the last without checking cursors or retention.
 fn answer_admin_call(tree: &Tree, request: &Request) -> ResponseTemplate {
+    if request.url.path().ends_with("/runtime") {
+        return ResponseTemplate::new(200).set_body_json(json!({}));
+    }
+    if let Some(namespace) = request.url.path().strip_prefix("/admin/v2/namespaces/") {
+        return ResponseTemplate::new(200).set_body_bytes(tree.get(&format!("/admin/policies/{namespace}")));
+    }
+    if request.url.path().ends_with("/internal-info") {
+        let list = managed_ledger_info(&tree.get(&topic_node(&requested_topic(request).unwrap()))).unwrap();
+        let ledgers: Vec<_> = list.ledgers.iter().map(|info| json!({ "ledgerId": info.id })).collect();
+        return ResponseTemplate::new(200).set_body_json(json!({ "ledgers": ledgers }));
+    }
     if request.url.path().ends_with("/stats") {
         return ResponseTemplate::new(200).set_body_json(json!({ "publishers": [], "subscriptions": {} }));
     }
@@ -171,6 +182,29 @@ impl Cluster {
     /// Writes a recent node. The age of an orphan counts from the newest time in ZooKeeper.
     pub(crate) fn register_broker(&self) {
         self.tree.put("/loadbalance/brokers/mock", json!({ "webServiceUrl": self.admin_url() }).to_string().as_bytes());
+    }
+
+    pub(crate) fn put(&self, node: &str, value: &[u8]) {
+        self.tree.put(node, value);
+    }
+
+    pub(crate) fn get(&self, node: &str) -> Vec<u8> {
+        self.tree.get(node)
+    }
+
+    /// Overrides the answer to the requests whose URL ends with `suffix`.
+    pub(crate) fn answer(&self, suffix: &str, status: u16, body: Value) {
+        let suffix = suffix.to_owned();
+        let mock = Mock::given(move |request: &Request| request.url.as_str().ends_with(&suffix));
+        RUNTIME.block_on(
+            mock.respond_with(ResponseTemplate::new(status).set_body_json(body)).with_priority(1).mount(&self.broker),
+        );
+    }
+
+    /// The requested paths that contain `part`, in order.
+    pub(crate) fn requests(&self, part: &str) -> Vec<String> {
+        let requests = RUNTIME.block_on(self.broker.received_requests()).unwrap();
+        requests.iter().map(|request| request.url.path().to_owned()).filter(|path| path.contains(part)).collect()
     }
 
     pub(crate) fn reject_next_trim(&self, topic: &str) {

@@ -109,6 +109,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn current_names_and_explicit_keys_take_precedence() {
+        let folder = tempfile::tempdir().unwrap();
+        let (broker, own) = (folder.path().join("broker.conf"), folder.path().join("trimtab.toml"));
+        let text = "metadataStoreUrl=a:1\nzookeeperServers=old:1\nconfigurationMetadataStoreUrl=zk:a:1\n\
+            bookkeeperMetadataServiceUri=zk+null://a:1/books\nttlDurationDefaultInSeconds=7\n";
+        std::fs::write(&broker, text).unwrap();
+        std::fs::write(&own, "[pulsar]\ndefault_ttl_s = 0\n").unwrap();
+        let mut config = FullConfig::load(Some(&own)).unwrap();
+        apply(&mut config, &broker).unwrap();
+        assert_eq!((config.pulsar.metadata.as_deref(), config.pulsar.default_ttl_s), (Some("zk://a:1"), 0));
+        assert_eq!(config.pulsar.ledgers_root, "/books");
+        assert_eq!((config.configuration_metadata, config.bookkeeper_metadata), (None, None));
+    }
+
+    #[test]
     fn pip_219_names_and_defaults_are_understood() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("broker.conf");

@@ -1,0 +1,59 @@
+//! A namespace with two unowned bundles, each of which holds a partition of `__change_events`.
+
+use serde_json::json;
+use trimtab_targets::pulsar::TopicName;
+
+use crate::protections::cli::{Cli, Store, outcome};
+use crate::protections::pulsar::{Cluster, ZooKeeper};
+
+fn bundle(topic: &str) -> u32 {
+    TopicName::of_subject(topic).unwrap().bundle_hash() >> 31
+}
+
+fn topic_in(wanted: u32, prefix: &str) -> String {
+    (0..100).map(|number| format!("shop/orders/{prefix}{number}")).find(|topic| bundle(topic) == wanted).unwrap()
+}
+
+fn seed(zookeeper: &ZooKeeper, chroot: &str, topics: &[&String]) -> (Cluster, Cli) {
+    let mut cluster = zookeeper.create_cluster(chroot);
+    cluster.seed_namespace("shop/orders", json!({}));
+    let bundles = br#"{"bundles":{"boundaries":["0x00000000","0x80000000","0xffffffff"]}}"#;
+    cluster.put("/admin/local-policies/shop/orders", bundles);
+    cluster.put("/admin/partitioned-topics/shop/orders/persistent/__change_events", br#"{"partitions":4}"#);
+    for topic in topics {
+        cluster.seed_topic(topic, 4);
+    }
+    let cli = Cli::new(Store::Sqlite, &cluster.config());
+    (cluster, cli)
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn protected_bundle_is_assigned_first_or_the_action_is_refused() {
+    let zookeeper = ZooKeeper::start();
+    for side in 0..2 {
+        let (due, held, other) = (topic_in(side, "due"), topic_in(side, "held"), topic_in(1 - side, "other"));
+        let subject = format!("persistent://{due}");
+
+        let (cluster, cli) = seed(&zookeeper, &format!("one-{side}"), &[&due, &held]);
+        cli.protect(&held);
+        cli.plan(&[]);
+        assert_eq!(outcome(&cli.apply(&[]), &subject), "done");
+        let first = cluster.requests("/stats").remove(0).replace("/admin/v2/persistent/", "").replace("/stats", "");
+        assert!(first.contains("__change_events") && bundle(&first) == side, "{first}");
+        assert_eq!(cluster.broker_calls(&held), 0);
+
+        let (mut cluster, cli) = seed(&zookeeper, &format!("both-{side}"), &[&due, &held, &other]);
+        cli.protect(&held);
+        cli.plan(&["--exclude", &other]);
+        assert_eq!(outcome(&cli.apply(&[]), &subject), "skipped/preload");
+        cluster.seed_topic("shop/orders/__change_events-partition-0", 1);
+        cli.expect_exit(4, &["plan", "--ask-brokers"]);
+        assert_eq!(cluster.requests("/persistent/"), cluster.requests("/internal-info"));
+
+        // Bundles that have an owner are not preloaded.
+        cluster.put("/namespace/shop/orders/0x00000000_0x80000000", b"{}");
+        assert_eq!(outcome(&cli.apply(&[]), &subject), "done");
+        assert_eq!(cluster.broker_calls(&held) + cluster.broker_calls(&other), 0);
+    }
+}
