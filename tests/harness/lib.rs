@@ -28,6 +28,7 @@ pub mod prometheus;
 pub mod proxy;
 pub mod pulsar;
 pub mod roles;
+pub mod stock;
 pub mod together;
 pub mod trimtab;
 pub mod typist;

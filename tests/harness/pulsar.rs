@@ -17,6 +17,8 @@
 
 mod config;
 mod install;
+pub(crate) mod stock;
+mod version;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,6 +32,8 @@ use anyhow::{Context, Result, bail, ensure};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
+use self::version::Runtime;
+pub use self::version::Version;
 use crate::cache;
 use crate::http::{self, Reply};
 use crate::java::{CLOCK, JavaClient, Shift, clock_agent};
@@ -91,9 +95,16 @@ pub struct Builder {
     tls: bool,
     heaps: BTreeMap<Part, u32>,
     state: Option<PathBuf>,
+    stock: Option<Version>,
 }
 
 impl Builder {
+    /// Runs this release with Pulsar's default broker settings, except for addresses, ledger size and replica count.
+    pub(crate) fn stock(mut self, version: Version) -> Self {
+        self.stock = Some(version);
+        self
+    }
+
     /// Starts a second broker as well.
     pub fn two_brokers(mut self) -> Self {
         self.parts = Part::ALL.to_vec();
@@ -180,7 +191,9 @@ pub struct PulsarRig {
     secret: Option<String>,
     tls: bool,
     heaps: BTreeMap<Part, u32>,
-    classpath: String,
+    stock: bool,
+    servers: Runtime,
+    clients: Runtime,
     agent: PathBuf,
     ports: Ports,
     folder: TempDir,
@@ -198,12 +211,13 @@ impl PulsarRig {
             tls: false,
             heaps: BTreeMap::new(),
             state: None,
+            stock: None,
         }
     }
 
     fn boot(builder: Builder) -> Result<Self> {
-        let classpath = cache::maven_classpath("pulsar", POM)?;
-        let agent = clock_agent(&classpath)?;
+        let clients = Version::V4_2.runtime()?;
+        let agent = clock_agent(&clients.classpath)?;
         let folder =
             tempfile::Builder::new().prefix("trimtab-pulsar-").tempdir().context("creating the rig's folder")?;
         for name in ["zookeeper", "bookie/journal", "bookie/ledgers", "nar", "offload", "log", "tmp"] {
@@ -227,7 +241,9 @@ impl PulsarRig {
             secret,
             tls: builder.tls,
             heaps: builder.heaps,
-            classpath,
+            stock: builder.stock.is_some(),
+            servers: builder.stock.unwrap_or(Version::V4_2).runtime()?,
+            clients,
             agent,
             ports: Ports {
                 zookeeper: Port::take()?,
@@ -325,13 +341,14 @@ impl PulsarRig {
             }
             Part::Broker | Part::Broker2 => {
                 let file = format!("{}.conf", part.name());
-                self.write(&file, &self.broker_config(part)?)?;
+                let config = if self.stock { self.stock_broker_config(part) } else { self.broker_config(part) };
+                self.write(&file, &config?)?;
                 let main = "org.apache.pulsar.PulsarBrokerStarter";
                 (512, main, vec!["-c".into(), file], 180)
             }
         };
         let heap_mb = self.heaps.get(&part).copied().unwrap_or(heap_mb);
-        let mut process = Process::start(&self.java(part.name(), heap_mb, main, &args)?)?;
+        let mut process = Process::start(&self.java(&self.servers, part.name(), heap_mb, main, &args)?)?;
         let ready: Box<dyn Fn() -> bool> = match part {
             Part::ZooKeeper => {
                 let address = self.zk();
@@ -417,12 +434,12 @@ impl PulsarRig {
 
     /// The same, with its ZooKeeper connection going to another address, a proxy's say.
     pub fn client_through(&self, zk: &str) -> Result<JavaClient> {
-        self.java_client("RigClient", client_jar(&self.classpath)?, zk)
+        self.java_client("RigClient", client_jar(&self.clients.classpath)?, zk)
     }
 
     /// A client process that does what owners of ledgers do, described in `java/pulsar/Owners.java`. Without tokens.
     pub fn owners(&self) -> Result<JavaClient> {
-        let jar = cache::java_jar("rig-owners", &[OWNERS], &self.classpath, "")?;
+        let jar = cache::java_jar("rig-owners", &[OWNERS], &self.clients.classpath, "")?;
         self.java_client("Owners", jar, &self.zk())
     }
 
@@ -431,10 +448,13 @@ impl PulsarRig {
         if self.secret.is_some() {
             args.push(self.token(SUPERUSER)?);
         }
-        let mut spec = self.java("client", 256, main, &args)?;
-        let cp =
-            spec.args.iter_mut().find(|arg| **arg == self.classpath).context("no class path among the arguments")?;
-        *cp = format!("{}:{}", self.classpath, jar.display());
+        let mut spec = self.java(&self.clients, "client", 256, main, &args)?;
+        let cp = spec
+            .args
+            .iter_mut()
+            .find(|arg| **arg == self.clients.classpath)
+            .context("no class path among the arguments")?;
+        *cp = format!("{}:{}", self.clients.classpath, jar.display());
         JavaClient::start(&spec)
     }
 

@@ -1,6 +1,6 @@
 //! Boots a rig for a person to look at, and stops it at the end of standard input; or installs what the rigs need.
 //!
-//! `cargo run -p trimtab-tests --bin rig -- pulsar|mess|hedwig|nats|install`
+//! `cargo run -p trimtab-tests --bin rig -- pulsar|mess|stock|hedwig|nats|install`
 
 use anyhow::{Result, bail};
 use trimtab_tests::cache;
@@ -8,6 +8,7 @@ use trimtab_tests::hedwig::{HedwigRig, Part};
 use trimtab_tests::mess::Mess;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::PulsarRig;
+use trimtab_tests::stock::StockCluster;
 
 fn main() -> Result<()> {
     let what = std::env::args().nth(1).unwrap_or_default();
@@ -18,6 +19,7 @@ fn main() -> Result<()> {
             println!("MADE_MS={}", mess.made_ms);
             show_pulsar(&mess.rig)
         }
+        "stock" => show_pulsar(&StockCluster::start(PulsarRig::builder().two_brokers())?.rig),
         "hedwig" => {
             let rig = HedwigRig::builder().start()?;
             println!("ZK={}\nHUB1={}\nHUB2={}", rig.zk(), rig.hub(Part::Hub1), rig.hub(Part::Hub2));
@@ -30,7 +32,7 @@ fn main() -> Result<()> {
             wait()
         }
         "install" => install(),
-        _ => bail!("say which rig, pulsar, mess, hedwig or nats, or install"),
+        _ => bail!("say which rig, pulsar, mess, stock, hedwig or nats, or install"),
     }
 }
 
@@ -62,6 +64,7 @@ fn install_java_systems() -> Result<()> {
     trimtab_tests::pulsar::install()?;
     trimtab_tests::hedwig::install()?;
     trimtab_tests::kafka::classpath()?;
+    StockCluster::seeded()?;
     Mess::grown().map(drop)
 }
 

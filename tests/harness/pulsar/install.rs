@@ -6,14 +6,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{CLUSTER, OFFLOADER, PulsarRig};
+use super::{CLUSTER, OFFLOADER, PulsarRig, Runtime};
 use crate::cache;
 use crate::java::{flags, self_signed};
 use crate::process::Spec;
 
 impl PulsarRig {
     /// The cluster's own record names ports; after a restore they are others.
-    pub(super) fn announce_cluster(&self) -> Result<()> {
+    pub(crate) fn announce_cluster(&self) -> Result<()> {
         let json = serde_json::json!({ "serviceUrl": self.web(), "brokerServiceUrl": self.service() });
         self.rest("POST", &format!("clusters/{CLUSTER}"), Some(&json.to_string()))?
             .ok()
@@ -33,7 +33,7 @@ impl PulsarRig {
         if let Some(secret) = &self.secret {
             self.write("token.secret", secret)?;
         }
-        let nar = offloader(&self.classpath)?;
+        let nar = offloader(&self.clients.classpath)?;
         fs::create_dir_all(self.folder.path().join("offloaders"))?;
         fs::copy(nar, self.folder.path().join("offloaders/disk.nar")).context("copying the offloader")?;
         if self.tls {
@@ -47,7 +47,14 @@ impl PulsarRig {
         fs::write(&path, text).with_context(|| format!("writing {}", path.display()))
     }
 
-    pub(super) fn java(&self, name: &str, heap_mb: u32, main: &str, args: &[String]) -> Result<Spec> {
+    pub(super) fn java(
+        &self,
+        runtime: &Runtime,
+        name: &str,
+        heap_mb: u32,
+        main: &str,
+        args: &[String],
+    ) -> Result<Spec> {
         let folder = self.folder.path();
         let mut all = flags(heap_mb, self.clock, &self.agent);
         for side in ["bookie", "client"] {
@@ -67,11 +74,11 @@ impl PulsarRig {
         if name == "client" || name == "set-up" {
             all.push("-Drig.level=warn".into());
         }
-        all.extend(["-cp".into(), self.classpath.clone(), main.into()]);
+        all.extend(["-cp".into(), runtime.classpath.clone(), main.into()]);
         all.extend(args.iter().cloned());
         Ok(Spec {
             name: name.into(),
-            program: "java".into(),
+            program: runtime.java.clone(),
             args: all,
             env: vec![],
             folder: folder.into(),
@@ -100,7 +107,7 @@ impl PulsarRig {
             "2",
         ];
         let args: Vec<String> = args.iter().map(|&a| a.to_owned()).collect();
-        let spec = self.java("set-up", 128, "org.apache.pulsar.PulsarClusterMetadataSetup", &args)?;
+        let spec = self.java(&self.servers, "set-up", 128, "org.apache.pulsar.PulsarClusterMetadataSetup", &args)?;
         let mut command = Command::new(&spec.program);
         command.args(&spec.args).current_dir(&spec.folder);
         cache::run(&mut command, "install a JDK, 17 or newer").context("setting the cluster up")?;
