@@ -1,1 +1,6 @@
-//! Pulsar with stock broker settings.
+//! Pulsar with stock broker settings, tested through the binary. `harness/stock/seed.rs` describes the topics.
+
+mod comparison;
+mod extended;
+mod fixture;
+mod scenario;
