@@ -42,6 +42,15 @@ impl Candidate {
         }
     }
 
+    /// The approximate size of its JSON.
+    pub fn about_bytes(&self) -> usize {
+        match self {
+            Candidate::Ledger(topic) => topic.about_bytes(),
+            Candidate::Subscriber(log) => log.about_bytes(),
+            Candidate::Orphan(ledger) => ledger.about_bytes(),
+        }
+    }
+
     /// What kind it is, as in the type of its event.
     pub fn kind(&self) -> &'static str {
         match self {

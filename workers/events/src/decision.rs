@@ -119,7 +119,7 @@ pub struct Holder {
     pub position: Position,
     /// Bytes of the ledgers that would go if it did not stand there.
     pub bytes: i64,
-    /// When its node was last written, milliseconds since 1970.
+    /// Since when it holds them, milliseconds since 1970. For Pulsar, no later than the oldest of them was closed.
     pub since_ms: i64,
 }
 
@@ -184,7 +184,8 @@ pub struct Decision {
     pub seen: Seen,
     /// Hash of the policy it was decided by.
     pub policy: String,
-    /// Ledgers that the act will free, in order: always a prefix of the topic's list.
+    /// Ledgers that the act will free, in order: always a prefix of the topic's list. An event about a topic with
+    /// thousands of ledgers may omit the middle of the prefix.
     pub ledgers: Vec<i64>,
     /// Bytes of those ledgers, one replica.
     pub bytes: i64,

@@ -210,6 +210,7 @@ impl Body {
 
 impl Event {
     /// Wraps `body`. `target` is needed for pages only, which do not name one; the others must agree with it.
+    /// The ledger lists of a decision or outcome are abridged if the event would otherwise be too large.
     ///
     /// # Errors
     /// When the event would be larger than [`MAX_EVENT_BYTES`].
@@ -221,11 +222,17 @@ impl Event {
         trace: Trace,
         body: impl Into<Body>,
     ) -> Result<Event, Invalid> {
-        let body = body.into();
+        let mut body = body.into();
         let [kind, schema] = body.names();
+        let json = |body: &Body| body.json().map_err(|e| Invalid(format!("cannot write {kind}: {e}")));
+        let too_large = |data: &Data| data.get().len() > MAX_EVENT_BYTES - 4096;
+        let mut data = json(&body)?;
+        if too_large(&data) {
+            body.abridge();
+            data = json(&body)?;
+        }
         let (_, subject, action) = body.address();
-        let data = body.json().map_err(|e| Invalid(format!("cannot write {kind}: {e}")))?;
-        if data.get().len() > MAX_EVENT_BYTES - 4096 {
+        if too_large(&data) {
             let length = data.get().len();
             return Err(Invalid(format!(
                 "{kind} for {subject} has {length} bytes, more than an event may have ({MAX_EVENT_BYTES})"

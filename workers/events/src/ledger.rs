@@ -101,8 +101,10 @@ impl LedgerCandidate {
     /// About how many bytes its JSON takes: a hundred a ledger, two hundred a cursor.
     pub fn about_bytes(&self) -> usize {
         let ledgers = self.ledgers.present().map_or(0, Vec::len);
-        let cursors = self.cursors.present().map_or(0, Vec::len);
-        1024 + ledgers * 120 + cursors * 220
+        let cursor = |cursor: &Cursor| 220 + cursor.name.len() + cursor.detail.as_ref().map_or(0, |_| 260);
+        1024 + self.subject.len()
+            + ledgers * 120
+            + self.cursors.present().into_iter().flatten().map(cursor).sum::<usize>()
     }
 }
 
@@ -240,6 +242,13 @@ pub struct Cursor {
     /// What only judging its subscriber needs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<CursorDetail>,
+}
+
+impl Cursor {
+    /// Whether its node lists buckets of delayed messages. The in-memory tracker leaves no such trace.
+    pub fn has_delayed_messages(&self) -> bool {
+        self.detail.as_ref().is_some_and(|detail| detail.progress.ends_with(crate::DELAYED_SUFFIX))
+    }
 }
 
 /// What of a cursor's node only matters to whoever judges its subscriber.

@@ -3,6 +3,7 @@
 //! One file per event family. [`Event`] is the envelope (CloudEvents 1.0, structured JSON mode) that carries them;
 //! [`Body`] is what its data may be. `schemas/` is generated from these types by [`schema::all`].
 
+mod accounting;
 mod candidate;
 mod data;
 mod decision;
@@ -11,6 +12,7 @@ mod evidence;
 mod ids;
 mod jetstream;
 mod ledger;
+mod ledger_ids;
 pub mod names;
 mod notice;
 mod orphan;
@@ -22,6 +24,7 @@ pub mod schema;
 mod subscriber;
 mod survey;
 
+pub use accounting::{Accounting, NotEvaluated};
 pub use candidate::{Candidate, LedgerPage, MAX_PAGE, OrphanPage, Page, SubscriberPage};
 pub use data::Data;
 pub use decision::{Consume, Decision, Expire, Holder, Reason, Stale, Verdict};
@@ -35,6 +38,7 @@ pub use ledger::{
     Cursor, CursorDetail, CursorKind, LastLedger, LedgerCandidate, LedgerInfo, Level, Loaded, Offload, Partition,
     Policies, Position, Retention, Seen, Setting, Told, TopicClass,
 };
+pub use ledger_ids::{LedgerSet, abridge_ledgers, is_abridgement, show_ledgers};
 pub use notice::{Announced, Notice};
 pub use orphan::{
     Ceiling, DeleteOrphan, Guard, GuardKind, LedgerContent, LedgerOwner, LedgerReference, LedgerStage, Marks,
@@ -49,7 +53,7 @@ pub use recovery::{
 };
 pub use scan::{Proposed, ScanRef, ScanReport, ScanRequest, ScanShard, Scope, Trigger};
 pub use subscriber::{
-    HedwigHub, HedwigPointer, HedwigRange, HedwigTopic, History, Log, Mark, Protection, Stood, Subscriber,
-    SubscriberCandidate, SubscriberClass, split_subscriber, subscriber_subject,
+    BROKER_NOT_ASKED, HedwigHub, HedwigPointer, HedwigRange, HedwigTopic, History, Log, Mark, Protection, Stood,
+    Subscriber, SubscriberCandidate, SubscriberClass, split_subscriber, subscriber_subject,
 };
 pub use survey::{Comparison, Kept, Missing, SurveyReport, Unread};

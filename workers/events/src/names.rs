@@ -76,7 +76,7 @@ pub struct Alias {
 
 /// The group of a canonical name: its namespace, region or stream.
 pub fn group_of(subject: &str) -> &str {
-    let (naming, path) = Naming::split(subject);
+    let (naming, path) = Naming::split(subject.strip_prefix("segment://").unwrap_or(subject));
     if naming == Some(Naming::JetStream) {
         return split_subscriber(path).map_or(path, |(stream, _)| stream);
     }

@@ -128,7 +128,7 @@ pub struct Outcome {
     pub after: Option<TopicState>,
     /// Ledgers that were to go.
     pub predicted: Vec<i64>,
-    /// Ledgers that are gone from the list.
+    /// Ledgers that are gone from the list. With the reason `abridged`, only the first and last of them.
     pub freed: Vec<i64>,
     /// Bytes that were to go.
     pub predicted_bytes: i64,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Decision, Holder, Proposed, Reason, Scope, SurveyReport, Verdict};
+use crate::{Accounting, Decision, Holder, Proposed, Reason, Scope, SurveyReport, Verdict};
 
 /// Version of the format. The minor number grows compatibly; readers refuse an unknown major one.
 pub const PLAN_FORMAT: &str = "1.0";
@@ -73,6 +73,9 @@ pub struct PlanNotes {
     /// The state directory that a saved plan read its protections from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state_dir: Option<String>,
+    /// Where the scanned bytes are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accounting: Option<Accounting>,
 }
 
 /// Totals of a plan.
@@ -88,7 +91,7 @@ pub struct PlanTotals {
     /// Subscribers that were judged, by verdict.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub subscribers: std::collections::BTreeMap<String, u64>,
-    /// Topics and subscribers about which something needed could not be learned.
+    /// Topics and subscribers that were not evaluated.
     pub unknown: u64,
     /// What applying the plan would do.
     pub proposed: Proposed,

@@ -186,7 +186,7 @@ pub struct ScanReport {
     pub topics: u64,
     /// Bytes of all closed ledgers seen, one replica.
     pub bytes: u64,
-    /// Topics about which something needed could not be learned: kept.
+    /// Topics and subscribers that were not evaluated, and are kept.
     pub unknown: u64,
     /// Topics by verdict.
     pub verdicts: BTreeMap<String, u64>,

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Evidence, JetStreamStream, LedgerCandidate, Partition, Position, Seen};
 
+/// Why a scan does not know the consumers of a subscriber. Revalidation never reports this: another action may have
+/// loaded the topic, and the action itself checks for consumers.
+pub const BROKER_NOT_ASKED: &str = "the topic may be loaded, and no broker reported whether a consumer is connected";
+
 /// The subscribers of one log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -67,6 +71,14 @@ impl SubscriberCandidate {
         }
     }
 
+    /// Whether a Pulsar subscription has pending delayed messages, in this partition or another.
+    pub fn has_delayed_messages(&self, subscriber: &Subscriber) -> bool {
+        let Log::Pulsar(topic) = &self.log else { return false };
+        let mut cursors = topic.cursors.present().into_iter().flatten();
+        subscriber.progress.present().is_some_and(|progress| progress.ends_with(crate::DELAYED_SUFFIX))
+            || cursors.any(|cursor| cursor.name == subscriber.name && cursor.has_delayed_messages())
+    }
+
     /// About how many bytes its JSON takes.
     pub fn about_bytes(&self) -> usize {
         let log = match &self.log {
@@ -74,7 +86,7 @@ impl SubscriberCandidate {
             Log::Hedwig(topic) => 512 + topic.ranges.present().map_or(0, Vec::len) * 40,
             Log::JetStream(stream) => 512 + (stream.consumers.len() + stream.rest.len()) * 300,
         };
-        log + self.subscribers.len() * 600
+        log + self.subscribers.iter().map(|one| 600 + 2 * (one.name.len() + self.subject.len())).sum::<usize>()
     }
 }
 

@@ -4,8 +4,8 @@
 //! not carried out.
 
 use trimtab_events::{
-    CHANGE_EVENTS_OPEN, Decision, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, TopicClass,
-    Verdict,
+    CHANGE_EVENTS_OPEN, Decision, Evidence, Expire, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition,
+    TopicClass, Verdict, show_ledgers,
 };
 
 /// A promise that a decision would break.
@@ -28,7 +28,7 @@ pub fn check(decision: &Decision, topic: &LedgerCandidate, now_ms: i64) -> Resul
     if !decision.verdict.acts() {
         return match decision.ledgers.as_slice() {
             [] => Ok(()),
-            ids => broken(format!("{} frees nothing, but names ledgers {ids:?}", decision.verdict)),
+            ids => broken(format!("{} frees nothing, but names ledgers {}", decision.verdict, show_ledgers(ids))),
         };
     }
     if decision.subject != topic.subject {
@@ -88,7 +88,11 @@ fn prefix(decision: &Decision, topic: &LedgerCandidate) -> Result<(), Violation>
     let last_id = list.last().map(|info| info.id);
     let filled: Vec<i64> = list.iter().filter(|info| holds_something(topic, info)).map(|info| info.id).collect();
     if !filled.starts_with(&decision.ledgers) {
-        return broken(format!("{:?} is not a prefix of its ledgers {filled:?}", decision.ledgers));
+        return broken(format!(
+            "{} is not a prefix of its ledgers {}",
+            show_ledgers(&decision.ledgers),
+            show_ledgers(&filled)
+        ));
     }
     let takes_last = decision.ledgers.last().is_some_and(|id| Some(*id) == last_id);
     if takes_last && !matches!(topic.last, LastLedger::Closed { .. }) {
@@ -124,7 +128,16 @@ fn only_subscriptions_expire(decision: &Decision, topic: &LedgerCandidate) -> Re
     let may = |name: &str| {
         cursors.iter().any(|c| c.name == name) && cursors.iter().all(|c| c.name != name || c.kind.expires())
     };
-    match decision.expire.iter().find(|expire| expire.ttl_s < 1 || !may(&expire.subscription)) {
+    let own_ttl_s = topic.policies.present().map_or(0, |policies| policies.ttl_s.value);
+    let overrides_delay = |expire: &Expire| {
+        !(1..=expire.ttl_s).contains(&own_ttl_s)
+            && cursors.iter().any(|c| c.name == expire.subscription && c.has_delayed_messages())
+    };
+    match decision
+        .expire
+        .iter()
+        .find(|expire| expire.ttl_s < 1 || !may(&expire.subscription) || overrides_delay(expire))
+    {
         Some(expire) => broken(format!("messages of {:?} are not to be expired", expire.subscription)),
         None => Ok(()),
     }
@@ -142,7 +155,9 @@ fn only_tiered_copies(decision: &Decision, topic: &LedgerCandidate, now_ms: i64)
             copy.complete && !copy.bookkeeper_deleted && lag_ms >= 0 && age_ms > lag_ms
         })
     };
-    match decision.offloaded_copies.iter().find(|id| !list.iter().any(|info| info.id == **id && safe(info))) {
+    // `prefix` has checked the order.
+    let is_safe = |id: &i64| list.binary_search_by_key(id, |info| info.id).is_ok_and(|index| safe(&list[index]));
+    match decision.offloaded_copies.iter().find(|id| !is_safe(id)) {
         Some(id) => broken(format!("the copy of ledger {id} in BookKeeper may be the only one")),
         None => Ok(()),
     }
@@ -156,19 +171,21 @@ fn not_past_cursors(decision: &Decision, topic: &LedgerCandidate, now_ms: i64) -
         Evidence::Absent => &[],
         Evidence::Unknown(_) => return broken("its cursors are not known".into()),
     };
+    let newest = topic.ledgers.present().and_then(|list| list.iter().find(|info| info.id == highest));
+    let (entries, closed_ms) = (entries_of(topic, highest), newest.and_then(|info| closed_of(topic, info)));
     for cursor in cursors {
         let Some(position) = cursor.mark_delete.present() else {
             return broken(format!("the position of cursor {:?} is not known", cursor.name));
         };
         let passed = position.ledger > highest
-            || (position.ledger == highest && Some(position.entry.saturating_add(1)) == entries_of(topic, highest));
+            || (position.ledger == highest && Some(position.entry.saturating_add(1)) == entries);
         if passed {
             continue;
         }
         let may_expire = decision.verdict == Verdict::ExpireThenTrim && cursor.kind.expires();
         let asked = decision.expire.iter().filter(|expire| expire.subscription == cursor.name);
         let ttl_ms = asked.map(|expire| expire.ttl_s.saturating_mul(1000)).max();
-        let age_ms = closed_of(topic, highest).map(|closed| now_ms.saturating_sub(closed));
+        let age_ms = closed_ms.map(|closed| now_ms.saturating_sub(closed));
         let expired = ttl_ms.is_some_and(|ttl| age_ms.is_some_and(|age| age > ttl));
         if !(may_expire && expired) {
             return broken(format!(
@@ -190,8 +207,7 @@ fn entries_of(topic: &LedgerCandidate, id: i64) -> Option<i64> {
     }
 }
 
-pub(crate) fn closed_of(topic: &LedgerCandidate, id: i64) -> Option<i64> {
-    let info = topic.ledgers.present()?.iter().find(|info| info.id == id)?;
+pub(crate) fn closed_of(topic: &LedgerCandidate, info: &LedgerInfo) -> Option<i64> {
     let closed_ms = match &topic.last {
         LastLedger::Closed { closed_ms, .. } if is_last(topic, info) && info.closed_ms <= 0 => *closed_ms,
         _ => info.closed_ms,

@@ -32,7 +32,7 @@ impl Released {
         let ledgers = || topic.ledgers.present().into_iter().flatten().filter(|info| holds_something(topic, info));
         let ages = ledgers()
             .filter(|info| info.id <= highest)
-            .map(|info| Some(now_ms.saturating_sub(closed_of(topic, info.id)?)));
+            .map(|info| Some(now_ms.saturating_sub(closed_of(topic, info)?)));
         let sizes = ledgers().filter(|info| info.id > highest).map(|info| bytes_of(topic, info));
         Released { age_ms: ages.min().unwrap_or(Some(i64::MAX)), remaining: Some(sizes.fold(0, i64::saturating_add)) }
     }

@@ -3,16 +3,18 @@
 use std::borrow::Cow;
 
 use trimtab_events::{
-    Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, Level, Loaded, Policies,
-    Reason, Retention, ScanRef, Verdict, decision_id,
+    Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded,
+    Policies, Reason, Retention, ScanRef, Verdict, decision_id, show_ledgers,
 };
 
 use crate::config::{Action, AgeRule, Rule};
+use crate::diagnose::{describe_holder, explain_overdue, judge_segment};
 use crate::pinned::{broker_ttl, check_safe_to_load, expiry_ttl, pin_cursors};
 use crate::policy::Policy;
 use crate::rules::cursors::{self, Slowest};
 use crate::rules::exclude::{self, UNKNOWN, reason};
 use crate::rules::retention::{self, AfterLoad};
+use crate::unevaluated::SEGMENT;
 
 /// Where and when a decision is made.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +59,12 @@ pub fn decide(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -
     let verdict = match judge(topic, policy, context, &mut found) {
         Ok(verdict) => verdict,
         Err((verdict, reason)) => {
+            let left_to_broker = matches!(&*reason.rule, "loaded" | "system-topic" | SEGMENT);
             found = Found { reasons: vec![reason], holder: found.holder, ..Found::default() };
+            if left_to_broker {
+                let ttl = expiry_ttl(topic, policy.topic_rule(context.target, topic, None).as_deref());
+                found.holder = explain_overdue(topic, ttl.is_some(), context.now_ms, &mut found.reasons);
+            }
             verdict
         }
     };
@@ -135,19 +142,22 @@ fn judge(
     context: &Context<'_>,
     found: &mut Found,
 ) -> Result<Verdict, exclude::Ruled> {
+    if let Some(ruled) = judge_segment(topic, context.now_ms) {
+        return Err(ruled);
+    }
     let (policies, list) = exclude::readable(topic)?;
     if let Some(reason) = policy.protected(context.target, topic, context.now_ms) {
         return Err((Verdict::Keep, reason));
     }
     match &topic.loaded {
         Loaded::Yes => {
-            let says = "loaded: its last ledger is open and younger than its bundle's owner, so its broker trims it";
+            let says = "a broker has the topic open and applies retention itself";
             return Err((Verdict::Skip, reason("loaded", says)));
         }
         Loaded::Unknown { why } if matches!(topic.last, LastLedger::Open) => {
             return Err((
                 Verdict::Skip,
-                reason("loaded", format!("whether a broker has it loaded cannot be told: {why}")),
+                reason("loaded", format!("cannot tell whether a broker has the topic open: {why}")),
             ));
         }
         Loaded::No | Loaded::LeftOver | Loaded::Unknown { .. } => {}
@@ -344,23 +354,18 @@ fn blocked(
         found.because(policies, "retention", || "nothing is due".to_owned());
         return Ok(Verdict::Keep);
     };
-    found.holder = holder(case, Some(slow), due, &[]);
-    found.because(policies, "cursor", || {
-        format!("past retention, but cursor {} stands before them at {}: {due:?}", slow.cursor.name, slow.position)
-    });
+    let holder = cursors::holder(slow.cursor, slow.position, &case.after, due);
+    found.because(policies, "cursor", || describe_holder(case.topic, slow.cursor, &holder, due.len()));
+    found.holder = Some(holder);
     Ok(Verdict::Blocked)
 }
 
 /// The slowest cursor, if ledgers that are due would go without it.
 fn holder(case: &Case<'_>, slow: Option<Slowest<'_>>, due: &[i64], freed: &[i64]) -> Option<Holder> {
-    let held: Vec<i64> = due.iter().copied().filter(|id| !freed.contains(id)).collect();
+    let freed = LedgerSet::new(freed);
+    let held: Vec<i64> = due.iter().copied().filter(|id| !freed.contains(*id)).collect();
     let slow = slow.filter(|_| !held.is_empty())?;
-    Some(Holder {
-        cursor: slow.cursor.name.clone(),
-        position: slow.position,
-        bytes: case.after.bytes_of(&held),
-        since_ms: slow.cursor.modified_ms,
-    })
+    Some(cursors::holder(slow.cursor, slow.position, &case.after, &held))
 }
 
 fn with_limits(rule: &'static str, says: String, policies: &Policies) -> Reason {
@@ -398,13 +403,13 @@ fn pip219(case: &Case<'_>, policies: &Policies, found: &mut Found) -> Result<Ver
     if now.is_empty() {
         found.holder = holder(case, slow, &ids, &[]);
         found.because(policies, "pip-219", || {
-            format!("by age PIP-219 would visit it for {ids:?}; the broker would free nothing")
+            format!("by age PIP-219 would visit it for {}; the broker would free nothing", show_ledgers(&ids))
         });
         return Ok(Verdict::Blocked);
     }
     found.dropped = case.after.dropped.clone();
     take(case, found, now);
-    found.because(policies, "pip-219", || format!("older than retention and TTL together: {ids:?}"));
+    found.because(policies, "pip-219", || format!("older than retention and TTL together: {}", show_ledgers(&ids)));
     Ok(Verdict::Trim)
 }
 
@@ -414,7 +419,12 @@ fn guard(case: &Case<'_>, rule: Option<&Rule>, found: &mut Found) -> Result<(), 
     let Some(rule) = rule else { return Ok(()) };
     let keep = |says: String| Err((Verdict::Keep, reason("rule", says)));
     if rule.action == Action::Report {
-        let says = format!("rule {} only reports: {} bytes in {:?} could go", rule.name, found.bytes, found.ledgers);
+        let says = format!(
+            "rule {} only reports: {} bytes in {} could go",
+            rule.name,
+            found.bytes,
+            show_ledgers(&found.ledgers)
+        );
         return Err((Verdict::Report, reason("rule", says)));
     }
     if found.bytes < rule.min_reclaim_bytes {
@@ -432,15 +442,18 @@ fn guard(case: &Case<'_>, rule: Option<&Rule>, found: &mut Found) -> Result<(), 
     };
     if rule.ttl_s.is_some() && most.len() > found.ledgers.len() {
         return keep(format!(
-            "rule {}: the target's own TTL would free {most:?}, the rule only {:?}",
-            rule.name, found.ledgers
+            "rule {}: the target's own TTL would free {}, the rule only {}",
+            rule.name,
+            show_ledgers(&most),
+            show_ledgers(&found.ledgers)
         ));
     }
     let going =
         [&found.ledgers, &found.unpinned].into_iter().fold(&most, |a, b| std::cmp::max_by_key(a, b, |ids| ids.len()));
     if let Some(id) = rule.retention_s.and_then(|seconds| {
+        let going = LedgerSet::new(going);
         let young = |l: &&retention::Ledger| {
-            going.contains(&l.id) && !cursors::old_enough(l.really_closed_ms, seconds, case.now_ms)
+            going.contains(l.id) && !cursors::old_enough(l.really_closed_ms, seconds, case.now_ms)
         };
         case.after.ledgers.iter().find(young).map(|ledger| ledger.id)
     }) {

@@ -11,11 +11,14 @@
 #[macro_use]
 mod mutant;
 
+mod accounting;
 mod check;
 mod check_kept;
+mod condense;
 mod config;
 mod coverage;
 mod decide;
+mod diagnose;
 mod due;
 mod lint;
 #[cfg(feature = "mutants")]
@@ -28,19 +31,23 @@ mod policy;
 mod protections;
 pub mod rules;
 mod subscribers;
+mod unevaluated;
 
+pub use accounting::account;
 pub use check::{Violation, check};
+pub use condense::condense;
 pub use config::{Action, AgeRule, GRACE_S, OrphanRules, PolicyConfig, PolicyError, Protect, Rule, SIGHTINGS, Trust};
 pub use coverage::Coverage;
 pub use decide::{Context, decide};
 pub use due::due;
-pub use needs::{Needs, needs};
+pub use needs::{Needs, needs, report_needs};
 pub use orphan::{check_orphan, decide_orphan, reinstate_orphan};
 pub use pinned::annotate;
 pub use pinned::forbids_loading;
 pub use policy::Policy;
 pub use protections::{PROTECTED, StoredProtections, protection_of};
 pub use subscribers::{abridge, check_subscriber, decide_subscribers, holds, narrow, reinstate};
+pub use unevaluated::not_evaluated;
 
 use trimtab_events::{Candidate, Decision, Verdict};
 

@@ -2,10 +2,11 @@
 //! nothing is old enough to matter costs one read.
 
 use trimtab_events::{
-    CursorKind, LastLedger, LedgerCandidate, LedgerInfo, NOT_READ, Partition, Policies, Retention, TopicClass,
+    CursorKind, Evidence, LastLedger, LedgerCandidate, LedgerInfo, NOT_READ, Partition, Policies, Retention, TopicClass,
 };
 
 use crate::decide::Context;
+use crate::diagnose::{Overdue, is_segment};
 use crate::policy::Policy;
 use crate::rules::cursors::old_enough;
 use crate::rules::exclude;
@@ -30,12 +31,19 @@ pub fn needs(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) ->
     let in_group = topic.class == TopicClass::User
         && matches!(&topic.partition, Partition::Of { index, count } if count.present().is_none_or(|count| index < count))
         && topic.policies.present().is_some_and(|policies| judged(topic, policies, policy, context));
-    let nothing = Needs { cursors: in_group && topic.cursors.is_not_read(), subscribers: in_group, ..Needs::default() };
+    let last_unread = is_last_unread(topic);
+    // The last ledger shows whether the topic is loaded, and so whether a consumer can be connected.
+    let may_have_consumers = last_unread && topic.cursors != Evidence::Absent;
+    let nothing = Needs {
+        last: in_group && may_have_consumers,
+        cursors: in_group && topic.cursors.is_not_read(),
+        partition: false,
+        subscribers: in_group,
+    };
     let Ok((policies, list)) = exclude::readable(topic) else { return nothing };
     if policy.protected(context.target, topic, context.now_ms).is_some() {
         return nothing;
     }
-    let last_unread = matches!(&topic.last, LastLedger::Unknown { why } if why == NOT_READ);
     let partition_unread = matches!(&topic.partition, Partition::Of { count, .. } if count.is_not_read());
     let retention = policies.retention.value;
     let copies = retention::offloaded_copies(list, policies.offload_deletion_lag_ms, &[], context.now_ms);
@@ -53,11 +61,38 @@ pub fn needs(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) ->
     };
     let subscribers = in_group || (holds(list) && judged(topic, policies, policy, context));
     Needs {
-        last: possible && last_unread,
+        last: (possible && last_unread) || (subscribers && may_have_consumers),
         cursors: (possible || subscribers) && topic.cursors.is_not_read(),
         partition: (possible || (subscribers && anybody_behind(topic, list))) && partition_unread,
         subscribers,
     }
+}
+
+/// What a report needs in addition to [`needs`], about topics that get no action. Nothing unless data may be due.
+pub fn report_needs(topic: &LedgerCandidate, now_ms: i64) -> Needs {
+    Needs {
+        last: is_last_unread(topic) && reports_last_ledger(topic, now_ms),
+        cursors: topic.cursors.is_not_read() && reports_holder(topic, now_ms),
+        ..Needs::default()
+    }
+}
+
+fn is_last_unread(topic: &LedgerCandidate) -> bool {
+    matches!(&topic.last, LastLedger::Unknown { why } if why == NOT_READ)
+}
+
+/// Whether the size of the last ledger matters for the report on a topic that cannot be evaluated.
+fn reports_last_ledger(topic: &LedgerCandidate, now_ms: i64) -> bool {
+    let (Some(policies), Some(list)) = (topic.policies.present(), topic.ledgers.present()) else { return false };
+    (is_segment(topic) || (topic.class == TopicClass::User && policies.topic_level_unknown.is_some()))
+        && !list.is_empty()
+        && could_be_due(topic, list, policies.retention.value, now_ms)
+}
+
+/// Whether a cursor may hold overdue data of a system topic or segment.
+fn reports_holder(topic: &LedgerCandidate, now_ms: i64) -> bool {
+    (topic.class == TopicClass::System || is_segment(topic))
+        && Overdue::of(topic, now_ms).is_some_and(|overdue| !overdue.ids.is_empty())
 }
 
 /// Whether anything says when a subscriber of the topic is stale.

@@ -66,7 +66,7 @@ pub(crate) fn pin_cursors<'a>(topic: &'a LedgerCandidate, policy: &Policy, conte
             !reports(rule.as_deref())
                 && reports(policy.topic_rule(context.target, topic, Some(&cursor.name)).as_deref())
         };
-        if (overridden && (replicated || report_only()))
+        if (overridden && (replicated || cursor.has_delayed_messages() || report_only()))
             || keeps_backlog(topic, &cursor.name, ttl_s, policy, context).is_some()
         {
             cursors.to_mut()[index].kind = CursorKind::System;

@@ -5,8 +5,14 @@
 mod counts;
 mod history;
 
-use trimtab_events::{Candidate, Decision, LedgerCandidate, Reason, ScanRef, ScanReport, Scope, TopicClass, Verdict};
-use trimtab_policy::{Context, Coverage, Policy, StoredProtections, check_any, decide_any, decide_orphan, needs};
+use trimtab_events::{
+    Accounting, Candidate, Decision, LedgerCandidate, Reason, ScanRef, ScanReport, Scope, TopicClass, Verdict,
+};
+use trimtab_policy::rules::exclude::UNKNOWN;
+use trimtab_policy::{
+    Context, Coverage, Policy, StoredProtections, account, check_any, decide_any, decide_orphan, needs, not_evaluated,
+    report_needs,
+};
 use trimtab_targets::{Class, Inventory, Item, Reads};
 
 pub(crate) use history::History;
@@ -17,6 +23,13 @@ use crate::worker::Failure;
 
 /// Attempts to read a shard before it is reported as failed.
 pub(crate) const SHARD_TRIES: u64 = 3;
+
+/// Whether metadata could not be read or decoded. That always gives exit code 4; resources that were not evaluated for
+/// another reason give it only with `--detailed-exitcode`.
+pub(crate) fn has_read_errors(report: &ScanReport, accounting: &Accounting) -> bool {
+    let others = accounting.not_evaluated.iter().filter(|(code, _)| *code != UNKNOWN);
+    !report.complete || report.unknown > others.map(|(_, entry)| entry.resources).sum()
+}
 
 /// The policy of one scan.
 pub(crate) struct ScanPolicy {
@@ -44,10 +57,12 @@ impl ScanPolicy {
     /// The parts of a topic that the inventory must read.
     pub(crate) fn reads(&self, topic: &LedgerCandidate, scan: ScanRef, target: &str, now_ms: i64) -> Reads {
         let needs = needs(topic, &self.configured, &Context { scan, target, now_ms });
+        let report = report_needs(topic, now_ms);
         // A misspelt subscription in a protection can be reported only if the cursors are read.
         let cursors = needs.cursors
+            || report.cursors
             || (topic.cursors.is_not_read() && self.effective.protects_subscriptions(target, &topic.subject));
-        Reads { last: needs.last, cursors, partition: needs.partition, subscribers: needs.subscribers }
+        Reads { last: needs.last || report.last, cursors, partition: needs.partition, subscribers: needs.subscribers }
     }
 }
 
@@ -61,6 +76,7 @@ pub(crate) struct Summary {
     /// A lower bound on how far the target's clock is behind.
     pub(crate) behind_ms: i64,
     pub(crate) coverage: Coverage,
+    pub(crate) accounting: Accounting,
     /// What could not be evaluated: the part, unless it is the shard itself, and the cause.
     pub(crate) problems: Vec<(Option<String>, String)>,
     pub(crate) cleared: Vec<Cleared>,
@@ -120,6 +136,7 @@ impl<'a> Evaluator<'a> {
                 decision.reasons = vec![Reason { rule: "check".into(), says, inputs: Default::default() }];
             }
         }
+        account(&mut self.summary.accounting, &candidate, &decisions, policy, context);
         self.count(&candidate, &decisions, report);
         Ok(Some((candidate, decisions)))
     }
@@ -154,6 +171,7 @@ impl<'a> Evaluator<'a> {
                 (0, ledger.seen.modified_ms)
             }
         };
+        report.unknown += decisions.iter().filter_map(|decision| not_evaluated(&decision.reasons)).count() as u64;
         self.summary.user_topics += user_topics;
         self.summary.newest_ms = self.summary.newest_ms.max(modified_ms);
     }

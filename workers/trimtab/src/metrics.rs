@@ -157,8 +157,10 @@ declare! {
 const LOG_DIR: Values = Values::Few("path of a log dir");
 const STATUSES: [Status; 4] = [Status::Done, Status::Pending, Status::Skipped, Status::Failed];
 /// Rules by which an act is not carried out; the last stands for all others.
-const SKIPS: [&str; 15] = [
+const SKIPS: [&str; 17] = [
     "changed",
+    "unconfirmed",
+    "preload",
     "gone",
     "protected",
     "online",
@@ -389,7 +391,7 @@ impl Metrics {
             self.skipped.add(1, &[SKIPS.into_iter().find(|why| *why == rule).unwrap_or("other")]);
         }
         self.beyond.add(u64::from(outcome.reasons.iter().any(|reason| reason.rule == BEYOND_RULE)), &[]);
-        self.ledgers.add(outcome.freed.len() as u64, &[]);
+        self.ledgers.add(outcome.freed_count(), &[]);
         self.bytes.add(u64::try_from(outcome.freed_bytes).unwrap_or(0), &[]);
     }
 }

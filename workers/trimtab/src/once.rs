@@ -81,7 +81,7 @@ impl Ran {
         match (of("done"), of("failed")) {
             // Given up or not reached before the process was stopped: nobody may take that for a success.
             _ if all < gate.proposed.acts => Judgement::Partial,
-            (done, 0) if done == all && !gate.incomplete => Judgement::Done,
+            (done, 0) if done == all && !gate.incomplete && tally.problems.is_empty() => Judgement::Done,
             (0, failed) if failed > 0 && failed == all => Judgement::Failed,
             _ => Judgement::Partial,
         }

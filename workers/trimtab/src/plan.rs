@@ -1,5 +1,7 @@
 //! Planning: reads, decides, and hands the items over one after the other. Nothing is called; what is kept is the plan itself.
 
+mod discards;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
 use std::sync::Arc;
@@ -10,12 +12,14 @@ use tracing::warn;
 use trimtab_bus::Store;
 use trimtab_events::names::group_of;
 use trimtab_events::{
-    Candidate, Decision, LedgerCandidate, PLAN_FORMAT, Plan, PlanDocument, PlanItem, PlanNotes, PlanTotals, Proposed,
-    ScanRef, ScanReport, Scope, Verdict,
+    Accounting, Candidate, Decision, LedgerCandidate, PLAN_FORMAT, Plan, PlanDocument, PlanItem, PlanNotes, PlanTotals,
+    Proposed, ScanRef, ScanReport, Scope, Verdict,
 };
-use trimtab_policy::{Context, Coverage, Policy, protection_of};
+use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
 use trimtab_targets::bookkeeper::ALL_LEDGERS;
 use trimtab_targets::{Class, Inventory, Reads, TargetError};
+
+pub(crate) use discards::DISCARDS;
 
 use crate::activity::{Activity, Watch};
 use crate::config::Caps;
@@ -265,7 +269,7 @@ impl Planning<'_> {
     ) -> Result<(Planned, PlanNotes), TargetError> {
         let policy = ScanPolicy::new(self.policy, self.inventory, self.scope, self.watch.map(|(watch, _)| watch));
         let policy = policy.map_err(|e| TargetError::new(Class::Invalid, "reading the scope", e))?;
-        let mut coverage = Coverage::default();
+        let (mut coverage, mut accounting) = (Coverage::default(), Accounting::default());
         let report = ScanReport::begun(scan, self.target, self.scope, self.now_ms);
         let mut planned = Planned { report, user_topics: 0, problems: Vec::new() };
         let shards = self.inventory.shards(self.scope).await?;
@@ -280,9 +284,10 @@ impl Planning<'_> {
                     .await;
                 tries += 1;
                 match read {
-                    Ok(matched) => {
+                    Ok((matched, bytes)) => {
                         planned.report.shards += 1;
                         coverage.merge(&matched);
+                        accounting.merge(&bytes);
                     }
                     Err(e) if whole => return Err(e),
                     Err(e) => {
@@ -306,6 +311,7 @@ impl Planning<'_> {
         let mut notes = PlanNotes::default();
         notes.warnings = coverage.warnings(&policy.effective, &planned.report);
         notes.user_resources = Some(planned.user_topics);
+        notes.accounting = Some(accounting);
         Ok((planned, notes))
     }
 
@@ -315,7 +321,7 @@ impl Planning<'_> {
         policy: &ScanPolicy,
         planned: &mut Planned,
         each: &mut (dyn FnMut(PlanItem) + '_),
-    ) -> Result<Coverage, TargetError> {
+    ) -> Result<(Coverage, Accounting), TargetError> {
         let scan = planned.report.scan;
         let context = Context { scan, target: self.target, now_ms: self.now_ms };
         let reads = |topic: &LedgerCandidate| {
@@ -339,7 +345,7 @@ impl Planning<'_> {
         for (part, problem) in summary.problems {
             planned.problem(part.map(|part| format!("{part}: {problem}")).unwrap_or(problem));
         }
-        Ok(summary.coverage)
+        Ok((summary.coverage, summary.accounting))
     }
 
     /// The plan item for a decision, if the plan lists it.
@@ -352,6 +358,8 @@ impl Planning<'_> {
         };
         let acts = decision.verdict.acts();
         let notable = matches!(decision.verdict, Verdict::Blocked | Verdict::Report)
+            || decision.holder.is_some()
+            || not_evaluated(&decision.reasons).is_some()
             || protection_of(decision.verdict, &decision.reasons).is_some();
         (acts || notable || self.explain).then(|| PlanItem {
             kind: kind.to_owned(),
@@ -360,7 +368,7 @@ impl Planning<'_> {
             ledgers: decision.ledgers.clone(),
             bytes: decision.bytes,
             holder: decision.holder.clone(),
-            reasons: decision.reasons.clone(),
+            reasons: decision.reasons.iter().cloned().chain(discards::describe(candidate, &decision)).collect(),
             decision: acts.then_some(decision),
         })
     }

@@ -2,6 +2,7 @@
 //! was, and what falls due later.
 
 mod progress;
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -119,6 +120,9 @@ struct TallyPart {
     tally: Tally,
     /// Ids, as short as they may be.
     counted: BTreeSet<String>,
+    /// Skipped actions by reason code.
+    #[serde(default)]
+    skipped: BTreeMap<String, u64>,
 }
 
 impl Tally {
@@ -609,14 +613,19 @@ impl Scans {
                 return false;
             }
             let tally = &mut part.tally;
+            let code = outcome.reasons.first().map_or("", |reason| &*reason.rule);
             // An announcement is none of the acts that the scan proposes.
-            if outcome.verdict == Verdict::Mark {
+            if outcome.verdict != Verdict::Mark {
+                *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
+                tally.ledgers += outcome.freed_count();
+                tally.bytes += outcome.freed_bytes;
+            } else if outcome.status != Status::Failed && !matches!(code, "unconfirmed" | "preload") {
                 tally.announced += 1;
                 return true;
             }
-            *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
-            tally.ledgers += outcome.freed.len() as u64;
-            tally.bytes += outcome.freed_bytes;
+            if outcome.status == Status::Skipped {
+                *part.skipped.entry(code.to_owned()).or_default() += 1;
+            }
             if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
                 let why = outcome.reasons.iter().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
                 tally.problems.push(format!("{}: {}: {why}", outcome.subject, outcome.status.name()));
@@ -817,18 +826,18 @@ pub fn over_caps(report: &ScanReport, user_topics: u64, last_topics: Option<u64>
     }
     let (all, what) = match &report.survey {
         Some(survey) => (survey.ledgers, "ledgers"),
-        None => (user_topics, "topics or subscribers of users"),
+        None => (user_topics, "user topics or subscribers"),
     };
     let topics = share(proposed.acts, all);
     let bytes = share(proposed.bytes, report.bytes);
     let most = topics.max(bytes);
     (report.scope.topic.is_none() && most > caps.max_share).then(|| {
-        format!(
-            "{} of the {all} {what} and {} of the bytes seen would be acted on, more than max_share ({})",
-            percent(topics),
-            percent(bytes),
-            percent(caps.max_share)
-        )
+        let excess = match bytes >= topics {
+            true => format!("delete {} of the scanned bytes", percent(bytes)),
+            false => format!("affect {} of the {all} {what}", percent(topics)),
+        };
+        let (limit, enough) = (percent(caps.max_share), (most * 100.0).ceil() / 100.0);
+        format!("the actions {excess}, more than max_share ({limit}); review them, then use --max-share {enough}")
     })
 }
 

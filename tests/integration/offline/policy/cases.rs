@@ -127,7 +127,7 @@ fn p_20_a_topic_that_nobody_has_loaded_is_trimmed_by_retention() {
     topic.loaded = Loaded::LeftOver;
     insta::assert_snapshot!(say(&by_default(&topic)), @"trim [10, 11] 2097152 bytes | retention: ledgers past retention or over the size, before every cursor");
     topic.loaded = Loaded::Yes;
-    insta::assert_snapshot!(say(&by_default(&topic)), @"skip [] 0 bytes | loaded: loaded: its last ledger is open and younger than its bundle's owner, so its broker trims it");
+    insta::assert_snapshot!(say(&by_default(&topic)), @"skip [] 0 bytes | loaded: a broker has the topic open and applies retention itself");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn p_21_a_cursor_on_the_last_entry_of_a_closed_ledger_has_passed_it() {
     topic.cursors = cursors(&[("a", SUB, 3, 99), ("b", SUB, 3, 99)]);
     insta::assert_snapshot!(say(&by_default(&topic)), @"trim [3] 1048576 bytes | retention: ledgers past retention or over the size, before every cursor");
     topic.cursors = cursors(&[("a", SUB, 3, 99), ("b", SUB, 3, 98)]);
-    insta::assert_snapshot!(say(&by_default(&topic)), @"blocked [] 0 bytes | cursor: past retention, but cursor b stands before them at 3:98: [3]");
+    insta::assert_snapshot!(say(&by_default(&topic)), @r#"blocked [] 0 bytes | cursor: 1 ledger is past retention, but cursor "b" has only acknowledged up to 3:98; if the subscription is abandoned, a rule with stale_after can move it"#);
 }
 
 #[test]

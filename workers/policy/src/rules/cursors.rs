@@ -1,6 +1,6 @@
 //! Cursors: the first ledger that must stay because a durable cursor of any kind has not passed it.
 
-use trimtab_events::{Cursor, Position};
+use trimtab_events::{Cursor, Holder, Position};
 
 use super::retention::AfterLoad;
 
@@ -41,6 +41,13 @@ pub fn slowest<'a>(
         }
     }
     Ok(slowest)
+}
+
+/// A cursor as the holder of these ledgers. Every unload rewrites the cursor, so the data's age counts too.
+pub(crate) fn holder(cursor: &Cursor, position: Position, after: &AfterLoad, held: &[i64]) -> Holder {
+    let oldest = after.ledgers.iter().find(|ledger| Some(&ledger.id) == held.first());
+    let since_ms = oldest.and_then(|ledger| ledger.really_closed_ms).unwrap_or(i64::MAX).min(cursor.modified_ms);
+    Holder { cursor: cursor.name.clone(), position, bytes: after.bytes_of(held), since_ms }
 }
 
 /// The first ledger that a cursor at this position holds: its own, or the next one when it stands on the last entry. (The last

@@ -4,6 +4,8 @@ use trimtab_events::{
     CHANGE_EVENTS_OPEN, Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict,
 };
 
+use crate::unevaluated::TOPIC_POLICIES_UNKNOWN;
+
 /// The name of the rule that speaks when something could not be learned. Reports count by it.
 pub const UNKNOWN: &str = "unknown";
 
@@ -22,7 +24,7 @@ pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), R
     let skip = |rule: &'static str, says: String| Err((Verdict::Skip, reason(rule, says)));
     match topic.class {
         TopicClass::User => {}
-        TopicClass::System => return skip("system-topic", "system topic: the broker keeps its own house here".into()),
+        TopicClass::System => return skip("system-topic", "Pulsar manages this topic itself".into()),
         TopicClass::LegacyName => {
             return skip("legacy-name", "a name from before Pulsar 2.0: no current admin path reaches it".into());
         }
@@ -45,12 +47,12 @@ pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), R
     };
     stray(&topic.partition)?;
     if topic.shadow {
-        return skip("shadow-topic", "a shadow topic: the ledgers it lists belong to its source".into());
+        return skip("shadow-topic", "the listed ledgers belong to the source topic".into());
     }
     // What may have been set since a broker opened the topic of policies, that broker heeds itself when it trims; see
     // `expires_unseen` for what it would not heed.
     if let Some(why) = policies.topic_level_unknown.as_ref().filter(|why| *why != CHANGE_EVENTS_OPEN) {
-        return skip("topic-policies-unknown", format!("topic policies unknown: {why}"));
+        return Err(policies_unknown("retention or TTL", why));
     }
     match &topic.ledgers {
         Evidence::Present(ledgers) if !in_order(ledgers) => {
@@ -60,6 +62,13 @@ pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), R
         Evidence::Present(_) | Evidence::Absent => Err((Verdict::Nothing, reason("no-ledgers", "it has no ledgers"))),
         Evidence::Unknown(why) => skip(UNKNOWN, format!("its list of ledgers is not known: {why}")),
     }
+}
+
+pub(crate) fn policies_unknown(setting: &str, why: &str) -> Ruled {
+    (
+        Verdict::Skip,
+        reason(TOPIC_POLICIES_UNKNOWN, format!("the topic's own policies may set another {setting}: {why}")),
+    )
 }
 
 fn in_order(ledgers: &[LedgerInfo]) -> bool {
@@ -104,9 +113,7 @@ fn stray(partition: &Partition) -> Result<(), Ruled> {
 /// The verdict that ends the matter.
 pub fn expires_unseen(verdict: Verdict, policies: &Policies) -> Result<(), Ruled> {
     match (verdict, &policies.topic_level_unknown) {
-        (Verdict::ExpireThenTrim, Some(why)) => {
-            Err((Verdict::Skip, reason("topic-policies-unknown", format!("topic policies unknown: {why}"))))
-        }
+        (Verdict::ExpireThenTrim, Some(why)) => Err(policies_unknown("TTL", why)),
         _ => Ok(()),
     }
 }

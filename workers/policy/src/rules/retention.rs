@@ -3,7 +3,7 @@
 //! Source: `internalTrimLedgers` of `ManagedLedgerImpl` (Pulsar 4.2). Ledgers are walked from the oldest; the first that
 //! stays ends the walk. Retention counts from the closing of a ledger.
 
-use trimtab_events::{LastLedger, LedgerCandidate, LedgerInfo, Retention};
+use trimtab_events::{LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Retention};
 
 const MIB: i64 = 1024 * 1024;
 
@@ -57,7 +57,8 @@ impl AfterLoad {
 
     /// Bytes of those named.
     pub fn bytes_of(&self, ids: &[i64]) -> i64 {
-        let named = self.ledgers.iter().filter(|ledger| ids.contains(&ledger.id));
+        let ids = LedgerSet::new(ids);
+        let named = self.ledgers.iter().filter(|ledger| ids.contains(ledger.id));
         named.fold(0, |sum: i64, ledger| sum.saturating_add(ledger.bytes))
     }
 }
@@ -149,10 +150,11 @@ pub fn freed(
 /// Ledgers whose BookKeeper copy the broker deletes because a complete copy in tiered storage is older than the lag. Where the
 /// cursors stand does not matter.
 pub fn offloaded_copies(list: &[LedgerInfo], lag_ms: i64, freed: &[i64], now_ms: i64) -> Vec<i64> {
+    let freed = LedgerSet::new(freed);
     let due = |info: &&LedgerInfo| {
         let offload = info.offload.filter(|o| o.complete && !o.bookkeeper_deleted && o.offloaded_ms > 0);
         lag_ms >= 0
-            && !freed.contains(&info.id)
+            && !freed.contains(info.id)
             && offload.is_some_and(|o| now_ms.saturating_sub(o.offloaded_ms) > lag_ms)
     };
     list.iter().filter(due).map(|info| info.id).collect()

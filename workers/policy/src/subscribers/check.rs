@@ -2,7 +2,7 @@
 
 use trimtab_events::{
     Consume, Decision, Evidence, JetStreamConsumer, JetStreamStream, Log, Position, StreamOwner, StreamRetention,
-    Subscriber, SubscriberCandidate, SubscriberClass, Verdict, subscriber_subject,
+    Subscriber, SubscriberCandidate, SubscriberClass, Verdict, show_ledgers, subscriber_subject,
 };
 
 use crate::check::Violation;
@@ -16,7 +16,7 @@ pub fn check_subscriber(decision: &Decision, log: &SubscriberCandidate, now_ms: 
     if !decision.verdict.acts() {
         return match decision.ledgers.as_slice() {
             [] => Ok(()),
-            ids => broken(format!("{} frees nothing, but names ledgers {ids:?}", decision.verdict)),
+            ids => broken(format!("{} frees nothing, but names ledgers {}", decision.verdict, show_ledgers(ids))),
         };
     }
     let Some(consume) = decision.consume.as_ref().filter(|_| decision.verdict.on_subscriber()) else {
@@ -46,6 +46,9 @@ pub fn check_subscriber(decision: &Decision, log: &SubscriberCandidate, now_ms: 
     }
     if matches!(subscriber.connected, Evidence::Present(1..)) {
         return broken("a consumer is connected".into());
+    }
+    if log.has_delayed_messages(subscriber) {
+        return broken("the subscription has pending delayed messages".into());
     }
     if !consume.stale.iter().any(|stale| stale.subscription == consume.subscription) {
         return broken("nothing says that it is stale".into());
@@ -135,8 +138,9 @@ fn not_past_others(decision: &Decision, consume: &Consume, log: &SubscriberCandi
     };
     if !ids.starts_with(&decision.ledgers) || ids.len() == decision.ledgers.len() {
         return Err(Violation(format!(
-            "{:?} is not a prefix of its ledgers {ids:?} without the last",
-            decision.ledgers
+            "{} is not a prefix of its ledgers {} without the last",
+            show_ledgers(&decision.ledgers),
+            show_ledgers(&ids)
         )));
     }
     let stale = |name: &str| consume.stale.iter().any(|stale| stale.subscription == name);

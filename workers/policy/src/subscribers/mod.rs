@@ -13,7 +13,7 @@ mod ttl;
 
 use trimtab_events::{
     Consume, Decision, Holder, Log, Reason, Seen, Stale, Subscriber, SubscriberCandidate, Verdict, decision_id,
-    subscriber_subject,
+    show_ledgers, subscriber_subject,
 };
 
 pub use check::check_subscriber;
@@ -164,7 +164,11 @@ fn settle<'a>(
     for candidate in &reported {
         let alone: Vec<&Candidate<'a>> = movable.iter().chain([candidate]).collect();
         let found = predict(&alone);
-        let says = format!("a rule only reports it: {} bytes in ledgers {:?} could go", found.bytes, found.ledgers);
+        let says = format!(
+            "a rule only reports it: {} bytes in ledgers {} could go",
+            found.bytes,
+            show_ledgers(&found.ledgers)
+        );
         let mut one = Judged::from((Verdict::Report, reason("rule", says)));
         one.reasons.push(candidate.why.clone());
         judged[candidate.index] = Some(one);

@@ -2,17 +2,18 @@
 //! comes with the next scan, and what is decided does not depend on whether somebody reads or loads it meanwhile.
 
 use trimtab_events::{
-    Consume, Cursor, Evidence, Holder, LastLedger, LedgerCandidate, LedgerInfo, Policies, Position, Stale,
-    SubscriberCandidate, Verdict,
+    BROKER_NOT_ASKED, Consume, Cursor, Evidence, Holder, LastLedger, LedgerCandidate, LedgerInfo, Policies, Position,
+    Stale, Subscriber, SubscriberCandidate, Verdict,
 };
 
 use super::{Candidate, Judged, Prediction, grace_of, limits, settle, stale};
-use crate::config::Action;
+use crate::config::{Action, Rule};
 use crate::decide::Context;
 use crate::pinned::check_safe_to_load;
 use crate::policy::Policy;
 use crate::rules::exclude::{self, Ruled, UNKNOWN, reason};
 use crate::rules::retention::{self, AfterLoad};
+use crate::unevaluated::CONSUMERS_UNKNOWN;
 
 pub(super) fn judge(
     log: &SubscriberCandidate,
@@ -46,6 +47,7 @@ pub(super) fn judge(
             exclude::unread(&topic.partition)?;
             let level = policies.subscription_expiration_minutes.map(|setting| setting.level);
             let stale = stale::stale(subscriber, level, rule, context)?;
+            check_abandoned(log, subscriber, policies, rule)?;
             if let Some(rule) = rule.filter(|rule| rule.retains()) {
                 let first_kept = limits::pulsar(topic, list, rule, context.now_ms)?;
                 (to, messages) = behind(&list[..=first_kept], position).map_err(|_| limits::retained(rule, ""))?;
@@ -81,6 +83,28 @@ pub(super) fn judge(
     settle(log, &mut judged, found, context, &predict);
     let lost = || Judged::from((Verdict::Skip, reason(UNKNOWN, "it was not judged: kept")));
     judged.into_iter().map(|one| one.unwrap_or_else(lost)).collect()
+}
+
+/// Refuses a subscription whose idleness does not prove that it is abandoned.
+fn check_abandoned(
+    log: &SubscriberCandidate,
+    subscriber: &Subscriber,
+    policies: &Policies,
+    rule: Option<&Rule>,
+) -> Result<(), Ruled> {
+    if log.has_delayed_messages(subscriber) {
+        let says = "the subscription is idle, but cannot advance before its delayed messages are due; if it is \
+                    abandoned, delete it with `pulsar-admin topics unsubscribe`";
+        return Err((Verdict::Report, reason("delayed-messages", says)));
+    }
+    let ignores_expiration = rule.is_some_and(|rule| rule.overrides && rule.stale_after_s.is_some());
+    if let Some(why) = policies.topic_level_unknown.as_ref().filter(|_| !ignores_expiration) {
+        return Err(exclude::policies_unknown("subscription expiration", why));
+    }
+    match subscriber.connected.unknown() {
+        Some(BROKER_NOT_ASKED) => Err((Verdict::Skip, reason(CONSUMERS_UNKNOWN, BROKER_NOT_ASKED))),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn holds(topic: &LedgerCandidate, subscription: &str) -> bool {
@@ -164,15 +188,10 @@ fn prediction(
         Some((cursor, _)) if !due.is_empty() => {
             let position = cursor.mark_delete.present().copied().unwrap_or(Position { ledger: -1, entry: -1 });
             let says = format!(
-                "pinned by another: cursor {:?} stands at {position}, so moving this one would cost it its messages and free nothing",
+                "cursor {:?} is at {position}, so moving this one would cost it its messages and free nothing",
                 cursor.name
             );
-            let holder = Holder {
-                cursor: cursor.name.clone(),
-                position,
-                bytes: after.bytes_of(&due),
-                since_ms: cursor.modified_ms,
-            };
+            let holder = crate::rules::cursors::holder(cursor, position, &after, &due);
             nothing((Verdict::Blocked, reason("pinned-by-other", says)), Some(holder))
         }
         _ => nothing(

@@ -111,7 +111,7 @@ fn add(act: &mut Act, record: &Record) {
         act.verdict = text(&record.body["verdict"]);
         act.status = text(&record.body["status"]);
         act.executor = text(&record.body["executor"]);
-        act.freed = record.body["freed"].as_array().map_or(0, |freed| freed.len() as u64);
+        act.freed = trimtab_events::Outcome::freed_count_of(&record.body);
         act.bytes = record.body["freed_bytes"].as_i64().unwrap_or(0);
     } else if record.kind == RecordKind::Recovery {
         "recover".clone_into(&mut act.verdict);

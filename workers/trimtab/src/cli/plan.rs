@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use trimtab_events::{Plan, PlanDocument, PlanItem, ScanRef};
+use trimtab_events::{Accounting, Plan, PlanDocument, PlanItem, ScanRef, show_ledgers};
 use trimtab_targets::Inventory;
 use trimtab_targets::bookkeeper::{self, LedgerSnapshot};
 use trimtab_targets::hedwig::HedwigSnapshot;
@@ -18,6 +18,7 @@ use super::table::{self, Groups};
 use super::{Context, Exit, runtime};
 use crate::clock::{Clock, ago, timestamp};
 use crate::config::{FullConfig, System, show_bytes};
+use crate::evaluate::has_read_errors;
 use crate::plan::{Planned, Spool};
 
 /// `plan`
@@ -66,6 +67,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     if runtime::unique_identity(&config, &fingerprint).is_none() {
         notes.fingerprint = fingerprint;
     }
+    let accounting = notes.accounting.clone().unwrap_or_default();
     let head = PlanDocument { notes, plan: planner.head(identity, scope, now_ms, &planned) };
     super::print_warnings(&head.notes.warnings);
     let failed = "writing the plan";
@@ -77,9 +79,9 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     if context.json() {
         spool.write_document(&head, &mut BufWriter::new(std::io::stdout().lock())).context(failed)?;
     } else {
-        print_plan(&head.plan, &planned, &mut spool, &groups, &args, &config)?;
+        print_plan(&head.plan, &planned, &accounting, &mut spool, &groups, &args, &config)?;
     }
-    Ok(if !planned.report.complete || planned.report.unknown > 0 {
+    Ok(if has_read_errors(&planned.report, &accounting) || (args.detailed_exitcode && planned.report.unknown > 0) {
         Exit::Partial
     } else if args.detailed_exitcode && planned.report.proposed.acts > 0 {
         Exit::Changes
@@ -119,6 +121,7 @@ const LISTED: usize = 200;
 fn print_plan(
     head: &Plan,
     planned: &Planned,
+    accounting: &Accounting,
     spool: &mut Spool,
     groups: &Groups,
     args: &PlanArgs,
@@ -126,14 +129,17 @@ fn print_plan(
 ) -> anyhow::Result<()> {
     if args.explain.is_some() {
         explain(spool, head.now_ms, args.explain.as_deref() == Some(""))?;
-    } else if groups.is_empty() {
+    } else if !groups.is_empty() {
+        groups.print();
+    } else if planned.report.complete {
         println!("Nothing to reclaim.");
     } else {
-        groups.print();
+        println!("No action is proposed, but the scan is incomplete.");
     }
     if args.explain.is_none() {
         groups.print_protected();
     }
+    table::print_accounting(accounting);
     println!("\n{}", table::totals(&planned.report));
     if let Some(survey) = &planned.report.survey {
         println!("\n{}", table::survey(survey, planned.report.proposed.acts));
@@ -162,7 +168,7 @@ fn explain(spool: &mut Spool, now_ms: i64, cut: bool) -> anyhow::Result<()> {
         let item: PlanItem = serde_json::from_str(&line?)?;
         println!("{:<16} {}", item.verdict, item.subject);
         if !item.ledgers.is_empty() {
-            println!("                 ledgers {:?}, {}", item.ledgers, show_bytes(item.bytes));
+            println!("                 ledgers {}, {}", show_ledgers(&item.ledgers), show_bytes(item.bytes));
         }
         for reason in &item.reasons {
             println!("                 {}: {}", reason.rule, reason.says);
@@ -170,6 +176,9 @@ fn explain(spool: &mut Spool, now_ms: i64, cut: bool) -> anyhow::Result<()> {
                 let inputs: Vec<String> = reason.inputs.iter().map(|(k, v)| format!("{k}={v}")).collect();
                 println!("                 {}", inputs.join(" "));
             }
+        }
+        if let Some((_, next_step)) = trimtab_policy::not_evaluated(&item.reasons) {
+            println!("                 next step: {next_step}");
         }
         if let Some(holder) = &item.holder {
             println!(

@@ -3,7 +3,7 @@
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_bus::Role;
-use trimtab_events::{ScanRef, Scope, Trigger};
+use trimtab_events::{Accounting, ScanRef, Scope, Trigger};
 use uuid::Uuid;
 
 use super::args::{ConfirmArgs, RunArgs, ScanArgs};
@@ -15,6 +15,7 @@ use super::{Context, Exit, Usage};
 use crate::clock::Clock;
 use crate::config::{FullConfig, RunMode};
 use crate::console::Hands;
+use crate::evaluate::has_read_errors;
 use crate::journal::{Entry, RecordKind};
 use crate::once::{Judgement, Ran};
 use crate::sign::{Signer, Trusted};
@@ -61,18 +62,21 @@ async fn look(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::
         session.process.finish().await;
         let (planned, notes) = result??;
         super::print_warnings(&notes.warnings);
+        planned.problems.iter().for_each(|problem| eprintln!("incomplete: {problem}"));
+        let accounting = notes.accounting.unwrap_or_default();
         if context.json() {
-            println!("{}", with_warnings(&planned.report, &notes.warnings)?);
+            println!("{}", with_notes(&planned.report, &notes.warnings, Some(&accounting))?);
         } else {
             groups.print();
             groups.print_protected();
+            table::print_accounting(&accounting);
             println!("\n{}", table::totals(&planned.report));
             if let Some(survey) = &planned.report.survey {
                 println!("\n{}", table::survey(survey, planned.report.proposed.acts));
             }
             println!("Only looked. Act with --apply.");
         }
-        let exit = if planned.report.complete && planned.report.unknown == 0 { Exit::Done } else { Exit::Partial };
+        let exit = if has_read_errors(&planned.report, &accounting) { Exit::Partial } else { Exit::Done };
         let Some(every) = config.every else { return Ok(exit) };
         tokio::select! { () = stop.cancelled() => return Ok(exit), () = tokio::time::sleep(every) => {} }
     }
@@ -142,12 +146,21 @@ async fn once(context: &Context, process: &Process, scope: Scope) -> anyhow::Res
         }
         Ran::Stopped { why, .. } => eprintln!("{}", super::over_a_limit(why)),
         Ran::Through { scan, gate, tally } => {
+            let summary = process.scans.summary(process.config.target(), *scan).await?;
+            let accounting = summary.as_ref().map(|summary| &summary.accounting);
+            let skipped = process.scans.skipped(*scan).await?;
             if context.json() {
                 let warnings = process.scans.warnings(process.config.target(), *scan).await?;
-                let result = serde_json::json!({ "scan": scan, "proposed": gate.proposed, "tally": tally });
-                println!("{}", with_warnings(&result, &warnings)?);
+                let result =
+                    serde_json::json!({ "scan": scan, "proposed": gate.proposed, "tally": tally, "skipped": skipped });
+                println!("{}", with_notes(&result, &warnings, accounting)?);
             } else {
-                println!("{}", table::tally(tally));
+                let evaluated_all = !gate.incomplete && accounting.is_some_and(|all| all.not_evaluated.is_empty());
+                println!("{}", table::tally(tally, &skipped, evaluated_all));
+                accounting.into_iter().for_each(table::print_accounting);
+            }
+            for problem in summary.iter().flat_map(|summary| &summary.problems) {
+                eprintln!("incomplete: {problem}");
             }
             let missing = gate.proposed.acts.saturating_sub(tally.outcomes());
             if missing > 0 {
@@ -163,16 +176,22 @@ async fn once(context: &Context, process: &Process, scope: Scope) -> anyhow::Res
     })
 }
 
-/// A JSON object with an additional `warnings` field, if there are any.
-fn with_warnings(result: &impl serde::Serialize, warnings: &[String]) -> serde_json::Result<String> {
+/// A JSON object with the additional fields `warnings` and `accounting`, where they exist.
+fn with_notes(
+    result: &impl serde::Serialize,
+    warnings: &[String],
+    accounting: Option<&Accounting>,
+) -> serde_json::Result<String> {
     #[derive(serde::Serialize)]
-    struct Warned<'a, T> {
+    struct Annotated<'a, T> {
         #[serde(flatten)]
         result: &'a T,
         #[serde(skip_serializing_if = "<[String]>::is_empty")]
         warnings: &'a [String],
+        #[serde(skip_serializing_if = "Option::is_none")]
+        accounting: Option<&'a Accounting>,
     }
-    serde_json::to_string(&Warned { result, warnings })
+    serde_json::to_string(&Annotated { result, warnings, accounting })
 }
 
 /// `scan`
@@ -206,7 +225,8 @@ pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Ex
             Some(gate) => {
                 let warnings = process.scans.warnings(process.config.target(), scan).await?;
                 super::print_warnings(&warnings);
-                println!("{}", with_warnings(&gate, &warnings)?);
+                let summary = process.scans.summary(process.config.target(), scan).await?;
+                println!("{}", with_notes(&gate, &warnings, summary.as_ref().map(|summary| &summary.accounting))?);
                 if gate.closed().is_some() { Exit::Stopped } else { Exit::Done }
             }
         },

@@ -1,12 +1,18 @@
 //! Tables and totals for a person.
 
+mod accounting;
+
 use std::collections::BTreeMap;
 
 use comfy_table::{CellAlignment, Table, presets};
-use trimtab_events::{Kept, PlanItem, ScanReport, SurveyReport, Verdict, subscriber_subject};
+use trimtab_events::names::Naming;
+use trimtab_events::{Kept, PlanItem, ScanReport, SurveyReport, Verdict};
+use trimtab_policy::not_evaluated;
+
+pub(crate) use accounting::print_accounting;
 
 use crate::config::show_bytes;
-use crate::plan::group_of_item;
+use crate::plan::{DISCARDS, group_of_item};
 use crate::scans::Tally;
 
 /// A table without frames.
@@ -40,56 +46,65 @@ pub(crate) struct Group {
     ledgers: u64,
     bytes: i64,
     held: i64,
+    not_evaluated: u64,
 }
 
-/// Sums up items by namespace, and by who holds most.
+/// Sums up items by namespace.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
-    /// Bytes held, by whom; the largest ones.
-    holders: Vec<(i64, String)>,
-    /// The first protected items, as lines, and the number of all of them.
-    protected: (Vec<String>, usize),
+    protected: Listing,
+    discards: Listing,
 }
 
-/// Holders that a plan for a person names.
-const HOLDERS: usize = 10;
+/// The first lines of a section, and the number of all of them.
+#[derive(Debug, Default)]
+struct Listing {
+    lines: Vec<String>,
+    count: usize,
+}
 
-/// Protected items that the text output lists.
-const PROTECTED: usize = 20;
+/// Items that the text output lists in each section.
+const LISTED: usize = 20;
+
+impl Listing {
+    fn add(&mut self, subject: &str, message: &str) {
+        self.count += 1;
+        if self.lines.len() < LISTED {
+            self.lines.push(printable(&format!("{subject}: {message}")));
+        }
+    }
+
+    fn print(&self, heading: &str) {
+        if self.count > 0 {
+            println!("\n{heading}:\n  {}", self.lines.join("\n  "));
+        }
+        if self.count > self.lines.len() {
+            println!("  … and {} more; `plan --output json` lists all", self.count - self.lines.len());
+        }
+    }
+}
 
 impl Groups {
     pub(crate) fn add(&mut self, item: &PlanItem) {
         if let Some(reason) = trimtab_policy::protection_of(item.verdict, &item.reasons) {
-            let (lines, count) = &mut self.protected;
-            *count += 1;
-            if lines.len() < PROTECTED {
-                lines.push(format!("{}: {}", printable(&item.subject), printable(&reason.says)));
-            }
-            return;
+            return self.protected.add(&item.subject, &reason.says);
         }
-        self.note_holder(item);
+        if let Some(reason) = item.reasons.iter().find(|reason| reason.rule == DISCARDS) {
+            let freed = if item.bytes > 0 { format!(" (frees {})", show_bytes(item.bytes)) } else { String::new() };
+            self.discards.add(&format!("{}{freed}", item.subject), &reason.says);
+        }
         let group = self.groups.entry(group_of_item(item).to_owned()).or_default();
         *group.verdicts.entry(item.verdict).or_default() += 1;
         if item.verdict.acts() {
             group.ledgers += item.ledgers.len() as u64;
             group.bytes = group.bytes.saturating_add(item.bytes);
         }
-        group.held = group.held.saturating_add(item.holder.as_ref().map_or(0, |holder| holder.bytes));
-    }
-
-    /// A topic that is held back names who holds it; a subscriber's item is about one that does.
-    fn note_holder(&mut self, item: &PlanItem) {
-        let (bytes, who) = match &item.holder {
-            Some(holder) => (holder.bytes, subscriber_subject(&item.subject, &holder.cursor)),
-            None if item.verdict.on_subscriber() => (item.bytes, item.subject.clone()),
-            None => return,
-        };
-        let at = self.holders.partition_point(|(more, _)| *more >= bytes);
-        if bytes > 0 && at < HOLDERS && self.holders.iter().all(|(_, other)| *other != who) {
-            self.holders.insert(at, (bytes, who));
-            self.holders.truncate(HOLDERS);
+        // A blocked Pulsar subscriber repeats the holder of its topic.
+        if item.kind == "topic" || Naming::split(&item.subject).0 != Some(Naming::Pulsar) {
+            group.held = group.held.saturating_add(item.holder.as_ref().map_or(0, |holder| holder.bytes));
         }
+        group.not_evaluated += u64::from(not_evaluated(&item.reasons).is_some());
     }
 
     /// Prints the namespaces that have something, the largest first.
@@ -97,8 +112,8 @@ impl Groups {
         let mut rows: Vec<(&String, &Group)> = self.groups.iter().collect();
         rows.sort_by(|a, b| (b.1.bytes, b.1.held, a.0).cmp(&(a.1.bytes, a.1.held, b.0)));
         let mut table = table(
-            &["NAMESPACE", "ACT", "BLOCKED", "REPORT", "LEDGERS", "RECLAIMABLE", "HELD BY CURSORS"],
-            &[1, 2, 3, 4, 5, 6],
+            &["NAMESPACE", "ACT", "BLOCKED", "REPORT", "LEDGERS", "RECLAIMABLE", "HELD BY CURSORS", "NOT EVALUATED"],
+            &[1, 2, 3, 4, 5, 6, 7],
         );
         for (name, group) in rows {
             let count = |of: &dyn Fn(Verdict) -> bool| -> u64 {
@@ -112,25 +127,15 @@ impl Groups {
                 group.ledgers.to_string(),
                 show_bytes(group.bytes),
                 show_bytes(group.held),
+                group.not_evaluated.to_string(),
             ]);
         }
         print(&table);
-        if !self.holders.is_empty() {
-            println!("\nHeld most by:");
-            for (bytes, who) in &self.holders {
-                println!("  {:>10}  {who}", show_bytes(*bytes));
-            }
-        }
+        self.discards.print("Actions on subscribers discard");
     }
 
     pub(crate) fn print_protected(&self) {
-        let (lines, count) = &self.protected;
-        if *count > 0 {
-            println!("\nKept by a protection:\n  {}", lines.join("\n  "));
-        }
-        if *count > lines.len() {
-            println!("  … and {} more; `plan --output json` lists all", count - lines.len());
-        }
+        self.protected.print("Kept by a protection");
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -160,12 +165,12 @@ pub(crate) fn totals(report: &ScanReport) -> String {
     let ledgers = if proposed.ledgers > 0 { format!("{} ledgers, ", proposed.ledgers) } else { String::new() };
     text += &format!("\n{} acts would free {ledgers}{} (one replica)", proposed.acts, show_bytes(bytes));
     if report.unknown > 0 {
-        text += &format!("\n{} of them are kept because something about them could not be learned", report.unknown);
+        text += &format!("\n{} resources were not evaluated and are kept", report.unknown);
     }
     text
 }
 
-/// What a survey of all ledgers found: what a plain set difference would have deleted and why ours keeps it, and names of what is not there.
+/// What a survey of all ledgers found: which are in use, why possible orphans are kept, and dangling references.
 pub(crate) fn survey(survey: &SurveyReport, orphans: u64) -> String {
     let comparison = &survey.comparison;
     let shown = |kept: &Kept| {
@@ -173,21 +178,26 @@ pub(crate) fn survey(survey: &SurveyReport, orphans: u64) -> String {
         let more = if kept.ledgers > ids.len() as u64 { ", …" } else { "" };
         format!("{}{more}", ids.join(", "))
     };
+    let (all, unreferenced) = (survey.ledgers, survey.lonely);
+    // An incomplete survey cannot tell that the other ledgers are in use.
+    let complete = survey.broken.is_none() && survey.incomplete.is_empty() && survey.unread.is_empty();
     let mut text = format!(
-        "{} ledgers; no topic lists {} of them, and that is what a plain difference of the two lists would delete. Of these",
-        survey.ledgers, comparison.naive
+        "{all} ledgers: {} {}, {} possible orphans, {orphans} ready to delete",
+        all.saturating_sub(unreferenced),
+        if complete { "in use" } else { "in use or not evaluated" },
+        unreferenced.saturating_sub(orphans)
     );
     for (kind, kept) in &comparison.named {
-        text += &format!("\n  {:>9} are named by something else ({kind}): {}", kept.ledgers, shown(kept));
+        text += &format!("\n  {:>9} in use outside a topic's ledger list ({kind}): {}", kept.ledgers, shown(kept));
     }
     for (rule, kept) in &comparison.kept {
-        text += &format!("\n  {:>9} are kept ({rule}): {}", kept.ledgers, shown(kept));
+        text += &format!("\n  {:>9} possible orphans are kept ({rule}): {}", kept.ledgers, shown(kept));
     }
-    text += &format!("\n  {orphans:>9} may go");
     if survey.missing > 0 {
-        text += &format!("\n{} names of ledgers that do not exist (reported, never mended):", survey.missing);
+        text +=
+            &format!("\n{} references to ledgers that do not exist (trimtab does not repair them):", survey.missing);
         for missing in survey.missing_examples.iter().take(10) {
-            text += &format!("\n  ledger {} is named by {} ({})", missing.ledger, missing.by, missing.kind);
+            text += &format!("\n  ledger {} is referenced by {} ({})", missing.ledger, missing.by, missing.kind);
         }
     }
     if survey.namespaces_missing > 0 {
@@ -196,7 +206,7 @@ pub(crate) fn survey(survey: &SurveyReport, orphans: u64) -> String {
     }
     if survey.strays > 0 {
         let some: Vec<&str> = survey.stray_examples.iter().take(5).map(String::as_str).collect();
-        text += &format!("\n{} nodes among the ledgers are none: {}", survey.strays, some.join(", "));
+        text += &format!("\n{} nodes below BookKeeper's root are not ledgers: {}", survey.strays, some.join(", "));
     }
     text
 }
@@ -209,13 +219,18 @@ pub(crate) fn gone(ledgers: u64, bytes: i64) -> String {
     }
 }
 
-/// What came of a scan's decisions.
-pub(crate) fn tally(tally: &Tally) -> String {
+/// What came of a scan's decisions. `evaluated_all` is false if the scan may have missed actions.
+pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_all: bool) -> String {
     let statuses: Vec<String> = tally.statuses.iter().map(|(status, n)| format!("{n} {status}")).collect();
-    let statuses = if statuses.is_empty() { "nothing was to be done".to_owned() } else { statuses.join(", ") };
+    let none = if evaluated_all && tally.problems.is_empty() { "nothing was to be done" } else { "no action ran" };
+    let statuses = if statuses.is_empty() { none.to_owned() } else { statuses.join(", ") };
     let mut text = format!("{statuses}; {}", gone(tally.ledgers, tally.bytes));
     if tally.announced > 0 {
         text += &format!("\n{} stale subscribers were announced", tally.announced);
+    }
+    if !skipped.is_empty() {
+        let counts: Vec<String> = skipped.iter().map(|(code, count)| format!("{count} {code}")).collect();
+        text += &format!("\nSkipped: {}; `trimtab audit list` shows each action", counts.join(", "));
     }
     for problem in &tally.problems {
         text += &format!("\n  {problem}");

@@ -688,7 +688,7 @@ fn add(db: &Connection, file: i64, record: &Record, place: Option<Place>) -> Res
                 scan,
                 text(&body["verdict"]),
                 text(&body["status"]),
-                body["freed"].as_array().map_or(0, |freed| freed.len() as i64),
+                trimtab_events::Outcome::freed_count_of(body) as i64,
                 body["freed_bytes"].as_i64().unwrap_or(0),
                 body["predicted_bytes"].as_i64().unwrap_or(0),
                 record.trace_id,

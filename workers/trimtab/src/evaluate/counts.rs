@@ -4,7 +4,6 @@ use trimtab_events::{
     Decision, LastLedger, LedgerCandidate, LedgerInfo, Log, OrphanCandidate, ScanReport, StreamOwner,
     SubscriberCandidate, SubscriberClass, SurveyReport, Verdict,
 };
-use trimtab_policy::rules::exclude::UNKNOWN;
 
 /// Adds a topic to a report.
 pub(super) fn count(report: &mut ScanReport, topic: &LedgerCandidate, decision: &Decision) {
@@ -13,7 +12,6 @@ pub(super) fn count(report: &mut ScanReport, topic: &LedgerCandidate, decision: 
         Some(count) => *count += 1,
         None => *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1,
     }
-    report.unknown += u64::from(decision.reasons.iter().any(|reason| reason.rule == UNKNOWN));
     let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
     let size = |(index, info): (usize, &LedgerInfo)| match topic.last {
         // The last ledger counts only if it is freed. Otherwise the total would depend on whether a command read it.
@@ -46,7 +44,6 @@ pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u
 /// Adds a subscriber to a report. An announcement does nothing to the target, so it is none of the acts that are limited.
 pub(super) fn count_subscriber(report: &mut ScanReport, decision: &Decision) {
     *report.subscribers.entry(decision.verdict.name().to_owned()).or_default() += 1;
-    report.unknown += u64::from(decision.reasons.iter().any(|reason| reason.rule == UNKNOWN));
     if decision.verdict.acts() && decision.verdict != Verdict::Mark {
         propose(report, decision);
     }
@@ -56,7 +53,6 @@ pub(super) fn count_subscriber(report: &mut ScanReport, decision: &Decision) {
 pub(super) fn count_orphan(report: &mut ScanReport, ledger: &OrphanCandidate, decision: &Decision) {
     *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1;
     let rule = decision.reasons.first().map_or("", |reason| reason.rule.as_ref());
-    report.unknown += u64::from(rule == UNKNOWN);
     if decision.verdict.acts() {
         propose(report, decision);
     } else {

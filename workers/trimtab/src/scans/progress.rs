@@ -6,7 +6,7 @@ use std::ops::Range;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
-use trimtab_events::{ScanRef, ScanReport, Trigger};
+use trimtab_events::{Accounting, ScanRef, ScanReport, Trigger};
 use trimtab_policy::Coverage;
 
 /// Shards in a page of the list, and in what is emitted at once.
@@ -47,6 +47,9 @@ pub struct Progress {
     /// The patterns that the finished shards matched, if this scan tracks them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) coverage: Option<Coverage>,
+    /// Where the bytes of the finished shards are.
+    #[serde(default)]
+    pub(crate) accounting: Accounting,
     /// Those that are finished.
     done: Bits,
     /// Acts of which candidates were emitted, of shards that are not finished.
@@ -127,6 +130,7 @@ impl Progress {
             shards,
             emitted: shards.min(SHARDS_PAGE as u32),
             coverage: None,
+            accounting: Accounting::default(),
             done: Bits::default(),
             under_way: BTreeMap::new(),
             round: 0,

@@ -39,7 +39,7 @@ impl Decider {
         context: &Context<'_>,
         candidate: &Candidate,
         verdicts: &mut BTreeMap<Verdict, u64>,
-    ) -> Result<Vec<Event>, Failure> {
+    ) -> Vec<Event> {
         let span = Span::current();
         let mut acts = Vec::new();
         for decided in act_on_any(candidate, &self.policy, context) {
@@ -49,10 +49,14 @@ impl Decider {
             if let Ok(decision) = decided {
                 let (now, id) = (timestamp(context.now_ms), decision.id.to_string());
                 let trace = telemetry::trace_of(&span);
-                acts.push(Event::new(id, &self.source, context.target, now, trace, *decision)?);
+                match Event::new(id, &self.source, context.target, now, trace, *decision) {
+                    Ok(event) => acts.push(event),
+                    // The rest of the page must not fail with it. `run` reports the action as having no outcome.
+                    Err(e) => tracing::error!(error = %e, "cannot send a decision; use `plan` and `apply` for it"),
+                }
             }
         }
-        Ok(acts)
+        acts
     }
 
     /// Decides about all candidates of a page.
@@ -77,7 +81,7 @@ impl Decider {
             );
             let parent = traces.get(index).filter(|text| !text.is_empty()).cloned();
             telemetry::follow(&span, &Trace { parent, state: None });
-            let decided = span.in_scope(|| self.decide(&context, &candidate, &mut verdicts))?;
+            let decided = span.in_scope(|| self.decide(&context, &candidate, &mut verdicts));
             if !decided.is_empty() {
                 acts.extend(decided);
                 // It ends when its decisions are stored.

@@ -2,6 +2,8 @@
 //! scanner reads them, each under a lease, and whoever has read the last one ends it. What is read is remembered, so a scan goes on whoever
 //! dies.
 
+mod pages;
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,20 +14,21 @@ use tracing::{Span, info, info_span, warn};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 use trimtab_bus::{BusError, Lease, Role, Store};
 use trimtab_events::{
-    Announced, Body, Candidate, Decision, Event, LedgerCandidate, Notice, OrphanCandidate, Page, ScanRef, ScanReport,
-    ScanRequest, ScanShard, SubscriberCandidate, Trace, Trigger, Verdict, event_id, key_of,
+    Announced, Body, Candidate, Decision, Event, LedgerCandidate, NotEvaluated, Notice, OrphanCandidate, Page, ScanRef,
+    ScanReport, ScanRequest, ScanShard, SubscriberCandidate, Trace, Trigger, Verdict, event_id, key_of,
 };
 use trimtab_policy::rules::exclude::UNKNOWN;
-use trimtab_policy::{Context, Coverage, Policy, abridge, annotate};
+use trimtab_policy::{Context, Coverage, Policy};
 use trimtab_targets::{Class, Inventory, Reads, TargetError};
 use uuid::Uuid;
 
+use self::pages::{Filling, Pages, Subject, TOO_LARGE, needs_own_page, prepare};
 use super::source;
 use crate::activity::{Activity, Cleared, Watch};
 use crate::clock::{Clock, timestamp};
 use crate::config::Caps;
 use crate::due::{DueIndex, Noting, horizon_ms};
-use crate::evaluate::{Evaluator, History, SHARD_TRIES, ScanPolicy, Summary};
+use crate::evaluate::{Evaluator, History, SHARD_TRIES, ScanPolicy, Summary, has_read_errors};
 use crate::metrics::Metrics;
 use crate::scans::{
     Gate, LEADER_SILENCE_MS, Leader, Merged, Part, Progress, SHARDS_PAGE, Scans, Whole, over_caps, shrunk, skewed,
@@ -45,11 +48,6 @@ const NEXT_SCAN: Duration = Duration::from_secs(2);
 const RENEWED_MS: i64 = 20 * 60 * 1000;
 /// How long it is waited for room in the queue of scanners.
 const ROOM: Duration = Duration::from_secs(10);
-/// Candidates in one page. 64 is the most; 32 keeps a page of topics with many ledgers well below an event's size.
-const PAGE: usize = 32;
-/// Bytes of candidates in one page.
-const PAGE_BYTES: usize = 256 * 1024;
-
 /// What a scanner is made of.
 pub struct ScannerParts {
     /// Name of the target.
@@ -119,28 +117,6 @@ impl Scan {
     /// Whether all shards together have proposed no more than may be carried out.
     fn has_room(&self, caps: &Caps) -> bool {
         !self.full && self.others.saturating_add(self.report.proposed.acts) <= caps.max_acts
-    }
-}
-
-/// Candidates on their way, by kind.
-#[derive(Default)]
-struct Pages {
-    ledgers: Filling<LedgerCandidate>,
-    subscribers: Filling<SubscriberCandidate>,
-    orphans: Filling<OrphanCandidate>,
-}
-
-impl Pages {
-    fn push(&mut self, candidate: Candidate, decisions: &[Decision], trace: Trace) {
-        let acts = decisions.iter().filter(|one| one.verdict.acts() && one.verdict != Verdict::Mark).count() as u64;
-        match candidate {
-            Candidate::Ledger(topic) => self.ledgers.push(topic.about_bytes(), *topic, acts, trace),
-            Candidate::Orphan(ledger) => self.orphans.push(ledger.about_bytes(), *ledger, acts, trace),
-            Candidate::Subscriber(mut log) => {
-                abridge(&mut log, decisions);
-                self.subscribers.push(log.about_bytes(), *log, acts, trace);
-            }
-        }
     }
 }
 
@@ -451,7 +427,11 @@ impl Scanner {
         let merged = self.scans.advance(asked.scan.id, |progress| {
             let merged = progress.merge(asked.index, &part, now);
             progress.coverage.iter_mut().for_each(|all| all.merge(&scan.summary.coverage));
-            (matches!(merged, Merged::In(_)), (merged, progress.clone()))
+            let is_new = matches!(merged, Merged::In(_));
+            if is_new {
+                progress.accounting.merge(&scan.summary.accounting);
+            }
+            (is_new, (merged, progress.clone()))
         });
         let gone = || Failure::new(Class::Gone, format!("scan {} has ended", asked.scan.id));
         merged.await?.ok_or_else(gone)
@@ -573,10 +553,10 @@ impl Scanner {
             };
             let ScanReport { topics, unknown, proposed, .. } = scan.report;
             let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
-            let Some((mut candidate, decisions)) = evaluator.evaluate(item, &mut scan.report, &context).await? else {
+            let Some((candidate, decisions)) = evaluator.evaluate(item, &mut scan.report, &context).await? else {
                 continue;
             };
-            let mut repeated = false;
+            let (mut repeated, mut own_page) = (false, false);
             match (&candidate, decisions.as_slice()) {
                 (Candidate::Ledger(topic), [decision]) => {
                     repeated =
@@ -601,12 +581,19 @@ impl Scanner {
                 decisions.iter().find(|one| one.verdict.acts()).filter(|_| scan.has_room(&parts.caps))
             {
                 let trace = sighting(candidate.subject(), candidate.kind(), scan, action);
-                annotate(&mut candidate, &policy.effective, &context);
-                pages.push(candidate, &decisions, trace);
+                if let Some(candidate) = prepare(candidate, &decisions, &policy.effective, &context) {
+                    own_page = needs_own_page(&candidate);
+                    self.emit(shard, &mut pages, scan, own_page, out).await?;
+                    pages.push(candidate, &decisions, trace);
+                } else {
+                    warn!(subject = action.subject, "{TOO_LARGE}");
+                    (scan.report.proposed, scan.report.complete) = (proposed, false);
+                    scan.report.failed_shards.insert(action.subject.clone(), TOO_LARGE.to_owned());
+                }
             }
             self.parts.metrics.topics.add(scan.report.topics.saturating_sub(topics), &[]);
             self.parts.metrics.unknown.add(scan.report.unknown.saturating_sub(unknown), &[]);
-            self.emit(shard, &mut pages, scan, false, out).await?;
+            self.emit(shard, &mut pages, scan, own_page, out).await?;
             if renewed.elapsed() > timers::lease() / 3 {
                 self.renew(scan).await?;
                 renewed = tokio::time::Instant::now();
@@ -767,7 +754,9 @@ impl Scanner {
         }
         let (scan, caps) = (ScanRef { id, fence: lease.fence }, &self.parts.caps);
         self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: self.now_ms() }).await?;
-        let Progress { trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, coverage, .. } = progress;
+        let Progress {
+            trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, coverage, accounting, ..
+        } = progress;
         if let Some(coverage) = coverage {
             self.while_leading(lease, scan, self.report_unmatched(&coverage, &report)).await??;
         }
@@ -786,8 +775,14 @@ impl Scanner {
             proposed: report.proposed,
             stopped: report.stopped.clone(),
             confirmed_by: None,
-            incomplete: !report.complete || report.unknown > 0,
+            incomplete: has_read_errors(&report, &accounting),
         };
+        for (reason, NotEvaluated { resources, bytes, example, next_step, .. }) in &accounting.not_evaluated {
+            warn!(reason, resources, bytes, example, next_step, "resources were not evaluated");
+        }
+        if trigger == Trigger::Cli {
+            self.scans.set_summary(&report, accounting).await?;
+        }
         // The gate is what a scan ends with: a try that comes to its end again would not come by here any more.
         let trace = telemetry::trace_of(&Span::current());
         let event_id = event_id("report", &[&id.to_string()]).to_string();
@@ -885,61 +880,6 @@ fn sighting(subject: &str, kind: &str, reading: &Scan, decision: &Decision) -> T
         span.add_link(scan);
     }
     telemetry::trace_of(&span)
-}
-
-/// A candidate that has a name.
-trait Subject {
-    const KIND: &'static str;
-    fn subject(&self) -> &str;
-}
-
-impl Subject for LedgerCandidate {
-    const KIND: &'static str = "ledger";
-    fn subject(&self) -> &str {
-        &self.subject
-    }
-}
-
-impl Subject for SubscriberCandidate {
-    const KIND: &'static str = "subscriber";
-    fn subject(&self) -> &str {
-        &self.subject
-    }
-}
-
-impl Subject for OrphanCandidate {
-    const KIND: &'static str = "orphan";
-    fn subject(&self) -> &str {
-        &self.subject
-    }
-}
-
-/// A page while it is filled.
-struct Filling<C> {
-    candidates: Vec<C>,
-    traces: Vec<String>,
-    /// What they propose.
-    acts: u64,
-    bytes: usize,
-}
-
-impl<C> Default for Filling<C> {
-    fn default() -> Self {
-        Filling { candidates: Vec::new(), traces: Vec::new(), acts: 0, bytes: 0 }
-    }
-}
-
-impl<C> Filling<C> {
-    fn push(&mut self, bytes: usize, candidate: C, acts: u64, trace: Trace) {
-        self.acts += acts;
-        self.bytes += bytes;
-        self.candidates.push(candidate);
-        self.traces.push(trace.parent.unwrap_or_default());
-    }
-
-    fn ready(&self, rest: bool) -> bool {
-        self.candidates.len() >= PAGE || self.bytes >= PAGE_BYTES || (rest && !self.candidates.is_empty())
-    }
 }
 
 impl Worker for Scanner {

@@ -43,7 +43,7 @@ pub(in crate::console) async fn item(
                     dt { "Not before" } dd { (when(decision.not_before_ms)) }
                     dt { "Not after" } dd { (when(decision.expires_ms)) }
                     @if let Some(consume) = &decision.consume {
-                        dt { "Consumes" } dd { "subscription " strong { (consume.subscription) } " from " (consume.from) " up to and including " (consume.to) ": at most " (consume.messages) " messages" }
+                        dt { "Consumes" } dd { "subscription " strong { (consume.subscription) } " from " (consume.from) " up to and including " (consume.to) ": at most " (consume.messages) " messages or batches" }
                     }
                     dt { "Read in version" } dd { (decision.seen.version) ", written " (when(decision.seen.modified_ms)) }
                     dt { "Policy" } dd { code { (decision.policy) } }

@@ -95,7 +95,7 @@ fn plan_summary(plan: &PlanView) -> Markup {
                 p class="note warn" { "Not everything could be read, and what could not be read is kept: " (plan.problems.join("; ")) }
             }
             @if plan.unknown > 0 {
-                p class="quiet small" { (count(plan.unknown, "of them is", "of them are")) " kept because something about them could not be learned." }
+                p class="note warn" { (count(plan.unknown, "resource was", "resources were")) " not evaluated, so more may be reclaimable. " a href="/plan" { "The plan" } " lists each with its reason." }
             }
             (treemap(&plan.namespaces))
             div class="narrow" { (bars(&largest, "acts=true&namespace", Measure::Freed)) }
@@ -104,7 +104,7 @@ fn plan_summary(plan: &PlanView) -> Markup {
         div class="grid" {
             section class="card" {
                 h2 { "Why it may go" }
-                @if acting.is_empty() { p class="quiet" { "Nothing may go." } }
+                @if acting.is_empty() { p class="quiet" { "No action is proposed." } }
                 (bars(&acting, "acts=true&reason", Measure::Freed))
             }
             section class="card" {

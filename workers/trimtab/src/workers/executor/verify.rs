@@ -1,6 +1,9 @@
 //! Compares a decision with the target's metadata before and after its action.
 
-use trimtab_events::{Candidate, Decision, Position, Status, TopicState, Verdict, split_subscriber};
+use trimtab_events::{
+    Candidate, Decision, LedgerSet, Position, Status, TopicState, Verdict, is_abridgement, show_ledgers,
+    split_subscriber,
+};
 use trimtab_targets::TargetError;
 
 use super::{Ended, reason};
@@ -12,7 +15,10 @@ fn shows(decision: &Decision, aim: Option<Position>, after: &TopicState) -> bool
     match (&decision.consume, decision.verdict) {
         (Some(_), Verdict::DeleteSubscription) => after.position.is_none(),
         (Some(consume), _) => after.position.is_some_and(|at| at >= aim.unwrap_or(consume.to)),
-        (None, _) => !decision.ledgers.iter().any(|id| after.ledgers.contains(id)),
+        (None, _) => {
+            let remaining = LedgerSet::new(&after.ledgers);
+            !decision.ledgers.iter().any(|id| remaining.contains(*id))
+        }
     }
 }
 
@@ -45,8 +51,10 @@ pub(super) fn difference(was: &Decision, is: &Decision) -> Option<String> {
     if is.seen.created_zxid != was.seen.created_zxid {
         return Some(format!("{} was recreated, or the plan is for another cluster; make a new plan", is.subject));
     }
-    if is.ledgers != was.ledgers {
-        return Some(format!("it was to free ledgers {:?}, by now that would be {:?}", was.ledgers, is.ledgers));
+    // Both are prefixes of the topic's list, so their ends and their size identify them.
+    if is.ledgers != was.ledgers && !(is_abridgement(&was.ledgers, &is.ledgers) && is.bytes == was.bytes) {
+        let (was, is) = (show_ledgers(&was.ledgers), show_ledgers(&is.ledgers));
+        return Some(format!("it was to free ledgers {was}, by now that would be {is}"));
     }
     let bound = |d: &Decision| d.consume.as_ref().map(|consume| (consume.from, consume.to));
     if bound(is) != bound(was) {
@@ -63,7 +71,8 @@ pub(super) fn difference(was: &Decision, is: &Decision) -> Option<String> {
     if is.expire != was.expire {
         return Some("the subscriptions whose messages expire have changed".to_owned());
     }
-    (is.offloaded_copies != was.offloaded_copies).then(|| "the copies in tiered storage have changed".to_owned())
+    (!is_abridgement(&was.offloaded_copies, &is.offloaded_copies))
+        .then(|| "the copies in tiered storage have changed".to_owned())
 }
 
 /// A log's ledgers, and where the subscriber of the decision stands, for records.
@@ -86,7 +95,8 @@ pub(super) fn state_of_gone(decision: &Decision) -> Option<TopicState> {
 /// Which ledgers are gone, and how many bytes that is.
 pub(super) fn freed(before: Option<&TopicState>, after: Option<&TopicState>) -> (Vec<i64>, i64) {
     let (Some(before), Some(after)) = (before, after) else { return (Vec::new(), 0) };
-    let gone = before.ledgers.iter().copied().filter(|id| !after.ledgers.contains(id)).collect::<Vec<_>>();
+    let remaining = LedgerSet::new(&after.ledgers);
+    let gone = before.ledgers.iter().copied().filter(|id| !remaining.contains(*id)).collect::<Vec<_>>();
     let bytes = if gone.is_empty() { 0 } else { (before.bytes - after.bytes).max(0) };
     (gone, bytes)
 }
@@ -115,13 +125,11 @@ pub(super) fn judge(
         }
     };
     let (gone, _) = freed(Some(&before), after.as_ref());
-    let beyond: Vec<i64> = gone
-        .iter()
-        .copied()
-        .filter(|id| !decision.ledgers.contains(id) && !decision.dropped_by_load.contains(id))
-        .collect();
+    let (predicted, dropped) = (LedgerSet::new(&decision.ledgers), LedgerSet::new(&decision.dropped_by_load));
+    let beyond: Vec<i64> =
+        gone.iter().copied().filter(|id| !predicted.contains(*id) && !dropped.contains(*id)).collect();
     if !beyond.is_empty() {
-        reasons.push(reason(BEYOND_RULE, format!("more was freed than predicted: {beyond:?}")));
+        reasons.push(reason(BEYOND_RULE, format!("more was freed than predicted: {}", show_ledgers(&beyond))));
     }
     let shown = after.as_ref().is_some_and(|after| shows(decision, aim, after));
     let status = match (shown, failed, pending) {

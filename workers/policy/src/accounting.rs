@@ -1,0 +1,117 @@
+//! Assigns every scanned byte to one part of an [`Accounting`].
+
+use trimtab_events::{
+    Accounting, Candidate, Decision, LastLedger, LedgerCandidate, Log, TopicState, subscriber_subject,
+};
+
+use crate::decide::{Context, decide};
+use crate::diagnose::Overdue;
+use crate::policy::Policy;
+use crate::unevaluated::{OWNER_UNKNOWN, SEGMENT, not_evaluated};
+
+/// Keeps the progress document of a scan small.
+const MAX_EXAMPLE_BYTES: usize = 1000;
+
+/// Adds a candidate and its decisions. A Pulsar topic must be added before its subscribers.
+pub fn account(
+    total: &mut Accounting,
+    candidate: &Candidate,
+    decisions: &[Decision],
+    policy: &Policy,
+    context: &Context<'_>,
+) {
+    let freed =
+        decisions.iter().filter(|one| one.verdict.acts()).map(|one| size(one.bytes)).fold(0, u64::saturating_add);
+    let mut part = match (candidate, decisions) {
+        (Candidate::Ledger(topic), [decision]) => of_topic(topic, decision, context.now_ms),
+        (Candidate::Subscriber(log), _) => match &log.log {
+            Log::Pulsar(topic) if freed > 0 => {
+                reassign_moved(total, &of_topic(topic, &decide(topic, policy, context), context.now_ms), freed);
+                Accounting::default()
+            }
+            _ => divide(&log.subject, log.alone().unwrap_or(0), freed, u64::MAX, decisions),
+        },
+        _ => Accounting::default(),
+    };
+    for decision in decisions {
+        let Some((reason, next_step)) = not_evaluated(&decision.reasons) else { continue };
+        let entry = part.not_evaluated.entry(reason.rule.to_string()).or_default();
+        entry.resources += 1;
+        entry.example = format!("{}: {}", decision.subject, reason.says);
+        entry.example.truncate(entry.example.floor_char_boundary(MAX_EXAMPLE_BYTES));
+        entry.next_step = next_step.to_owned();
+    }
+    total.merge(&part);
+}
+
+fn size(bytes: i64) -> u64 {
+    u64::try_from(bytes).unwrap_or(0)
+}
+
+/// Subtracts up to `wanted` and returns the amount.
+fn take(from: &mut u64, wanted: u64) -> u64 {
+    let taken = wanted.min(*from);
+    *from -= taken;
+    taken
+}
+
+/// Divides the bytes of one log. Only the oldest `in_doubt` bytes can count as not evaluated.
+fn divide(subject: &str, scanned: u64, freed: u64, in_doubt: u64, decisions: &[Decision]) -> Accounting {
+    let (mut part, mut rest) = (Accounting::default(), scanned);
+    part.scanned_bytes = scanned;
+    part.reclaimable_bytes = take(&mut rest, freed);
+    if let Some(holder) = decisions.iter().filter_map(|one| one.holder.as_ref()).max_by_key(|holder| holder.bytes) {
+        part.held_bytes = take(&mut rest, size(holder.bytes));
+        if part.held_bytes > 0 {
+            part.holders.insert(subscriber_subject(subject, &holder.cursor), part.held_bytes);
+        }
+    }
+    if let Some((reason, _)) = decisions.iter().find_map(|one| not_evaluated(&one.reasons)) {
+        part.not_evaluated_bytes = take(&mut rest, in_doubt.saturating_sub(part.held_bytes));
+        part.not_evaluated.entry(reason.rule.to_string()).or_default().bytes = part.not_evaluated_bytes;
+    }
+    part.retained_bytes = rest;
+    part
+}
+
+fn of_topic(topic: &LedgerCandidate, decision: &Decision, now_ms: i64) -> Accounting {
+    let overdue = Overdue::of(topic, now_ms).map_or(0, |overdue| size(overdue.bytes()));
+    let knows_retention =
+        not_evaluated(&decision.reasons).is_some_and(|(reason, _)| [OWNER_UNKNOWN, SEGMENT].contains(&&*reason.rule));
+    let (scanned, in_doubt) =
+        (size(TopicState::of_topic(topic).bytes), if knows_retention { overdue } else { u64::MAX });
+    let mut part = divide(&topic.subject, scanned, size(decision.bytes), in_doubt, std::slice::from_ref(decision));
+    let kept = overdue.min(scanned).saturating_sub(scanned - part.retained_bytes);
+    if let Some(reason) = decision.reasons.first().filter(|_| kept > 0) {
+        part.retained_past_retention.insert(reason.rule.to_string(), kept);
+    }
+    let unlisted = topic.ledgers.present().and_then(|list| list.last()).is_some_and(|last| last.closed_ms <= 0);
+    part.unmeasured_ledgers =
+        u64::from(unlisted && matches!(topic.last, LastLedger::Open | LastLedger::Unknown { .. }));
+    part
+}
+
+/// Moving subscribers frees bytes that were already counted with their topic, mostly as held.
+fn reassign_moved(total: &mut Accounting, topic: &Accounting, freed: u64) {
+    let mut rest = freed.saturating_sub(topic.reclaimable_bytes);
+    let mut reassign = |sum: &mut u64, detail: Option<&mut u64>, counted: u64| {
+        let moved = take(sum, take(&mut rest, counted));
+        if let Some(detail) = detail {
+            take(detail, moved);
+        }
+        total.reclaimable_bytes = total.reclaimable_bytes.saturating_add(moved);
+    };
+    // Oldest first: the ledgers that a cursor holds follow those that it has passed.
+    for (code, bytes) in &topic.retained_past_retention {
+        reassign(&mut total.retained_bytes, total.retained_past_retention.get_mut(code), *bytes);
+    }
+    for (code, part) in &topic.not_evaluated {
+        let detail = total.not_evaluated.get_mut(code).map(|entry| &mut entry.bytes);
+        reassign(&mut total.not_evaluated_bytes, detail, part.bytes);
+    }
+    for (name, bytes) in &topic.holders {
+        reassign(&mut total.held_bytes, total.holders.get_mut(name), *bytes);
+    }
+    total.holders.retain(|_, bytes| *bytes > 0);
+    total.retained_past_retention.retain(|_, bytes| *bytes > 0);
+}

@@ -1,0 +1,117 @@
+//! Finds what holds the data of topics that trimtab does not trim: loaded topics, system topics and segments.
+
+use trimtab_events::{
+    Cursor, CursorKind, Holder, LastLedger, LedgerCandidate, Loaded, Reason, Retention, TopicClass, Verdict,
+};
+
+use crate::rules::cursors;
+use crate::rules::exclude::{Ruled, reason};
+use crate::rules::retention::{self, AfterLoad};
+use crate::unevaluated::{OWNER_UNKNOWN, SEGMENT};
+
+/// Whether this is a segment of a scalable topic (Pulsar 5).
+pub(crate) fn is_segment(topic: &LedgerCandidate) -> bool {
+    topic.class == TopicClass::UnknownName && topic.subject.starts_with("segment://")
+}
+
+fn retention_of(topic: &LedgerCandidate) -> Option<Retention> {
+    let configured = topic.policies.present().map(|policies| policies.retention.value);
+    // The broker disables retention for its own topics, but not for those of protocol handlers.
+    let is_brokers = || ["/__change_events", "__transaction_"].iter().any(|part| topic.subject.contains(part));
+    match topic.class == TopicClass::System && (configured.is_none() || is_brokers()) {
+        true => Some(Retention { minutes: 0, mib: 0 }),
+        false => configured,
+    }
+}
+
+/// The ledgers of a topic that are past retention, wherever its cursors are.
+pub(crate) struct Overdue {
+    after: AfterLoad,
+    pub(crate) ids: Vec<i64>,
+}
+
+impl Overdue {
+    /// `None` if the ledgers or the retention are unknown.
+    pub(crate) fn of(topic: &LedgerCandidate, now_ms: i64) -> Option<Overdue> {
+        // Scans do not read the last ledger of a system topic.
+        let last = if topic.class == TopicClass::System { &LastLedger::Open } else { &topic.last };
+        let after = AfterLoad::of(topic.ledgers.present()?, last);
+        Some(Overdue { ids: retention::freed(topic, &after, retention_of(topic)?, None, now_ms), after })
+    }
+
+    pub(crate) fn bytes(&self) -> i64 {
+        self.after.bytes_of(&self.ids)
+    }
+
+    /// Prefers a cursor whose position is exact: the stored position of an active consumer can be far behind.
+    fn holder<'a>(&self, topic: &'a LedgerCandidate) -> Option<(&'a Cursor, Holder, usize)> {
+        let holding = topic.cursors.present()?.iter().filter_map(|cursor| {
+            let position = *cursor.mark_delete.present()?;
+            let first_kept = cursors::passed(position, &self.after);
+            let held = &self.ids[self.ids.partition_point(|id| *id < first_kept)..];
+            (!held.is_empty()).then_some((cursor, position, held))
+        });
+        let (cursor, position, held) = holding.min_by_key(|(cursor, position, _)| (cursor.lower_bound, *position))?;
+        Some((cursor, cursors::holder(cursor, position, &self.after, held), held.len()))
+    }
+}
+
+/// Explains which cursor holds ledgers and what the operator can do about it.
+pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: &Holder, ledgers: usize) -> String {
+    let next_step = match cursor.kind {
+        _ if cursor.lower_bound => "that is its last stored position; `pulsar-admin topics stats` shows its backlog",
+        CursorKind::Dedup => {
+            "if deduplication is disabled, the cursor is left over, and `pulsar-admin topics trim-topic` removes it; \
+             check the topic, the namespace and the broker's brokerDeduplicationEnabled, which is not in the metadata"
+        }
+        CursorKind::Subscription if cursor.has_delayed_messages() => "it has pending delayed messages",
+        CursorKind::Subscription if topic.class == TopicClass::User => {
+            "if the subscription is abandoned, a rule with stale_after can move it"
+        }
+        CursorKind::Subscription => "if the subscription is abandoned, delete it with pulsar-admin",
+        CursorKind::Replicator => "check the replication to that cluster",
+        CursorKind::Compaction => "the next compaction moves it",
+        CursorKind::Transaction | CursorKind::System => "trimtab never moves a system cursor",
+    };
+    let due = if ledgers == 1 { "1 ledger is".to_owned() } else { format!("{ledgers} ledgers are") };
+    let Holder { cursor, position, .. } = holder;
+    format!("{due} past retention, but cursor {cursor:?} has only acknowledged up to {position}; {next_step}")
+}
+
+/// The verdict for a segment. `None` for other topics, and if its ledgers or retention are unknown.
+pub(crate) fn judge_segment(topic: &LedgerCandidate, now_ms: i64) -> Option<Ruled> {
+    let overdue = is_segment(topic).then(|| Overdue::of(topic, now_ms))??;
+    Some(if overdue.ids.is_empty() {
+        (Verdict::Keep, reason("retention", "nothing is due in this segment of a scalable topic"))
+    } else if topic.loaded == Loaded::Yes {
+        (Verdict::Skip, reason("loaded", "the segment is loaded, so its broker applies retention"))
+    } else {
+        let (bytes, ledgers) = (overdue.bytes(), overdue.ids.len());
+        let says = format!(
+            "{bytes} bytes in {ledgers} ledgers are past retention, but trimtab does not trim segments of scalable topics"
+        );
+        let inputs = [("due_bytes".into(), bytes.to_string().into())].into();
+        (Verdict::Report, Reason { inputs, ..reason(SEGMENT, says) })
+    })
+}
+
+/// Adds the reasons why overdue data stays, and returns the cursor that holds it.
+pub(crate) fn explain_overdue(
+    topic: &LedgerCandidate,
+    has_ttl: bool,
+    now_ms: i64,
+    reasons: &mut Vec<Reason>,
+) -> Option<Holder> {
+    let overdue = Overdue::of(topic, now_ms).filter(|overdue| !overdue.ids.is_empty())?;
+    let holder = overdue.holder(topic);
+    let all_held = holder.as_ref().is_some_and(|(cursor, _, held)| {
+        *held == overdue.ids.len() && !cursor.lower_bound && !(has_ttl && cursor.kind.expires())
+    });
+    if topic.class == TopicClass::User && matches!(topic.loaded, Loaded::Unknown { .. }) && !all_held {
+        let says = format!("{} bytes are past retention, and the topic may have no broker to trim it", overdue.bytes());
+        reasons.push(reason(OWNER_UNKNOWN, says));
+    }
+    let (cursor, holder, held) = holder?;
+    reasons.push(reason("cursor", describe_holder(topic, cursor, &holder, held)));
+    Some(holder)
+}

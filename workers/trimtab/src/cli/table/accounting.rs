@@ -1,0 +1,49 @@
+//! Prints where the scanned bytes are.
+
+use trimtab_events::Accounting;
+
+use super::printable;
+use crate::config::show_bytes;
+
+fn size(bytes: u64) -> String {
+    show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
+pub(crate) fn print_accounting(all: &Accounting) {
+    // Scans of Hedwig and of unreferenced ledgers have no total size.
+    if all.scanned_bytes > 0 || all.unmeasured_ledgers > 0 {
+        print_parts(all);
+    }
+    if !all.holders.is_empty() {
+        println!("\nHeld most by:");
+        for (name, bytes) in all.largest_holders() {
+            println!("  {:>10}  {}", size(bytes), printable(name));
+        }
+        println!(
+            "  A rule with stale_after moves abandoned subscriptions; `trimtab plan --explain TOPIC` has details."
+        );
+    }
+    for (code, entry) in &all.not_evaluated {
+        let bytes = if entry.bytes > 0 { format!(", at least {}", size(entry.bytes)) } else { String::new() };
+        let plural = if entry.resources == 1 { "" } else { "s" };
+        println!("\nNot evaluated ({code}): {} resource{plural}{bytes}", entry.resources);
+        println!("  Example: {}\n  Next step: {}", printable(&entry.example), entry.next_step);
+    }
+}
+
+fn print_parts(all: &Accounting) {
+    let overdue: Vec<_> = all.retained_past_retention.iter().map(|(code, n)| format!("{} {code}", size(*n))).collect();
+    let overdue = if overdue.is_empty() { String::new() } else { format!(" (past retention: {})", overdue.join(", ")) };
+    let unknown_size = all.not_evaluated_bytes == 0 && !all.not_evaluated.is_empty();
+    println!("\nScanned {} (one replica):", size(all.scanned_bytes));
+    println!("  {:>10}  reclaimable", size(all.reclaimable_bytes));
+    println!("  {:>10}  retained{overdue}", size(all.retained_bytes));
+    println!("  {:>10}  held by cursors", size(all.held_bytes));
+    println!(
+        "  {:>10}  not evaluated",
+        if unknown_size { "unknown".to_owned() } else { size(all.not_evaluated_bytes) }
+    );
+    if all.unmeasured_ledgers > 0 {
+        println!("  Last ledgers that are open or were not read, and so are not included: {}", all.unmeasured_ledgers);
+    }
+}
