@@ -6,3 +6,4 @@ mod history;
 mod jetstream;
 mod keeping;
 mod make;
+mod reports;

@@ -1,1 +1,38 @@
-//! The summary of a plan or scan accounts for every byte.
+//! What `plan` and `run` report about Pulsar, and what a scan costs: a real ZooKeeper with a mock broker.
+
+mod fixture;
+mod large;
+mod subscribers;
+mod summary;
+
+use trimtab_tests::pulsar::PulsarRig;
+
+use fixture::Cluster;
+
+/// Runs scenarios on one ZooKeeper, each in its own chroot.
+fn run_scenarios(scenarios: &[fn(&mut Cluster)]) {
+    let rig = PulsarRig::builder().null_metadata().start().unwrap();
+    let client = std::sync::Arc::new(std::sync::Mutex::new(rig.client().unwrap()));
+    for (index, scenario) in scenarios.iter().enumerate() {
+        scenario(&mut Cluster::create(&rig.zk(), client.clone(), &format!("/c{index}")));
+    }
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn reports_explain_every_byte() {
+    run_scenarios(&[
+        summary::plan_and_run_divide_the_scanned_bytes,
+        summary::unknown_owner_matters_only_for_overdue_data,
+        summary::run_reports_refused_actions,
+        summary::topic_with_nothing_due_costs_one_read,
+        subscribers::plan_shows_what_a_move_discards,
+        subscribers::one_partition_speaks_for_the_subscription,
+    ]);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper and nats-server"]
+fn large_topics_do_not_fail_their_namespace() {
+    run_scenarios(&[large::long_topic_is_trimmed, large::oversized_topic_fails_alone]);
+}

@@ -1,0 +1,134 @@
+//! Seeds Pulsar metadata. The mock broker trims, and refuses what needs a superuser.
+
+use std::io::Write;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use trimtab_targets::pulsar::managed_ledger_info;
+use trimtab_tests::formats::{self, Proto, Stage, ledger_path};
+use trimtab_tests::java::JavaClient;
+use trimtab_tests::now_ms;
+use trimtab_tests::trimtab::{Ended, run};
+use wiremock::matchers::any;
+use wiremock::{Mock, MockServer, Request, ResponseTemplate};
+
+use crate::protections::cli::{ANY_SHARE, Cli, Store};
+
+/// Every ledger has 10 entries and 1,000 bytes.
+pub(super) const CLOSED: Stage = Stage::Closed(10, 1000);
+
+/// Topics are named `tenant/namespace/topic`.
+pub(super) struct Cluster {
+    client: Arc<Mutex<JavaClient>>,
+    root: String,
+    url: String,
+    _broker: MockServer,
+    _runtime: tokio::runtime::Runtime,
+}
+
+impl Cluster {
+    pub(super) fn create(zookeeper: &str, client: Arc<Mutex<JavaClient>>, root: &str) -> Cluster {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let broker = runtime.block_on(MockServer::start());
+        let (metadata, prefix) = (client.clone(), root.to_owned());
+        let respond = move |request: &Request| answer(&mut metadata.lock().unwrap(), &prefix, request.url.path());
+        runtime.block_on(Mock::given(any()).respond_with(respond).mount(&broker));
+        let (url, registration) = (format!("zk://{zookeeper}{root}"), json!({ "webServiceUrl": broker.uri() }));
+        let cluster = Cluster { client, root: root.to_owned(), url, _broker: broker, _runtime: runtime };
+        cluster.put("/loadbalance/brokers/mock", registration.to_string().as_bytes());
+        cluster
+    }
+
+    pub(super) fn cli(&self, store: Store, rules: &str) -> Cli {
+        Cli::new(store, &format!("[pulsar]\nmetadata = {:?}\n{ANY_SHARE}{rules}", self.url))
+    }
+
+    pub(super) fn put(&self, node: &str, value: &[u8]) {
+        self.put_all([node.to_owned()], value);
+    }
+
+    pub(super) fn put_all(&self, nodes: impl IntoIterator<Item = String>, value: &[u8]) {
+        let value = STANDARD.encode(value);
+        let commands: Vec<_> = nodes.into_iter().map(|node| format!("put {}{node} {value}", self.root)).collect();
+        for batch in commands.chunks(50) {
+            self.client.lock().unwrap().run_all(batch.iter().map(String::as_str)).unwrap();
+        }
+    }
+
+    pub(super) fn namespace(&self, name: &str, retention_days: i64, mut policies: Value) {
+        policies["retention_policies"] =
+            json!({ "retentionTimeInMinutes": retention_days * 1440, "retentionSizeInMB": -1 });
+        policies["bundles"] = json!({ "boundaries": ["0x00000000", "0xffffffff"], "numBundles": 1 });
+        let nodes = ["policies", "local-policies"].map(|kind| format!("/admin/{kind}/{name}"));
+        self.put_all(nodes, policies.to_string().as_bytes());
+    }
+
+    /// All ledgers but the last were closed 60 days ago.
+    pub(super) fn topic(&self, name: &str, ids: Range<i64>, last: Stage) {
+        self.put(&ledger_path(ids.end - 1), &formats::ledger(last, &["bookie:3181".to_owned()], None, &[]));
+        self.put(&node(name), &ledger_list(ids));
+    }
+
+    /// A subscription that has acknowledged everything before `ledger`.
+    pub(super) fn subscription(&self, topic: &str, name: &str, ledger: i64) {
+        self.put(&format!("{}/{name}", node(topic)), &cursor(ledger).0);
+    }
+
+    pub(super) fn ledgers(&self, topic: &str) -> Range<i64> {
+        listed(&mut self.client.lock().unwrap(), &format!("{}{}", self.root, node(topic)))
+    }
+}
+
+/// Runs a command with text output.
+pub(super) fn text(cli: &Cli, args: &[&str]) -> Ended {
+    run(&cli.state(), &[args, &["--config", &cli.config_file()]].concat())
+}
+
+pub(super) fn node(topic: &str) -> String {
+    let (namespace, local) = topic.rsplit_once('/').unwrap();
+    format!("/managed-ledgers/{namespace}/persistent/{local}")
+}
+
+pub(super) fn cursor(ledger: i64) -> Proto {
+    Proto::default().int(1, -1).int(2, ledger).int(3, -1)
+}
+
+/// Compressed as with `managedLedgerInfoCompressionType=ZLIB`, which keeps a long list below ZooKeeper's limit.
+pub(super) fn ledger_list(ids: Range<i64>) -> Vec<u8> {
+    let (last, closed_ms) = (ids.end - 1, now_ms() - 60 * 86_400_000);
+    let info = |id| match id == last {
+        true => Proto::default().int(1, id).int(4, 0),
+        false => Proto::default().int(1, id).int(2, 10).int(3, 1000).int(4, closed_ms),
+    };
+    let list = ids.fold(Proto::default(), |list, id| list.bytes(1, &info(id).0)).0;
+    let header = Proto::default().int(1, 2).int(2, list.len() as i64).0;
+    let start = [&[0x47, 0x78][..], &(header.len() as u32).to_be_bytes(), &header].concat();
+    let mut encoder = flate2::write::ZlibEncoder::new(start, flate2::Compression::fast());
+    encoder.write_all(&list).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn listed(client: &mut JavaClient, node: &str) -> Range<i64> {
+    let list = managed_ledger_info(&client.get(node).unwrap()).unwrap().ledgers;
+    list[0].id..list.last().unwrap().id + 1
+}
+
+/// A trim deletes the ledgers before the subscription `reader`, or else all but the last.
+fn answer(client: &mut JavaClient, root: &str, path: &str) -> ResponseTemplate {
+    let Some((topic, call)) = path.strip_prefix("/admin/v2/persistent/").and_then(|rest| rest.rsplit_once('/')) else {
+        return ResponseTemplate::new(403);
+    };
+    if call == "stats" {
+        return ResponseTemplate::new(200).set_body_json(json!({ "publishers": [], "subscriptions": {} }));
+    }
+    if call == "trim" {
+        let node = format!("{root}{}", node(topic));
+        let (ids, reader) = (listed(client, &node), client.get(&format!("{node}/reader")).ok());
+        let first = ids.clone().find(|id| reader == Some(cursor(*id).0)).unwrap_or(ids.end - 1);
+        client.put(&node, &ledger_list(first..ids.end)).unwrap();
+    }
+    ResponseTemplate::new(204)
+}
