@@ -18,7 +18,7 @@ fn next_step(code: &str) -> Option<&'static str> {
     Some(match code {
         UNKNOWN => "see each cause with `trimtab plan --explain`, and check access with `trimtab doctor`",
         TOPIC_POLICIES_UNKNOWN => "scan with --ask-brokers, or give a current --topic-policies FILE",
-        CONSUMERS_UNKNOWN => "scan with --ask-brokers; if you did, check the brokers with `trimtab doctor`",
+        CONSUMERS_UNKNOWN => "scan with --ask-brokers; if that does not help, check `pulsar-admin topics stats`",
         OWNER_UNKNOWN => "a broker trims its loaded topics; if the data stays, run `pulsar-admin topics trim-topic`",
         SEGMENT => "connect a client to the scalable topic, so that its broker loads it and applies retention",
         "namespace-missing" => "check the configuration store's address, recreate the namespace, or --exclude it",

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use trimtab_targets::pulsar::managed_ledger_info;
 use trimtab_tests::formats::{self, Proto, Stage, ledger_path};
-use trimtab_tests::java::JavaClient;
+use trimtab_tests::java::{JavaClient, word};
 use trimtab_tests::now_ms;
 use trimtab_tests::trimtab::{Ended, run};
 use wiremock::matchers::any;
@@ -51,7 +51,7 @@ impl Cluster {
     }
 
     pub(super) fn put_all(&self, nodes: impl IntoIterator<Item = String>, value: &[u8]) {
-        let value = STANDARD.encode(value);
+        let value = word(&STANDARD.encode(value));
         let commands: Vec<_> = nodes.into_iter().map(|node| format!("put {}{node} {value}", self.root)).collect();
         for batch in commands.chunks(50) {
             self.client.lock().unwrap().run_all(batch.iter().map(String::as_str)).unwrap();

@@ -1,11 +1,11 @@
 //! From topics to their subscriptions. A partitioned topic's subscription is judged as a whole: idle on three partitions and live on one
 //! is live.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use trimtab_events::{
-    Candidate, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Log, Partition, Policies, Subscriber,
-    SubscriberCandidate, SubscriberClass,
+    BROKER_NOT_ASKED, Candidate, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Loaded, Log, NOT_READ,
+    Partition, Policies, Subscriber, SubscriberCandidate, SubscriberClass,
 };
 
 use super::names::TopicName;
@@ -68,7 +68,29 @@ pub(crate) fn candidates(group: &[LedgerCandidate], whole: bool) -> Vec<Candidat
     });
     let lacks = !whole && count.is_none_or(|count| group.len() < count);
     let with_any = group.iter().filter(|topic| topic.cursors.present().is_some_and(|cursors| !cursors.is_empty()));
-    with_any.map(|topic| Candidate::Subscriber(Box::new(subscribers_of(topic, group, lacks)))).collect()
+    let unasked = unasked_subscriptions(group);
+    let candidate = |topic| {
+        let mut log = subscribers_of(topic, group, lacks);
+        for subscriber in &mut log.subscribers {
+            if subscriber.connected.is_not_read() && unasked.contains(subscriber.name.as_str()) {
+                subscriber.connected = Evidence::Unknown(BROKER_NOT_ASKED.to_owned());
+            }
+        }
+        Candidate::Subscriber(Box::new(log))
+    };
+    with_any.map(candidate).collect()
+}
+
+/// The subscriptions that can have a consumer on some partition whose broker has not reported on them.
+fn unasked_subscriptions(group: &[LedgerCandidate]) -> BTreeSet<&str> {
+    let may_be_loaded = |part: &&LedgerCandidate| match &part.loaded {
+        Loaded::Yes => true,
+        Loaded::Unknown { why } => why != NOT_READ,
+        Loaded::No | Loaded::LeftOver => false,
+    };
+    let cursors = group.iter().filter(may_be_loaded).filter_map(|part| part.cursors.present()).flatten();
+    let unasked = cursors.filter(|cursor| cursor.detail.as_ref().is_none_or(|detail| detail.told.is_none()));
+    unasked.map(|cursor| cursor.name.as_str()).collect()
 }
 
 /// The subscribers of a topic that is one of a group.
@@ -184,5 +206,8 @@ fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
             hash.update([1]);
         }
     }
-    Evidence::Present(hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}")).collect())
+    let digest: String = hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    // The other partitions may have delayed messages that are not in a bucket yet.
+    let delayed = parts.iter().any(|(_, cursor)| cursor.is_some_and(Cursor::has_delayed_messages));
+    Evidence::Present(if delayed { digest + DELAYED_SUFFIX } else { digest })
 }

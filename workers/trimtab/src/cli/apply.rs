@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::parser::ValueSource;
 use futures::StreamExt;
-use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status};
+use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, show_ledgers};
 
 use super::args::ApplyArgs;
 use super::process::Process;
@@ -188,7 +188,7 @@ impl Applied {
         let freed = match outcome.freed.as_slice() {
             [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
             [] => String::new(),
-            ids => format!(" freed {ids:?}, {}", show_bytes(outcome.freed_bytes)),
+            ids => format!(" freed {}, {}", show_ledgers(ids), show_bytes(outcome.freed_bytes)),
         };
         println!(
             "{:<8} {}{freed}{}{}",

@@ -55,6 +55,8 @@ pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
     protected: Listing,
     discards: Listing,
+    /// The number of report-only items and the first of them, by reason code.
+    reported: BTreeMap<String, (u64, String)>,
 }
 
 /// The first lines of a section, and the number of all of them.
@@ -94,6 +96,11 @@ impl Groups {
             let freed = if item.bytes > 0 { format!(" (frees {})", show_bytes(item.bytes)) } else { String::new() };
             self.discards.add(&format!("{}{freed}", item.subject), &reason.says);
         }
+        let evaluated = not_evaluated(&item.reasons).is_none();
+        if let Some(reason) = item.reasons.first().filter(|_| evaluated && item.verdict == Verdict::Report) {
+            let first = || (0, printable(&format!("{}: {}", item.subject, reason.says)));
+            self.reported.entry(reason.rule.to_string()).or_insert_with(first).0 += 1;
+        }
         let group = self.groups.entry(group_of_item(item).to_owned()).or_default();
         *group.verdicts.entry(item.verdict).or_default() += 1;
         if item.verdict.acts() {
@@ -104,7 +111,7 @@ impl Groups {
         if item.kind == "topic" || Naming::split(&item.subject).0 != Some(Naming::Pulsar) {
             group.held = group.held.saturating_add(item.holder.as_ref().map_or(0, |holder| holder.bytes));
         }
-        group.not_evaluated += u64::from(not_evaluated(&item.reasons).is_some());
+        group.not_evaluated += u64::from(!evaluated);
     }
 
     /// Prints the namespaces that have something, the largest first.
@@ -132,6 +139,9 @@ impl Groups {
         }
         print(&table);
         self.discards.print("Actions on subscribers discard");
+        for (code, (count, example)) in &self.reported {
+            println!("\nReport only ({code}): {count}\n  Example: {example}");
+        }
     }
 
     pub(crate) fn print_protected(&self) {

@@ -14,7 +14,7 @@ use tracing::{Instrument, Span, info, info_span, warn};
 use trimtab_bus::Role;
 use trimtab_events::{
     Announced, Body, Candidate, Decision, Event, Notice, Outcome, Reason, Status, SubscriberCandidate, TopicState,
-    Verdict, event_id,
+    Verdict, event_id, show_ledgers,
 };
 use trimtab_policy::{Policy, narrow, reinstate, reinstate_orphan};
 use trimtab_targets::{Act, Class, Confirmation, Effect, Inventory, Mode, Permit, Record, TargetError};
@@ -474,7 +474,7 @@ impl Executor {
             trimtab.decision = %decision.id,
             trimtab.bytes = decision.bytes,
         );
-        info!(subject = decision.subject, verdict = decision.verdict.name(), ledgers = ?decision.ledgers, "acting");
+        info!(subject = decision.subject, verdict = decision.verdict.name(), ledgers = %show_ledgers(&decision.ledgers), "acting");
         let record = Evidence { journal: &self.parts.journal, decision };
         let acted = self.parts.act.act(decision, seen, &record, permit).instrument(span).await;
         // Judged by the metadata, whatever the answer to the call was.
