@@ -102,7 +102,8 @@ impl Builder {
     /// Runs this release with Pulsar's default broker settings, except for addresses, ledger size and replica count.
     pub(crate) fn stock(mut self, version: Version) -> Self {
         self.stock = Some(version);
-        self
+        // 3.0 does not start on a virtual machine that reports no network speed.
+        if version == Version::V3_0 { self.setting("loadBalancerOverrideBrokerNicSpeedGbps", "10") } else { self }
     }
 
     /// Starts a second broker as well.
