@@ -53,6 +53,29 @@ pub struct OrphanCandidate {
 }
 
 impl OrphanCandidate {
+    /// Reason code: another cluster may use the BookKeeper.
+    pub const SHARED_BOOKKEEPER: &str = "shared-bookkeeper";
+    /// Reason code: the ledger holds messages, and no trim can have removed it from its topic's list.
+    pub const UNLISTED_DATA: &str = "unlisted-data";
+    /// Reason code: the deletion would need a transaction across two stores.
+    pub const SEPARATE_STORE: &str = "separate-store";
+    /// Reason code: the ledger belongs to a segment of a scalable topic.
+    pub const SCALABLE_TOPIC: &str = "scalable-topic";
+
+    /// Makes the ledger report-only, with one of the reason codes above.
+    ///
+    /// This is stored as unknown references, so a worker that does not know the code also keeps the ledger.
+    pub fn set_report_only(&mut self, code: &str, message: &str) {
+        self.references = Evidence::Unknown(format!("{code}: {message}"));
+    }
+
+    /// The reason code and message, if the ledger is report-only.
+    pub fn report_only(&self) -> Option<(&'static str, &str)> {
+        let (prefix, message) = self.references.unknown()?.split_once(": ")?;
+        let codes = [Self::SHARED_BOOKKEEPER, Self::UNLISTED_DATA, Self::SEPARATE_STORE, Self::SCALABLE_TOPIC];
+        codes.into_iter().find(|code| *code == prefix).map(|code| (code, message))
+    }
+
     /// Whose it is, if its metadata says that it is Pulsar's.
     pub fn owner(&self) -> Option<&LedgerOwner> {
         match &self.marks {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use trimtab_events::{
     Decision, DeleteOrphan, Evidence, GuardKind, LedgerContent, LedgerOwner, LedgerStage, Marks, OrphanCandidate,
-    Reason, TopicClass, Verdict, decision_id,
+    Reason, ReferenceKind, TopicClass, Verdict, decision_id,
 };
 
 use crate::check::Violation;
@@ -87,6 +87,9 @@ fn judge(
     ours_to_judge(ledger, owner, policy, context)?;
     namespace(ledger)?;
     nothing_missing(ledger)?;
+    if let Some((code, message)) = ledger.report_only() {
+        return report(code, message);
+    }
     checkable(ledger, rules)?;
     seen_often(ledger, rules, context)?;
     let says = format!(
@@ -141,6 +144,16 @@ fn owned(ledger: &OrphanCandidate) -> Result<&LedgerOwner, Ruled> {
 fn unnamed(ledger: &OrphanCandidate) -> Result<(), Ruled> {
     match &ledger.references {
         Evidence::Absent => Ok(()),
+        // `judge` reports these after the rules that keep a ledger.
+        Evidence::Unknown(_) if ledger.report_only().is_some() => Ok(()),
+        Evidence::Present(by) if !by.is_empty() && by.iter().all(|r| r.kind == ReferenceKind::Tiered) => report(
+            "offloaded-copy",
+            format!(
+                "{} records this ledger as offloaded and deleted, but BookKeeper still has it; check the offloaded copy, \
+                 then delete the ledger with `bookkeeper shell deleteledger`",
+                by[0].by
+            ),
+        ),
         Evidence::Present(by) => {
             let by: Vec<String> = by.iter().map(|r| format!("{} {}", r.kind.name(), r.by)).collect();
             keep("referenced", format!("it is named by {}", by.join(", ")))
@@ -280,8 +293,8 @@ fn checkable(ledger: &OrphanCandidate, rules: &OrphanRules) -> Result<(), Ruled>
             (Evidence::Absent, GuardKind::Topic) if !rules.absent_topics => {
                 return report(
                     "owner-unchecked",
-                    "its topic does not exist, which the transaction that deletes a ledger can check only by creating and \
-                     deleting the topic's node; allow that with absent_topics = true",
+                    "this ledger's topic no longer exists; to delete such ledgers, set bookkeeper.absent_topics = true \
+                     (pattern consumers may briefly see the topic)",
                 );
             }
             (Evidence::Present(_) | Evidence::Absent, _) => {}

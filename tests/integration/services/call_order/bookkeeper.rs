@@ -6,8 +6,9 @@ use trimtab_events::{Candidate, Decision, DeleteOrphan, Verdict};
 use trimtab_policy::PolicyConfig;
 use trimtab_targets::bookkeeper::{LedgerAct, LedgerInventory, LedgerOptions, Tree};
 use trimtab_targets::pulsar::managed_ledger_info;
+use trimtab_targets::stores::Stores;
 use trimtab_targets::{Act, Effect, Inventory};
-use trimtab_tests::formats::without_first;
+use trimtab_tests::formats::{cursor, ledger_of, managed_ledger, without_first};
 
 use super::fixture::{decide, permit};
 use super::recorder::Recorder;
@@ -73,4 +74,42 @@ pub(super) async fn deletion_is_conditional(server: &ZooKeeper) {
     assert!(inventory.observe(&subject).await.unwrap().is_none());
     let owner = connect(&server.address).await.stat(OWNER).await.unwrap();
     assert!(owner.is_none(), "the absence check left a node behind");
+
+    separate_owner_is_read_before_and_after(server, &subject, &path, &metadata).await;
+}
+
+/// Uses its own chroots, because a migration flag stops every action in its store.
+async fn separate_owner_is_read_before_and_after(server: &ZooKeeper, subject: &str, path: &str, metadata: &[u8]) {
+    let (owner, node) = (format!("/split/local{OWNER}"), format!("/split/bookkeeper{path}"));
+    let id = ledger_of(path).unwrap();
+    server.put(&owner, &managed_ledger(&[id + 1]));
+    server.put(&node, metadata);
+    let open = async |name: &str| connect(&format!("{}/split/{name}", server.address)).await;
+    let stores = async || Stores::new(open("local").await).with_bookkeeper(open("bookkeeper").await, "/ledgers");
+    let inventory = LedgerInventory::with_stores(stores().await, stores().await, LedgerOptions::default());
+    let inventory = Arc::new(inventory.exclusive(true));
+    let (action, calls) = (LedgerAct::new(inventory.clone()), Recorder::default());
+    let race = async |written: &str, value: &[u8]| {
+        let ledger = inventory.observe(subject).await.unwrap().expect("the ledger still exists");
+        let delete = async { action.act(&deletion(&ledger), &ledger, &calls, &permit()).await };
+        let (result, ()) = calls.interleave(delete, EVIDENCE, async { server.put(written, value) }).await;
+        calls.take();
+        result.map(skip_reason).map_err(|e| e.to_string())
+    };
+    assert_eq!(race(&owner, &managed_ledger(&[id + 2])).await, Ok(Some("changed")));
+    assert_eq!(race(&node, metadata).await, Ok(Some("changed")));
+
+    // A new cursor leaves the topic's version unchanged, so only the read after the deletion finds it.
+    let late = format!("{owner}/late");
+    for value in [cursor(id, None, &[]), vec![0xff]] {
+        assert!(race(&late, &value).await.unwrap_err().contains("was restored"));
+        assert_eq!(server.get(&node), metadata);
+        server.delete(&late);
+    }
+
+    let flag = "/split/local/pulsar/migration-coordinator/migration";
+    assert!(race(flag, br#"{"phase":"COPYING","targetUrl":"oxia://new"}"#).await.unwrap_err().contains("oxia://new"));
+    server.delete(flag);
+    assert_eq!(race(flag, br#"{"phase":"FAILED"}"#).await, Ok(None));
+    assert!(inventory.observe(subject).await.unwrap().is_none());
 }

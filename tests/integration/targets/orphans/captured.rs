@@ -24,13 +24,14 @@ fn expected() -> BTreeMap<String, BTreeSet<i64>> {
 fn as_expected(judged: &Judged) {
     let expected = expected();
     assert_eq!(judged.orphans(), expected["orphan"]);
-    assert_eq!(judged.orphans().len(), 16);
+    assert_eq!(judged.orphans().len(), 15);
     let rule = |rule: &str| judged.by_rule(rule).into_iter().collect::<BTreeSet<i64>>();
+    assert_eq!(rule("unlisted-data"), expected["unlisted-data"]);
     assert_eq!(rule("foreign"), expected["foreign"]);
     assert_eq!(rule("suspect-open"), expected["suspect-open"]);
     let young: BTreeSet<i64> = rule("too-young").union(&rule("ceiling")).copied().collect();
     assert_eq!(young, expected["too-young"]);
-    assert_eq!(judged.decisions.len(), 16 + 3 + 1 + 2);
+    assert_eq!(judged.decisions.len(), 15 + 1 + 3 + 1 + 2);
     assert_eq!(judged.report.ledgers, 622);
     assert_eq!(judged.report.lonely, 22);
     let missing: BTreeSet<i64> = judged.report.missing_examples.iter().map(|missing| missing.ledger).collect();
@@ -47,13 +48,13 @@ fn as_expected(judged: &Judged) {
 }
 
 #[test]
-fn a_snapshot_has_the_sixteen_and_no_other() {
+fn a_snapshot_has_the_expected_orphans_and_no_other() {
     as_expected(&snapshot_file(&captured_file()).unwrap());
     as_expected(&snapshot(&Nodes::captured()).unwrap());
 }
 
 #[test]
-fn a_live_tree_has_the_sixteen_and_no_other() {
+fn a_live_tree_has_the_expected_orphans_and_no_other() {
     let tree = Fake::new(&Nodes::captured());
     as_expected(&live(&tree).unwrap());
     // At most one look at each ledger that nothing names, and at the three that are named and not there; none at the others.

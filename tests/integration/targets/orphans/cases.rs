@@ -22,8 +22,8 @@ fn rule_of(judged: &Judged, id: i64) -> &str {
 fn a_ledger_that_its_topic_does_not_list_goes_after_two_sightings() {
     let mut world = World::new();
     world.handed_out(2_000_000);
-    world.topic("t/n/persistent/x", &[1_110_100, 1_110_200]);
-    for id in [1_110_100, 1_110_144, 1_110_200] {
+    world.topic("t/n/persistent/x", &[1_110_150, 1_110_200]);
+    for id in [1_110_150, 1_110_144, 1_110_200] {
         world.ledger(id, "t/n/persistent/x");
     }
     let judged = world.judged();
@@ -136,8 +136,9 @@ fn tiered_copies_are_not_missing() {
     world.ledger(4, "t/n/persistent/x");
     let judged = world.judged();
     assert_eq!((judged.report.missing, judged.orphans()), (0, BTreeSet::from([4])));
-    // One whose copy in BookKeeper outlived the crash is still listed: the broker's own.
+    // One whose copy in BookKeeper outlived the crash is reported.
     world.ledger(5, "t/n/persistent/x");
+    assert_eq!(world.judged().by_rule("offloaded-copy"), [5]);
     assert_eq!(orphans(&world), [4]);
 }
 
@@ -197,7 +198,7 @@ fn what_is_above_the_highest_name_stays() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[3, 9, 15]);
     for id in 1..=20 {
-        world.ledger(id, "t/n/persistent/x");
+        world.staged(id, "t/n/persistent/x", Stage::Closed(0, 0));
     }
     assert_eq!(orphans(&world), [1, 2, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14]);
     assert_eq!(world.judged().by_rule("ceiling"), [16, 17, 18, 19, 20]);
@@ -382,6 +383,7 @@ fn times_that_cannot_be_trusted_make_nothing_old() {
     // Written after something that is a minute old, whatever it says of itself.
     world.ledger(6, "t/n/persistent/x");
     world.written_ms(6, NOW_MS - 400 * DAY_MS);
+    world.nodes.0.get_mut("/managed-ledgers/t/n/persistent/x").unwrap().created_ms = NOW_MS - 500 * DAY_MS;
     world.written_ms(5, NOW_MS - 30 * DAY_MS);
     assert_eq!(orphans(&world), [5, 6]);
     world.nodes.put("/managed-ledgers/t/n/persistent/x", &formats::managed_ledger(&[90]));
@@ -405,20 +407,21 @@ fn times_that_cannot_be_trusted_make_nothing_old() {
 
 /// Another cluster in the same BookKeeper looks like a heap of orphans.
 #[test]
-fn ledgers_of_another_cluster_leave_everything_undecided() {
+fn ledgers_of_an_active_second_cluster_stop_all_deletions() {
     let mut world = World::new();
     let here: Vec<i64> = (1..200).step_by(2).collect();
     world.topic("t/n/persistent/x", &here);
     for id in 1..=200 {
-        world.ledger(id, "t/n/persistent/x");
+        world.staged(id, "t/n/persistent/x", Stage::Closed(0, 0));
     }
     assert_eq!(world.judged().orphans().len(), 99);
-    for id in (100..150).step_by(2) {
+    for id in (150..200).step_by(2) {
         world.written_ms(id, NOW_MS - 3_600_000);
     }
     let judged = world.judged();
     assert!(judged.orphans().is_empty());
     assert!(judged.report.broken.is_some_and(|why| why.contains("another cluster")));
+    assert!(live(&world.tree()).unwrap().orphans().contains(&2), "exclusive use was declared");
 }
 
 /// Metadata that moves to another store, or moved, does not tell the truth.
@@ -432,6 +435,10 @@ fn nothing_is_decided_while_metadata_moves() {
     assert_eq!(orphans(&world), [5]);
     world.node("/pulsar/migration-coordinator/migration", br#"{"phase":"COMPLETED","targetUrl":"oxia://x"}"#);
     assert_eq!(rule_of(&world.judged(), 5), "unknown");
+    for flag in [r#"{"phase":"FAILED"}"#, r#"{"phase":"NOT_STARTED"}"#] {
+        world.node("/pulsar/migration-coordinator/migration", flag.as_bytes());
+        assert_eq!(orphans(&world), [5]);
+    }
 }
 
 /// All layouts, and what lies where nobody looks for it.
@@ -445,6 +452,10 @@ fn every_layout_is_read() {
     ];
     for (factory, flat, long) in factories {
         let mut world = World::new();
+        if flat {
+            world.nodes.remove("/ledgers/idgen");
+            world.nodes.0.get_mut("/ledgers").unwrap().children_version = 200_000;
+        }
         if let Some(factory) = factory {
             let value = format!("2\norg.apache.bookkeeper.meta.{factory}:1");
             world.node("/ledgers/LAYOUT", value.as_bytes());

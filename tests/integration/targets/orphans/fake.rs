@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, FutureExt};
 use serde_json::{Value, json};
 use trimtab_events::{Decision, Evidence, OrphanCandidate, ScanRef, Sighting, SurveyReport, Verdict};
 use trimtab_policy::{Context, OrphanRules, Policy, PolicyConfig, check_orphan, decide_orphan};
-use trimtab_targets::bookkeeper::{Named, Others, Tree, Valued, survey, survey_snapshot};
+use trimtab_targets::bookkeeper::{Named, Others, Topology, Tree, Valued, survey_snapshot_with, survey_with};
 use trimtab_targets::{Class, Stat, TargetError};
 use uuid::Uuid;
 
@@ -415,15 +415,24 @@ pub(crate) fn snapshot(nodes: &Nodes) -> Result<Judged, TargetError> {
 }
 
 pub(crate) fn snapshot_file(path: &Path) -> Result<Judged, TargetError> {
-    survey_snapshot(path, "/ledgers", &Others::default(), NOW_MS, &AtomicU64::new(0)).map(judge)
+    snapshot_file_with(path, Topology::EXCLUSIVE)
+}
+
+pub(crate) fn snapshot_file_with(path: &Path, topology: Topology) -> Result<Judged, TargetError> {
+    survey_snapshot_with(path, "/ledgers", &Others::default(), topology, NOW_MS, &AtomicU64::new(0)).map(judge)
 }
 
 pub(crate) fn captured_file() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar/metadata-small.jsonl.gz")
 }
 
-/// Surveys a tree as a live one. Time does not pass: waits between tries cost none.
+/// Declares exclusive use, because the captured tree has two registered clusters.
 pub(crate) fn live(tree: &Fake) -> Result<Judged, TargetError> {
+    live_with(tree, Topology::EXCLUSIVE)
+}
+
+/// Surveys a tree as a live one. Time does not pass: waits between tries cost none.
+pub(crate) fn live_with(tree: &Fake, topology: Topology) -> Result<Judged, TargetError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(survey(tree, "/ledgers", &Others::default(), NOW_MS)).map(judge)
+    runtime.block_on(survey_with(tree, "/ledgers", &Others::default(), topology, NOW_MS)).map(judge)
 }

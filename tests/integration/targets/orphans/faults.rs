@@ -12,7 +12,7 @@ fn no_error_makes_a_candidate(nodes: &Nodes) {
     let nodes = nodes.shared();
     let clean = Fake::of(nodes.clone());
     let expected = live(&clean).unwrap().orphans();
-    assert_eq!(expected.len(), 16);
+    assert_eq!(expected.len(), 15);
     let calls = clean.operations();
     let log = clean.log.lock().unwrap().clone();
     let next = AtomicU64::new(0);

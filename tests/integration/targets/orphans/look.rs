@@ -6,20 +6,24 @@ use trimtab_events::{
 };
 use trimtab_policy::{check_orphan, decide_orphan, reinstate_orphan};
 use trimtab_targets::TargetError;
-use trimtab_targets::bookkeeper::{Tree, look};
+use trimtab_targets::bookkeeper::{Topology, Tree, look_with};
 use trimtab_targets::pulsar::managed_ledger_info;
 use uuid::Uuid;
 
 use super::fake::{Fake, Fault, NOW_MS, Nodes, context, live, policy, rules};
 use super::world::{DAY_MS, World};
 
-fn looked(tree: &Fake, id: i64) -> Result<Option<OrphanCandidate>, TargetError> {
+pub(super) fn looked(tree: &Fake, id: i64) -> Result<Option<OrphanCandidate>, TargetError> {
+    looked_with(tree, id, Topology::EXCLUSIVE)
+}
+
+pub(super) fn looked_with(tree: &Fake, id: i64, topology: Topology) -> Result<Option<OrphanCandidate>, TargetError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(look(tree, "/ledgers", id, NOW_MS))
+    runtime.block_on(look_with(tree, "/ledgers", id, topology, NOW_MS))
 }
 
 /// What an executor makes of a look when two scans had found the ledger unnamed, as it is now.
-fn decided(mut ledger: OrphanCandidate) -> Decision {
+pub(super) fn decided(mut ledger: OrphanCandidate) -> Decision {
     let Some(owner) = ledger.owner().cloned() else { return decide_orphan(&ledger, policy(), &context()) };
     let earlier = Sighting { scan: Uuid::from_u128(1), at_ms: NOW_MS - 2 * DAY_MS, seen: ledger.seen };
     let mut decision = decide_orphan(&ledger, policy(), &context());

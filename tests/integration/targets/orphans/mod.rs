@@ -2,10 +2,13 @@
 
 mod captured;
 mod cases;
+mod exclusive;
 mod fake;
 mod faults;
 mod look;
+mod names;
 mod properties;
 mod real;
 mod roles;
+mod stores;
 mod world;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use trimtab_targets::bookkeeper::Topology;
 use trimtab_tests::formats::{self, Stage};
 
 use super::fake::{Fake, Fault, live, snapshot};
@@ -77,6 +78,10 @@ fn build(ledgers: &[Ledger], names: &[Name]) -> World {
     let mut schemas: BTreeMap<usize, Vec<i64>> = BTreeMap::new();
     listed.entry(1).or_default().push(IDS);
     for (at, name) in names.iter().enumerate() {
+        if let Name::Cursor(topic, _) | Name::Compacted(topic, _) | Name::Bucket(topic, _) = name {
+            // A topic with a cursor always lists a ledger.
+            listed.entry(*topic).or_default().push(IDS);
+        }
         match name {
             Name::Topic(topic, id) => listed.entry(*topic).or_default().push(*id),
             Name::Cursor(topic, id) => {
@@ -141,10 +146,10 @@ proptest! {
 
     #[test]
     fn one_more_name_never_makes_a_candidate(ledgers in ledgers(), names in prop::collection::vec(name(), 0..30), more in name()) {
-        let before = build(&ledgers, &names).judged();
+        let before = build(&ledgers, &names).judged_with(Topology::EXCLUSIVE);
         let mut names = names;
         names.push(more);
-        let after = build(&ledgers, &names).judged();
+        let after = build(&ledgers, &names).judged_with(Topology::EXCLUSIVE);
         prop_assert!(after.orphans().is_subset(&before.orphans()), "{:?} and then {:?}", before.orphans(), after.orphans());
     }
 
@@ -164,7 +169,7 @@ proptest! {
         gone in prop::collection::vec(any::<prop::sample::Index>(), 1..4),
     ) {
         let world = build(&ledgers, &at_home(&ledgers, names));
-        let before = world.judged().orphans();
+        let before = world.judged_with(Topology::EXCLUSIVE).orphans();
         let whole = std::fs::read_to_string(world.finished().file().path()).unwrap();
         let mut lines: Vec<&str> = whole.lines().collect();
         for index in gone {

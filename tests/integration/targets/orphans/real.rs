@@ -30,6 +30,7 @@ min_age = "1s"
 grace = "1s"
 gc_wait = "1h"
 absent_topics = true
+exclusive = true
 "#;
 /// Longer than both, so that what was there before is old enough after.
 const RIPENS: Duration = Duration::from_millis(2100);
@@ -240,14 +241,17 @@ fn exactly_the_orphans_go_and_every_owner_goes_on() {
     // Everything else that is nobody's goes, in transactions, and nothing besides.
     let before = ground.ledgers();
     let values: BTreeMap<i64, Option<Vec<u8>>> = cut.iter().map(|id| (*id, ground.value(&ledger_path(*id)))).collect();
-    let mut expected: BTreeSet<i64> = ledgers.orphans.iter().copied().chain(cut.iter().copied()).collect();
+    // The first one holds messages and is newer than its topic's list, so it is only reported.
+    let mut expected: BTreeSet<i64> = ledgers.orphans[1..].iter().copied().chain(cut.iter().copied()).collect();
     expected.retain(|id| before.contains(id) && *id != one);
     let (statuses, swept) = ground.sweep();
     assert_eq!(swept, expected, "{statuses:?}");
     assert_eq!(statuses, BTreeMap::from([("done".to_owned(), swept.len() as u64)]));
     let after = ground.ledgers();
     assert_eq!(after.intersection(&swept).count(), 0);
-    for kept in ledgers.open.iter().chain(&ledgers.young).chain(&ledgers.foreign).chain([&one, &made]) {
+    for kept in
+        ledgers.open.iter().chain(&ledgers.young).chain(&ledgers.foreign).chain([&one, &made, &ledgers.orphans[0]])
+    {
         assert!(after.contains(kept), "{kept}");
     }
     ground.step("the orphans went");

@@ -20,6 +20,7 @@ metadata_rate = 0.0
 [bookkeeper]
 grace = "1s"
 absent_topics = true
+exclusive = true
 "#;
 
 #[test]
@@ -45,7 +46,8 @@ fn roles_over_nats_delete_exactly_the_orphans() {
     // Elapsed time is the input: the grace period must end.
     std::thread::sleep(Duration::from_millis(2100));
     let found = scan();
-    let orphans: BTreeSet<String> = mess.ledgers.orphans.iter().map(|id| format!("ledger/{id}")).collect();
+    // The first one holds messages and is newer than its topic's list, so it is only reported.
+    let orphans: BTreeSet<String> = mess.ledgers.orphans[1..].iter().map(|id| format!("ledger/{id}")).collect();
     assert_eq!(found["proposed"]["acts"], orphans.len(), "{found}");
     let outcomes = || -> Vec<Value> {
         let listed = run(&crew.folder((Role::Audit, "one")), &["audit", "list", "--output", "json"]).exits(0);

@@ -1,9 +1,10 @@
 //! Small clusters made up for one case each.
 
 use trimtab_events::Decision;
+use trimtab_targets::bookkeeper::Topology;
 use trimtab_tests::formats::{self, Stage, ledger_path};
 
-use super::fake::{Fake, Judged, NOW_MS, Nodes, live, snapshot};
+use super::fake::{Fake, Judged, NOW_MS, Nodes, live_with, snapshot_file_with};
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
 
@@ -109,8 +110,13 @@ impl World {
 
     /// Read live and from a snapshot, which must agree.
     pub(crate) fn judged(&self) -> Judged {
+        self.judged_with(Topology::default())
+    }
+
+    pub(crate) fn judged_with(&self, topology: Topology) -> Judged {
         let nodes = self.finished();
-        let (live, snapshot) = (live(&Fake::new(&nodes)).unwrap(), snapshot(&nodes).unwrap());
+        let live = live_with(&Fake::new(&nodes), topology).unwrap();
+        let snapshot = snapshot_file_with(nodes.file().path(), topology).unwrap();
         let rules = |judged: &Judged| {
             let rule = |(id, d): (&i64, &Decision)| (*id, d.verdict, d.reasons[0].rule.clone());
             judged.decisions.iter().map(rule).collect::<Vec<_>>()

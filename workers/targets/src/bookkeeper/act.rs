@@ -6,9 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
-use trimtab_events::{Candidate, Decision, Evidence, Guard, OrphanCandidate, Verdict};
+use trimtab_events::{Candidate, Decision, OrphanCandidate, Verdict};
 
+use super::guards::{conditions, confirm_unreferenced, first_changed};
 use super::inventory::{LedgerInventory, now_ms};
+use super::topology::owner_for_unguarded_deletion;
 use crate::error::{Class, Result, TargetError};
 use crate::finding::{Finding, ZK_RIGHTS};
 use crate::pulsar::cluster_identity;
@@ -54,8 +56,53 @@ impl LedgerAct {
         LedgerAct { inventory }
     }
 
-    fn zk(&self) -> &Zk {
-        self.inventory.again()
+    /// The store with the ledgers.
+    fn zk(&self) -> Result<&Zk> {
+        self.inventory.again().zookeeper(self.inventory.root())
+    }
+
+    /// Includes a separate BookKeeper store, so that an undo cannot write to a different one.
+    async fn identity(&self) -> Result<String> {
+        let stores = self.inventory.again();
+        let mut identity = cluster_identity(stores.local()).await?;
+        if stores.separate_bookkeeper().is_some()
+            && let Some(root) = stores.stat(self.inventory.root()).await?
+        {
+            identity += &format!(", bookkeeper {:x}@{}", root.created_zxid, root.created_ms);
+        }
+        Ok(identity)
+    }
+
+    /// Deletes a ledger whose owner is in another store. The owner is read before and after the deletion.
+    async fn delete_unguarded(
+        &self,
+        ledger: &OrphanCandidate,
+        topic: &str,
+        saved: &Saved,
+        value: &[u8],
+    ) -> Result<Answer> {
+        let local = self.inventory.again().local();
+        if let Some(path) = first_changed(local, &ledger.guards).await? {
+            return Ok(Answer::Refused { path: path.to_owned(), why: "its version changed".to_owned() });
+        }
+        let answer = self.zk()?.commit(&[Write::Delete { path: &saved.path, version: saved.version }]).await;
+        // After an error the ledger may be gone too.
+        if matches!(answer, Ok(Answer::Refused { .. })) {
+            return answer;
+        }
+        let Err(cause) = confirm_unreferenced(local, topic, ledger.ledger).await else { return answer };
+        let failed = |why: String| format!("restoring the ledger failed ({why}): run `trimtab undo` now");
+        let next = match self.restore(saved, value).await {
+            Ok(Answer::Done) => "the ledger's metadata was restored: read the ledger to check its data".to_owned(),
+            Ok(Answer::Refused { why, .. }) => failed(why),
+            Err(e) => failed(e.to_string()),
+        };
+        Err(TargetError::new(Class::Refused, format!("deleting {}", ledger.subject), format!("{cause}; {next}")))
+    }
+
+    async fn restore(&self, saved: &Saved, value: &[u8]) -> Result<Answer> {
+        self.parents(&saved.path).await?;
+        self.zk()?.commit(&[Write::Create { path: &saved.path, value, access: &saved.access }]).await
     }
 
     async fn delete(
@@ -70,7 +117,7 @@ impl LedgerAct {
             return Err(TargetError::new(Class::Bug, format!("acting on {}", decision.subject), why));
         };
         let path = &ledger.path;
-        let (Some((value, stat)), Some(access)) = (self.zk().get_synced(path).await?, self.zk().access(path).await?)
+        let (Some((value, stat)), Some(access)) = (self.zk()?.get_synced(path).await?, self.zk()?.access(path).await?)
         else {
             return skipped("gone", "it does not exist any more");
         };
@@ -78,7 +125,7 @@ impl LedgerAct {
             return skipped("changed", format!("{path} was written since it was looked at"));
         }
         let saved = Saved {
-            cluster: cluster_identity(self.zk()).await?,
+            cluster: self.identity().await?,
             path: path.clone(),
             metadata: ledger.metadata.clone(),
             version: stat.version,
@@ -87,12 +134,22 @@ impl LedgerAct {
         };
         let evidence = serde_json::json!({ "ledger": saved });
         record.record(evidence).await?;
-        let anybody = anybody();
-        let Some(mut writes) = guarded(&ledger.guards, &anybody) else {
-            return skipped("unknown", "a node that may name it is not known");
+        let stores = self.inventory.again();
+        stores.check_migration().await?;
+        let answer = if stores.separate_bookkeeper().is_some() {
+            let Some(topic) = owner_for_unguarded_deletion(ledger) else {
+                return skipped(OrphanCandidate::SEPARATE_STORE, "no transaction can check the ledger's owner");
+            };
+            self.delete_unguarded(ledger, topic, &saved, &value).await?
+        } else {
+            let anybody = anybody();
+            let Some(mut writes) = conditions(stores.local(), &ledger.guards, &anybody).await? else {
+                return skipped("unknown", "a node that may name it is not known");
+            };
+            writes.push(Write::Delete { path, version: stat.version });
+            stores.local().commit(&writes).await?
         };
-        writes.push(Write::Delete { path, version: stat.version });
-        match self.zk().commit(&writes).await? {
+        match answer {
             Answer::Done => Ok(Effect {
                 notes: vec![format!(
                     "its metadata is gone; bookies drop its data within {} s, and may do so at once: until then `trimtab undo {}` brings \
@@ -117,14 +174,14 @@ impl LedgerAct {
         let saved = saved.ok_or_else(|| error("the record does not have its metadata".to_owned()))?;
         let saved: Saved = serde_json::from_value(saved.clone()).map_err(|e| error(e.to_string()))?;
         let value = BASE64.decode(&saved.metadata).map_err(|e| error(e.to_string()))?;
-        let cluster = cluster_identity(self.zk()).await?;
+        let cluster = self.identity().await?;
         if cluster != saved.cluster {
             return Err(error(format!("it was of the cluster {:?}, this is {cluster:?}", saved.cluster)));
         }
         if !saved.path.starts_with(&format!("{}/", self.inventory.root())) {
             return Err(error(format!("{} is not below {}, where ledgers are", saved.path, self.inventory.root())));
         }
-        if self.zk().get_synced(&saved.path).await?.is_some() {
+        if self.zk()?.get_synced(&saved.path).await?.is_some() {
             return skipped("there", format!("{} exists", saved.path));
         }
         let within_s = undo.decision.orphan.as_ref().map_or(0, |orphan| orphan.collected_within_s);
@@ -138,12 +195,11 @@ impl LedgerAct {
                 ),
             );
         }
-        self.parents(&saved.path).await?;
-        let create = Write::Create { path: &saved.path, value: &value, access: &saved.access };
-        if let Answer::Refused { path, why } = self.zk().commit(&[create]).await? {
+        self.inventory.again().check_migration().await?;
+        if let Answer::Refused { path, why } = self.restore(&saved, &value).await? {
             return skipped("changed", format!("{path} could not be made: {why}"));
         }
-        match self.zk().get_synced(&saved.path).await? {
+        match self.zk()?.get_synced(&saved.path).await? {
             Some((now, _)) if now == value => Ok(Effect {
                 notes: vec![format!(
                     "its metadata is back after {passed_s} s. If a collection of a bookie came in between, that copy of its data is gone: read it \
@@ -158,34 +214,17 @@ impl LedgerAct {
     /// Folders that were removed since: BookKeeper removes those that become empty.
     async fn parents(&self, path: &str) -> Result<()> {
         let root = self.inventory.root();
-        let access = self.zk().access(root).await?.unwrap_or_else(anybody);
+        let access = self.zk()?.access(root).await?.unwrap_or_else(anybody);
         let below = &path[root.len() + 1..];
         for (at, _) in below.match_indices('/') {
             let folder = &path[..root.len() + 1 + at];
-            if self.zk().get_synced(folder).await?.is_none() {
+            if self.zk()?.get_synced(folder).await?.is_none() {
                 // Somebody else may make it in the same moment.
-                self.zk().commit(&[Write::Create { path: folder, value: &[], access: &access }]).await?;
+                self.zk()?.commit(&[Write::Create { path: folder, value: &[], access: &access }]).await?;
             }
         }
         Ok(())
     }
-}
-
-/// What a deletion is conditional on: each node that may name the ledger is as it was read. One that is not there is made and deleted, which
-/// only succeeds where it is not there.
-fn guarded<'a>(guards: &'a [Guard], anybody: &'a [Access]) -> Option<Vec<Write<'a>>> {
-    let mut writes = Vec::with_capacity(guards.len() + 2);
-    for Guard { path, node, .. } in guards {
-        match node {
-            Evidence::Present(seen) => writes.push(Write::Check { path, version: seen.version }),
-            Evidence::Absent => {
-                writes.push(Write::Create { path, value: &[], access: anybody });
-                writes.push(Write::Delete { path, version: 0 });
-            }
-            Evidence::Unknown(_) => return None,
-        }
-    }
-    (!writes.is_empty()).then_some(writes)
 }
 
 /// A transaction leaves nothing half done: there is nothing to tidy.
@@ -193,7 +232,8 @@ impl Act for LedgerAct {
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
         async move {
             let (name, root) = ("right to delete ledgers", self.inventory.root());
-            vec![match self.inventory.again().access(root).await {
+            let access = async { self.zk()?.access(root).await };
+            vec![match access.await {
                 Ok(Some(access)) if access.iter().any(|one| one.id == "anyone" && one.permissions & DELETE != 0) => {
                     Finding::good(name, format!("everybody may, below {root}"))
                 }

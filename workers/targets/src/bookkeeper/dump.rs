@@ -6,17 +6,41 @@
 use std::path::Path;
 
 use futures::stream::{self, StreamExt};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::inventory::LedgerInventory;
-use super::snapshot::needed;
+use super::snapshot::{POLICIES, needed};
+use super::topology::Topology;
 use crate::Inventory;
 use crate::error::{Class, Result, TargetError};
-use crate::snapshot::{Sink, SnapshotTotals, node, to_file};
-use crate::zk::Zk;
+use crate::snapshot::{Lines, Sink, SnapshotTotals, node, to_file};
+use crate::stores::Stores;
 
 /// Whose nodes tell the time.
 const CLOCK: &str = "/loadbalance/brokers";
+
+/// What the nodes of a snapshot do not show. It is stored in the first line.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Origin {
+    pub(super) stores: Topology,
+    /// The result of the live search. Cluster registrations are not copied, because they can hold credentials.
+    pub(super) other_cluster: Option<String>,
+}
+
+impl Origin {
+    /// `None` for a dump by another tool or an earlier release.
+    pub(super) fn read(file: &Path) -> Result<Option<Origin>> {
+        #[derive(Deserialize)]
+        struct FirstLine {
+            ledger_origin: Option<Origin>,
+        }
+        let mut lines = Lines::open(file)?;
+        lines.next_line()?;
+        let first: FirstLine = serde_json::from_slice(lines.bytes()).map_err(|e| lines.error(e.to_string()))?;
+        Ok(first.ledger_origin)
+    }
+}
 
 /// Writes a file for [`LedgerSnapshot`](super::LedgerSnapshot). It is complete, or the call fails. A node that goes away meanwhile is left
 /// out, which the counts of its parent tell.
@@ -25,20 +49,27 @@ const CLOCK: &str = "/loadbalance/brokers";
 /// When anything could not be read or written.
 pub async fn write(inventory: &LedgerInventory, path: &Path, now_ms: i64) -> Result<SnapshotTotals> {
     to_file(path, async |sink| {
-        let dump = Dump { zk: inventory.zk(), root: inventory.root(), trees: trees(inventory) };
+        let (stores, root) = (inventory.stores(), inventory.root());
+        let topology = Topology::of(stores);
+        let separate = [(topology.separate_bookkeeper, root), (topology.separate_configuration, POLICIES)];
+        let separate = separate.into_iter().filter_map(|(separate, tree)| separate.then_some(tree)).collect();
+        let dump = Dump { stores, root, trees: trees(inventory), separate };
         let gone =
             || TargetError::new(Class::Transient, "reading / in ZooKeeper", "the root of the chroot does not exist");
-        dump.zk.sync_all().await?;
-        let (value, stat) = dump.zk.get_full("/").await?.ok_or_else(gone)?;
-        let header = json!({"source": inventory.identity().await?, "taken_ms": now_ms});
-        sink.line(node("/", &value, &stat), header)?;
-        let idgen = format!("{}/idgen", dump.root);
-        if let Some((value, stat)) = dump.zk.get_full(&idgen).await? {
-            sink.line(node(&idgen, &value, &stat), json!({}))?;
+        stores.check_migration().await?;
+        stores.sync_all().await?;
+        let (value, mut stat) = stores.local().get_full("/").await?.ok_or_else(gone)?;
+        if topology.separate_bookkeeper && stores.local().stat(root).await?.is_none() {
+            // In the file, the root of the ledgers is one more child.
+            stat.num_children += 1;
         }
-        dump.below("/", true, sink).await?;
-        dump.zk.sync_all().await?;
-        dump.below("/", false, sink).await
+        let origin = Origin { stores: topology, other_cluster: topology.find_other_cluster(stores, root).await };
+        let header = json!({"source": inventory.identity().await?, "taken_ms": now_ms, "ledger_origin": origin});
+        sink.line(node("/", &value, &stat), header)?;
+        dump.copy_node(&format!("{root}/idgen"), sink).await?;
+        dump.copy_trees(true, sink).await?;
+        stores.sync_all().await?;
+        dump.copy_trees(false, sink).await
     })
     .await
 }
@@ -50,7 +81,9 @@ fn trees(inventory: &LedgerInventory) -> Vec<String> {
 }
 
 struct Dump<'a> {
-    zk: &'a Zk,
+    stores: &'a Stores,
+    /// The trees that are not in the local store.
+    separate: Vec<&'a str>,
     root: &'a str,
     trees: Vec<String>,
 }
@@ -70,22 +103,33 @@ impl Dump<'_> {
         inside(path, self.root) || inside(self.root, path)
     }
 
-    /// Everything below a node: of the ledgers, or of the rest.
-    async fn below(&self, top: &str, ledgers: bool, sink: &mut Sink) -> Result<()> {
-        let mut open = vec![top.to_owned()];
+    async fn copy_node(&self, path: &str, sink: &mut Sink) -> Result<()> {
+        let read = self.stores.zookeeper(path)?.get_full(path).await?;
+        read.map_or(Ok(()), |(value, stat)| sink.line(node(path, &value, &stat), json!({})))
+    }
+
+    /// Copies either the ledgers or the rest.
+    async fn copy_trees(&self, ledgers: bool, sink: &mut Sink) -> Result<()> {
+        let mut open = vec!["/".to_owned()];
+        for tree in self.separate.iter().filter(|tree| self.ledgers(tree) == ledgers) {
+            self.copy_node(tree, sink).await?;
+            open.push((*tree).to_owned());
+        }
         while let Some(path) = open.pop() {
-            let names = self.zk.children(&path).await?.unwrap_or_default();
+            let zk = self.stores.zookeeper(&path)?;
+            let names = zk.children(&path).await?.unwrap_or_default();
             let children = names.into_iter().map(|name| match path.as_str() {
                 "/" => format!("/{name}"),
                 path => format!("{path}/{name}"),
             });
             let idgen = format!("{}/idgen", self.root);
-            let wanted: Vec<String> = children.filter(|child| *child != idgen).collect();
+            let wanted: Vec<String> =
+                children.filter(|child| *child != idgen && !self.separate.contains(&child.as_str())).collect();
             let read = |child: String| async move {
-                let got = self.zk.get_full(&child).await;
+                let got = zk.get_full(&child).await;
                 (child, got)
             };
-            let mut reads = stream::iter(wanted).map(read).buffered(self.zk.window());
+            let mut reads = stream::iter(wanted).map(read).buffered(zk.window());
             while let Some((child, got)) = reads.next().await {
                 let Some((value, stat)) = got? else { continue };
                 // Above the ledgers both rounds come by; each node is written by one of them.

@@ -10,15 +10,17 @@ use futures::stream::{self, BoxStream, StreamExt};
 use trimtab_events::{Candidate, OrphanCandidate, Scope, ledger_of_subject};
 
 use super::ledgers::layout_of;
-use super::look::look;
+use super::look::look_with;
 use super::referrers::Others;
-use super::scan::{Surveyed, survey};
-use super::snapshot::survey_snapshot;
+use super::scan::{Surveyed, survey_with};
+use super::snapshot::survey_snapshot_with;
+use super::topology::Topology;
 use crate::error::{Class, Result, TargetError};
 use crate::filter::FilterMatches;
 use crate::finding::{Finding, ZK_RIGHTS};
 use crate::pulsar::{ScopeFilter, TopicName, cluster_identity};
 use crate::snapshot::{Batches, Header, header, items};
+use crate::stores::Stores;
 use crate::zk::Zk;
 use crate::{Inventory, Item, ReadsOf};
 
@@ -45,24 +47,37 @@ impl Default for LedgerOptions {
 /// The ledgers of a live cluster.
 pub struct LedgerInventory {
     matches: FilterMatches,
-    zk: Zk,
-    again: Zk,
+    stores: Stores,
+    again: Stores,
     options: LedgerOptions,
+    topology: Topology,
 }
 
 impl LedgerInventory {
     /// Over a reader for scans, and another one, with sessions of its own, for the look before an act.
     pub fn new(zk: Zk, again: Zk, options: LedgerOptions) -> LedgerInventory {
-        LedgerInventory { zk, again, options, matches: FilterMatches::default() }
+        LedgerInventory::with_stores(Stores::new(zk), Stores::new(again), options)
+    }
+
+    /// As [`LedgerInventory::new`], with two sets of connections to the same stores.
+    pub fn with_stores(stores: Stores, again: Stores, options: LedgerOptions) -> LedgerInventory {
+        LedgerInventory { topology: Topology::of(&stores), stores, again, options, matches: FilterMatches::default() }
+    }
+
+    /// Declares that no other Pulsar cluster uses the BookKeeper, whatever the metadata suggests.
+    #[must_use]
+    pub fn exclusive(mut self, exclusive: bool) -> Self {
+        self.topology.exclusive = exclusive;
+        self
     }
 
     /// The reader that looks again, which also acts.
-    pub(super) fn again(&self) -> &Zk {
+    pub(super) fn again(&self) -> &Stores {
         &self.again
     }
 
-    pub(super) fn zk(&self) -> &Zk {
-        &self.zk
+    pub(super) fn stores(&self) -> &Stores {
+        &self.stores
     }
 
     pub(super) fn others(&self) -> &Others {
@@ -116,7 +131,7 @@ impl Inventory for LedgerInventory {
     }
 
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
-        cluster_identity(&self.again).boxed()
+        cluster_identity(self.again.local()).boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
@@ -126,7 +141,8 @@ impl Inventory for LedgerInventory {
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let surveyed = async move {
             let filter = filter_of(scope, &self.matches)?;
-            let surveyed = survey(&self.zk, &self.options.root, &self.options.others, now_ms()).await?;
+            let surveyed =
+                survey_with(&self.stores, &self.options.root, &self.options.others, self.topology, now_ms()).await?;
             Ok::<_, TargetError>(items(move |sink| hand_over(surveyed, filter.as_ref(), sink)))
         };
         stream::once(surveyed)
@@ -137,14 +153,14 @@ impl Inventory for LedgerInventory {
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
         async move {
             let id = id_of(subject)?;
-            let found = look(&self.again, &self.options.root, id, now_ms()).await?;
+            let found = look_with(&self.again, &self.options.root, id, self.topology, now_ms()).await?;
             Ok(found.map(|ledger| Candidate::Orphan(Box::new(ledger))))
         }
         .boxed()
     }
 
     fn operations(&self) -> u64 {
-        self.zk.pace().made()
+        self.stores.local().pace().made()
     }
 
     fn reachable(&self) -> BoxFuture<'_, Result<()>> {
@@ -155,6 +171,9 @@ impl Inventory for LedgerInventory {
         async move {
             let root = self.root();
             let name = format!("metadata, {root}");
+            if let Err(e) = self.stores.check_migration().await {
+                return vec![Finding::failed("metadata migration", &e, "use the store that the brokers use")];
+            }
             let missing = || {
                 Finding::bad(
                     &name,
@@ -162,11 +181,11 @@ impl Inventory for LedgerInventory {
                     "set pulsar.ledgers_root to where BookKeeper's ledgers are, below the address's chroot",
                 )
             };
-            let found = match self.zk.get(&format!("{root}/LAYOUT")).await {
+            let found = match self.stores.get(&format!("{root}/LAYOUT")).await {
                 Ok(value) => value.map(|(value, _)| value),
                 Err(e) => return vec![Finding::failed(name, &e, ZK_RIGHTS)],
             };
-            if found.is_none() && !matches!(self.zk.stat(root).await, Ok(Some(_))) {
+            if found.is_none() && !matches!(self.stores.stat(root).await, Ok(Some(_))) {
                 return vec![missing()];
             }
             vec![match layout_of(found.as_deref()) {
@@ -193,6 +212,7 @@ pub struct LedgerSnapshot {
     matches: FilterMatches,
     path: PathBuf,
     options: LedgerOptions,
+    topology: Topology,
     now_ms: i64,
     header: Header,
     lines: Arc<AtomicU64>,
@@ -209,11 +229,19 @@ impl LedgerSnapshot {
         Ok(LedgerSnapshot {
             path: path.to_owned(),
             options,
+            topology: Topology::default(),
             now_ms,
             header,
             lines: Arc::default(),
             matches: FilterMatches::default(),
         })
+    }
+
+    /// Declares that no other Pulsar cluster uses the BookKeeper, whatever the metadata suggests.
+    #[must_use]
+    pub fn exclusive(mut self, exclusive: bool) -> Self {
+        self.topology.exclusive = exclusive;
+        self
     }
 
     /// What its first line says.
@@ -241,8 +269,9 @@ impl Inventory for LedgerSnapshot {
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
         let (path, options, now_ms, lines) = (self.path.clone(), self.options.clone(), self.now_ms, self.lines.clone());
+        let topology = self.topology;
         items(move |sink| {
-            let surveyed = survey_snapshot(&path, &options.root, &options.others, now_ms, &lines)?;
+            let surveyed = survey_snapshot_with(&path, &options.root, &options.others, topology, now_ms, &lines)?;
             hand_over(surveyed, filter.as_ref(), sink)
         })
     }

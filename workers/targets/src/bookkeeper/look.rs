@@ -7,6 +7,7 @@ use super::marks::Owned;
 use super::referrers::{migration, namespace_state, topic};
 use super::scan::{ids_handed_out, layout};
 use super::survey::{Survey, owned_by, shard_of};
+use super::topology::Topology;
 use super::tree::{Tree, again};
 use crate::error::Result;
 use crate::pulsar::TopicName;
@@ -18,15 +19,31 @@ use crate::pulsar::names::encode;
 /// # Errors
 /// When the ledger cannot be read. What else cannot be read leaves what it concerns unknown.
 pub async fn look(tree: &dyn Tree, root: &str, id: i64, now_ms: i64) -> Result<Option<OrphanCandidate>> {
-    let mut survey = Survey::new(root, now_ms)?;
+    look_with(tree, root, id, Topology::default(), now_ms).await
+}
+
+/// As [`look`], for a given topology.
+///
+/// # Errors
+/// As [`look`].
+pub async fn look_with(
+    tree: &dyn Tree,
+    root: &str,
+    id: i64,
+    topology: Topology,
+    now_ms: i64,
+) -> Result<Option<OrphanCandidate>> {
+    let mut survey = Survey::new(root, topology, now_ms)?;
     again(|| tree.sync()).await?;
     let generation = tree.generation();
-    survey.set_layout(layout(tree, root).await?.0);
-    survey.set_handed_out(ids_handed_out(tree, root).await);
+    let (layout, _) = layout(tree, root).await?;
+    survey.set_layout(layout);
+    survey.set_handed_out(ids_handed_out(tree, root, layout).await);
     let path = survey.path_of(id);
     let Some((value, stat)) = again(|| tree.get(&path)).await? else { return Ok(None) };
     survey.ledgers(&[id])?;
     migration(tree, &mut survey).await;
+    survey.note_other_cluster(topology.find_other_cluster(tree, root).await);
     if let Some(owned) = owned_by(&value) {
         owner(tree, &owned, &mut survey).await?;
     }
@@ -55,17 +72,18 @@ pub async fn look(tree: &dyn Tree, root: &str, id: i64, now_ms: i64) -> Result<O
 /// The topic with all its cursors, its schema, and its namespace.
 async fn owner(tree: &dyn Tree, owned: &Owned, survey: &mut Survey) -> Result<()> {
     let shard = shard_of(&owned.managed_ledger);
-    let path = format!("/managed-ledgers/{}", owned.managed_ledger);
-    match topic(tree, &path).await {
-        Ok(Some(topic)) => {
-            let (value, stat) = &topic.node;
-            survey.topic(&shard, &path, value, stat)?;
-            for (name, (value, stat)) in &topic.cursors {
-                survey.cursor(&shard, &format!("{path}/{name}"), value, stat)?;
+    for path in owned.topic_paths() {
+        match topic(tree, &path).await {
+            Ok(Some(topic)) => {
+                let (value, stat) = &topic.node;
+                survey.topic(&shard, &path, value, stat)?;
+                for (name, (value, stat)) in &topic.cursors {
+                    survey.cursor(&shard, &format!("{path}/{name}"), value, stat)?;
+                }
             }
+            Ok(None) => absent(tree, &shard, &path, survey).await,
+            Err(why) => survey.incomplete(&shard, why),
         }
-        Ok(None) => absent(tree, &shard, &path, survey).await,
-        Err(why) => survey.incomplete(&shard, why),
     }
     let schema = match owned.owner.kind {
         OwnedKind::Schema => owned.nodes.first().map(|(_, path)| path.clone()),

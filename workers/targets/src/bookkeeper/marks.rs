@@ -7,7 +7,7 @@ use trimtab_events::{GuardKind, LedgerOwner, Marks, OwnedKind, TopicClass};
 
 use super::metadata::LedgerMetadata;
 use crate::pulsar::TopicName;
-use crate::pulsar::names::encode;
+use crate::pulsar::names::{SegmentName, encode};
 
 const APPLICATION: &str = "application";
 const COMPONENT: &str = "component";
@@ -31,6 +31,15 @@ pub struct Owned {
     pub nodes: Vec<(GuardKind, String)>,
     /// The topic's path below `/managed-ledgers/`.
     pub managed_ledger: String,
+}
+
+impl Owned {
+    /// The nodes that show that the topic exists. A schema belongs to all partitions of a topic.
+    pub(super) fn topic_paths(&self) -> Vec<String> {
+        let path = format!("/managed-ledgers/{}", self.managed_ledger);
+        let partition = (self.owner.kind == OwnedKind::Schema).then(|| format!("{path}-partition-0"));
+        [path].into_iter().chain(partition).collect()
+    }
 }
 
 /// What a ledger's metadata says of its owner.
@@ -97,7 +106,9 @@ fn managed_ledger_of(topic: &str) -> Result<String, Marks> {
 
 fn name_of(managed_ledger: &str) -> Result<TopicName, Marks> {
     let unknown = || Marks::Unknown { why: format!("{managed_ledger:?} is not a topic's name of a known form") };
-    TopicName::of_managed_ledger(managed_ledger)
+    SegmentName::of_managed_ledger(managed_ledger)
+        .map(|segment| segment.topic)
+        .or_else(|| TopicName::of_managed_ledger(managed_ledger))
         .filter(|name| name.class != TopicClass::UnknownName)
         .ok_or_else(unknown)
 }
@@ -108,6 +119,13 @@ fn of_topic(kind: OwnedKind, managed_ledger: String, cursor: Option<&str>) -> Re
     let mut nodes = vec![(GuardKind::Topic, topic.clone())];
     match cursor {
         Some("") => return Err(Marks::Unknown { why: "the name of its cursor is empty".to_owned() }),
+        // A cursor ledger carries the name of the cursor's node, which is already encoded.
+        Some(node) if kind == OwnedKind::Cursor => {
+            if node.contains('/') {
+                return Err(Marks::Unknown { why: format!("{node:?} is not the name of a cursor's node") });
+            }
+            nodes.push((GuardKind::Cursor, format!("{topic}/{node}")));
+        }
         Some(cursor) => nodes.push((GuardKind::Cursor, format!("{topic}/{}", encode(cursor)))),
         None => {}
     }
@@ -166,7 +184,8 @@ mod tests {
         assert_eq!((data.owner.kind, data.owner.topic.as_str()), (OwnedKind::Data, "persistent://t/n/a/b"));
         assert_eq!(nodes(&data), ["/managed-ledgers/t/n/persistent/a%2Fb"]);
         let name = "t/n/persistent/x-partition-1-partition-2";
-        let cursor = pulsar("managed-ledger", &[(MANAGED_LEDGER, name), (CURSOR, "a b/ü"), (PLACEMENT, "{}")]).unwrap();
+        let cursor =
+            pulsar("managed-ledger", &[(MANAGED_LEDGER, name), (CURSOR, "a+b%2F%C3%BC"), (PLACEMENT, "{}")]).unwrap();
         assert_eq!(nodes(&cursor)[1], format!("/managed-ledgers/{name}/a+b%2F%C3%BC"));
         let schema = pulsar("schema", &[(SCHEMA, "t/n/x+y")]).unwrap();
         assert_eq!((nodes(&schema), schema.owner.topic.as_str()), (vec!["/schemas/t/n/x+y"], "persistent://t/n/x y"));

@@ -15,6 +15,7 @@ use super::references::{hedwig_ranges, log_allocation, log_segment};
 use super::survey::Survey;
 use super::tree::{Named, Tree, Valued, again};
 use crate::error::Result;
+use crate::stores::{MIGRATION, check_migration_flag};
 
 /// Rounds over the children of one node.
 const ROUNDS: u32 = 5;
@@ -117,7 +118,7 @@ async fn all_children(
 }
 
 /// A listing of a node. That it is not there takes two looks, of two kinds.
-async fn there(tree: &dyn Tree, path: &str) -> std::result::Result<Option<Named>, Incomplete> {
+pub(super) async fn there(tree: &dyn Tree, path: &str) -> std::result::Result<Option<Named>, Incomplete> {
     let generation = tree.generation();
     if let Some(listed) = tree.children(path).await.map_err(|e| e.to_string())? {
         return Ok(Some(listed));
@@ -213,14 +214,9 @@ impl Reading<'_> {
 
 /// While metadata moves to another store, and after it moved, this one does not tell the truth.
 pub(super) async fn migration(tree: &dyn Tree, survey: &mut Survey) {
-    let path = "/pulsar/migration-coordinator/migration";
-    match again(|| tree.get(path)).await {
+    match again(|| tree.get(MIGRATION)).await {
         Ok(None) => {}
-        Ok(Some((value, _))) => {
-            let phase = serde_json::from_slice::<serde_json::Value>(&value).ok();
-            let phase = phase.as_ref().and_then(|value| value["phase"].as_str()).unwrap_or("unknown").to_owned();
-            survey.set_broken(format!("the metadata is being moved to another store, or was ({path} says {phase})"));
-        }
+        Ok(Some((value, _))) => check_migration_flag(&value).unwrap_or_else(|why| survey.set_broken(why)),
         Err(e) => survey.set_broken(e.to_string()),
     }
 }
@@ -299,7 +295,7 @@ impl Tenants<'_, '_> {
             Namespaces::Policies => {
                 let state = match again(|| tree.get(&path)).await {
                     Ok(Some((value, stat))) => {
-                        survey.note(&stat);
+                        survey.note_policies(&stat);
                         namespace_state(&value)
                     }
                     Ok(None) => return Ok(false),
@@ -324,7 +320,8 @@ impl Tenants<'_, '_> {
     }
 }
 
-/// What is below a namespace: `persistent`, or namespaces from before Pulsar 2.0, which have it one level down.
+/// What is below a namespace: `persistent`, or one level down the `persistent` of a namespace from before Pulsar 2.0
+/// and the scalable topics in `segment`. Each of them holds managed ledgers.
 struct Namespace<'r, 'a> {
     reading: &'r mut Reading<'a>,
     shard: &'r str,
@@ -337,7 +334,8 @@ impl ReadChildren for Namespace<'_, '_> {
             let mut gone = Vec::new();
             for name in names {
                 let path = format!("{}/{name}", self.path);
-                let read = if name == "persistent" {
+                let scalable = self.path.split('/').nth(4) == Some("segment");
+                let read = if name == "persistent" || scalable {
                     let mut topics = Topics { reading: self.reading, shard: self.shard, path: path.clone() };
                     all_children(topics.reading.tree, &path, &mut topics).await?
                 } else if self.path.matches('/').count() == 3 {

@@ -6,6 +6,7 @@ use trimtab_events::{Evidence, OrphanCandidate, SurveyReport};
 use super::ledgers::{self, Layout, handed_out, layout_of};
 use super::referrers::{self, Others};
 use super::survey::Survey;
+use super::topology::Topology;
 use super::tree::{Tree, again};
 use crate::error::{Class, Result, TargetError};
 
@@ -38,10 +39,24 @@ impl Surveyed {
 /// When BookKeeper's ledgers cannot be listed at all, or the survey cannot be spilled. What else cannot be read leaves what it
 /// concerns unknown.
 pub async fn survey(tree: &dyn Tree, root: &str, others: &Others, now_ms: i64) -> Result<Surveyed> {
-    let mut survey = Survey::new(root, now_ms)?;
+    survey_with(tree, root, others, Topology::default(), now_ms).await
+}
+
+/// As [`survey`], for a given topology.
+///
+/// # Errors
+/// As [`survey`].
+pub async fn survey_with(
+    tree: &dyn Tree,
+    root: &str,
+    others: &Others,
+    topology: Topology,
+    now_ms: i64,
+) -> Result<Surveyed> {
+    let mut survey = Survey::new(root, topology, now_ms)?;
     again(|| tree.sync()).await?;
-    survey.set_handed_out(ids_handed_out(tree, root).await);
     let before = layout(tree, root).await?;
+    survey.set_handed_out(ids_handed_out(tree, root, before.0).await);
     survey.set_layout(before.0);
     ledgers::list(tree, root, before.0, &mut survey).await?;
     if layout(tree, root).await? != before {
@@ -50,6 +65,7 @@ pub async fn survey(tree: &dyn Tree, root: &str, others: &Others, now_ms: i64) -
     // Ledgers first, what names them afterwards: in between ledgers can only be created, and those are not in the list.
     again(|| tree.sync()).await?;
     referrers::read(tree, others, &mut survey).await?;
+    survey.note_other_cluster(topology.find_other_cluster(tree, root).await);
     let joined = tokio::task::spawn_blocking(move || survey.difference().map(|()| survey)).await;
     let mut survey = joined.map_err(|e| TargetError::new(Class::Bug, "sorting what was read of BookKeeper", e))??;
     lonely(tree, &mut survey).await?;
@@ -67,8 +83,9 @@ pub(super) async fn layout(tree: &dyn Tree, root: &str) -> Result<(Layout, Optio
 }
 
 /// How many ids were handed out, as far as that can be told.
-pub(super) async fn ids_handed_out(tree: &dyn Tree, root: &str) -> Evidence<i64> {
-    let path = format!("{root}/idgen");
+pub(super) async fn ids_handed_out(tree: &dyn Tree, root: &str, layout: Layout) -> Evidence<i64> {
+    // The flat layout takes its ids from sequential children of the root.
+    let path = if layout.flat { root.to_owned() } else { format!("{root}/idgen") };
     match again(|| tree.stat(&path)).await {
         Ok(Some(stat)) => Evidence::Present(handed_out(stat.children_version, stat.children)),
         Ok(None) => Evidence::Unknown(format!("{path} does not exist")),

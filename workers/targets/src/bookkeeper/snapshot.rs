@@ -12,19 +12,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use trimtab_events::{Evidence, ReferenceKind, Unread};
 
+use super::dump::Origin;
 use super::ledgers::{Entry, Layout, entry, handed_out, layout_of, range_of};
 use super::referrers::{Others, namespace_state, other_references};
 use super::scan::Surveyed;
 use super::survey::Survey;
+use super::topology::{CLUSTERS, GLOBAL_CLUSTER, Topology, other_tree_sign, registered_clusters_sign};
 use crate::error::Result;
+use crate::stores::{MIGRATION, check_migration_flag};
 use crate::zk::Stat;
 
 use crate::snapshot::{Line, Lines, header, invalid, parse_line};
 
 const MANAGED: &str = "/managed-ledgers";
 const SCHEMAS: &str = "/schemas";
-const POLICIES: &str = "/admin/policies";
-const MIGRATION: &str = "/pulsar/migration-coordinator/migration";
+pub(super) const POLICIES: &str = "/admin/policies";
 /// Ledgers handed to the survey at once.
 const BATCH: usize = 4096;
 
@@ -33,14 +35,34 @@ const BATCH: usize = 4096;
 /// # Errors
 /// When the file cannot be read, is damaged, or was not taken of the whole tree.
 pub fn survey_snapshot(file: &Path, root: &str, others: &Others, now_ms: i64, count: &AtomicU64) -> Result<Surveyed> {
+    survey_snapshot_with(file, root, others, Topology::default(), now_ms, count)
+}
+
+/// As [`survey_snapshot`], for a given topology. Which stores are separate is taken from the file.
+///
+/// # Errors
+/// As [`survey_snapshot`].
+pub fn survey_snapshot_with(
+    file: &Path,
+    root: &str,
+    others: &Others,
+    topology: Topology,
+    now_ms: i64,
+    count: &AtomicU64,
+) -> Result<Surveyed> {
     if header(file)?.scan_order {
         let why = "it was taken for trims and does not have all ledgers; take one of the whole tree";
         return Err(invalid(file, why));
     }
+    let origin = Origin::read(file)?;
+    let stores = origin.as_ref().map_or(topology, |origin| origin.stores);
+    let topology = Topology { exclusive: topology.exclusive, ..stores };
     let mut layout = Layout::default();
     let mut survey = loop {
-        let mut pass = Pass::new(root, others, now_ms, layout)?;
+        let mut pass = Pass::new(root, others, topology, now_ms, layout)?;
         each_line(file, count, &mut |line| pass.line(line))?;
+        let sign = origin.as_ref().map_or_else(|| pass.clusters_sign(), |origin| origin.other_cluster.clone());
+        pass.survey.note_other_cluster(sign);
         // Where the layout stands behind the ledgers in the file and is not the usual one, they were misunderstood.
         match pass.finish().map_err(|why| invalid(file, why))? {
             (survey, found) if found == layout => break survey,
@@ -117,6 +139,8 @@ struct Pass<'o> {
     there: BTreeSet<String>,
     /// ZooKeeper's own tree is in the file, or the file's root is not ZooKeeper's.
     no_own_tree: bool,
+    /// The number of children of [`CLUSTERS`], and whether [`GLOBAL_CLUSTER`] is one.
+    clusters: (Option<u64>, bool),
     folders: BTreeMap<String, (Option<u64>, u64)>,
     sums: BTreeMap<String, u64>,
     upper: [u64; 3],
@@ -125,8 +149,8 @@ struct Pass<'o> {
 }
 
 impl Pass<'_> {
-    fn new<'o>(root: &str, others: &'o Others, now_ms: i64, layout: Layout) -> Result<Pass<'o>> {
-        let mut survey = Survey::new(root, now_ms)?;
+    fn new<'o>(root: &str, others: &'o Others, topology: Topology, now_ms: i64, layout: Layout) -> Result<Pass<'o>> {
+        let mut survey = Survey::new(root, topology, now_ms)?;
         survey.set_layout(layout);
         survey.set_handed_out(Evidence::Unknown(format!("the snapshot has no {root}/idgen")));
         let mut spine = BTreeMap::new();
@@ -146,6 +170,7 @@ impl Pass<'_> {
             spine,
             there: BTreeSet::new(),
             no_own_tree: false,
+            clusters: (None, false),
             folders: BTreeMap::new(),
             sums: BTreeMap::new(),
             upper: [0; 3],
@@ -160,11 +185,16 @@ impl Pass<'_> {
             return self.below_ledgers(relative, line);
         }
         self.count_spine(path, line);
+        self.survey.note_other_cluster(other_tree_sign(path, &self.root));
         if path == MANAGED || path == SCHEMAS || path == POLICIES || self.is_other(path) || path == self.root {
             self.there.insert(path.to_owned());
         }
         if path == self.root {
-            self.folders.entry(String::new()).or_default().0 = Some(line.stat().children);
+            let stat = line.stat();
+            self.folders.entry(String::new()).or_default().0 = Some(stat.children);
+            if self.layout.flat {
+                self.survey.set_handed_out(Evidence::Present(handed_out(stat.children_version, stat.children)));
+            }
         }
         if below(path, MANAGED).is_some() || path == MANAGED {
             self.managed(below(path, MANAGED).unwrap_or_default(), line)
@@ -175,7 +205,13 @@ impl Pass<'_> {
         } else if let Some((kind, top)) = self.other_of(path) {
             self.other(kind, path, top, line)
         } else {
+            if path == CLUSTERS {
+                self.clusters.0 = Some(line.stat().children);
+            }
+            self.clusters.1 |= below(path, CLUSTERS) == Some(GLOBAL_CLUSTER);
             if path == MIGRATION {
+                stat_of(line, &mut self.value)?;
+                check_migration_flag(&self.value).unwrap_or_else(|why| self.survey.set_broken(why));
                 self.there.insert(path.to_owned());
             }
             if path.starts_with("/loadbalance/brokers/") {
@@ -192,7 +228,7 @@ impl Pass<'_> {
         match entry(relative, self.layout) {
             Entry::Beside => {
                 match relative {
-                    "idgen" => {
+                    "idgen" if !self.layout.flat => {
                         let stat = line.stat();
                         let handed_out = handed_out(stat.children_version, stat.children);
                         self.survey.set_handed_out(Evidence::Present(handed_out));
@@ -285,9 +321,9 @@ impl Pass<'_> {
             [] | [_] => return Ok(()),
             ["persistent", _] => false,
             ["persistent", _, _] => true,
-            [_, "persistent"] => return Ok(()),
-            [_, "persistent", _] => false,
-            [_, "persistent", _, _] => true,
+            [_, "persistent"] | ["segment", _] => return Ok(()),
+            [_, "persistent", _] | ["segment", _, _] => false,
+            [_, "persistent", _, _] | ["segment", _, _, _] => true,
             _ => {
                 self.survey.incomplete(shard, format!("{} is of no known form", line.path));
                 return Ok(());
@@ -327,7 +363,7 @@ impl Pass<'_> {
         self.sum(Group::Policies, (!relative.is_empty()).then_some(Group::Policies), line);
         if relative.split('/').count() == 2 {
             let stat = stat_of(line, &mut self.value)?;
-            self.survey.note(&stat);
+            self.survey.note_policies(&stat);
             self.survey.namespace(relative, namespace_state(&self.value));
         }
         Ok(())
@@ -406,6 +442,13 @@ impl Pass<'_> {
         !self.there.contains(tree) && self.spine_complete(&parent)
     }
 
+    fn clusters_sign(&self) -> Option<String> {
+        match self.clusters {
+            (Some(count), global) => registered_clusters_sign(count.saturating_sub(global.into())),
+            (None, _) => (!self.shown_absent(CLUSTERS)).then(|| format!("the snapshot lacks {CLUSTERS}")),
+        }
+    }
+
     fn finish(mut self) -> std::result::Result<(Survey, Layout), String> {
         self.flush()?;
         if !self.there.contains(&self.root) {
@@ -419,14 +462,9 @@ impl Pass<'_> {
                 self.survey.unread(Unread { from, to, why });
             }
         }
-        if self.there.contains(MIGRATION) || !self.shown_absent(MIGRATION) {
-            self.survey
-                .set_broken("the metadata is being moved to another store, or was, or the snapshot does not tell");
-        }
         for tree in needed(&self.root, self.others) {
             let absent = !self.there.contains(&tree);
             match tree.as_str() {
-                MIGRATION => {}
                 POLICIES if absent => self.survey.policies_unknown(format!("the snapshot has no {POLICIES}")),
                 MANAGED if absent => self.survey.set_broken(format!("the snapshot has no {MANAGED}")),
                 tree if absent && !self.shown_absent(tree) => {

@@ -3,6 +3,8 @@
 //! Ids, names and owners go to a temporary SQLite database and come back sorted, so memory is its cache, whatever the cluster's size.
 //! What grows in memory is one entry for each namespace and each range of ids that could not be read.
 
+mod doubts;
+
 use std::collections::BTreeMap;
 
 use base64::Engine;
@@ -17,6 +19,7 @@ use super::marks::{self, Owned};
 use super::metadata::{LedgerMetadata, full_metadata};
 use super::references;
 use super::timeline::{Order, Timeline};
+use super::topology::Topology;
 use crate::error::{Class, Result, TargetError};
 use crate::pulsar::metadata::{cursor_references, topic_references};
 use crate::zk::Stat;
@@ -29,13 +32,6 @@ const INCOMPLETE: usize = 500;
 const LONG_FROM: i64 = i32::MAX as i64;
 /// Ledgers of one folder.
 const FOLDER: i64 = 10_000;
-const DAY_MS: i64 = 24 * 3600 * 1000;
-/// What is younger may be in creation, and says nothing about who creates it.
-const SETTLED_MS: i64 = 10 * 60 * 1000;
-/// Young ledgers with marks of Pulsar that nothing here names: more than so many, and more than this share of the ledgers of a day,
-/// are another cluster's.
-const STRANGERS: i64 = 10;
-const STRANGERS_SHARE: f64 = 0.05;
 
 fn failed(e: rusqlite::Error) -> TargetError {
     let why = format!("{e}; is there room in the folder for temporary files?");
@@ -49,6 +45,8 @@ struct Shard {
     state: Option<Evidence<NamespaceState>>,
     /// Why it was not read completely, if so.
     problem: Option<String>,
+    /// A sign that another cluster has a namespace of this name.
+    other_cluster: Option<String>,
     topics: u64,
 }
 
@@ -57,6 +55,9 @@ pub(crate) struct Survey {
     db: Connection,
     root: String,
     layout: Layout,
+    topology: Topology,
+    /// A sign that another cluster uses the BookKeeper.
+    other_cluster: Option<String>,
     shards: BTreeMap<String, Shard>,
     /// Why nothing can be decided, if so.
     broken: Option<String>,
@@ -72,19 +73,19 @@ pub(crate) struct Survey {
 
 impl Survey {
     /// A survey with nothing in it. Times later than `now_ms` are not believed.
-    pub(crate) fn new(root: &str, now_ms: i64) -> Result<Survey> {
+    pub(crate) fn new(root: &str, topology: Topology, now_ms: i64) -> Result<Survey> {
         // An empty name is a temporary database: on disk where it does not fit the cache, removed when it is closed.
         let db = Connection::open("").map_err(failed)?;
         db.execute_batch(
             "PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; PRAGMA cache_size=-4096; PRAGMA temp_store=FILE;
              CREATE TABLE ledger(id INTEGER);
              CREATE TABLE owner(row INTEGER PRIMARY KEY, path TEXT, version INTEGER, created INTEGER, modified INTEGER,
-                 modified_ms INTEGER, hides INTEGER);
+                 modified_ms INTEGER, hides INTEGER, created_ms INTEGER, first_listed INTEGER, last_listed INTEGER);
              CREATE TABLE reference(id INTEGER, kind INTEGER, owner INTEGER);
-             CREATE TABLE lonely(id INTEGER PRIMARY KEY);
+             CREATE TABLE lonely(id INTEGER PRIMARY KEY, offloaded_by INTEGER);
              CREATE TABLE missing(path TEXT, id INTEGER, kind INTEGER, known INTEGER);
              CREATE TABLE detail(id INTEGER, value BLOB, version INTEGER, created INTEGER, modified INTEGER, created_ms INTEGER,
-                 modified_ms INTEGER, marked INTEGER, why TEXT);
+                 modified_ms INTEGER, why TEXT);
              BEGIN;",
         )
         .map_err(failed)?;
@@ -92,6 +93,8 @@ impl Survey {
             db,
             root: root.to_owned(),
             layout: Layout::default(),
+            topology,
+            other_cluster: None,
             shards: BTreeMap::new(),
             broken: None,
             policies_unknown: None,
@@ -124,8 +127,19 @@ impl Survey {
     }
 
     pub(crate) fn note(&mut self, stat: &Stat) {
-        self.timeline.note(stat.created_zxid, stat.created_ms);
-        self.timeline.note(stat.modified_zxid, stat.modified_ms);
+        self.note_times(stat, !self.topology.separate_bookkeeper);
+    }
+
+    /// As `note`, for a node of the configuration store.
+    pub(crate) fn note_policies(&mut self, stat: &Stat) {
+        self.note_times(stat, !self.topology.separate_bookkeeper && !self.topology.separate_configuration);
+    }
+
+    fn note_times(&mut self, stat: &Stat, in_ledger_store: bool) {
+        for (zxid, ms) in [(stat.created_zxid, stat.created_ms), (stat.modified_zxid, stat.modified_ms)] {
+            // Zxids of two stores have no order. Sorted last, the node advances the clock and precedes no ledger.
+            self.timeline.note(if in_ledger_store { zxid } else { i64::MAX }, ms);
+        }
     }
 
     // ---- ledgers
@@ -177,16 +191,15 @@ impl Survey {
         self.policies_unknown.get_or_insert(why.into());
     }
 
-    fn owner(&mut self, path: &str, stat: &Stat, hides: bool) -> Result<i64> {
+    fn owner(&mut self, path: &str, stat: &Stat, hides: bool, listed: &[(i64, bool)]) -> Result<i64> {
         self.note(stat);
-        let mut insert = self
-            .db
-            .prepare_cached(
-                "INSERT INTO owner(path, version, created, modified, modified_ms, hides) VALUES(?, ?, ?, ?, ?, ?)",
-            )
-            .map_err(failed)?;
+        let mut insert =
+            self.db.prepare_cached("INSERT INTO owner VALUES(NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?)").map_err(failed)?;
         let (created, modified) = (stat.created_zxid, stat.modified_zxid);
-        insert.insert(params![path, stat.version, created, modified, stat.modified_ms, hides]).map_err(failed)
+        let ids = || listed.iter().map(|(id, _)| *id);
+        let (first, last) = (ids().min(), ids().max());
+        let row = params![path, stat.version, created, modified, stat.modified_ms, hides, stat.created_ms, first, last];
+        insert.insert(row).map_err(failed)
     }
 
     fn refer(&mut self, id: i64, kind: ReferenceKind, owner: i64) -> Result<()> {
@@ -199,12 +212,13 @@ impl Survey {
 
     /// A topic. A value that cannot be decoded leaves its namespace incomplete.
     pub(crate) fn topic(&mut self, shard: &str, path: &str, value: &[u8], stat: &Stat) -> Result<()> {
-        let owner = self.owner(path, stat, false)?;
+        let listed = topic_references(value);
+        let owner = self.owner(path, stat, false, listed.as_deref().unwrap_or_default())?;
         // Names from before Pulsar 2.0 have no namespace of that name.
         let legacy = !path[..path.rfind('/').unwrap_or(0)].ends_with(&format!("{shard}/persistent"));
         self.shard(shard).topics += u64::from(!legacy);
         self.report.topics += 1;
-        match topic_references(value) {
+        match listed {
             // Nodes are made without a value, and get one with the first list.
             Ok(_) if value.is_empty() && stat.version > 0 => {
                 self.incomplete(shard, format!("{path} was written and has no value"));
@@ -224,12 +238,12 @@ impl Survey {
         let found = match cursor_references(value) {
             Ok(found) => found,
             Err(e) => {
-                self.owner(path, stat, true)?;
+                self.owner(path, stat, true, &[])?;
                 self.incomplete(shard, format!("{path} could not be decoded: {e}"));
                 return Ok(());
             }
         };
-        let owner = self.owner(path, stat, found.positions.is_some())?;
+        let owner = self.owner(path, stat, found.positions.is_some(), &[])?;
         let all = (found.positions.iter().map(|id| (id, ReferenceKind::Cursor)))
             .chain(found.compacted.iter().map(|id| (id, ReferenceKind::Compacted)))
             .chain(found.buckets.iter().map(|id| (id, ReferenceKind::DelayedBucket)));
@@ -241,7 +255,7 @@ impl Survey {
 
     /// A schema's locator.
     pub(crate) fn schema(&mut self, shard: &str, path: &str, value: &[u8], stat: &Stat) -> Result<()> {
-        let owner = self.owner(path, stat, false)?;
+        let owner = self.owner(path, stat, false, &[])?;
         match references::schema_locator(value) {
             Ok(ids) => ids.into_iter().try_for_each(|id| self.refer(id, ReferenceKind::Schema, owner)),
             Err(e) => {
@@ -253,7 +267,7 @@ impl Survey {
 
     /// A node of a DistributedLog that names a ledger, or of Hedwig.
     pub(crate) fn other(&mut self, kind: ReferenceKind, path: &str, ids: &[i64], stat: &Stat) -> Result<()> {
-        let owner = self.owner(path, stat, false)?;
+        let owner = self.owner(path, stat, false, &[])?;
         ids.iter().try_for_each(|id| self.refer(*id, kind, owner))
     }
 
@@ -265,7 +279,7 @@ impl Survey {
         self.order = self.timeline.ended();
         let mut ledgers = self.db.prepare("SELECT id FROM ledger ORDER BY id").map_err(failed)?;
         let mut named = self.db.prepare("SELECT id, kind, owner FROM reference ORDER BY id").map_err(failed)?;
-        let mut lonely = self.db.prepare("INSERT OR IGNORE INTO lonely VALUES(?)").map_err(failed)?;
+        let mut lonely = self.db.prepare("INSERT OR IGNORE INTO lonely VALUES(?, ?)").map_err(failed)?;
         let mut missing =
             self.db.prepare("INSERT INTO missing SELECT path, ?, ?, ? FROM owner WHERE row = ?").map_err(failed)?;
         let mut ledgers = ledgers.query([]).map_err(failed)?;
@@ -293,14 +307,17 @@ impl Survey {
                 }
                 name = next_name()?;
             }
-            let mut kinds = 0_u32;
-            while let Some((_, kind, _)) = name.filter(|(at, ..)| *at == id) {
+            let (mut kinds, mut referrer) = (0_u32, None);
+            while let Some((_, kind, owner)) = name.filter(|(at, ..)| *at == id) {
                 kinds |= 1 << kind;
+                referrer = Some(owner);
                 name = next_name()?;
             }
+            // A topic that records the BookKeeper copy as deleted no longer uses it, and never deletes it again.
+            kinds &= !(1 << tiered);
             if kinds == 0 {
                 self.report.lonely += 1;
-                lonely.execute(params![id]).map_err(failed)?;
+                lonely.execute(params![id, referrer]).map_err(failed)?;
             }
             compare(&mut self.report.comparison, id, kinds);
         }
@@ -360,9 +377,7 @@ impl Survey {
             Ok(read) => (read, None),
             Err(why) => ((&[][..], Stat::default()), Some(why)),
         };
-        let marked = owned_by(value).is_some();
-        let mut insert =
-            self.db.prepare_cached("INSERT INTO detail VALUES(?, ?, ?, ?, ?, ?, ?, ?, ?)").map_err(failed)?;
+        let mut insert = self.db.prepare_cached("INSERT INTO detail VALUES(?, ?, ?, ?, ?, ?, ?, ?)").map_err(failed)?;
         insert
             .execute(params![
                 id,
@@ -372,7 +387,6 @@ impl Survey {
                 stat.modified_zxid,
                 stat.created_ms,
                 stat.modified_ms,
-                marked,
                 why
             ])
             .map(drop)
@@ -381,35 +395,13 @@ impl Survey {
 
     // ---- candidates
 
-    /// Ledgers with marks of Pulsar that were made within a day and that nothing here names, against all that were made since the
-    /// first of them: in a BookKeeper of one cluster that is next to nothing.
-    fn strangers(&self) -> Result<Option<String>> {
-        let newest = self.timeline.newest_ms();
-        let select =
-            "SELECT count(*), min(id) FROM detail WHERE marked AND max(created_ms, modified_ms) BETWEEN ? AND ?";
-        let span = params![newest - DAY_MS, newest - SETTLED_MS];
-        let (young, first): (i64, Option<i64>) =
-            self.db.query_row(select, span, |row| Ok((row.get(0)?, row.get(1)?))).map_err(failed)?;
-        let since = "SELECT count(*) FROM ledger WHERE id >= ?";
-        let since: i64 = self.db.query_row(since, params![first.unwrap_or(0)], |row| row.get(0)).map_err(failed)?;
-        let strange = young > STRANGERS && young as f64 > since as f64 * STRANGERS_SHARE;
-        Ok(strange.then(|| {
-            format!(
-                "{young} of the {since} ledgers of the last day have marks of Pulsar and are named by nothing here: another \
-                 cluster seems to keep its ledgers in this BookKeeper"
-            )
-        }))
-    }
-
     /// Hands over everything that nothing names, in order of id, until no more is wanted.
     pub(crate) fn candidates(&mut self, each: &mut dyn FnMut(OrphanCandidate) -> bool) -> Result<()> {
         self.db
             .execute_batch("CREATE INDEX owner_path ON owner(path); CREATE INDEX missing_path ON missing(path);")
             .map_err(failed)?;
-        if let Some(why) = self.strangers()? {
-            self.set_broken(why);
-        }
         self.finish()?;
+        self.find_unexplained_ledgers()?;
         let select =
             "SELECT id, value, version, created, modified, created_ms, modified_ms, why FROM detail ORDER BY id";
         let mut select = self.db.prepare(select).map_err(failed)?;
@@ -436,7 +428,7 @@ impl Survey {
         let why: Option<String> = row.get(7).map_err(failed)?;
         let (content, marks, owned) = judged(value, why);
         let guards = owned.as_ref().map_or(Ok(Vec::new()), |owned| self.guards(owned))?;
-        Ok(OrphanCandidate {
+        let mut ledger = OrphanCandidate {
             subject: ledger_subject(id),
             ledger: id,
             path: self.path_of(id),
@@ -444,7 +436,7 @@ impl Survey {
             created_ms: of(5)?,
             metadata: base64::engine::general_purpose::STANDARD.encode(value),
             content,
-            references: self.references(owned.as_ref())?,
+            references: self.references(id, owned.as_ref())?,
             namespace: self.namespace_of(owned.as_ref()),
             missing: self.missing_of(owned.as_ref())?,
             marks,
@@ -458,7 +450,11 @@ impl Survey {
                 written_after_ms: self.order.written_after_ms(seen.modified_zxid),
             },
             sightings: Vec::new(),
-        })
+        };
+        if let Some(owned) = owned.filter(|_| ledger.references == Evidence::Absent) {
+            self.add_doubt(&mut ledger, &owned)?;
+        }
+        Ok(ledger)
     }
 
     /// Why what may name a ledger of this owner was not read completely, if so.
@@ -467,13 +463,18 @@ impl Survey {
         self.broken.as_deref().or_else(shard)
     }
 
-    fn references(&self, owned: Option<&Owned>) -> Result<Evidence<Vec<LedgerReference>>> {
+    fn references(&self, id: i64, owned: Option<&Owned>) -> Result<Evidence<Vec<LedgerReference>>> {
         let unknown = |why: &str| Ok(Evidence::Unknown(why.to_owned()));
         let Some(owned) = owned else {
             return self.broken.as_deref().map_or(Ok(Evidence::Absent), unknown);
         };
         if let Some(why) = self.problem(owned) {
             return unknown(why);
+        }
+        let select = "SELECT path FROM lonely JOIN owner ON owner.row = offloaded_by WHERE id = ?";
+        let mut select = self.db.prepare_cached(select).map_err(failed)?;
+        if let Some(by) = select.query_row(params![id], |row| row.get(0)).optional().map_err(failed)? {
+            return Ok(Evidence::Present(vec![LedgerReference { kind: ReferenceKind::Tiered, by }]));
         }
         if matches!(owned.owner.kind, OwnedKind::Compacted | OwnedKind::DelayedBucket)
             && let Some((_, path)) = owned.nodes.iter().find(|(kind, _)| *kind == GuardKind::Cursor)
@@ -547,9 +548,9 @@ impl Survey {
         self.report.unread = self.unread.iter().take(EXAMPLES).cloned().collect();
         let problems = self.shards.iter().filter_map(|(name, shard)| Some((name.clone(), shard.problem.clone()?)));
         self.report.incomplete = problems.take(INCOMPLETE).collect();
-        let without = |shard: &&String| {
-            let shard = &self.shards[*shard];
-            shard.topics > 0 && shard.state.is_none() && self.policies_unknown.is_none()
+        let without = |name: &&String| {
+            let shard = &self.shards[*name];
+            shard.topics > 0 && shard.state.is_none() && self.policies_unknown.is_none() && !is_broker_namespace(name)
         };
         self.report.stray_examples.sort_unstable();
         self.report.namespaces_missing = self.shards.keys().filter(without).count() as u64;
@@ -598,6 +599,12 @@ pub(crate) fn shard_of(managed_ledger: &str) -> String {
     managed_ledger[..end].to_owned()
 }
 
+/// Whether this is a broker's heartbeat or SLA namespace, which is named after its `host:port` and needs no policies.
+fn is_broker_namespace(name: &str) -> bool {
+    (name.starts_with("pulsar/") || name.starts_with("sla-monitor/"))
+        && name.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+}
+
 fn number_of(kind: ReferenceKind) -> u8 {
     ReferenceKind::ALL.iter().position(|known| *known == kind).and_then(|at| u8::try_from(at).ok()).unwrap_or(0)
 }
@@ -608,8 +615,7 @@ fn kind_of(number: u8) -> ReferenceKind {
 
 /// Counts one ledger with the kinds of what names it.
 fn compare(comparison: &mut Comparison, id: i64, kinds: u32) {
-    let listed = 1 << number_of(ReferenceKind::Topic) | 1 << number_of(ReferenceKind::Tiered);
-    if kinds & listed != 0 {
+    if kinds & (1 << number_of(ReferenceKind::Topic)) != 0 {
         return;
     }
     comparison.naive += 1;

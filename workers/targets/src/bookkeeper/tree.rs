@@ -3,6 +3,7 @@
 use futures::future::{BoxFuture, FutureExt};
 
 use crate::error::{Class, Result};
+use crate::stores::{MIGRATION, Stores, check_migration_flag};
 use crate::zk::{Stat, Zk};
 
 /// A node's value with its stat.
@@ -63,5 +64,49 @@ impl Tree for Zk {
 
     fn operations(&self) -> u64 {
         self.pace().made()
+    }
+}
+
+impl Tree for Stores {
+    fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Valued>>> {
+        if path != MIGRATION {
+            return self.of(path).get(path);
+        }
+        // Each store has its own flag, and one outdated store makes the whole tree outdated.
+        async move {
+            for store in self.all() {
+                let flag = store.get_synced(path).await?;
+                if flag.as_ref().is_some_and(|(value, _)| check_migration_flag(value).is_err()) {
+                    return Ok(flag);
+                }
+            }
+            Ok(None)
+        }
+        .boxed()
+    }
+
+    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Named>>> {
+        self.of(path).children(path)
+    }
+
+    fn stat<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Stat>>> {
+        self.of(path).stat(path)
+    }
+
+    fn sync(&self) -> BoxFuture<'_, Result<()>> {
+        self.sync_all().boxed()
+    }
+
+    fn generation(&self) -> u64 {
+        self.all().iter().map(|store| store.generation()).sum()
+    }
+
+    fn window(&self) -> usize {
+        self.local().window()
+    }
+
+    fn operations(&self) -> u64 {
+        // The stores share one rate limiter, which does the counting.
+        self.local().operations()
     }
 }

@@ -103,7 +103,8 @@ pub(crate) fn from_file(
             (Arc::new(snapshot), taken_ms)
         }
         System::Bookkeeper => {
-            let snapshot = LedgerSnapshot::open(file, runtime::ledger_options(config), now_ms)?;
+            let snapshot = LedgerSnapshot::open(file, runtime::ledger_options(config)?, now_ms)?
+                .exclusive(config.exclusive_bookkeeper);
             let taken_ms = snapshot.header().taken_ms;
             (Arc::new(snapshot), taken_ms)
         }

@@ -6,7 +6,7 @@ use trimtab_targets::Pace;
 use trimtab_targets::bookkeeper::{LedgerAct, LedgerInventory, LedgerOptions, Others};
 
 use super::Live;
-use super::metadata::{connect, reader};
+use super::metadata::{bookkeeper_location, rate_limiter, stores};
 use crate::config::FullConfig;
 
 pub(super) async fn live(config: &FullConfig) -> anyhow::Result<Live> {
@@ -17,16 +17,16 @@ pub(super) async fn live(config: &FullConfig) -> anyhow::Result<Live> {
 
 /// Connects to the metadata of the configured Pulsar cluster's ledgers.
 pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc<LedgerInventory>, Arc<Pace>)> {
-    let address = config.pulsar.metadata.as_deref();
-    let (zk, pace) = reader(config, address, config.pulsar.zk(), "pulsar").await?;
-    // The look before an act goes through sessions of its own, under the same limit.
-    let again = connect(config, address, config.pulsar.zk(), "pulsar", pace.clone()).await?;
-    Ok((Arc::new(LedgerInventory::new(zk, again, ledger_options(config))), pace))
+    let pace = rate_limiter(config)?;
+    // Revalidation uses its own sessions, under the same rate limit.
+    let (scan, again) = (stores(config, &pace).await?, stores(config, &pace).await?);
+    let inventory = LedgerInventory::with_stores(scan, again, ledger_options(config)?);
+    Ok((Arc::new(inventory.exclusive(config.exclusive_bookkeeper)), pace))
 }
 
 /// Where the ledgers are, and what else may name them.
-pub(crate) fn ledger_options(config: &FullConfig) -> LedgerOptions {
+pub(crate) fn ledger_options(config: &FullConfig) -> anyhow::Result<LedgerOptions> {
     let bookkeeper = &config.bookkeeper;
     let others = Others { distributed_logs: bookkeeper.distributed_logs.clone(), hedwig: bookkeeper.hedwig.clone() };
-    LedgerOptions { root: config.pulsar.ledgers_root.clone(), others }
+    Ok(LedgerOptions { root: bookkeeper_location(config)?.1, others })
 }
