@@ -30,6 +30,7 @@ const WEEK_MINUTES: i64 = 7 * 24 * 60;
 
 pub(super) fn seed(archive: &Path) -> Result<()> {
     // The seeding broker deletes nothing, so the result does not depend on how long seeding takes.
+    // 5.0 has a switch for shadow topics.
     let builder = PulsarRig::builder()
         .clock(Shift::days_ago(40))
         .setting("enableShadowTopics", "true")
@@ -45,6 +46,7 @@ pub(super) fn seed(archive: &Path) -> Result<()> {
     cluster.seed_compacted_policy()?;
     cluster.seed_topic_policies()?;
     cluster.seed_neighbours()?;
+    cluster.seed_partitioned_policies()?;
     cluster.seed_namespace_policies()?;
     if cluster.version >= Version::V5_0 {
         cluster.create_namespace("scalable", json!({}))?;
@@ -100,7 +102,7 @@ impl StockCluster {
 
         self.create_namespace("expiration", json!({ "subscription_expiration_time_minutes": WEEK_MINUTES }))?;
         self.create_unread("expiration/stale")?;
-        // Earlier releases have no such topic policy.
+        // 3.0 has no such topic policy, and 4.0 is untested.
         if self.version >= Version::V4_2 {
             self.create_unread("expiration/kept")?;
             self.call("POST", "expiration/kept/subscriptionExpirationTime?subscriptionExpirationTime=0", Null)?;
@@ -154,6 +156,19 @@ impl StockCluster {
                 let preloaded = self.find_name(namespace, "due-preloaded", |bundle| bundle == second)?;
                 self.create_consumed(&preloaded)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Asking for these topic policies would preload one of the two topics.
+    fn seed_partitioned_policies(&mut self) -> Result<()> {
+        self.create_namespace("unasked", json!({ "message_ttl_in_seconds": DAY_S }))?;
+        self.call("PUT", "unasked/__change_events/partitions", json!(2))?;
+        for index in 0..2 {
+            let events = self.bundle_of(&format!("unasked/__change_events-partition-{index}"))?;
+            let topic = self.find_name("unasked", "kept", |bundle| bundle == events)?;
+            self.create_unread(&topic)?;
+            self.call("POST", &format!("{topic}/messageTTL?messageTTL=0"), Null)?;
         }
         Ok(())
     }

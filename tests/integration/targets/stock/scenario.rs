@@ -81,6 +81,9 @@ impl Scenario {
             check!(self.failures, plan.code == 4, "{topic} has unknown policies, but plan exits {}", plan.code);
             check!(self.failures, !plan.actions.contains_key(topic), "{topic} is planned without its policies");
         }
+        let plan = self.asking_cli().plan(&["--namespace", "shop/unasked"]);
+        let refused = plan.code == 4 && plan.actions.is_empty() && plan.document.to_string().contains("preload");
+        check!(self.failures, refused, "a scan must not ask where that preloads a topic: {}", plan.document);
     }
 
     /// The first action opens `__change_events`, which must not block the others.
