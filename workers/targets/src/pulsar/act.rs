@@ -137,7 +137,7 @@ impl PulsarAct {
             return Err(TargetError::new(Class::Invalid, what(), "it does not say of which topic"));
         };
         self.allow_registered().await?;
-        self.prevent_preloading(&topic, record).await?;
+        self.prevent_preloading(&topic).await?;
         let subscriber = Subscriber {
             topic,
             subscription: consume.subscription.clone(),
@@ -264,7 +264,7 @@ impl PulsarAct {
             Some(seen) => *loaded(&seen) == Loaded::Yes,
             None => return Err(failed("the topic is gone")),
         };
-        self.prevent_preloading(&topic, record).await?;
+        self.prevent_preloading(&topic).await?;
         let job = Restore {
             subscriber: Subscriber { topic, subscription: consume.subscription.clone(), cursor: *seen, loaded },
             left_at: undo.after.as_ref().and_then(|after| after.position),
@@ -314,7 +314,7 @@ impl Act for PulsarAct {
                 return self.on_subscriber(decision, seen, record, permit).await;
             }
             let name = self.reachable(decision).await?;
-            self.prevent_preloading(&name, record).await?;
+            self.prevent_preloading(&name).await?;
             let mut effect = Effect::default();
             let mut visited = false;
             let done = async {
@@ -346,6 +346,7 @@ impl Act for PulsarAct {
             // A closed last ledger: nobody has it loaded, and asking about it would load it.
             if *loaded(seen) != Loaded::No {
                 let name = self.reachable(decision).await?;
+                self.prevent_preloading(&name).await?;
                 self.close(&name, &mut effect).await;
             }
             Ok(effect)

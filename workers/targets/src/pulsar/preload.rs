@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures::future::{self, BoxFuture};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use serde_json::json;
 use tokio::time::Instant;
@@ -27,6 +28,15 @@ const WINDOW: usize = 8;
 pub(super) enum Prepared {
     Ready { change_events: Vec<TopicName> },
     Refused(String),
+}
+
+/// For a guard that refuses every neighbour.
+struct NothingToRecord;
+
+impl Record for NothingToRecord {
+    fn record(&self, _evidence: serde_json::Value) -> BoxFuture<'_, Result<()>> {
+        Box::pin(future::ok(()))
+    }
 }
 
 impl PulsarAct {
@@ -74,10 +84,13 @@ impl PulsarAct {
     }
 
     /// As [`PulsarAct::prepare_namespace`], for a caller that does not know the protections.
-    pub(super) async fn prevent_preloading(&self, topic: &TopicName, record: &dyn Record) -> Result<()> {
+    pub(super) async fn prevent_preloading(&self, topic: &TopicName) -> Result<()> {
         let broker = self.broker_settings(None).await.ok();
         let guard = |_: &LedgerCandidate| Some("not part of the action".to_owned());
-        match self.prepare_namespace(&topic.namespace, broker.as_deref(), &guard, record, &mut Vec::new()).await? {
+        match self
+            .prepare_namespace(&topic.namespace, broker.as_deref(), &guard, &NothingToRecord, &mut Vec::new())
+            .await?
+        {
             Prepared::Ready { .. } => Ok(()),
             Prepared::Refused(why) => {
                 Err(TargetError::new(Class::Refused, format!("loading {}", topic.subject()), why))

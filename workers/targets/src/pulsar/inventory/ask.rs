@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use trimtab_events::{Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Loaded, TopicClass};
+use trimtab_events::{
+    CHANGE_EVENTS_OPEN, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Loaded, TopicClass,
+};
 
 use super::{Open, PulsarInventory, found};
 use crate::error::{Class, Result, TargetError};
@@ -90,7 +92,9 @@ impl PulsarInventory {
     }
 
     /// Assigns the bundles of `__change_events`. A scan changes nothing, so it refuses to have any topic preloaded.
-    async fn prepare_questions(&self, ask: &dyn AskBrokers, namespace: &str) -> Result<()> {
+    /// Returns true if the broker shows that no topic has policies, which saves the requests for each topic.
+    async fn prepare_questions(&self, ask: &dyn AskBrokers, open: &Open) -> Result<bool> {
+        let namespace = &open.name;
         self.discover_brokers(ask).await?;
         let broker = match ask.admin() {
             Some(admin) => admin.runtime_settings(None).await.ok(),
@@ -108,7 +112,12 @@ impl PulsarInventory {
                 None => drop(ask.standing(partition).await?),
             }
         }
-        Ok(())
+        Ok(match (&open.facts.topic_level, ask.admin(), partitions.as_slice()) {
+            (TopicLevel::Unknown(why), Some(admin), [topic]) if why == CHANGE_EVENTS_OPEN => {
+                admin.is_empty(topic).await
+            }
+            _ => false,
+        })
     }
 
     /// Reads the topics of a namespace, with their policies as the brokers report them.
@@ -116,13 +125,13 @@ impl PulsarInventory {
         let Some(ask) = self.ask.as_deref() else { return Ok(Vec::new()) };
         let mut asked: Vec<_> = names.iter().filter(|name| name.class == TopicClass::User).cloned().collect();
         asked.dedup_by(|a, b| a.base() == b.base());
-        let prepared = &if asked.is_empty() { Ok(()) } else { self.prepare_questions(ask, &open.name).await };
+        let prepared = &if asked.is_empty() { Ok(true) } else { self.prepare_questions(ask, open).await };
         let request = |name: TopicName| async move {
-            let answer = async {
-                prepared.clone()?;
-                ask.topic_policies(&name).await
-            }
-            .await;
+            let answer = match prepared {
+                Ok(true) => Ok(TopicPolicies::default()),
+                Ok(false) => ask.topic_policies(&name).await,
+                Err(e) => Err(e.clone()),
+            };
             (name.base_subject(), answer)
         };
         let answers: &HashMap<_, _> = &stream::iter(asked).map(request).buffered(WINDOW).collect().await;
