@@ -57,7 +57,7 @@ impl Stores {
 
     /// The store that holds a path.
     pub(crate) fn of(&self, path: &str) -> &dyn MetadataStore {
-        let below = |root: &str| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        let below = |root: &str| is_within(path, root);
         match (&self.configuration, &self.bookkeeper) {
             (Some(store), _) if CONFIGURATION_ROOTS.into_iter().any(below) => store.as_ref(),
             (_, Some((store, root))) if below(root) => store.as_ref(),
@@ -141,4 +141,9 @@ pub(crate) fn check_migration_flag(value: &[u8]) -> std::result::Result<(), Stri
     Err(format!(
         "a metadata migration to {target} is in phase {phase}, so this store is outdated; stop using trimtab with it"
     ))
+}
+
+/// Whether `path` is `root` or a node below it.
+pub(crate) fn is_within(path: &str, root: &str) -> bool {
+    path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

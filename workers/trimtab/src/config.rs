@@ -15,7 +15,7 @@ use trimtab_policy::{Action, AgeRule, OrphanRules, Policy, PolicyConfig, Protect
 use trimtab_targets::Mode;
 use trimtab_targets::bookkeeper::Others;
 
-pub(crate) use self::full::FullConfig;
+pub(crate) use self::full::{FullConfig, read_properties};
 use self::oauth2::OAuth2Config;
 use crate::sightings::KEPT;
 use crate::values::{field, parse_size};

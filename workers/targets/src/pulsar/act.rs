@@ -10,7 +10,7 @@ use trimtab_events::{Candidate, CursorKind, Decision, Loaded, Position, Seen, Ve
 use super::admin::Admin;
 use super::attach::Binary;
 use super::broker_settings::BrokerSettings;
-use super::inventory::PulsarInventory;
+use super::inventory::{Brokers, PulsarInventory};
 use super::metadata::Hole;
 use super::names::TopicName;
 use super::preload::Prepared;
@@ -160,12 +160,12 @@ impl PulsarAct {
         Ok(effect_of(outcome))
     }
 
-    pub(super) async fn allow_registered(&self) -> Result<()> {
+    pub(super) async fn allow_registered(&self) -> Result<Brokers> {
         self.inventory.stores().check_migration().await?;
         let brokers = self.inventory.brokers().await?;
         self.admin.allow(&brokers.web).await;
         self.binary.allow(&brokers.binary).await;
-        Ok(())
+        Ok(brokers)
     }
 
     /// Closes the topic again, unless somebody uses it by now.

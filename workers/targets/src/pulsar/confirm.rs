@@ -37,6 +37,8 @@ struct Answers {
 struct Check<'a> {
     act: &'a PulsarAct,
     name: &'a TopicName,
+    /// The web addresses of the registered brokers.
+    registered: Vec<String>,
     /// The action discards unacknowledged messages.
     discards: bool,
     broker: Option<Arc<BrokerSettings>>,
@@ -73,10 +75,11 @@ impl PulsarAct {
         if decision.verdict == Verdict::Mark && read.topic_level_unknown.is_none() {
             return Ok(Confirmation::default());
         }
-        self.allow_registered().await?;
+        let registered = self.allow_registered().await?.web;
         let mut check = Check {
             act: self,
             name: &name,
+            registered,
             discards: !matches!(decision.verdict, Verdict::Trim | Verdict::StartClock | Verdict::Mark),
             broker: None,
             answers: Answers::default(),
@@ -166,8 +169,7 @@ impl Check<'_> {
     /// the same ledgers for the topic.
     async fn check_local_store(&mut self) -> Step {
         let PulsarAct { admin, inventory, .. } = self.act;
-        let registered = inventory.brokers().await?.web;
-        let is_registered = |url: &String| registered.iter().any(|known| known == url.trim_end_matches('/'));
+        let is_registered = |url: &String| self.registered.iter().any(|known| known == url.trim_end_matches('/'));
         if admin.configured().iter().all(is_registered) {
             return Ok(());
         }

@@ -164,7 +164,7 @@ pub(super) fn shield_one<K: Ord>(
     exposed.into_iter().flat_map(|bundle| bundle.topics).collect()
 }
 
-/// Why a namespace is left alone. `topic` describes the topic that must not be loaded.
+/// Why a namespace is skipped. `topic` describes the topic that must not be loaded.
 pub(super) fn preload_refusal(namespace: &str, topic: &str) -> String {
     format!(
         "opening {namespace}/__change_events could make a broker preload {topic}; retry while clients use the namespace, \

@@ -7,6 +7,7 @@ use memchr::memmem::Finder;
 
 use super::{Lines, parse_line};
 use crate::error::Result;
+use crate::stores::is_within;
 
 /// The systems found in a snapshot. A dump of a shared ZooKeeper can contain several.
 #[derive(Debug, Default)]
@@ -48,8 +49,4 @@ impl Contents {
         }
         Ok(contents)
     }
-}
-
-fn is_within(path: &str, root: &str) -> bool {
-    path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -5,10 +5,9 @@ use std::path::Path;
 use std::sync::Once;
 use std::time::Duration;
 
-use trimtab_recovery::Properties;
 use trimtab_targets::address::{BOOKKEEPER_STORE_KEY, CONFIGURATION_STORE_KEYS, LOCAL_STORE_KEYS, StoreAddress};
 
-use crate::config::{ConfigError, FullConfig};
+use crate::config::{ConfigError, FullConfig, read_properties};
 
 /// Each configuration key with the broker settings that supply it, in order of precedence.
 const KEYS: [(&str, &[&str]); 12] = [
@@ -34,12 +33,7 @@ const KEYS: [(&str, &[&str]); 12] = [
 /// # Errors
 /// When it cannot be read, or a value is not what its name asks for.
 pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigError> {
-    let properties = Properties::read(path).map_err(|error| match error {
-        trimtab_recovery::Error::Io { reason, .. } => {
-            ConfigError(format!("{} cannot be read: {reason}; check the path and its permissions", path.display()))
-        }
-        other => ConfigError(other.to_string()),
-    })?;
+    let properties = read_properties(path)?;
     // The last assignment of a name counts, even if it is empty.
     let entries: HashMap<_, _> = properties.entries().map(|(line, name, value)| (name, (line, value.trim()))).collect();
     if !KEYS.iter().flat_map(|(_, names)| *names).any(|name| entries.contains_key(name)) {

@@ -5,22 +5,16 @@ use std::path::{Path, PathBuf};
 
 use reqwest::Url;
 use tracing::warn;
-use trimtab_recovery::Properties;
 use trimtab_targets::pulsar::auth::Secret;
 
-use super::{ConfigError, FullConfig, auth_params};
+use super::{ConfigError, FullConfig, auth_params, read_properties};
 
 /// A file needs one of these. `broker.conf` has none, and its TLS keys name the server's certificate.
 const CLIENT_KEYS: [&str; 4] = ["webServiceUrl", "brokerServiceUrl", "serviceUrl", "authPlugin"];
 
 /// Fills in the keys that the configuration file and the environment do not set.
 pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigError> {
-    let properties = Properties::read(path).map_err(|error| match error {
-        trimtab_recovery::Error::Io { reason, .. } => {
-            ConfigError(format!("{} cannot be read: {reason}; check the path given to --client-conf", path.display()))
-        }
-        other => ConfigError(other.to_string()),
-    })?;
+    let properties = read_properties(path)?;
     let entries = properties.entries().map(|(line, key, value)| (key, (line, unquote(value.trim())))).collect();
     let file = ClientConf { path, entries };
     if !CLIENT_KEYS.iter().any(|key| file.entries.contains_key(key)) {

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use config::{Map, Source, Value, ValueKind};
 use serde::de::DeserializeOwned;
+use trimtab_recovery::Properties;
 use trimtab_targets::pulsar::auth::Secret;
 
 use super::{Config, ConfigError, OAuth2Config, explain_syntax_error, is_top_level};
@@ -124,6 +125,16 @@ impl FullConfig {
         }
         Ok(json)
     }
+}
+
+/// Reads a `broker.conf` or `client.conf`.
+pub(crate) fn read_properties(path: &Path) -> Result<Properties, ConfigError> {
+    Properties::read(path).map_err(|error| match error {
+        trimtab_recovery::Error::Io { reason, .. } => {
+            ConfigError(format!("{} cannot be read: {reason}; check the path and its permissions", path.display()))
+        }
+        other => ConfigError(other.to_string()),
+    })
 }
 
 /// Removes a key, which [`Config`] would reject as unknown.

@@ -13,7 +13,7 @@ use crate::pulsar::assemble::Settings;
 use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{SegmentName, TopicName, is_segment_id, ledger_id};
 use crate::snapshot::{Lines, Node, invalid, parse_line};
-use crate::stores::MIGRATION;
+use crate::stores::{MIGRATION, is_within};
 
 /// What a path is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -204,7 +204,7 @@ struct Tree(BTreeMap<String, (Option<u64>, u64)>);
 impl Tree {
     fn line(&mut self, path: &str, children: u64, place: &Place<'_>, ledgers_root: &str) {
         let roots = [ledgers_root, "/managed-ledgers", "/namespace"];
-        if !roots.iter().any(|root| within(path, root)) || matches!(place, Place::Cursor { .. }) {
+        if !roots.iter().any(|root| is_within(path, root)) || matches!(place, Place::Cursor { .. }) {
             return;
         }
         // The children of a namespace and of a topic are counted where they are put together.
@@ -220,15 +220,11 @@ impl Tree {
 
     /// What is missing below a root, as far as the nodes above it say.
     fn missing(&self, root: &str) -> impl Iterator<Item = String> {
-        self.0.iter().filter(move |(path, _)| within(path, root)).filter_map(|(path, (says, seen))| {
+        self.0.iter().filter(move |(path, _)| is_within(path, root)).filter_map(|(path, (says, seen))| {
             let says = says.filter(|says| says != seen)?;
             Some(format!("the snapshot has {seen} nodes below {path}, which says {says}"))
         })
     }
-}
-
-fn within(path: &str, root: &str) -> bool {
-    path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Reads a file in any order and hands its nodes over in scan order. Returns what the file should have and does not; where
