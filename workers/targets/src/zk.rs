@@ -487,10 +487,10 @@ mod tests {
 
     #[test]
     fn addresses() {
-        for good in ["zk://a:2181", "zk://a:2181,b:2182/x/y", "zk:a:2181"] {
+        for good in ["zk://a:2181", "zk://a:2181,b:2182/x/y", "zk:a:2181", "a:2181", "zk://a"] {
             assert!(Connection::parse(good).is_ok(), "{good}");
         }
-        for bad in ["a:2181", "zk://", "zk://a", "zk://a:x", "http://a:1"] {
+        for bad in ["zk://", "zk://a:x", "http://a:1"] {
             assert!(Connection::parse(bad).is_err(), "{bad}");
         }
         assert_eq!(Connection::parse("zk://a:2181/c/").unwrap().servers, "a:2181/c");

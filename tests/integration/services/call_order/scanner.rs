@@ -21,7 +21,9 @@ const READ: &[&str] = &[
     "put progress",
     "release shard",
 ];
-const FINISH: &[&str] = &["acquire scan", "put leader", "publish scan.report", "put last", "put gate", "put leader"];
+/// The first `put last` stores the summary, and the second the topic count.
+const FINISH: &[&str] =
+    &["acquire scan", "put leader", "put last", "publish scan.report", "put last", "put gate", "put leader"];
 const CLEAN_UP: &[&str] = &["delete progress", "delete shards", "release scan"];
 
 const SCAN_LEASE: &str = "scan.mock";

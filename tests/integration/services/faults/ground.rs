@@ -132,13 +132,21 @@ impl Stage {
 
     /// A broker with default settings that answers 404 to everything else.
     pub(crate) fn bare(&self) -> Broker<'_> {
+        self.confirming_with(answer_confirmation)
+    }
+
+    /// As [`Stage::bare`], with other answers to the requests that precede an action.
+    pub(crate) fn confirming_with(&self, answer: impl Respond + 'static) -> Broker<'_> {
         let server = self.runtime.block_on(MockServer::start());
-        let answer = |request: &Request| match request.url.path().ends_with("/runtime") {
-            true => ResponseTemplate::new(200).set_body_string("{}"),
-            false => ResponseTemplate::new(404),
-        };
         self.runtime.block_on(Mock::given(is_confirmation).respond_with(answer).mount(&server));
         Broker { server, stage: self }
+    }
+}
+
+pub(crate) fn answer_confirmation(request: &Request) -> ResponseTemplate {
+    match request.url.path().ends_with("/runtime") {
+        true => ResponseTemplate::new(200).set_body_string("{}"),
+        false => ResponseTemplate::new(404),
     }
 }
 

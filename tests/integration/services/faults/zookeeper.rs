@@ -41,7 +41,7 @@ fn one_that_does_not_answer_is_an_error_that_names_it() {
     // There is one, but it is none of Pulsar's.
     let ended = plan(&ground, &format!("{}/nothing", ground.from()), &[]).exits(1);
     assert!(ended.err.contains("chroot"), "{ended:?}");
-    let ended = plan(&ground, "zk://nonsense", &[]).exits(2);
+    let ended = plan(&ground, "zk://127.0.0.1:port", &[]).exits(2);
     assert!(ended.err.contains("expected zk://"), "{ended:?}");
 }
 

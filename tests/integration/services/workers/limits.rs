@@ -12,7 +12,7 @@ use trimtab_tests::zk_proxy::ZkProxy;
 use wiremock::{Request, Respond, ResponseTemplate};
 
 use super::crew::{settings, still_due};
-use super::ground::{Ground, Stage, Trims};
+use super::ground::{Ground, Stage, Trims, answer_confirmation};
 
 const TOPICS: usize = 240;
 /// How long a call takes.
@@ -146,7 +146,7 @@ fn calls_to_a_broker_keep_one_limit_over_all_executors() {
     const AT_ONCE: usize = 2;
     let (nats, ground, stage) = (NatsRig::single().unwrap(), Ground::new("limits", TOPICS), Stage::new());
     let calls = Calls::default();
-    let broker = stage.bare();
+    let broker = stage.confirming_with(Noted(calls.clone(), answer_confirmation));
     let nobody = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
     broker.on("POST", "/trim$", Noted(calls.clone(), Trims::of(&ground)));
     broker.on("GET", "/stats$", Noted(calls.clone(), ResponseTemplate::new(200).set_body_json(nobody)));

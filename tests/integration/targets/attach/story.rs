@@ -186,7 +186,8 @@ pub(crate) fn freed_and_not_put_back(rig: &Arc<PulsarRig>) {
     std::thread::sleep(Duration::from_secs(3));
     let config = config.display().to_string();
     let place = ["--from", &from, "--admin", &admin, "--config", &config];
-    let ended = run(folder.path(), &[&["run", "--apply", "--namespace", "acme/f"][..], &place].concat());
+    let ended =
+        run(folder.path(), &[&["run", "--apply", "--ask-brokers", "--namespace", "acme/f"][..], &place].concat());
     assert!([0, 4].contains(&ended.code), "{ended:?}");
     let listed = run(folder.path(), &["audit", "list", "--output", "json"]).exits(0);
     let acted: Value = serde_json::from_str(listed.out.lines().last().unwrap()).unwrap();

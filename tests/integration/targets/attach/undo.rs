@@ -7,6 +7,7 @@ use trimtab_targets::TargetError;
 use trimtab_targets::pulsar::Hole;
 use trimtab_targets::pulsar::subscriptions::{Acted, Consume, Outcome, Restore, Skip, Trim};
 use trimtab_targets::pulsar::wire::{AckType, SubType};
+use trimtab_tests::eventually;
 use trimtab_tests::pulsar::PulsarRig;
 
 use super::ground::{At, Ground, Hook, done, online, permit, skipped};
@@ -52,6 +53,9 @@ fn to_where_it_was(ground: &Ground) {
         let topic = &format!("acme/keep/position-{number}");
         let entries = ground.topic(topic, "s", 35);
         let mut consumer = ground.rest.consumer(topic, "s", SubType::Exclusive).unwrap();
+        // Creating the cursor ledger writes the node, possibly with the latest position. Later positions go to the ledger.
+        consumer.acknowledge(AckType::Cumulative, &[entries[0]]);
+        eventually!("a cursor ledger", ground.cursor(topic, "s").unwrap(), |node| node.info.lower_bound());
         consumer.acknowledge(AckType::Cumulative, &[entries[read - 1]]);
         consumer.close();
         ground.rest.stored(topic);

@@ -277,8 +277,9 @@ fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
     let conf = state.join("broker.conf").display().to_string();
     std::fs::write(&conf, "defaultRetentionTimeInMinutes=10080\n").unwrap();
     let differs = doctor(SUPERUSER, &["--broker-conf", &conf]).exits(1);
-    let says = "defaultRetentionTimeInMinutes is \"0\" there, and pulsar.default_retention_minutes is \"10080\" here";
-    assert!(differs.out.contains(says), "{differs:?}");
+    let says =
+        format!(r#"defaultRetentionTimeInMinutes is "0" on {url}, but pulsar.default_retention_minutes is "10080""#);
+    assert!(differs.out.contains(&says), "{differs:?}");
     // A role without rights frees nothing, and is told what it lacks.
     let refused = run_as("nobody").exits(1);
     assert!(refused.out.contains("check the token"), "{refused:?}");
