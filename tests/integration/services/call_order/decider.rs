@@ -1,8 +1,13 @@
 //! When the decider publishes decisions and acknowledges a page of candidates.
 
+use std::sync::Arc;
+
+use trimtab::clock::Clock;
+use trimtab::sign::Signer;
+use trimtab::workers::Decider;
 use trimtab_bus::{Bus, Role};
-use trimtab_events::{Candidate, Page};
-use trimtab_policy::PolicyConfig;
+use trimtab_events::{Candidate, MAX_EVENT_BYTES, Page};
+use trimtab_policy::{Policy, PolicyConfig};
 
 use super::candidates::NOW;
 use super::fixture::{Fixture, SCAN, decide, topic};
@@ -33,5 +38,23 @@ async fn second_decision_for_a_resource_is_dropped() {
     let f = with_page(topic(3).0).await;
     f.bus.inner.publish(&f.signed(decide(&topic(2).0, PolicyConfig::default(), NOW))).await.unwrap();
     assert_eq!(f.drain(f.decider()).await, ["publish decision", "ack"]);
+    assert_eq!(f.bus.depth(Role::Executor).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn page_with_an_oversized_decision_is_dead_lettered_after_the_others_are_published() {
+    // A decision has the topic's name and the policy's, so either fits into an event but both do not.
+    let (f, long_name) = (Fixture::new(), "x".repeat(MAX_EVENT_BYTES / 2));
+    let policy = Policy::new(PolicyConfig::default(), &long_name).unwrap();
+    let decider = Decider::new(policy, Signer::ephemeral(), Clock::fixed(NOW), "test", Arc::default());
+    let [normal, mut oversized] = [(); 2].map(|()| topic(3).0.topic().unwrap().clone());
+    oversized.subject += &long_name;
+    let (candidates, traces) = (vec![oversized, normal], vec![String::new(); 2]);
+    f.bus
+        .inner
+        .publish(&f.event(Page { scan: SCAN, shard: SHARD.to_owned(), page: 0, candidates, traces }))
+        .await
+        .unwrap();
+    assert_eq!(f.drain(decider).await, ["publish decision", "dead-letter"]);
     assert_eq!(f.bus.depth(Role::Executor).await.unwrap(), 1);
 }

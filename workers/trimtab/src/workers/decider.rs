@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 use tracing::{Span, info_span};
 use trimtab_bus::{Published, Role};
-use trimtab_events::{Body, Candidate, Event, Page, Trace, Verdict};
+use trimtab_events::{Body, Candidate, Event, Invalid, Page, Trace, Verdict};
 use trimtab_policy::{Context, Policy, act_on_any};
 use trimtab_targets::Class;
 
@@ -33,13 +33,13 @@ impl Decider {
         Decider { policy, signer, desk: Desk::default(), clock, source: source("decider", instance), metrics }
     }
 
-    /// What is to be carried out about one candidate.
+    /// The actions for one candidate. An error stands for a decision that does not fit into an event.
     fn decide(
         &self,
         context: &Context<'_>,
         candidate: &Candidate,
         verdicts: &mut BTreeMap<Verdict, u64>,
-    ) -> Vec<Event> {
+    ) -> Vec<Result<Event, Invalid>> {
         let span = Span::current();
         let mut acts = Vec::new();
         for decided in act_on_any(candidate, &self.policy, context) {
@@ -49,11 +49,7 @@ impl Decider {
             if let Ok(decision) = decided {
                 let (now, id) = (timestamp(context.now_ms), decision.id.to_string());
                 let trace = telemetry::trace_of(&span);
-                match Event::new(id, &self.source, context.target, now, trace, *decision) {
-                    Ok(event) => acts.push(event),
-                    // The rest of the page must not fail with it. `run` reports the action as having no outcome.
-                    Err(e) => tracing::error!(error = %e, "cannot send a decision; use `plan` and `apply` for it"),
-                }
+                acts.push(Event::new(id, &self.source, context.target, now, trace, *decision));
             }
         }
         acts
@@ -91,6 +87,16 @@ impl Decider {
         for (verdict, count) in verdicts {
             self.metrics.decisions.add(count, &[verdict.name()]);
         }
+        // An oversized decision must not hold back the others, so the page is dead-lettered after they are published.
+        let (acts, oversized): (Vec<_>, Vec<_>) = acts.into_iter().partition(Result::is_ok);
+        self.publish(acts.into_iter().flatten().collect(), out).await?;
+        match oversized.into_iter().find_map(Result::err) {
+            Some(e) => Err(Failure::new(Class::Invalid, format!("{e}; use `plan` and `apply` for this resource"))),
+            None => Ok(()),
+        }
+    }
+
+    async fn publish(&self, acts: Vec<Event>, out: &Out) -> Result<(), Failure> {
         if acts.is_empty() {
             return Ok(());
         }

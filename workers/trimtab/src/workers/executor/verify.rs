@@ -4,7 +4,7 @@ use trimtab_events::{
     Candidate, Decision, LedgerSet, Position, Status, TopicState, Verdict, is_abridgement, show_ledgers,
     split_subscriber,
 };
-use trimtab_targets::TargetError;
+use trimtab_targets::{Class, TargetError};
 
 use super::{Ended, reason};
 use crate::metrics::BEYOND_RULE;
@@ -109,6 +109,8 @@ pub(super) fn judge(
 ) -> Ended {
     let mut reasons = Vec::new();
     let (mut unloaded, mut pending, mut skipped, mut aim, mut freed_bytes) = (false, false, false, None, None);
+    // The ledger is gone although its deletion was refused: it turned out to be referenced and could not be restored.
+    let lost = decision.verdict == Verdict::DeleteOrphan && acted.as_ref().is_err_and(|e| e.class() == Class::Refused);
     let failed = match acted {
         Ok(effect) => {
             if let Some(why) = &effect.skipped {
@@ -134,6 +136,7 @@ pub(super) fn judge(
     let shown = after.as_ref().is_some_and(|after| shows(decision, aim, after));
     let status = match (shown, failed, pending) {
         _ if skipped => Status::Skipped,
+        _ if lost => Status::Failed,
         _ if after.is_none() => {
             reasons.push(reason("verify", "it does not exist any more"));
             Status::Failed
@@ -151,4 +154,21 @@ pub(super) fn judge(
         ));
     }
     Ended { status, reasons, before: Some(before), after, unloaded, freed_bytes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_orphan_is_done_after_a_lost_answer_and_failed_after_a_failed_restore() {
+        let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../schemas/examples/0.1.0/decision.delete-orphan.json");
+        let event: serde_json::Value = serde_json::from_slice(&std::fs::read(example).unwrap()).unwrap();
+        let decision: Decision = serde_json::from_value(event["data"].clone()).unwrap();
+        let before = TopicState { ledgers: decision.ledgers.clone(), ..TopicState::of_gone(decision.seen) };
+        for (class, status) in [(Class::Transient, Status::Done), (Class::Refused, Status::Failed)] {
+            let error = TargetError::new(class, "deleting the ledger", "cause");
+            assert_eq!(judge(&decision, before.clone(), Err(error), state_of_gone(&decision)).status, status);
+        }
+    }
 }
