@@ -98,6 +98,11 @@ pub struct LedgerCandidate {
 }
 
 impl LedgerCandidate {
+    /// Whether it has a `pulsar.dedup` cursor. A broker deletes that cursor on loading if deduplication is disabled.
+    pub fn has_dedup_cursor(&self) -> bool {
+        self.cursors.present().into_iter().flatten().any(|cursor| cursor.kind == CursorKind::Dedup)
+    }
+
     /// About how many bytes its JSON takes: a hundred a ledger, two hundred a cursor.
     pub fn about_bytes(&self) -> usize {
         let ledgers = self.ledgers.present().map_or(0, Vec::len);

@@ -93,9 +93,15 @@ impl StoreAddress {
 
     /// Whether both have the same chroot and a server in common.
     pub fn is_same_store(&self, other: &StoreAddress) -> bool {
+        self.is_same_node("", other, "")
+    }
+
+    /// Whether `path` in this store is the node that `other` reaches as `other_path`, perhaps through another chroot.
+    pub fn is_same_node(&self, path: &str, other: &StoreAddress, other_path: &str) -> bool {
         let hosts =
             |address: &StoreAddress| address.hosts.iter().map(|host| host.to_lowercase()).collect::<BTreeSet<_>>();
-        self.chroot() == other.chroot() && !hosts(self).is_disjoint(&hosts(other))
+        [self.chroot(), path].concat() == [other.chroot(), other_path].concat()
+            && !hosts(self).is_disjoint(&hosts(other))
     }
 
     /// ZooKeeper's connection string.

@@ -91,6 +91,12 @@ impl Stores {
         Ok(())
     }
 
+    /// Whether the extensible load manager has a leader and the default one has none.
+    pub(crate) async fn uses_extensible_load_manager(&self) -> Result<bool> {
+        Ok(self.stat("/loadbalance/extension/leader").await?.is_some()
+            && self.stat("/loadbalance/leader").await?.is_none())
+    }
+
     pub(crate) async fn get(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
         self.of(path).get(path).await
     }

@@ -224,6 +224,13 @@ impl Undo {
     }
 }
 
+impl Skipped {
+    /// Reason code: the server did not confirm what the decision assumes.
+    pub const UNCONFIRMED: &str = "unconfirmed";
+    /// Reason code: the action could make a broker load a topic that must stay unloaded.
+    pub const PRELOAD: &str = "preload";
+}
+
 /// Returns why a topic must not be loaded as a side effect of an action, or `None` if it may be.
 pub type LoadGuard<'a> = &'a (dyn Fn(&LedgerCandidate) -> Option<String> + Send + Sync);
 

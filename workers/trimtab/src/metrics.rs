@@ -9,6 +9,7 @@ use opentelemetry::{KeyValue, global};
 use trimtab_bus::Role;
 use trimtab_events::{Outcome, Status, Verdict};
 use trimtab_recovery::DirProgress;
+use trimtab_targets::Skipped;
 
 use crate::openmetrics::note;
 
@@ -159,8 +160,8 @@ const STATUSES: [Status; 4] = [Status::Done, Status::Pending, Status::Skipped, S
 /// Rules by which an act is not carried out; the last stands for all others.
 const SKIPS: [&str; 17] = [
     "changed",
-    "unconfirmed",
-    "preload",
+    Skipped::UNCONFIRMED,
+    Skipped::PRELOAD,
     "gone",
     "protected",
     "online",

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trimtab_bus::{BusError, Document, Expect, Store};
 use trimtab_events::{Outcome, Proposed, ScanRef, ScanReport, Scope, Status, Verdict, key_of, shard_of};
-use trimtab_targets::Class;
+use trimtab_targets::{Class, Skipped};
 use uuid::Uuid;
 
 pub use progress::{Merged, Part, Progress, SHARDS_PAGE};
@@ -619,7 +619,7 @@ impl Scans {
                 *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
                 tally.ledgers += outcome.freed_count();
                 tally.bytes += outcome.freed_bytes;
-            } else if outcome.status != Status::Failed && !matches!(code, "unconfirmed" | "preload") {
+            } else if outcome.status != Status::Failed && !matches!(code, Skipped::UNCONFIRMED | Skipped::PRELOAD) {
                 tally.announced += 1;
                 return true;
             }

@@ -175,8 +175,12 @@ impl Cluster {
 
     /// Sets the last acknowledged entry of the subscription `billing`.
     pub(crate) fn set_cursor(&self, topic: &str, ledger: i64, entry: i64) {
+        self.set_named_cursor(topic, "billing", ledger, entry);
+    }
+
+    pub(crate) fn set_named_cursor(&self, topic: &str, name: &str, ledger: i64, entry: i64) {
         let cursor = Proto::default().int(1, -1).int(2, ledger).int(3, entry).int(6, seeded_ms());
-        self.tree.put(&format!("{}/billing", topic_node(topic)), &cursor.0);
+        self.tree.put(&format!("{}/{name}", topic_node(topic)), &cursor.0);
     }
 
     /// Writes a recent node. The age of an orphan counts from the newest time in ZooKeeper.
@@ -199,6 +203,17 @@ impl Cluster {
         RUNTIME.block_on(
             mock.respond_with(ResponseTemplate::new(status).set_body_json(body)).with_priority(1).mount(&self.broker),
         );
+    }
+
+    /// Rewrites a topic's node, as loading it does, when a request ends with `suffix` for the first time.
+    pub(crate) fn preload_on(&self, suffix: &str, topic: &str) {
+        let (suffix, tree, node) = (suffix.to_owned(), self.tree.clone(), topic_node(topic));
+        let preload = move |request: &Request| {
+            tree.put(&node, &tree.get(&node));
+            answer_admin_call(&tree, request)
+        };
+        let mock = Mock::given(move |request: &Request| request.url.as_str().ends_with(&suffix));
+        RUNTIME.block_on(mock.respond_with(preload).up_to_n_times(1).with_priority(1).mount(&self.broker));
     }
 
     /// The requested paths that contain `part`, in order.

@@ -1,6 +1,9 @@
 //! What brokers must confirm before an action.
 
+mod deduplication;
 mod preload;
+mod questions;
+mod replication;
 
 use serde_json::{Value, json};
 
@@ -38,12 +41,14 @@ fn expiry_runs_only_if_the_broker_confirms_it() {
         setting("metadataStoreUrl", "oxia://oxia.invalid:6648/broker", UNCONFIRMED),
         setting("zookeeperServers", "zk.invalid:2181/another-chroot", UNCONFIRMED),
         ("/runtime", 403, json!({}), UNCONFIRMED, "done", "superuser"),
+        ("/version", 200, json!("2.10.6"), UNCONFIRMED, "done", "3.0 or later"),
         ("/internal-info", 200, json!({ "ledgers": [{ "ledgerId": 1 }] }), UNCONFIRMED, UNCONFIRMED, "--from"),
         ("/shop/orders", 200, json!({ "retention_policies": week }), UNCONFIRMED, "done", "message_ttl_in_seconds"),
         ("/shop/orders", 500, json!({}), UNCONFIRMED, "done", "policies of shop/orders"),
         ("/messageTTL", 200, json!(0), "skipped/changed", "done", "messageTTL"),
         ("/messageTTL?isGlobal=true", 200, json!(31_536_000), "skipped/changed", "done", "messageTTL"),
         ("/messageTTL?isGlobal=true", 404, json!({}), UNCONFIRMED, "done", "messageTTL"),
+        ("/subscriptionExpirationTime", 404, json!({}), UNCONFIRMED, "done", "subscriptionExpirationTime"),
         ("/messageTTL", 405, json!({}), UNCONFIRMED, "done", "messageTTL"),
         ("/backlog/replication", 200, json!(["elsewhere"]), UNCONFIRMED, "done", "replication clusters"),
     ];
@@ -69,7 +74,7 @@ fn confirmed_expiry_runs_and_is_audited() {
         "brokerClientAuthenticationParameters": "token:broker-secret",
     });
     cluster.answer("/runtime", 200, settings);
-    // As on Pulsar 3.0.
+    cluster.answer("/version", 200, json!("3.0.7"));
     cluster.answer("/subscriptionExpirationTime", 404, json!({}));
     cli.plan(&[]);
     // From here on only the broker knows the topic policies.

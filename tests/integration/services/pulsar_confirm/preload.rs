@@ -57,3 +57,46 @@ fn protected_bundle_is_assigned_first_or_the_action_is_refused() {
         assert_eq!(cluster.broker_calls(&held) + cluster.broker_calls(&other), 0);
     }
 }
+
+/// A topic that is due, and a neighbour without ledgers to trim in the bundle that cannot be shielded.
+fn seed_with_neighbour(zookeeper: &ZooKeeper, chroot: &str) -> (Cluster, Cli, [String; 2]) {
+    let (due, held, neighbour) = (topic_in(0, "due"), topic_in(0, "held"), topic_in(1, "neighbour"));
+    let (mut cluster, cli) = seed(zookeeper, chroot, &[&due, &held]);
+    cluster.seed_topic(&neighbour, 1);
+    cli.protect(&held);
+    (cluster, cli, [format!("persistent://{due}"), neighbour])
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn preloaded_neighbour_is_unloaded_even_if_a_later_assignment_is_refused() {
+    let zookeeper = ZooKeeper::start();
+    let (cluster, cli, [due, neighbour]) = seed_with_neighbour(&zookeeper, "refused");
+    for partition in (0..4).map(|index| format!("shop/orders/__change_events-partition-{index}")) {
+        match bundle(&partition) {
+            0 => cluster.preload_on(&format!("{partition}/stats"), &neighbour),
+            _ => cluster.answer(&format!("{partition}/stats"), 403, json!({})),
+        }
+    }
+    cli.plan(&[]);
+    assert_eq!(outcome(&cli.apply(&[]), &due), "failed");
+    assert_eq!(cluster.requests("/unload"), [format!("/admin/v2/persistent/{neighbour}/unload")]);
+    let log = std::fs::read_to_string(cli.state().join("audit/executor.jsonl")).unwrap();
+    assert!(log.contains(&format!(r#""preloaded":"persistent://{neighbour}""#)), "{log}");
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn neighbour_that_may_have_its_own_policies_is_not_preloaded() {
+    let zookeeper = ZooKeeper::start();
+    let (mut cluster, cli, [due, neighbour]) = seed_with_neighbour(&zookeeper, "policies");
+    cluster.seed_topic("shop/orders/__change_events-partition-0", 1);
+    // The file has no replication clusters, so it cannot show that loading is safe.
+    std::fs::write(cli.path("policies.json"), "{}").unwrap();
+    let file = ["--topic-policies", &cli.path("policies.json")];
+    cli.plan(&file);
+    let applied = cli.apply(&file);
+    assert_eq!(outcome(&applied, &due), "skipped/preload");
+    assert!(applied.out.contains(&neighbour), "{applied:?}");
+    assert_eq!(cluster.requests("/stats"), Vec::<String>::new());
+}

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
-use trimtab_events::{Candidate, CursorKind, Decision, Loaded, Position, Seen, Verdict};
+use trimtab_events::{Candidate, Decision, Loaded, Position, Seen, Verdict};
 
 use super::admin::Admin;
+use super::assemble::DEDUP_CURSOR;
 use super::attach::Binary;
 use super::broker_settings::BrokerSettings;
 use super::inventory::{Brokers, PulsarInventory};
@@ -77,8 +78,8 @@ impl PulsarAct {
     /// Trims, and waits until the metadata shows it.
     async fn trim(&self, name: &TopicName, decision: &Decision, seen: &Candidate, effect: &mut Effect) -> Result<()> {
         // The broker expires messages and removes an unused deduplication cursor in the background.
-        let cursors = seen.topic().and_then(|topic| topic.cursors.present());
-        let has_dedup = cursors.into_iter().flatten().any(|cursor| cursor.kind == CursorKind::Dedup);
+        // The confirmation has taken such a cursor out of `seen`.
+        let has_dedup = self.inventory.stores().stat(&format!("{}/{DEDUP_CURSOR}", name.path())).await?.is_some();
         let retry = match decision.verdict == Verdict::ExpireThenTrim || has_dedup {
             true => visit::Retry::after_cursor_change(*loaded(seen) == Loaded::Yes),
             false => visit::Retry::Never,
@@ -264,7 +265,7 @@ impl PulsarAct {
             Some(seen) => *loaded(&seen) == Loaded::Yes,
             None => return Err(failed("the topic is gone")),
         };
-        self.prevent_preloading(&topic).await?;
+        self.prepare_to_load(&topic).await?;
         let job = Restore {
             subscriber: Subscriber { topic, subscription: consume.subscription.clone(), cursor: *seen, loaded },
             left_at: undo.after.as_ref().and_then(|after| after.position),
@@ -346,7 +347,7 @@ impl Act for PulsarAct {
             // A closed last ledger: nobody has it loaded, and asking about it would load it.
             if *loaded(seen) != Loaded::No {
                 let name = self.reachable(decision).await?;
-                self.prevent_preloading(&name).await?;
+                self.prepare_to_load(&name).await?;
                 self.close(&name, &mut effect).await;
             }
             Ok(effect)

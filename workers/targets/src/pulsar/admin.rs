@@ -22,6 +22,7 @@ use tracing::{Instrument, field, info_span};
 use self::reason::{chain, is_certificate_rejection, reason_of};
 use super::auth::{Credentials, redact};
 use super::examine::Greeting;
+use super::recent::Recent;
 use super::wire::TlsOptions;
 use crate::error::{Class, Result, TargetError};
 use crate::{Calls, CallsTo};
@@ -97,6 +98,7 @@ pub struct Admin {
     options: AdminOptions,
     credentials: Arc<Credentials>,
     saw_unauthorized: AtomicBool,
+    release: Recent<Option<(u32, u32)>>,
     urls: Vec<Url>,
     allowed: Mutex<Vec<(String, u16)>>,
     registered: Mutex<Vec<Url>>,
@@ -166,6 +168,7 @@ impl Admin {
             http,
             credentials: Arc::new(Credentials::fixed(options.token.clone())),
             saw_unauthorized: AtomicBool::new(false),
+            release: Recent::new(),
             options,
             urls,
             allowed: Mutex::new(allowed),

@@ -198,10 +198,22 @@ pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Setting
     }
 }
 
+pub(super) const DEDUP_CURSOR: &str = "pulsar.dedup";
+
+/// Removes the cursor that a broker deletes on loading because deduplication is disabled.
+pub(super) fn remove_dedup_cursor(topic: &mut LedgerCandidate) {
+    if let Evidence::Present(cursors) = &mut topic.cursors {
+        cursors.retain(|cursor| cursor.kind != CursorKind::Dedup);
+        if cursors.is_empty() {
+            topic.cursors = Evidence::Absent;
+        }
+    }
+}
+
 pub(super) fn cursor_kind(name: &str, settings: &Settings) -> CursorKind {
     match name {
         "__compaction" => CursorKind::Compaction,
-        "pulsar.dedup" => CursorKind::Dedup,
+        DEDUP_CURSOR => CursorKind::Dedup,
         "__pending_ack_state" | "transaction.subscription" => CursorKind::Transaction,
         _ if settings.system_cursors.iter().any(|system| system == name) => CursorKind::System,
         _ if name.strip_prefix(settings.replicator_prefix.as_str()).is_some_and(|rest| rest.starts_with('.')) => {

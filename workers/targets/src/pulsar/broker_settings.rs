@@ -102,8 +102,17 @@ impl BrokerSettings {
             stores,
             "configuration",
         ));
-        all.extend(self.other_store(&[BOOKKEEPER_STORE_KEY], stores.separate_bookkeeper(), stores, "bookkeeper"));
+        if stores.separate_bookkeeper().is_some() || !self.has_ledgers_at(&inventory.settings().ledgers_root) {
+            all.extend(self.other_store(&[BOOKKEEPER_STORE_KEY], stores.separate_bookkeeper(), stores, "bookkeeper"));
+        }
         all
+    }
+
+    /// Whether the broker's BookKeeper address names this path of its local store.
+    fn has_ledgers_at(&self, path: &str) -> bool {
+        let local = self.first_of(&LOCAL_STORE_KEYS).and_then(|(_, value)| StoreAddress::parse(value).ok());
+        let bookkeeper = self.get(BOOKKEEPER_STORE_KEY).and_then(|value| StoreAddress::parse_bookkeeper(value).ok());
+        local.zip(bookkeeper).is_some_and(|(local, (store, root))| local.is_same_node(path, &store, &root))
     }
 
     pub(super) fn other_defaults(&self, configured: &Settings) -> Vec<Difference> {

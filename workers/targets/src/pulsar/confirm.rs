@@ -7,18 +7,19 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use trimtab_events::{CHANGE_EVENTS_OPEN, Candidate, Decision, Evidence, Level, Log, Policies, Setting, Verdict};
+use trimtab_events::{Candidate, Decision, Evidence, LedgerCandidate, Level, Log, Policies, Setting, Verdict};
 
 use super::act::PulsarAct;
+use super::assemble::remove_dedup_cursor;
 use super::broker_settings::BrokerSettings;
+use super::change_events::Contents;
 use super::names::TopicName;
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use super::preload::Prepared;
+use super::replication::Replication;
 use crate::error::{Class, Result, TargetError};
 use crate::{Confirmation, LoadGuard, Record, Skipped};
 
-const UNCONFIRMED: &str = "unconfirmed";
-const PRELOAD: &str = "preload";
 /// A loaded topic's ledger list can change between two reads.
 const LIST_COMPARISONS: usize = 3;
 
@@ -27,6 +28,9 @@ const LIST_COMPARISONS: usize = 3;
 struct Answers {
     broker: Value,
     effective_policies: Option<Policies>,
+    /// Whether deduplication is enabled. Requested only for a topic with a deduplication cursor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deduplication: Option<bool>,
     /// The settings in which the broker differs from the configuration.
     differences: Vec<String>,
     /// The questions that the broker did not answer.
@@ -41,6 +45,7 @@ struct Check<'a> {
     registered: Vec<String>,
     /// The action discards unacknowledged messages.
     discards: bool,
+    has_dedup_cursor: bool,
     broker: Option<Arc<BrokerSettings>>,
     answers: Answers,
     result: Confirmation,
@@ -58,6 +63,10 @@ impl From<TargetError> for Stop {
     }
 }
 
+fn unconfirmed(why: String) -> Stop {
+    Stop::Refused(Skipped::UNCONFIRMED, why)
+}
+
 type Step<T = ()> = std::result::Result<T, Stop>;
 
 impl PulsarAct {
@@ -72,7 +81,8 @@ impl PulsarAct {
         let Some((name, read)) = known else {
             return Err(TargetError::new(Class::Invalid, &decision.subject, "not a Pulsar topic with known policies"));
         };
-        if decision.verdict == Verdict::Mark && read.topic_level_unknown.is_none() {
+        let has_dedup_cursor = seen.topic().is_some_and(LedgerCandidate::has_dedup_cursor);
+        if decision.verdict == Verdict::Mark && read.topic_level_unknown.is_none() && !has_dedup_cursor {
             return Ok(Confirmation::default());
         }
         let registered = self.allow_registered().await?.web;
@@ -81,16 +91,47 @@ impl PulsarAct {
             name: &name,
             registered,
             discards: !matches!(decision.verdict, Verdict::Trim | Verdict::StartClock | Verdict::Mark),
+            has_dedup_cursor,
             broker: None,
             answers: Answers::default(),
             result: Confirmation::default(),
         };
         match check.run(read, guard, record).await {
-            Ok(policies) => replace_policies(seen, policies),
+            Ok(policies) => apply_answers(seen, policies, check.answers.deduplication),
             Err(Stop::Refused(rule, says)) => check.result.refusal = Some(Skipped { rule, says, alive: false }),
             Err(Stop::Failed(error)) => return Err(error),
         }
         Ok(Confirmation { answers: json!(check.answers), ..check.result })
+    }
+
+    /// The checks of a confirmation that make it safe to load a topic, for an undo or a clean-up after a crash.
+    pub(super) async fn prepare_to_load(&self, name: &TopicName) -> Result<()> {
+        let refused = |why| TargetError::new(Class::Refused, format!("loading {}", name.subject()), why);
+        let broker = self.broker_settings(None).await.ok();
+        let replication = Replication::new(&self.stored_namespace(&name.namespace).await?, broker.as_deref());
+        replication.check_namespace(name).map_err(refused)?;
+        self.prevent_preloading(name).await?;
+        if self.inventory.policy_evidence(&name.namespace, std::slice::from_ref(name)).await? != Contents::Empty {
+            self.check_topic_clusters(name, &replication).await.map_err(refused)?;
+        }
+        Ok(())
+    }
+
+    async fn check_topic_clusters(
+        &self,
+        name: &TopicName,
+        replication: &Replication,
+    ) -> std::result::Result<(), String> {
+        let clusters = self.admin.topic_clusters(name).await.map_err(|e| {
+            format!("loading deletes a topic whose replication clusters leave out this one, and they are unknown: {e}")
+        })?;
+        replication.check_topic(name, &clusters)
+    }
+
+    /// The namespace's policies in the store. Null if they are absent or malformed.
+    async fn stored_namespace(&self, namespace: &str) -> Result<Value> {
+        let node = self.inventory.stores().get_synced(&format!("/admin/policies/{namespace}")).await?;
+        Ok(node.and_then(|(value, _)| serde_json::from_slice(&value).ok()).unwrap_or_default())
     }
 
     /// The runtime settings of a broker, or of the first that answers.
@@ -107,13 +148,19 @@ impl Check<'_> {
         self.check_broker(None).await?;
         self.check_local_store().await?;
         let namespace = self.read_namespace().await?;
+        let replication = Replication::new(&namespace, self.broker.as_deref());
+        replication.check_namespace(self.name).map_err(unconfirmed)?;
         self.require_agreement()?;
+        self.check_version().await?;
 
         let (broker, side_effects) = (self.broker.as_deref(), &mut self.result.side_effects);
         let topic = match self.act.prepare_namespace(&self.name.namespace, broker, guard, record, side_effects).await? {
-            Prepared::Refused(why) => return Err(Stop::Refused(PRELOAD, why)),
-            Prepared::Ready { change_events } => self.read_topic(read, &change_events, &namespace).await?,
+            Prepared::Refused(why) => return Err(Stop::Refused(Skipped::PRELOAD, why)),
+            Prepared::Ready { change_events } => self.read_topic(&change_events, &replication).await?,
         };
+        if self.has_dedup_cursor {
+            self.answers.deduplication = self.answered(self.act.admin.deduplicates(self.name).await);
+        }
         self.require_agreement()?;
 
         let configured = self.act.inventory.settings();
@@ -123,13 +170,17 @@ impl Check<'_> {
         let Evidence::Present(mut effective) = policies::effective(&parse(&namespace), &level, self.name, &settings)
         else {
             let why = format!("the policies of {} cannot be decoded; check the namespace", self.name.namespace);
-            return Err(Stop::Refused(UNCONFIRMED, why));
+            return Err(unconfirmed(why));
         };
         if topic.is_none() {
             effective.topic_level_unknown.clone_from(&read.topic_level_unknown);
         }
         let Answers { differences, unanswered, .. } = &self.answers;
         self.result.differences = [&changed_policies(read, &effective)[..], differences, unanswered].concat();
+        if self.answers.deduplication == Some(false) {
+            let note = "deduplication is disabled, so its cursor holds nothing; plan with --ask-brokers";
+            self.result.differences.push(note.to_owned());
+        }
         self.answers.effective_policies = Some(effective.clone());
         Ok(effective)
     }
@@ -140,7 +191,7 @@ impl Check<'_> {
             return Ok(());
         }
         let why = format!("the action discards messages, and the broker did not confirm it: {}", problems.join(". "));
-        Err(Stop::Refused(UNCONFIRMED, why))
+        Err(unconfirmed(why))
     }
 
     /// Records a request that failed.
@@ -158,10 +209,20 @@ impl Check<'_> {
         let Some(broker) = self.answered(answer) else { return Ok(()) };
         self.answers.broker = broker.summary();
         if let Some(difference) = broker.other_local_store(self.act.inventory.stores()) {
-            return Err(Stop::Refused(UNCONFIRMED, difference.to_string()));
+            return Err(unconfirmed(difference.to_string()));
         }
         self.answers.differences.extend(broker.differences(&self.act.inventory).iter().map(ToString::to_string));
         self.broker = Some(broker);
+        Ok(())
+    }
+
+    /// An older broker would discard the messages and then lack the call that trims them.
+    async fn check_version(&self) -> Step {
+        if self.discards
+            && let Some((major @ ..3, minor)) = self.act.admin.release().await
+        {
+            return Err(unconfirmed(format!("the broker runs Pulsar {major}.{minor}; upgrade it to 3.0 or later")));
+        }
         Ok(())
     }
 
@@ -186,14 +247,13 @@ impl Check<'_> {
             self.name.subject(),
             inventory.zk().servers()
         );
-        Err(Stop::Refused(UNCONFIRMED, why))
+        Err(unconfirmed(why))
     }
 
     /// The namespace's policies: the broker's, or the store's if the broker has none to add.
     async fn read_namespace(&mut self) -> Step<Value> {
         let (stores, namespace) = (self.act.inventory.stores(), &self.name.namespace);
-        let node = stores.get_synced(&format!("/admin/policies/{namespace}")).await?;
-        let stored: Value = node.and_then(|(value, _)| serde_json::from_slice(&value).ok()).unwrap_or_default();
+        let stored = self.act.stored_namespace(namespace).await?;
         let same_store = stores.separate_configuration().is_none()
             && self.answers.differences.is_empty()
             && self.answers.unanswered.is_empty();
@@ -221,23 +281,22 @@ impl Check<'_> {
     /// The topic's own policies, or `None` if the broker did not report them.
     async fn read_topic(
         &mut self,
-        read: &Policies,
         change_events: &[TopicName],
-        namespace: &Value,
+        replication: &Replication,
     ) -> Step<Option<TopicPolicies>> {
         let PulsarAct { admin, inventory, .. } = self.act;
         // Most namespaces have no topic policies, which takes at most one request to show instead of eight.
-        if !self.discards && inventory.settings().topic_policies.is_none() {
-            match (read.topic_level_unknown.as_deref(), change_events) {
-                (None, _) => return Ok(None),
-                (Some(CHANGE_EVENTS_OPEN), [topic]) if admin.is_empty(topic).await => {
-                    return Ok(Some(topic_level_of(read)));
+        if !self.discards {
+            let topic = std::slice::from_ref(self.name);
+            match (inventory.policy_evidence(&self.name.namespace, topic).await?, change_events) {
+                (Contents::Empty, _) => return Ok(Some(TopicPolicies::default())),
+                (Contents::Open, [events]) if admin.is_empty(events).await => {
+                    return Ok(Some(TopicPolicies::default()));
                 }
                 _ => {}
             }
         }
-        let clusters = self.answered(admin.topic_clusters(self.name).await).unwrap_or_default();
-        self.check_replication(&clusters, namespace)?;
+        self.act.check_topic_clusters(self.name, replication).await.map_err(unconfirmed)?;
         let Some((own, owner)) = self.answered(admin.topic_policies_and_owner(self.name).await) else {
             return Ok(None);
         };
@@ -246,26 +305,6 @@ impl Check<'_> {
             self.check_broker(Some(&owner)).await?;
         }
         Ok(Some(own))
-    }
-
-    /// A broker deletes a topic on loading if the topic's replication clusters leave out the local one.
-    fn check_replication(&self, clusters: &[String], namespace: &Value) -> Step {
-        let listed = |name: &str| clusters.iter().any(|cluster| cluster == name);
-        let includes_local = match self.broker.as_ref().and_then(|broker| broker.get("clusterName")) {
-            Some(local) => listed(local),
-            // The local cluster serves the namespace, so it is one of the namespace's.
-            None => (namespace["replication_clusters"].as_array())
-                .is_some_and(|all| all.iter().filter_map(Value::as_str).all(listed)),
-        };
-        if clusters.is_empty() || includes_local {
-            return Ok(());
-        }
-        let why = format!(
-            "{} has the replication clusters {clusters:?}, and a broker of any other cluster deletes it on loading; add \
-             this cluster, or use a superuser if it is listed",
-            self.name.subject()
-        );
-        Err(Stop::Refused(UNCONFIRMED, why))
     }
 }
 
@@ -298,16 +337,19 @@ fn changed_policies(read: &Policies, effective: &Policies) -> Vec<String> {
     changed.map(|((name, was), (_, is))| format!("the broker applies a {name} of {is}, not {was}")).collect()
 }
 
-fn replace_policies(seen: &mut Candidate, policies: Policies) {
-    match seen {
-        Candidate::Ledger(topic) => topic.policies = Evidence::Present(policies),
+fn apply_answers(seen: &mut Candidate, policies: Policies, deduplication: Option<bool>) {
+    let topic = match seen {
+        Candidate::Ledger(topic) => topic,
         Candidate::Subscriber(log) => {
             let expiration_s = policies.subscription_expiration_minutes.map(|setting| setting.value.saturating_mul(60));
             log.subscribers.iter_mut().for_each(|subscriber| subscriber.expiration_s = expiration_s);
-            if let Log::Pulsar(topic) = &mut log.log {
-                topic.policies = Evidence::Present(policies);
-            }
+            let Log::Pulsar(topic) = &mut log.log else { return };
+            topic
         }
-        Candidate::Orphan(_) => {}
+        Candidate::Orphan(_) => return,
+    };
+    topic.policies = Evidence::Present(policies);
+    if deduplication == Some(false) {
+        remove_dedup_cursor(topic);
     }
 }

@@ -151,6 +151,12 @@ impl PulsarAct {
     }
 }
 
+/// The major and minor number of a version such as `4.2.4`.
+pub(super) fn parse_release(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim().trim_matches('"').split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
 fn grade_version(url: &str, version: Result<String>) -> Finding {
     let name = format!("version of {url}");
     let unknown = |why: String| Finding::doubtful(&name, why, "check that the broker runs Pulsar 3.0 or later");
@@ -158,8 +164,8 @@ fn grade_version(url: &str, version: Result<String>) -> Finding {
         Ok(version) => version,
         Err(e) => return unknown(e.to_string()),
     };
-    match version.split_once('.').and_then(|(major, _)| major.parse::<u32>().ok()) {
-        Some(3..) => Finding::good(name, format!("Pulsar {version}")),
+    match parse_release(&version) {
+        Some((3.., _)) => Finding::good(name, format!("Pulsar {version}")),
         Some(_) => Finding::bad(
             name,
             format!("Pulsar {version} is not supported"),

@@ -258,7 +258,7 @@ impl PulsarInventory {
             topic.cursors = self.cursors(&name.path(), &stat).await?;
             open.facts.pin_converted(name, &mut topic.cursors);
             if reads(&topic).subscribers {
-                self.ask_standing(name, &mut topic).await?;
+                self.ask_standing(open, name, &mut topic).await?;
             }
             if needs_count(&topic) {
                 self.read_partitioned(open, name, &mut topic).await?;
@@ -455,13 +455,15 @@ impl Inventory for PulsarInventory {
                 return Ok(stream::iter(odd).boxed());
             }
             let open = Arc::new(open);
+            let problem =
+                stream::iter([open.clone()]).filter_map(|open| futures::future::ready(open.problem().map(Ok)));
             let read = move |name: TopicName| {
                 let open = open.clone();
-                async move { Ok(self.topic(&open, &name, reads).await?.map(found)) }
+                async move { Ok(self.scan_topic(&open, &name, reads).await?.map(found)) }
             };
             let topics = stream::iter(names).map(read).buffered(self.stores.window());
             let topics = topics.filter_map(|got| futures::future::ready(got.transpose()));
-            Ok::<_, TargetError>(stream::iter(odd).chain(topics).boxed())
+            Ok::<_, TargetError>(stream::iter(odd).chain(topics).chain(problem).boxed())
         };
         let items = stream::once(opened)
             .flat_map(|opened| opened.unwrap_or_else(|e| stream::once(futures::future::ready(Err(e))).boxed()))

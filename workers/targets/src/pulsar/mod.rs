@@ -20,6 +20,7 @@ pub(crate) mod names;
 mod policies;
 mod preload;
 mod recent;
+mod replication;
 mod scope;
 pub mod snapshot;
 mod subscribers;

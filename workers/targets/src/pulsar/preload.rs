@@ -11,6 +11,7 @@ use trimtab_events::{Candidate, LedgerCandidate};
 
 use super::act::PulsarAct;
 use super::broker_settings::BrokerSettings;
+use super::change_events::Contents;
 use super::names::TopicName;
 use super::system_bundles::{SystemBundles, preload_refusal, shield_one};
 use super::visit;
@@ -63,19 +64,28 @@ impl PulsarAct {
             if let Some(topic) = at_risk.iter().find_map(objection) {
                 return Ok(Prepared::Refused(preload_refusal(namespace, &topic)));
             }
+            // Asking for a neighbour's policies would already preload it.
+            if let Some(topic) = at_risk.first()
+                && self.inventory.policy_evidence(namespace, &at_risk).await? != Contents::Empty
+            {
+                let topic = format!("{} (it may have topic policies that delete it on loading)", topic.subject());
+                return Ok(Prepared::Refused(preload_refusal(namespace, &topic)));
+            }
+            let system_topics = [change_events.clone(), system.transaction_topics().await?].concat();
             let before: Vec<_> = at_risk.iter().filter_map(|name| states.get(&name.subject())).collect();
             if !before.is_empty() {
                 record.record(json!({ "may_be_preloaded": before })).await?;
             }
-            let mut assigned = Ok(());
-            for topic in [change_events.clone(), system.transaction_topics().await?].concat() {
+            let (mut assigned, mut may_preload) = (Ok(()), false);
+            for topic in system_topics {
                 assigned = self.admin.assign_bundle(&topic).await;
+                // A request that timed out may have started the preloading too.
+                may_preload |= !matches!(&assigned, Err(e) if e.class() == Class::Refused);
                 if assigned.is_err() {
                     break;
                 }
             }
-            // A request that timed out may have started the preloading too.
-            if !matches!(&assigned, Err(e) if e.class() == Class::Refused) {
+            if may_preload {
                 side_effects.extend(self.unload_neighbours(at_risk, &states, record).await?);
             }
             assigned.map(|()| Prepared::Ready { change_events })
@@ -113,26 +123,36 @@ impl PulsarAct {
         record: &dyn Record,
     ) -> Result<Option<String>> {
         let (mut preloaded, mut unloaded, mut last_load) = (0, 0, Instant::now());
-        while !waiting.is_empty() && last_load.elapsed() < QUIET_PERIOD {
+        // No error ends the loop, because the broker may delete a neighbour that stays loaded.
+        let mut recorded = Ok(());
+        while !waiting.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
+            let quiet = last_load.elapsed();
             let mut loaded = Vec::new();
             for name in std::mem::take(&mut waiting) {
-                let stat = self.inventory.stores().stat(&name.path()).await?;
-                let (Some(stat), Some(before)) = (stat, before.get(&name.subject())) else { continue };
-                // Loading adds a ledger to the list, unless the topic is terminated.
-                let is_loaded =
-                    stat.seen() != before.seen || (before.terminated && last_load.elapsed() > QUIET_PERIOD / 2);
+                let Some(before) = before.get(&name.subject()) else { continue };
+                let is_loaded = match self.inventory.stores().stat(&name.path()).await {
+                    Ok(None) => continue,
+                    // Loading adds a ledger to the list, unless the topic is terminated.
+                    Ok(Some(stat)) if !before.terminated => stat.seen() != before.seen,
+                    _ => quiet > QUIET_PERIOD / 2,
+                };
                 if is_loaded { &mut loaded } else { &mut waiting }.push(name);
+            }
+            if loaded.is_empty() && quiet >= QUIET_PERIOD {
+                break;
             }
             let unload = |name: TopicName| async move {
                 let (unloaded, note) = visit::close(&self.admin, &name).await;
-                record.record(json!({ "preloaded": name.subject(), "unloaded": unloaded, "note": note })).await?;
-                Ok::<_, TargetError>(unloaded)
+                let evidence = json!({ "preloaded": name.subject(), "unloaded": unloaded, "note": note });
+                (unloaded, record.record(evidence).await)
             };
-            for result in stream::iter(loaded).map(unload).buffered(WINDOW).collect::<Vec<_>>().await {
-                (preloaded, unloaded, last_load) = (preloaded + 1, unloaded + usize::from(result?), Instant::now());
+            for (closed, result) in stream::iter(loaded).map(unload).buffered(WINDOW).collect::<Vec<_>>().await {
+                (preloaded, unloaded, last_load) = (preloaded + 1, unloaded + usize::from(closed), Instant::now());
+                recorded = recorded.and(result);
             }
         }
+        recorded?;
         Ok((preloaded > 0).then(|| {
             format!(
                 "the broker preloaded {preloaded} topics and {unloaded} were unloaded again; the audit log names them"

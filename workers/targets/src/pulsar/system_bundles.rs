@@ -42,7 +42,8 @@ impl<'a> SystemBundles<'a> {
         let topic = self.system_topic(SYSTEM[0])?;
         let count = self.partition_count(&topic).await?;
         let partitions = partitions_of(topic, count.unwrap_or(0));
-        if count.is_some_and(|count| count <= 1) || self.uses_extensible_load_manager().await? {
+        // The extensible load manager never preloads.
+        if count.is_some_and(|count| count <= 1) || self.stores.uses_extensible_load_manager().await? {
             return Ok((partitions, Vec::new()));
         }
         let owned = self.stores.children(&format!("/namespace/{}", self.namespace)).await?;
@@ -120,12 +121,6 @@ impl<'a> SystemBundles<'a> {
         };
         let partitioned = kind.is_some_and(|kind| kind.eq_ignore_ascii_case("partitioned"));
         Ok(if partitioned { count.and_then(|count| count.try_into().ok()) } else { Some(0) })
-    }
-
-    /// That load manager never preloads.
-    async fn uses_extensible_load_manager(&self) -> Result<bool> {
-        Ok(self.stores.stat("/loadbalance/extension/leader").await?.is_some()
-            && self.stores.stat("/loadbalance/leader").await?.is_none())
     }
 
     /// Empty if they are unknown.

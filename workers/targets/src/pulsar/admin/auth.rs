@@ -12,7 +12,7 @@ use super::{Admin, Answer, Answered, Unanswered, endpoint};
 use crate::error::{Class, Result, TargetError};
 use crate::pulsar::auth::plaintext_refusal;
 
-const VERSION: &str = "brokers/version";
+pub(super) const VERSION: &str = "brokers/version";
 
 impl Admin {
     pub(in crate::pulsar) fn uses_tls(&self) -> bool {

@@ -6,9 +6,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use trimtab_events::Retention;
 
+use super::auth::VERSION;
 use super::{Admin, Answer};
 use crate::error::{Class, Result, TargetError};
 use crate::pulsar::broker_settings::BrokerSettings;
+use crate::pulsar::examine::parse_release;
 use crate::pulsar::names::{TopicName, percent};
 use crate::pulsar::policies::TopicPolicies;
 
@@ -52,9 +54,9 @@ impl Admin {
             #[serde(rename = "retentionSizeInMB")]
             mib: i64,
         }
-        // Older brokers have no such policy and answer 404. If the topic is missing instead, the next call fails.
+        // Brokers before 4.2 may lack this policy. A 404 from a newer one comes from a proxy, or the topic is missing.
         let subscription_expiration_minutes = match self.topic_policy(name, "subscriptionExpirationTime").await {
-            Err(e) if e.class() == Class::Gone => None,
+            Err(e) if e.class() == Class::Gone && self.release().await.is_some_and(|release| release < (4, 2)) => None,
             answer => answer?.0,
         };
         let (retention, _) = self.topic_policy(name, "retention").await?;
@@ -66,6 +68,25 @@ impl Admin {
     /// The replication clusters that a topic sets for itself; empty if it sets none.
     pub(crate) async fn topic_clusters(&self, name: &TopicName) -> Result<Vec<String>> {
         Ok(self.topic_policy(name, "replication").await?.0.unwrap_or_default())
+    }
+
+    /// Whether a broker would deduplicate the topic's messages.
+    pub(crate) async fn deduplicates(&self, name: &TopicName) -> Result<bool> {
+        const POLICY: &str = "deduplicationEnabled";
+        let enabled = match self.topic_policy(name, POLICY).await?.0 {
+            None => self.scoped_policy(name, POLICY, "?applied=true").await?.0,
+            own => own,
+        };
+        Ok(enabled != Some(false))
+    }
+
+    /// The major and minor version of the first broker that answers. `None` if it is unknown.
+    pub(crate) async fn release(&self) -> Option<(u32, u32)> {
+        let read = async {
+            let answer = self.checked(Method::GET, VERSION, "reading the broker's version".to_owned()).await;
+            Ok(answer.ok().and_then(|answer| parse_release(&String::from_utf8_lossy(&answer.body))))
+        };
+        self.release.get("", read).await.ok().flatten()
     }
 
     async fn topic_policy<T: DeserializeOwned>(&self, name: &TopicName, policy: &str) -> Result<(Option<T>, String)> {

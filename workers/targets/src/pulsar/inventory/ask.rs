@@ -11,6 +11,7 @@ use trimtab_events::{
 
 use super::{Open, PulsarInventory, found};
 use crate::error::{Class, Result, TargetError};
+use crate::pulsar::assemble::remove_dedup_cursor;
 use crate::pulsar::policies::{self, TopicLevel, TopicPolicies};
 use crate::pulsar::system_bundles::{SystemBundles, preload_refusal, shield_one};
 use crate::pulsar::{Admin, ToldCursor, TopicName};
@@ -37,6 +38,18 @@ pub trait AskBrokers: Send + Sync {
     }
 }
 
+impl Open {
+    /// Remembers a failed question. A 404 concerns one topic, such as a deleted topic or a stray partition.
+    fn answered<T>(&self, answer: Result<T>) -> Option<T> {
+        answer.map_err(|e| (e.class() != Class::Gone).then(|| self.failed_question.set(e))).ok()
+    }
+
+    /// Makes the scan incomplete if a question failed.
+    pub(super) fn problem(&self) -> Option<Item> {
+        self.failed_question.get().map(|e| Item::Problem(format!("cannot ask the brokers: {e}")))
+    }
+}
+
 impl PulsarInventory {
     /// Replaces the configured broker defaults with those of a running broker. Returns the differences.
     ///
@@ -59,7 +72,7 @@ impl PulsarInventory {
 
     /// Asks for the consumers and positions of a loaded topic. If the topic was unloaded a moment ago, asking loads it
     /// again, so its state is recorded first.
-    pub(super) async fn ask_standing(&self, name: &TopicName, topic: &mut LedgerCandidate) -> Result<()> {
+    pub(super) async fn ask_standing(&self, open: &Open, name: &TopicName, topic: &mut LedgerCandidate) -> Result<()> {
         let Some(ask) = &self.ask else { return Ok(()) };
         let is_subscription = |cursor: &Cursor| cursor.kind == CursorKind::Subscription;
         if !topic.cursors.present().is_some_and(|cursors| cursors.iter().any(is_subscription))
@@ -75,7 +88,7 @@ impl PulsarInventory {
             self.discover_brokers(ask.as_ref()).await?;
             told = ask.standing(name).await;
         }
-        let Ok(told) = told else { return Ok(()) };
+        let Some(told) = open.answered(told) else { return Ok(()) };
         let Evidence::Present(cursors) = &mut topic.cursors else { return Ok(()) };
         for cursor in cursors.iter_mut().filter(|cursor| is_subscription(cursor)) {
             let (Some(told), Some(detail)) = (told.get(&cursor.name), &mut cursor.detail) else { continue };
@@ -89,6 +102,31 @@ impl PulsarInventory {
             cursor.lower_bound = false;
         }
         Ok(())
+    }
+
+    /// Reads a topic for a scan, without a deduplication cursor that its broker would delete.
+    pub(super) async fn scan_topic(
+        &self,
+        open: &Open,
+        name: &TopicName,
+        reads: ReadsOf<'_>,
+    ) -> Result<Option<LedgerCandidate>> {
+        let Some(mut topic) = self.topic(open, name, reads).await? else { return Ok(None) };
+        if let Some(ask) = self.ask.as_deref()
+            && let Some(admin) = ask.admin()
+            && topic.class == TopicClass::User
+            && matches!(topic.loaded, Loaded::No | Loaded::LeftOver)
+            && topic.has_dedup_cursor()
+            && open.answered(self.prepare_once(ask, open).await).is_some()
+            && open.answered(admin.deduplicates(name).await) == Some(false)
+        {
+            remove_dedup_cursor(&mut topic);
+        }
+        Ok(Some(topic))
+    }
+
+    async fn prepare_once(&self, ask: &dyn AskBrokers, open: &Open) -> Result<bool> {
+        open.prepared.get_or_init(|| self.prepare_questions(ask, open)).await.clone()
     }
 
     /// Assigns the bundles of `__change_events`. A scan changes nothing, so it refuses to have any topic preloaded.
@@ -125,7 +163,7 @@ impl PulsarInventory {
         let Some(ask) = self.ask.as_deref() else { return Ok(Vec::new()) };
         let mut asked: Vec<_> = names.iter().filter(|name| name.class == TopicClass::User).cloned().collect();
         asked.dedup_by(|a, b| a.base() == b.base());
-        let prepared = &if asked.is_empty() { Ok(true) } else { self.prepare_questions(ask, open).await };
+        let prepared = &if asked.is_empty() { Ok(true) } else { self.prepare_once(ask, open).await };
         let request = |name: TopicName| async move {
             let answer = match prepared {
                 Ok(true) => Ok(TopicPolicies::default()),
@@ -147,13 +185,16 @@ impl PulsarInventory {
             };
             // What must be read depends on the topic's own policies.
             let reads = |topic: &LedgerCandidate| -> Reads { reads(&completed(topic.clone())) };
-            Ok::<_, TargetError>(self.topic(open, &name, &reads).await?.map(completed).map(found))
+            Ok::<_, TargetError>(self.scan_topic(open, &name, &reads).await?.map(completed).map(found))
         };
         let topics: Vec<_> =
             stream::iter(names.to_vec()).map(read).buffered(self.stores.window()).try_collect().await?;
-        // A 404 concerns one topic, such as a stray partition.
-        let failure = answers.values().filter_map(|answer| answer.as_ref().err()).find(|e| e.class() != Class::Gone);
-        let problem = failure.map(|e| Item::Problem(format!("cannot ask the brokers for topic policies: {e}")));
-        Ok(topics.into_iter().flatten().chain(problem).collect())
+        // A 404 for every topic points to a wrong address or proxy.
+        let all_failed = answers.values().all(Result::is_err);
+        let mut failures = answers.values().filter_map(|answer| answer.as_ref().err());
+        if let Some(e) = failures.find(|e| all_failed || e.class() != Class::Gone) {
+            let _ = open.failed_question.set(e.clone());
+        }
+        Ok(topics.into_iter().flatten().chain(open.problem()).collect())
     }
 }

@@ -24,11 +24,15 @@ pub(super) struct Open {
     counts: Mutex<HashMap<String, (Evidence<u32>, bool)>>,
     locks: Mutex<HashMap<String, i64>>,
     oldest_broker: OnceCell<i64>,
+    /// The result of preparing the namespace for questions to brokers.
+    pub(super) prepared: OnceCell<Result<bool>>,
+    /// The first question that a broker did not answer.
+    pub(super) failed_question: OnceCell<TargetError>,
 }
 
 impl Open {
     fn new(name: &str, facts: Namespace) -> Open {
-        let (counts, locks, oldest_broker) = Default::default();
+        let (counts, locks, oldest_broker, prepared, failed_question) = Default::default();
         Open {
             name: name.to_owned(),
             facts,
@@ -37,6 +41,8 @@ impl Open {
             counts,
             locks,
             oldest_broker,
+            prepared,
+            failed_question,
         }
     }
 }
@@ -86,13 +92,30 @@ impl PulsarInventory {
         change_events: &[String],
         only: Option<&[TopicName]>,
     ) -> Result<TopicLevel> {
+        let contents = self.namespace_contents(namespace, change_events).await?;
+        let file = self.settings.topic_policies.as_ref().filter(|_| self.ask.is_none());
+        let stored = self.stored_topic_policies(namespace, only).await?;
+        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| contents.topic_level(stored, file)))
+    }
+
+    /// Whether any of these topics can have policies of its own. The `--topic-policies` file does not count, because it
+    /// lacks policies such as the replication clusters.
+    pub(in crate::pulsar) async fn policy_evidence(&self, namespace: &str, topics: &[TopicName]) -> Result<Contents> {
+        match self.stored_topic_policies(namespace, Some(topics)).await? {
+            Ok(stored) if stored.is_empty() => {
+                self.namespace_contents(namespace, &self.change_events(namespace).await?).await
+            }
+            Ok(_) => Ok(Contents::Policies),
+            Err(why) => Ok(Contents::Unreadable(why)),
+        }
+    }
+
+    async fn namespace_contents(&self, namespace: &str, change_events: &[String]) -> Result<Contents> {
         let mut contents = Contents::Empty;
         for topic in change_events {
             contents = contents.max(self.contents(&format!("/managed-ledgers/{namespace}/persistent/{topic}")).await?);
         }
-        let file = self.settings.topic_policies.as_ref().filter(|_| self.ask.is_none());
-        let stored = self.stored_topic_policies(namespace, only).await?;
-        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| contents.topic_level(stored, file)))
+        Ok(contents)
     }
 
     async fn contents(&self, path: &str) -> Result<Contents> {
@@ -240,6 +263,13 @@ impl PulsarInventory {
                 // No running broker can have loaded a topic that was last written before all of them started.
                 if list_modified_zxid < *open.oldest_broker.get_or_try_init(|| self.oldest_broker()).await? {
                     return Ok(Evidence::Absent);
+                }
+                // If no broker has joined or left since the topic was written, its writer is still running.
+                if let Some(brokers) = self.stores.stat("/loadbalance/brokers").await?
+                    && brokers.children_zxid < list_modified_zxid
+                    && self.stores.uses_extensible_load_manager().await?
+                {
+                    return Ok(Evidence::Present(brokers.children_zxid));
                 }
                 Ok(Evidence::Unknown("the extensible load manager keeps the owners of bundles elsewhere".to_owned()))
             }

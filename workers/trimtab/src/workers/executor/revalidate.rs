@@ -23,7 +23,8 @@ impl Executor {
         let parts = &self.parts;
         let policy = self.current_policy().await?;
         let policies = seen.topic().and_then(|topic| topic.policies.present());
-        let needs_answers = policies.is_some_and(|policies| policies.topic_level_unknown.is_some());
+        let needs_answers = policies.is_some_and(|policies| policies.topic_level_unknown.is_some())
+            || seen.topic().is_some_and(LedgerCandidate::has_dedup_cursor);
         let unconfirmed = match self.decide_again(decision, seen, &policy) {
             Err(ended) if !needs_answers || self.now_ms() > decision.expires_ms => return Ok(Err(ended)),
             result => result,
