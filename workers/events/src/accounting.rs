@@ -25,6 +25,9 @@ pub struct Accounting {
     pub not_evaluated_bytes: u64,
     /// Topics whose last ledger is in no total, because it is open or was not read.
     pub unmeasured_ledgers: u64,
+    /// Unloaded topics with retained data that were evaluated with their namespace's retention, because a broker may hold
+    /// newer topic policies.
+    pub assumed_policies: u64,
     /// The part of `retained_bytes` that is past the target's retention, by reason code.
     pub retained_past_retention: BTreeMap<String, u64>,
     /// The bytes held by the 10 cursors that hold the most, by `TOPIC?subscription=NAME`.
@@ -58,6 +61,7 @@ impl Accounting {
         add(&mut self.held_bytes, other.held_bytes);
         add(&mut self.not_evaluated_bytes, other.not_evaluated_bytes);
         add(&mut self.unmeasured_ledgers, other.unmeasured_ledgers);
+        add(&mut self.assumed_policies, other.assumed_policies);
         for (code, bytes) in &other.retained_past_retention {
             add(self.retained_past_retention.entry(code.clone()).or_default(), *bytes);
         }

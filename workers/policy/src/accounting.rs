@@ -1,7 +1,8 @@
 //! Assigns every scanned byte to one part of an [`Accounting`].
 
 use trimtab_events::{
-    Accounting, Candidate, Decision, LastLedger, LedgerCandidate, Log, TopicState, subscriber_subject,
+    Accounting, Candidate, Decision, LastLedger, LedgerCandidate, Loaded, Log, TopicClass, TopicState,
+    subscriber_subject,
 };
 
 use crate::decide::{Context, decide};
@@ -85,6 +86,9 @@ fn of_topic(topic: &LedgerCandidate, decision: &Decision, now_ms: i64) -> Accoun
     if let Some(reason) = decision.reasons.first().filter(|_| kept > 0) {
         part.retained_past_retention.insert(reason.rule.to_string(), kept);
     }
+    let is_assumed = topic.policies.present().is_some_and(|policies| policies.topic_level_unknown.is_some());
+    let is_managed = topic.class != TopicClass::User || topic.loaded == Loaded::Yes;
+    part.assumed_policies = u64::from(is_assumed && !is_managed && part.retained_bytes > 0);
     let unlisted = topic.ledgers.present().and_then(|list| list.last()).is_some_and(|last| last.closed_ms <= 0);
     part.unmeasured_ledgers =
         u64::from(unlisted && matches!(topic.last, LastLedger::Open | LastLedger::Unknown { .. }));

@@ -8,13 +8,12 @@ use trimtab_events::{
 };
 
 use crate::config::{Action, AgeRule, Rule};
-use crate::diagnose::{describe_holder, explain_overdue, judge_segment};
+use crate::diagnose::{describe_holder, explain_overdue, is_segment, judge_segment};
 use crate::pinned::{broker_ttl, check_safe_to_load, expiry_ttl, pin_cursors};
 use crate::policy::Policy;
 use crate::rules::cursors::{self, Slowest};
 use crate::rules::exclude::{self, UNKNOWN, reason};
 use crate::rules::retention::{self, AfterLoad};
-use crate::unevaluated::SEGMENT;
 
 /// Where and when a decision is made.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +58,7 @@ pub fn decide(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -
     let verdict = match judge(topic, policy, context, &mut found) {
         Ok(verdict) => verdict,
         Err((verdict, reason)) => {
-            let left_to_broker = matches!(&*reason.rule, "loaded" | "system-topic" | SEGMENT);
+            let left_to_broker = matches!(&*reason.rule, "loaded" | "system-topic") || is_segment(topic);
             found = Found { reasons: vec![reason], holder: found.holder, ..Found::default() };
             if left_to_broker {
                 let ttl = expiry_ttl(topic, policy.topic_rule(context.target, topic, None).as_deref());

@@ -1,7 +1,8 @@
 //! Finds what holds the data of topics that trimtab does not trim: loaded topics, system topics and segments.
 
 use trimtab_events::{
-    Cursor, CursorKind, Holder, LastLedger, LedgerCandidate, Loaded, Reason, Retention, TopicClass, Verdict,
+    CHANGE_EVENTS_OPEN, Cursor, CursorKind, Holder, LastLedger, LedgerCandidate, Loaded, Reason, Retention, TopicClass,
+    Verdict,
 };
 
 use crate::rules::cursors;
@@ -61,8 +62,7 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
     let next_step = match cursor.kind {
         _ if cursor.lower_bound => "that is its last stored position; `pulsar-admin topics stats` shows its backlog",
         CursorKind::Dedup => {
-            "if deduplication is disabled, the cursor is left over, and `pulsar-admin topics trim-topic` removes it; \
-             check the topic, the namespace and the broker's brokerDeduplicationEnabled, which is not in the metadata"
+            "if deduplication is disabled, the cursor is left over, and a scan with --ask-brokers proposes the trim"
         }
         CursorKind::Subscription if cursor.has_delayed_messages() => "it has pending delayed messages",
         CursorKind::Subscription if topic.class == TopicClass::User => {
@@ -81,10 +81,13 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
 /// The verdict for a segment. `None` for other topics, and if its ledgers or retention are unknown.
 pub(crate) fn judge_segment(topic: &LedgerCandidate, now_ms: i64) -> Option<Ruled> {
     let overdue = is_segment(topic).then(|| Overdue::of(topic, now_ms))??;
-    Some(if overdue.ids.is_empty() {
+    let unknown = topic.policies.present().and_then(|policies| policies.topic_level_unknown.as_deref());
+    Some(if overdue.ids.is_empty() && unknown.is_some_and(|why| why != CHANGE_EVENTS_OPEN) {
+        (Verdict::Report, reason(SEGMENT, "the scalable topic may set its own retention, which trimtab does not read"))
+    } else if overdue.ids.is_empty() {
         (Verdict::Keep, reason("retention", "nothing is due in this segment of a scalable topic"))
-    } else if topic.loaded == Loaded::Yes {
-        (Verdict::Skip, reason("loaded", "the segment is loaded, so its broker applies retention"))
+    } else if overdue.holder(topic).is_some_and(|(cursor, _, held)| held == overdue.ids.len() && !cursor.lower_bound) {
+        (Verdict::Blocked, reason("cursor", "a cursor holds the overdue data of this segment of a scalable topic"))
     } else {
         let (bytes, ledgers) = (overdue.bytes(), overdue.ids.len());
         let says = format!(

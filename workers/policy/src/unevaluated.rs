@@ -20,7 +20,7 @@ fn next_step(code: &str) -> Option<&'static str> {
         TOPIC_POLICIES_UNKNOWN => "scan with --ask-brokers, or give a current --topic-policies FILE",
         CONSUMERS_UNKNOWN => "scan with --ask-brokers; if that does not help, check `pulsar-admin topics stats`",
         OWNER_UNKNOWN => "a broker trims its loaded topics; if the data stays, run `pulsar-admin topics trim-topic`",
-        SEGMENT => "connect a client to the scalable topic, so that its broker loads it and applies retention",
+        SEGMENT => "a broker trims a scalable topic while it is loaded; if the data stays, connect a client to it",
         "namespace-missing" => "check the configuration store's address, recreate the namespace, or --exclude it",
         "legacy-name" => "migrate the topic to a current name, or --exclude it",
         "check" => "report this as a bug",

@@ -24,6 +24,7 @@ fn reports_explain_every_byte() {
     run_scenarios(&[
         summary::plan_and_run_divide_the_scanned_bytes,
         summary::unknown_owner_matters_only_for_overdue_data,
+        summary::assumed_topic_policies_are_named,
         summary::run_reports_refused_actions,
         summary::topic_with_nothing_due_costs_one_read,
         subscribers::plan_shows_what_a_move_discards,

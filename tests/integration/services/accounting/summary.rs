@@ -59,6 +59,16 @@ pub(super) fn unknown_owner_matters_only_for_overdue_data(cluster: &mut Cluster)
     assert_eq!(plan["accounting"]["not_evaluated"]["owner-unknown"]["resources"], 1);
 }
 
+pub(super) fn assumed_topic_policies_are_named(cluster: &mut Cluster) {
+    cluster.namespace("t/n", 365, json!({}));
+    cluster.topic("t/n/orders", 10..13, CLOSED);
+    let cli = cluster.cli(Store::Sqlite, "");
+    assert_eq!(cli.plan(&[])["accounting"]["assumed_policies"], 0);
+    cluster.topic("t/n/__change_events", 20..21, Stage::Open);
+    assert_eq!(cli.plan(&[])["accounting"]["assumed_policies"], 1);
+    assert!(text(&cli, &["plan"]).exits(0).out.contains("--ask-brokers"));
+}
+
 pub(super) fn run_reports_refused_actions(cluster: &mut Cluster) {
     cluster.namespace("t/n", 7, json!({ "message_ttl_in_seconds": 60 }));
     cluster.topic("t/n/backlog", 10..13, CLOSED);

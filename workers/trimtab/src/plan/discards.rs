@@ -8,12 +8,12 @@ pub(crate) const DISCARDS: &str = "discards";
 pub(super) fn describe(candidate: &Candidate, decision: &Decision) -> Option<Reason> {
     let (Candidate::Subscriber(log), Some(consume)) = (candidate, &decision.consume) else { return None };
     let (unit, batches) = match log.log {
-        Log::Pulsar(_) => ("entries", " (an entry is one message or one batch of messages)"),
+        Log::Pulsar(_) => ("entries", " (each a message or a batch, including delayed ones that are not due yet)"),
         Log::Hedwig(_) | Log::JetStream(_) => ("messages", ""),
     };
     let amount = format!("up to {} unacknowledged {unit}{batches}", consume.messages);
     let loss = match decision.verdict {
-        Verdict::Mark => format!("nothing yet; after the grace period, {amount}"),
+        Verdict::Mark => format!("nothing yet; after the grace period, {amount}, plus any published until then"),
         Verdict::Consume => amount,
         Verdict::DeleteSubscription => format!("the subscription, {amount} and all of its newer backlog"),
         Verdict::Purge => format!("up to {} {unit}", consume.messages),

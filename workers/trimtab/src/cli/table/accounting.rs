@@ -43,6 +43,9 @@ fn print_parts(all: &Accounting) {
         "  {:>10}  not evaluated",
         if unknown_size { "unknown".to_owned() } else { size(all.not_evaluated_bytes) }
     );
+    if all.assumed_policies > 0 {
+        println!("  Topics that may set a shorter retention, which only --ask-brokers finds: {}", all.assumed_policies);
+    }
     if all.unmeasured_ledgers > 0 {
         println!("  Last ledgers that are open or were not read, and so are not included: {}", all.unmeasured_ledgers);
     }
