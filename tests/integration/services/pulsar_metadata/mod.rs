@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use trimtab_tests::formats::{self, Stage, ledger_path};
+use trimtab_tests::trimtab::run;
 
 use crate::protections::cli::{Cli, Store, actions, outcome, verdict};
 use crate::protections::pulsar::ZooKeeper;
@@ -32,6 +33,26 @@ fn compacted_policies_and_partitioned_shadow_of_a_real_broker_are_kept() {
     let plan = Cli::new(Store::Sqlite, "").succeed(&["plan", "--snapshot", file, "--explain"]).json();
     assert_eq!(verdict(&plan, "persistent://s/c/t"), ("skip", "topic-policies-unknown"));
     assert_eq!(verdict(&plan, "persistent://s/sh/p-partition-0"), ("skip", "shadow-topic"));
+}
+
+#[test]
+fn broker_conf_that_has_no_effect_is_reported() {
+    let cli = Cli::new(Store::Sqlite, "");
+    let (generated, broker) = (cli.path("generated.toml"), cli.path("broker.conf"));
+    let check = |text: &str| {
+        std::fs::write(&broker, text).unwrap();
+        cli.succeed(&["config", "check", "--broker-conf", &broker])
+    };
+    assert!(check("webServiceUrl=http://a:1").err.contains("is it a broker.conf?"));
+
+    cli.configure("[pulsar]\nmetadata = 'zk://a:1'\ndefault_ttl_s = 5");
+    assert_eq!(check("metadataStoreUrl=zk:a:1,b:1\nttlDurationDefaultInSeconds=5").err, "");
+    assert!(check("ttlDurationDefaultInSeconds=6").err.contains("pulsar.default_ttl_s"));
+
+    let _ = run(&cli.state(), &["config", "init", "--defaults", &generated]).exits(0);
+    std::fs::copy(&generated, cli.config_file()).unwrap();
+    let checked = check("defaultRetentionTimeInMinutes=129600");
+    assert!(checked.out.contains("129600") && checked.err.is_empty(), "{checked:?}");
 }
 
 #[test]
@@ -85,12 +106,26 @@ fn stored_policy_overrides_the_file(zookeeper: &ZooKeeper) {
 }
 
 fn segments_are_reported_and_converted_topics_are_not_expired(zookeeper: &ZooKeeper) {
-    let (cluster, cli) = seed(zookeeper, "scalable");
+    let (mut cluster, cli) = seed(zookeeper, "scalable");
     let list = cluster.get("/managed-ledgers/shop/orders/persistent/consumed");
     cluster.put("/managed-ledgers/shop/orders/segment/backlog/0000-ffff-1", &list);
     cluster.put("/topics/shop/orders/backlog", b"{}");
     let segment = "segment://shop/orders/backlog/0000-ffff-1";
     assert_verdicts(&cli, &[], &[(BACKLOG, "blocked"), (CONSUMED, "trim"), (segment, "report")]);
+
+    let cursor = cluster.get("/managed-ledgers/shop/orders/persistent/backlog/billing");
+    cluster.put("/managed-ledgers/shop/orders/segment/backlog/0000-ffff-1/billing", &cursor);
+    let plan = cli.plan(&["--explain"]);
+    assert_eq!(verdict(&plan, segment), ("blocked", "cursor"));
+    assert_eq!(plan["accounting"]["holders"][format!("{segment}?subscription=billing")], 3000);
+
+    cluster.seed_namespace(
+        "shop/orders",
+        json!({ "retention_policies": { "retentionTimeInMinutes": -1, "retentionSizeInMB": -1 } }),
+    );
+    assert_verdicts(&cli, &[], &[(segment, "keep")]);
+    cluster.seed_topic("shop/orders/__change_events", 1);
+    assert_verdicts(&cli, &[], &[(segment, "report")]);
 }
 
 fn any_part_of_a_name_may_be_called_persistent(zookeeper: &ZooKeeper) {

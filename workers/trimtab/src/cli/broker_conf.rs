@@ -36,23 +36,36 @@ pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigEr
     let properties = read_properties(path)?;
     // The last assignment of a name counts, even if it is empty.
     let entries: HashMap<_, _> = properties.entries().map(|(line, name, value)| (name, (line, value.trim()))).collect();
+    let mut warnings = Vec::new();
     if !KEYS.iter().flat_map(|(_, names)| *names).any(|name| entries.contains_key(name)) {
-        // A command can load its configuration several times.
-        static WARNING: Once = Once::new();
-        let warning = format!("{} has no broker setting that trimtab uses; is it a broker.conf?", path.display());
-        WARNING.call_once(|| super::print_warnings(&[warning]));
+        warnings.push(format!("{} has no broker setting that trimtab uses; is it a broker.conf?", path.display()));
     }
     let first_set = |names: &[&'static str]| {
         names.iter().find_map(|name| entries.get(name).filter(|(_, value)| !value.is_empty()).map(|set| (*name, *set)))
     };
     let local = first_set(&LOCAL_STORE_KEYS).and_then(|(_, (_, value))| StoreAddress::parse(value).ok());
     for (key, names) in KEYS {
-        if let Some((name, (line, value))) = first_set(names).filter(|_| !config.is_explicit(key)) {
-            set_key(config, key, value, local.as_ref())
-                .map_err(|why| ConfigError(format!("{} line {line}: {name}: {why}", path.display())))?;
+        let Some((name, (line, value))) = first_set(names) else { continue };
+        let place = format!("{} line {line}: {name}", path.display());
+        if !config.is_explicit(key) {
+            set_key(config, key, value, local.as_ref()).map_err(|why| ConfigError(format!("{place}: {why}")))?;
+        } else if would_change(config, key, value, local.as_ref()) {
+            warnings.push(format!("{place} is ignored, because {key} is set to another value; remove {key} to use it"));
         }
     }
+    // A command can load its configuration several times.
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| super::print_warnings(&warnings));
     Ok(())
+}
+
+fn would_change(config: &FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> bool {
+    // One store has many spellings.
+    if let ("pulsar.metadata", Some(local), Some(ours)) = (key, local, &config.pulsar.metadata) {
+        return !StoreAddress::parse(ours).is_ok_and(|ours| ours.is_same_store(local));
+    }
+    let mut changed = config.clone();
+    set_key(&mut changed, key, value, local).is_err() || changed.to_json().ok() != config.to_json().ok()
 }
 
 fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), String> {
@@ -79,6 +92,7 @@ fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&Store
             config.configuration_metadata = (!is_local(&address()?)).then(|| value.to_owned())
         }
         "pulsar.bookkeeper_metadata" => match StoreAddress::parse_bookkeeper(value).map_err(|e| e.to_string())? {
+            (store, root) if local.is_some_and(|local| local.is_same_node(&pulsar.ledgers_root, &store, &root)) => {}
             (store, _) if !is_local(&store) => config.bookkeeper_metadata = Some(value.to_owned()),
             (_, root) if !has_root => pulsar.ledgers_root = root,
             _ => {}
@@ -115,6 +129,19 @@ mod tests {
         assert_eq!((config.pulsar.metadata.as_deref(), config.pulsar.default_ttl_s), (Some("zk://a:1"), 0));
         assert_eq!(config.pulsar.ledgers_root, "/books");
         assert_eq!((config.configuration_metadata, config.bookkeeper_metadata), (None, None));
+    }
+
+    #[test]
+    fn ledgers_root_that_reaches_the_brokers_ledgers_needs_no_separate_store() {
+        let folder = tempfile::tempdir().unwrap();
+        let (broker, own) = (folder.path().join("broker.conf"), folder.path().join("trimtab.toml"));
+        std::fs::write(&broker, "metadataStoreUrl=a:1\nbookkeeperMetadataServiceUri=zk+null://a:1/bk/ledgers").unwrap();
+        for (root, separate) in [("/bk/ledgers", false), ("/other/ledgers", true)] {
+            std::fs::write(&own, format!("[pulsar]\nledgers_root = {root:?}\n")).unwrap();
+            let mut config = FullConfig::load(Some(&own)).unwrap();
+            apply(&mut config, &broker).unwrap();
+            assert_eq!((config.bookkeeper_metadata.is_some(), &*config.pulsar.ledgers_root), (separate, root));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use trimtab_targets::pulsar::auth::Secret;
 use trimtab_targets::{Finding, Grade};
 
 use super::args::DoctorArgs;
@@ -251,7 +252,11 @@ fn secrets(config: &FullConfig) -> Vec<(&'static str, &Path)> {
             ("jetstream.accounts.creds_file", &account.creds_file),
         ]
     });
-    named.into_iter().chain(accounts).filter_map(|(name, file)| Some((name, file.as_deref()?))).collect()
+    let oauth2 = match config.oauth2.as_ref().and_then(|oauth2| oauth2.key.as_ref()) {
+        Some(Secret::File(file)) => Some(("pulsar.oauth2.credentials_file", file.as_path())),
+        _ => None,
+    };
+    named.into_iter().chain(accounts).filter_map(|(name, file)| Some((name, file.as_deref()?))).chain(oauth2).collect()
 }
 
 fn secret_file(name: &str, file: &Path) -> Finding {
@@ -325,5 +330,7 @@ mod tests {
         (config.jetstream.key_file, config.keys.seed_file) = (some(), some());
         (config.http.token_file, config.notify.token_file) = (some(), some());
         assert_eq!(secrets(&config).len(), configured);
+        config.oauth2.get_or_insert_default().key = Some(Secret::File("/oauth2.json".into()));
+        assert!(secrets(&config).contains(&("pulsar.oauth2.credentials_file", Path::new("/oauth2.json"))));
     }
 }

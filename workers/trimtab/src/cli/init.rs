@@ -213,15 +213,25 @@ fn pulsar(asker: &mut Asker<'_>, out: &mut String) -> anyhow::Result<()> {
         "The token of a tenant's admin or a superuser",
         "/etc/trimtab/token",
     )?;
-    let pulsar = &known.pulsar;
-    writeln!(out, "# What the brokers' own configuration says. `trimtab doctor` compares it with theirs.")?;
-    writeln!(out, "default_retention_minutes = {}", pulsar.default_retention_minutes)?;
-    writeln!(out, "default_retention_mib = {}", pulsar.default_retention_mib)?;
-    writeln!(out, "default_ttl_s = {}", pulsar.default_ttl_s)?;
-    writeln!(out, "default_offload_deletion_lag_ms = {}", pulsar.default_offload_deletion_lag_ms)?;
-    writeln!(out, "default_subscription_expiration_minutes = {}", pulsar.default_subscription_expiration_minutes)?;
-    writeln!(out, "replicator_prefix = {}", quoted(&pulsar.replicator_prefix))?;
-    writeln!(out, "system_cursors = {}\n", serde_json::to_string(&pulsar.system_cursors)?)?;
+    writeln!(
+        out,
+        "# The brokers' defaults. `trimtab doctor` compares them. A key that is set here overrides --broker-conf."
+    )?;
+    let (known, stock) = (known.to_json()?, FullConfig::default().to_json()?);
+    for key in [
+        "default_retention_minutes",
+        "default_retention_mib",
+        "default_ttl_s",
+        "default_offload_deletion_lag_ms",
+        "default_subscription_expiration_minutes",
+        "replicator_prefix",
+        "system_cursors",
+        "ledgers_root",
+    ] {
+        let value = &known["pulsar"][key];
+        writeln!(out, "{}{key} = {value}", if *value == stock["pulsar"][key] { "# " } else { "" })?;
+    }
+    writeln!(out)?;
     Ok(())
 }
 
@@ -393,7 +403,7 @@ mod tests {
             ("pulsar\nperhaps\n", "neither yes nor no"),
             ("pulsar\nno\nsoon\n", "expected a time"),
             ("pulsar\nno\n1h\n\n/does/not/exist\n", "cannot be read"),
-            ("pulsar\nno\n1h\n\n\nlocalhost\n", "zk://"),
+            ("pulsar\nno\n1h\n\n\nlocalhost:port\n", "zk://"),
             ("jetstream\nno\n1h\n\nhttp://x\n", "nats://"),
             ("pulsar\n", "ended before"),
         ] {
