@@ -38,7 +38,7 @@ impl Version {
     pub(crate) fn pom(self) -> Result<String> {
         let release = match self {
             Self::V3_0 => "3.0.7",
-            Self::V4_0 => "4.0.13",
+            Self::V4_0 => "4.0.7",
             Self::V4_2 => return Ok(POM.into()),
             Self::V5_0 => return Ok(include_str!("../java/pulsar/pom-5.xml").into()),
         };

@@ -82,6 +82,10 @@ impl StockCluster {
         self.create_namespace("ttl", json!({ "message_ttl_in_seconds": DAY_S }))?;
         (0..24).try_for_each(|index| self.create_unread(&format!("ttl/expired-{index}")))?;
 
+        // `edit_metadata` disables deduplication, which leaves its cursor behind.
+        self.create_namespace("dedup", json!({ "deduplicationEnabled": true }))?;
+        self.create_consumed("dedup/due")?;
+
         self.create_namespace("tapped", json!({ "message_ttl_in_seconds": DAY_S }))?;
         self.create_topic("tapped/expired", &["s", "audit-tap"], MESSAGES)
     }
@@ -102,7 +106,7 @@ impl StockCluster {
 
         self.create_namespace("expiration", json!({ "subscription_expiration_time_minutes": WEEK_MINUTES }))?;
         self.create_unread("expiration/stale")?;
-        // 3.0 has no such topic policy, and 4.0 is untested.
+        // 3.0 and 4.0 have no such topic policy.
         if self.version >= Version::V4_2 {
             self.create_unread("expiration/kept")?;
             self.call("POST", "expiration/kept/subscriptionExpirationTime?subscriptionExpirationTime=0", Null)?;
@@ -203,10 +207,15 @@ impl StockCluster {
     fn edit_metadata(&mut self) -> Result<()> {
         self.client.run("remove /managed-ledgers/shop/absent/persistent/__change_events")?;
         self.client.run("remove /schemas/shop/absent/__change_events")?;
-        let path = "/admin/policies/shop/moved";
-        let mut policies: Value = serde_json::from_slice(&self.client.get(path)?)?;
-        policies["replication_clusters"] = json!(["remote"]);
-        self.client.put(path, policies.to_string().as_bytes())
+        for (namespace, key, value) in
+            [("moved", "replication_clusters", json!(["remote"])), ("dedup", "deduplicationEnabled", Null)]
+        {
+            let path = format!("/admin/policies/shop/{namespace}");
+            let mut policies: Value = serde_json::from_slice(&self.client.get(&path)?)?;
+            policies[key] = value;
+            self.client.put(&path, policies.to_string().as_bytes())?;
+        }
+        Ok(())
     }
 
     fn create_namespace(&self, name: &str, mut policies: Value) -> Result<()> {

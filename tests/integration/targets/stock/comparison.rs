@@ -46,6 +46,8 @@ pub fn freed_bytes(was: &Topic, is: Option<&Topic>) -> i64 {
 fn predict(was: &Topic, action: &Decision) -> Topic {
     let mut topic = was.clone();
     topic.ledgers.retain(|id, _| !action.ledgers.contains(id));
+    // No seeded topic has deduplication enabled.
+    topic.backlogs.remove("pulsar.dedup");
     // All seeded messages have the same age.
     topic.backlogs.extend(action.expire.iter().map(|expire| (expire.subscription.clone(), 0)));
     if let Some(consume) = &action.consume {

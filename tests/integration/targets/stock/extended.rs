@@ -139,5 +139,11 @@ fn a_topic_of_a_crashed_broker_is_trimmed_under_the_extensible_load_manager() {
     let mut cases = Cases { cluster, failures: Failures::default() };
     cases.run("open ledger without a writer", &cli, TOPIC, Done(Verdict::Trim));
     cases.run("expiry", &cli, "global-ttl/expired", Done(Verdict::ExpireThenTrim));
+
+    // The scan must recognise a loaded topic, or it could not ask for its consumers.
+    cases.cluster.admin("GET", "persistent/shop/week/kept/stats", Value::Null).unwrap();
+    let cli = cli.with_file("--config", "[[rules]]\nmatch = ['**']\nstale_after = '1s'\ntrust = 'field'");
+    let plan = cli.plan(&["--topic", &subject("week/kept")]).document;
+    check!(cases.failures, plan["totals"]["unknown"] == 0, "the loaded topic is not evaluated: {plan}");
     cases.failures.assert_none();
 }
