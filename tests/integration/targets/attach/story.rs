@@ -194,9 +194,21 @@ pub(crate) fn freed_and_not_put_back(rig: &Arc<PulsarRig>) {
     assert_eq!((acted["verdict"].as_str(), acted["status"].as_str()), (Some("consume"), Some("done")), "{acted}");
     let id = acted["decision"].as_str().unwrap();
     // The data is gone: it says so and moves nothing.
-    let refused = run(folder.path(), &[&["undo", id, "--by", "anna"][..], &place].concat());
-    assert_eq!(refused.code, 4, "{refused:?}");
-    assert!(refused.out.contains("is gone"), "{refused:?}");
-    eventually!("acme/f/t is unloaded", ground.loaded("acme/f/t"), |loaded| !loaded);
+    let refuse_without_loading = |reason: &str| {
+        eventually!("acme/f/t is unloaded", ground.loaded("acme/f/t"), |loaded| !loaded);
+        // Loading adds a ledger.
+        let before = ground.ledgers("acme/f/t");
+        let refused = run(folder.path(), &[&["undo", id, "--by", "anna"][..], &place].concat()).exits(4);
+        assert!(refused.out.contains(reason), "{refused:?}");
+        assert_eq!(ground.ledgers("acme/f/t"), before);
+    };
+    refuse_without_loading("is gone");
     assert_eq!(ground.rest.owed("acme/f/t", "gone"), entries[30..]);
+
+    // With a TTL, a broker that loads the topic would expire the protected backlog.
+    ground.rest.unload("acme/f/t");
+    ground.rest.call("POST", "admin/v2/namespaces/acme/f/messageTTL", Some("1"));
+    let _ = run(folder.path(), &["protect", "acme/f/t", "--by", "legal"]).exits(0);
+    refuse_without_loading("legal");
+    let _ = run(folder.path(), &["audit", "show", "acme/f/t?subscription=gone"]).exits(0);
 }

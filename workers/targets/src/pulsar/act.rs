@@ -261,10 +261,13 @@ impl PulsarAct {
         let resume_at =
             stood.resume_at.ok_or_else(|| failed("the record does not say which message it was to get next"))?;
         self.allow_registered().await?;
-        let loaded = match self.inventory.observe(subject).await? {
-            Some(seen) => *loaded(&seen) == Loaded::Yes,
-            None => return Err(failed("the topic is gone")),
-        };
+        let current = self.inventory.observe(subject).await?.ok_or_else(|| failed("the topic is gone"))?;
+        // The metadata shows this, so the topic need not be loaded.
+        let ledgers = current.topic().and_then(|topic| topic.ledgers.present());
+        if ledgers.is_some_and(|list| list.iter().all(|info| info.id != resume_at.ledger)) {
+            return Ok(effect_of(Outcome::Skipped(Skip::NoSuchEntry(format!("the data from {resume_at} on is gone")))));
+        }
+        let loaded = *loaded(&current) == Loaded::Yes;
         self.prepare_to_load(&topic).await?;
         let job = Restore {
             subscriber: Subscriber { topic, subscription: consume.subscription.clone(), cursor: *seen, loaded },

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use trimtab_bus::Role;
+use trimtab_events::names::Naming;
 
 use super::args::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
 use super::table::{print, table};
@@ -130,7 +131,8 @@ fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
     for file in files(context, &args.file)? {
         journal::read(&file, |record| {
             let what = &args.what;
-            if record.id == *what || record.subject == *what || (!what.is_empty() && record.trace_id == *what) {
+            let is_subject = record.subject == *what || Naming::split(&record.subject).1 == what;
+            if record.id == *what || is_subject || (!what.is_empty() && record.trace_id == *what) {
                 found.push(record);
             }
         })?;

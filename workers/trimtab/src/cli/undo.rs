@@ -4,14 +4,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
-use trimtab_events::{Decision, Outcome, Status};
-use trimtab_targets::{Class, Mode, Permit, Record, TargetError, Undo};
+use trimtab_events::{Candidate, Decision, Loaded, Outcome, Status, Verdict};
+use trimtab_policy::{Context as PolicyContext, PROTECTED, Policy, PolicyConfig, decide, forbids_loading};
+use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
 use uuid::Uuid;
 
 use super::args::UndoArgs;
+use super::planning::PlanSession;
+use super::runtime::Live;
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::clock::Clock;
-use crate::config::System;
+use crate::config::{FullConfig, System};
 use crate::journal::{self, Entry, Journal, RecordKind};
 
 /// `undo`
@@ -42,6 +45,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
             )));
         }
     }
+    let refusal = check_protections(&config, &live, &undo.decision).await?;
     // Naming the act is the switch.
     let Some(permit) = Permit::for_mode(Mode::Apply) else { anyhow::bail!("an undo is an act") };
     let note = Note { journal, decision: undo.decision.clone() };
@@ -50,7 +54,12 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         serde_json::json!({ "by": args.by, "decision": undo.decision, "before": undo.before }),
     )
     .await?;
-    let taken_back = live.act.undo(&undo, &note, &permit).await;
+    let taken_back = match refusal {
+        Some(says) => {
+            Ok(Effect { skipped: Some(Skipped { rule: PROTECTED, says, alive: false }), ..Effect::default() })
+        }
+        None => live.act.undo(&undo, &note, &permit).await,
+    };
     let body = match &taken_back {
         Ok(effect) => serde_json::json!({
             "done": effect.skipped.is_none(), "pending": effect.pending, "notes": effect.notes,
@@ -73,6 +82,30 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         }
     }
     Ok(if effect.skipped.is_some() { Exit::Partial } else { Exit::Done })
+}
+
+/// Undoing a Pulsar move loads the topic. Returns the reason to refuse if the broker could then delete protected data.
+async fn check_protections(config: &FullConfig, live: &Live, decision: &Decision) -> anyhow::Result<Option<String>> {
+    let Some(consume) = decision.consume.as_ref().filter(|_| config.system == System::Pulsar) else { return Ok(None) };
+    let seen = live.inventory.observe(&consume.log).await?;
+    let Some(topic) = seen.as_ref().and_then(Candidate::topic).filter(|topic| topic.loaded != Loaded::Yes) else {
+        return Ok(None);
+    };
+    let context = PolicyContext { scan: decision.scan, target: &decision.target, now_ms: Clock::system().now_ms() };
+    let without_rules = decide(topic, &Policy::new(PolicyConfig::default(), "")?, &context);
+    if matches!(without_rules.verdict, Verdict::Keep | Verdict::Blocked | Verdict::Nothing | Verdict::StartClock) {
+        return Ok(None);
+    }
+    let session = PlanSession::open(config, live.inventory.clone(), None, false).await?;
+    let protection = forbids_loading(topic, &session.planner.policy, &context);
+    session.process.finish().await;
+    Ok(protection.map(|why| {
+        format!(
+            "loading {} could make its broker delete data that must stay ({}); give the topic's namespace infinite \
+             retention and no TTL first, or remove the protection",
+            topic.subject, why.says
+        )
+    }))
 }
 
 /// What the records say of the last act of a decision, with the identity of its cluster.
