@@ -151,6 +151,11 @@ impl Scenario {
                 is_skipped(&outcome, "preload", "shop/refused/")
             } else if is_moved(&topic) {
                 is_skipped(&outcome, "unconfirmed", "replication clusters")
+            } else if topic.contains("due-preloaded") && is_skipped(&outcome, "changed", "") {
+                // Another action had it preloaded just then. The next plan must finish what is left of this one.
+                self.executed.insert(topic.clone(), plan.actions[&topic].clone());
+                let next = cli.plan(&["--topic", &outcome.subject]);
+                next.actions.is_empty() || cli.apply(&next)[&topic].status == Status::Done
             } else {
                 self.executed.insert(topic.clone(), plan.actions[&topic].clone());
                 outcome.status == Status::Done && outcome.freed_bytes == plan.actions[&topic].bytes
