@@ -171,13 +171,14 @@ impl Coverage {
         self.sample.as_deref().and_then(|name| Naming::split(name).0).or(pattern.naming()).unwrap_or(Naming::Pulsar)
     }
 
-    /// Whether this scan could have matched the pattern. Only an orphan scan sees unreferenced ledgers.
+    /// Whether this scan could have matched the pattern. Only an orphan scan sees unreferenced ledgers, and it sees no
+    /// topic without one.
     fn is_in_reach(&self, pattern: &Pattern, policy: &Policy, report: &ScanReport) -> bool {
         let name = format!("{}{}", self.naming(pattern).scheme(), pattern.path());
         let exclusions = policy.exclusions.matching(&name, &[]);
         exclusions.iter().all(|(exclusion, ())| exclusion.subscription().is_some())
             && pattern.naming().is_none_or(|own| own == self.naming(pattern))
-            && (!pattern.names_ledgers() || report.survey.is_some())
+            && (pattern.names_ledgers() == report.survey.is_some() || self.has(Match::Covered, pattern))
     }
 }
 

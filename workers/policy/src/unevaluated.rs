@@ -16,7 +16,9 @@ pub fn not_evaluated(reasons: &[Reason]) -> Option<(&Reason, &'static str)> {
 
 fn next_step(code: &str) -> Option<&'static str> {
     Some(match code {
-        UNKNOWN => "see each cause with `trimtab plan --explain`, and check access with `trimtab doctor`",
+        UNKNOWN => {
+            "see each cause with `trimtab plan --explain`; check access with `trimtab doctor`, and add --ask-brokers for subscriptions of loaded Pulsar topics"
+        }
         TOPIC_POLICIES_UNKNOWN => "scan with --ask-brokers, or give a current --topic-policies FILE",
         CONSUMERS_UNKNOWN => "scan with --ask-brokers; if that does not help, check `pulsar-admin topics stats`",
         OWNER_UNKNOWN => "a broker trims its loaded topics; if the data stays, run `pulsar-admin topics trim-topic`",

@@ -53,6 +53,11 @@ fn broker_conf_that_has_no_effect_is_reported() {
     std::fs::copy(&generated, cli.config_file()).unwrap();
     let checked = check("defaultRetentionTimeInMinutes=129600");
     assert!(checked.out.contains("129600") && checked.err.is_empty(), "{checked:?}");
+
+    std::fs::write(&broker, "metadataStoreUrl=zk:a:1/x").unwrap();
+    let from_broker = cli.path("from-broker.toml");
+    let _ = run(&cli.state(), &["config", "init", "--defaults", "--broker-conf", &broker, &from_broker]).exits(0);
+    assert!(run(&cli.state(), &["config", "check", "--config", &from_broker]).out.contains("zk://a:1/x"));
 }
 
 #[test]

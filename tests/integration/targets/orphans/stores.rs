@@ -97,8 +97,10 @@ fn second_cluster_keeps_its_ledgers(fixture: &Fixture<'_>) {
 
 fn separate_configuration_needs_no_declaration(fixture: &Fixture<'_>) {
     fixture.put(fixture.local, "/admin/policies/t/n", br#"{"deleted":true}"#);
+    let _ = fixture.trimtab(&["protect", "t/n/without-orphans", "--by", "legal"]).exits(0);
     let plan = fixture.plan_until("plan.json", ["orphan"; 2]);
-    let _ = fixture.trimtab(&["apply", &plan]).exits(0);
+    let applied = fixture.trimtab(&["apply", &plan]).exits(0);
+    assert!(!applied.err.contains("without-orphans"), "a correct protection is called misspelled: {applied:?}");
     assert_eq!(fixture.ledgers(), "L0005");
     assert_eq!(fixture.client.lock().unwrap().run(&format!("stat {}/schemas", fixture.local)).unwrap(), "none");
 }

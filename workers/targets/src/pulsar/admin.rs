@@ -139,14 +139,10 @@ impl Admin {
     pub fn new(options: AdminOptions) -> Result<Admin> {
         let invalid = |what: &str, why: String| TargetError::new(Class::Invalid, what.to_owned(), why);
         let parse = |url: &String| {
-            let parsed =
-                Url::parse(url).map_err(|e| invalid(&format!("reading the broker address {url:?}"), e.to_string()))?;
-            match (parsed.scheme(), parsed.host_str()) {
-                ("http" | "https", Some(_)) => Ok(parsed),
-                _ => {
-                    Err(invalid(&format!("reading the broker address {url:?}"), "expected http(s)://host:port".into()))
-                }
-            }
+            let parsed = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
+            parsed.ok_or_else(|| {
+                invalid(&format!("reading the broker address {url:?}"), "expected http(s)://host:port".into())
+            })
         };
         let urls: Vec<Url> = options.urls.iter().map(parse).collect::<Result<_>>()?;
         let certificates = TlsOptions { ca_pem: options.ca_pem.clone(), identity_pem: options.identity_pem.clone() };

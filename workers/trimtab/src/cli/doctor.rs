@@ -268,7 +268,7 @@ fn secret_file(name: &str, file: &Path) -> Finding {
         }
         Ok(of) if of.len() == 0 => Finding::bad(what, "it is empty", "put the secret into it"),
         Ok(_) => Finding::good(what, "can be read"),
-        Err(e) => Finding::bad(what, e.to_string(), "give this user the right to read it, or another file"),
+        Err(e) => Finding::bad(what, e.to_string(), "check the path, and that this user may read the file"),
     }
 }
 

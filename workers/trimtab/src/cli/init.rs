@@ -110,13 +110,13 @@ fn quoted(text: &str) -> String {
 }
 
 /// `config init`
-pub(crate) fn init(args: &InitArgs) -> anyhow::Result<Exit> {
+pub(crate) fn init(args: &InitArgs, broker_conf: Option<&Path>) -> anyhow::Result<Exit> {
     if args.file.exists() {
         anyhow::bail!(Usage(format!("{} exists; it is left as it is. Give another name", args.file.display())));
     }
     let mut stdin = std::io::stdin().lock();
     let person = std::io::stdin().is_terminal();
-    let text = written(&mut Asker { answers: &mut stdin, person, defaults: args.defaults })?;
+    let text = written(&mut Asker { answers: &mut stdin, person, defaults: args.defaults }, broker_conf)?;
     save(&args.file, &text)?;
     let file = args.file.display();
     println!("{file} is written. Next:");
@@ -137,7 +137,7 @@ fn save(path: &Path, text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn written(asker: &mut Asker<'_>) -> anyhow::Result<String> {
+fn written(asker: &mut Asker<'_>, broker_conf: Option<&Path>) -> anyhow::Result<String> {
     let mut out = String::from(
         "# trimtab. Every key and its default: `trimtab config check`. TRIMTAB_… variables and flags go before this file.\n\n",
     );
@@ -166,7 +166,7 @@ fn written(asker: &mut Asker<'_>) -> anyhow::Result<String> {
     }
     // Tables come after the keys that are in none.
     match system {
-        System::Pulsar | System::Bookkeeper => pulsar(asker, &mut out)?,
+        System::Pulsar | System::Bookkeeper => pulsar(asker, broker_conf, &mut out)?,
         System::Hedwig => hedwig(asker, &mut out)?,
         System::JetStream => jetstream(asker, &mut out)?,
     }
@@ -176,14 +176,15 @@ fn written(asker: &mut Asker<'_>) -> anyhow::Result<String> {
     Ok(out)
 }
 
-fn pulsar(asker: &mut Asker<'_>, out: &mut String) -> anyhow::Result<()> {
-    let conf = asker.maybe("A broker's configuration file (broker.conf), for its defaults?", |path| {
-        broker_conf::apply(&mut FullConfig::default(), Path::new(path)).map_err(|e| e.to_string())
+fn pulsar(asker: &mut Asker<'_>, given: Option<&Path>, out: &mut String) -> anyhow::Result<()> {
+    let given = given.map(Path::to_string_lossy).unwrap_or_default();
+    let known = asker.ask("A broker's configuration file (broker.conf), for its defaults?", &given, |path| {
+        let mut known = FullConfig::default();
+        if !path.is_empty() {
+            broker_conf::apply(&mut known, Path::new(path)).map_err(|e| e.to_string())?;
+        }
+        Ok(known)
     })?;
-    let mut known = FullConfig::default();
-    if let Some(conf) = &conf {
-        broker_conf::apply(&mut known, Path::new(conf))?;
-    }
     let proposed = known.pulsar.metadata.clone().unwrap_or_else(|| "zk://127.0.0.1:2181".to_owned());
     let metadata = asker.ask("Where is the metadata, zk://host:port,host:port/chroot?", &proposed, |text| {
         zk(text).map(|()| text.to_owned())
@@ -359,7 +360,7 @@ mod tests {
 
     fn answered(answers: &str) -> anyhow::Result<Config> {
         let mut answers = answers.as_bytes();
-        let text = written(&mut Asker { answers: &mut answers, person: false, defaults: false })?;
+        let text = written(&mut Asker { answers: &mut answers, person: false, defaults: false }, None)?;
         let folder = tempfile::tempdir()?;
         let file = folder.path().join("trimtab.toml");
         save(&file, &text)?;

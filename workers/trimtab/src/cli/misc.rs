@@ -25,7 +25,7 @@ use crate::sign::Signer;
 /// `config`
 pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exit> {
     match &args.command {
-        ConfigCommand::Init(args) => return init::init(args),
+        ConfigCommand::Init(args) => return init::init(args, context.global.broker_conf.as_deref()),
         ConfigCommand::Check => {
             let config = context.global.config()?;
             println!("{:#}", config.to_json()?);

@@ -619,7 +619,7 @@ impl Scanner {
     async fn announce_cleared(&self, cleared: &Cleared, scan: &Scan, out: &Out) -> Result<(), Failure> {
         let now_ms = self.now_ms();
         let says = match cleared.gone {
-            true => "it does not exist any more",
+            true => "the subscriber does not exist any more, or no rule applies to it",
             false => "it showed a sign of life, so it is not acted on",
         };
         info!(subject = cleared.subject, says, "its mark is gone");

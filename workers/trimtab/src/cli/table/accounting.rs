@@ -19,9 +19,7 @@ pub(crate) fn print_accounting(all: &Accounting) {
         for (name, bytes) in all.largest_holders() {
             println!("  {:>10}  {}", size(bytes), printable(name));
         }
-        println!(
-            "  A rule with stale_after moves abandoned subscriptions; `trimtab plan --explain TOPIC` has details."
-        );
+        println!("  `trimtab plan --explain TOPIC` gives the next step for each cursor.");
     }
     for (code, entry) in &all.not_evaluated {
         let bytes = if entry.bytes > 0 { format!(", at least {}", size(entry.bytes)) } else { String::new() };
