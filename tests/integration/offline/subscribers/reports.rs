@@ -87,7 +87,7 @@ fn loaded_topic_names_the_abandoned_subscription() {
 fn deduplication_cursor_is_diagnosed() {
     let (decision, _) = evaluate(unloaded(&[("pulsar.dedup", CursorKind::Dedup, 1, -1)]));
     assert_eq!(decision.verdict, Verdict::Blocked);
-    assert!(decision.reasons[0].says.contains("brokerDeduplicationEnabled"));
+    assert!(["deduplication is disabled", "--ask-brokers"].iter().all(|part| decision.reasons[0].says.contains(part)));
 }
 
 #[test]
