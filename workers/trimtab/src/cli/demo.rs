@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use async_nats::jetstream::{self, consumer, stream};
-use futures::StreamExt;
+use futures::TryStreamExt;
 
 use super::spawn::Spawned;
 use super::{Context, Exit};
@@ -20,6 +20,8 @@ const ACTIVE: &str = "billing";
 const ABANDONED: &str = "old-report";
 const MESSAGES: usize = 2_000;
 const TAKEN: usize = 20;
+/// Below the default `max_ack_pending` of 1,000, so that a batch does not wait for acknowledgements and expire.
+const BATCH: usize = 500;
 /// Bytes of each message.
 const SIZE: usize = 1_000;
 /// Between two looks.
@@ -139,13 +141,19 @@ impl Fault {
     async fn take(&self, name: &str, most: usize) -> anyhow::Result<usize> {
         let consumer: consumer::PullConsumer =
             self.context.get_consumer_from_stream(name, STREAM).await.context("finding a consumer")?;
-        let batch = consumer.batch().max_messages(most).expires(Duration::from_secs(2)).messages();
-        let mut batch = batch.await.context("asking for messages")?;
         let mut taken = 0;
-        while let Some(message) = batch.next().await {
-            let message = message.map_err(|e| anyhow::anyhow!("taking messages: {e}"))?;
-            message.double_ack().await.map_err(|e| anyhow::anyhow!("acknowledging: {e}"))?;
-            taken += 1;
+        while taken < most {
+            let batch =
+                consumer.batch().max_messages(BATCH.min(most - taken)).expires(Duration::from_secs(2)).messages();
+            let batch = batch.await.context("asking for messages")?;
+            let messages: Vec<_> = batch.try_collect().await.map_err(|e| anyhow::anyhow!("taking messages: {e}"))?;
+            if messages.is_empty() {
+                break;
+            }
+            for message in messages {
+                message.double_ack().await.map_err(|e| anyhow::anyhow!("acknowledging: {e}"))?;
+                taken += 1;
+            }
         }
         Ok(taken)
     }
