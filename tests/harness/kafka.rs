@@ -285,6 +285,8 @@ pub enum Loaded {
         ms: u64,
         /// CPU time of the process in milliseconds.
         cpu_ms: u64,
+        /// The broker epoch that proves a clean shutdown to the controller, if there is one.
+        clean_epoch: Option<u64>,
     },
     /// A broker does not start, or takes the dir offline, and why.
     Not(String),
@@ -328,7 +330,11 @@ impl Loader {
         let answer = self.java.run(&command)?;
         let number = |key: &str| answer.split_whitespace().find_map(|w| w.strip_prefix(key)?.parse().ok());
         if answer.starts_with("loaded") {
-            Ok(Loaded::Well { ms: number("ms=").unwrap_or(0), cpu_ms: number("cpu=").unwrap_or(0) })
+            Ok(Loaded::Well {
+                ms: number("ms=").unwrap_or(0),
+                cpu_ms: number("cpu=").unwrap_or(0),
+                clean_epoch: number("epoch="),
+            })
         } else {
             Ok(Loaded::Not(answer))
         }

@@ -318,7 +318,7 @@ fn against_kafka(name: &str, pristine: &Path, work: &Path, rounds: usize, thread
             } else {
                 let load =
                     Load { dirs: vec![&other], threads, now_ms: NOW_MS, defaults: Vec::new(), topics: Vec::new() };
-                let Loaded::Well { ms, cpu_ms } = loader.load(&load)? else { bail!("Kafka does not load {name}") };
+                let Loaded::Well { ms, cpu_ms, .. } = loader.load(&load)? else { bail!("Kafka does not load {name}") };
                 if round > 0 {
                     theirs.push(Sample { wall_ms: ms as f64, cpu_ms: cpu_ms as f64, ..Sample::default() });
                 }

@@ -15,8 +15,8 @@ import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
  *
  *   load dir=PATH [dir=PATH]... threads=N now=MS [close=false] [default=key:value]... [topic=NAME:key:value]...
  *
- * and answers "ok loaded ms=N cpu=N", "ok failed TEXT" when a broker would not have started, or "ok offline ms=N cpu=N" when
- * a dir was taken offline.
+ * and answers "ok loaded ms=N cpu=N epoch=N", "ok failed TEXT" when a broker would not have started, or "ok offline ..." when
+ * a dir was taken offline. The epoch is the one a broker would report to the controller; -1 means an unclean shutdown.
  */
 public class KafkaLoader {
     public static void main(String[] none) throws Exception {
@@ -83,6 +83,7 @@ public class KafkaLoader {
         LogManager manager = new LogManager(dirs, List.of(), resource -> new Properties(), base, new CleanerConfig(false), threads,
             never, never, never, never, 900_000, new ProducerStateManagerConfig(86_400_000, true), 600_000, scheduler,
             new BrokerTopicStats(), failures, clock(now), false, never, (a, b, c, d, e) -> null);
+        long epoch = manager.readBrokerEpochFromCleanShutdownFiles().orElse(-1);
         var system = (com.sun.management.OperatingSystemMXBean) java.lang.management.ManagementFactory.getOperatingSystemMXBean();
         long wall = System.nanoTime(), cpu = system.getProcessCpuTime();
         try {
@@ -100,6 +101,6 @@ public class KafkaLoader {
         boolean offline = dirs.stream().anyMatch(dir -> failures.hasOfflineLogDir(dir.getAbsolutePath()));
         if (close) manager.shutdown(-1);
         scheduler.shutdown();
-        return (offline ? "offline" : "loaded") + " ms=" + wall / 1_000_000 + " cpu=" + cpu / 1_000_000;
+        return (offline ? "offline" : "loaded") + " ms=" + wall / 1_000_000 + " cpu=" + cpu / 1_000_000 + " epoch=" + epoch;
     }
 }
