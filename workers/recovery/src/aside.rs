@@ -1,34 +1,49 @@
-//! Keeps what recovery takes out of a log.
+//! Keeps the data that recovery cuts from a log. A broker drops it.
 //!
-//! A broker drops the bytes it cuts and the segments behind them. Here they go to a folder that no broker looks at, with a
-//! list, and are flushed before anything is cut: by default `LOGDIR.trimtab-cut/RUN/` beside the log dir.
+//! Each piece is flushed and listed before the log is cut. Only the owner of the log can read it.
 
-use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::fs::{File, Permissions};
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use serde::Serialize;
 
 use crate::control::Control;
 use crate::error::{Error, Result};
+use crate::files::{remove, sync_folder};
+use crate::owner::{Owner, check_writable};
 use crate::reader::{BatchReader, Step};
+use crate::space::{Demand, Space};
 
-/// The list's name.
 const LIST: &str = "cut-list.jsonl";
-const COPY: usize = 1024 * 1024;
+/// Starts the names of cut data that is kept in the log dir itself.
+const IN_LOG_DIR: &str = "trimtab-cut-";
+const COPY: u64 = 1024 * 1024;
+/// Blocks for the folders and the list entry of one piece.
+const OVERHEAD_BLOCKS: u64 = 4;
 
 /// Where cut data goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CutPolicy {
-    /// Beside the log dir; it must be on the same file system.
+    /// Beside the log dir. If that is another mount or is not writable, into plain files in the log dir.
     #[default]
     Beside,
     /// Below this folder, which may be on another file system.
     Into(PathBuf),
     /// Nowhere: cut data is lost, as it is with a broker.
     Discard,
+}
+
+/// The bytes that are taken out of a segment.
+#[derive(Debug)]
+pub(crate) struct Loss<'a> {
+    pub(crate) base: i64,
+    pub(crate) bytes: Range<u64>,
+    pub(crate) why: &'a str,
 }
 
 /// One line of the list.
@@ -56,182 +71,263 @@ struct Held {
     last_offset: Option<i64>,
 }
 
-/// The side folder of one log dir, made when it is first needed.
+#[derive(Debug)]
+enum Place {
+    Nowhere,
+    /// A folder for this run.
+    Folder(PathBuf),
+    /// Files in the log dir whose names start with this. A broker ignores unknown files, but fails on an unknown folder.
+    LogDir(String),
+}
+
+#[derive(Debug, Default)]
+struct Kept {
+    list: Option<File>,
+    list_bytes: u64,
+    pieces: usize,
+    created_folders: Vec<PathBuf>,
+}
+
+/// The cut data of one log dir. Nothing is created until it is needed.
 #[derive(Debug)]
 pub(crate) struct Aside {
-    policy: CutPolicy,
+    place: Place,
     log_dir: PathBuf,
-    run: String,
-    list: Mutex<Option<(PathBuf, File)>>,
+    owner: Owner,
+    kept: Mutex<Kept>,
 }
 
 impl Aside {
-    pub(crate) fn new(policy: &CutPolicy, log_dir: &Path, run: &str) -> Self {
-        Self { policy: policy.clone(), log_dir: log_dir.to_path_buf(), run: run.to_owned(), list: Mutex::new(None) }
+    /// `owner` is the broker's, and `run` is unique for each log dir and run.
+    pub(crate) fn new(policy: &CutPolicy, log_dir: &Path, owner: Owner, run: &str) -> Self {
+        let usable = |folder: &PathBuf| {
+            let existing = nearest_existing(folder);
+            existing.is_dir() && same_mount(existing, log_dir) && check_writable(existing).is_ok()
+        };
+        let place = match policy {
+            CutPolicy::Discard => Place::Nowhere,
+            CutPolicy::Into(folder) => Place::Folder(below(folder, log_dir).join(run)),
+            CutPolicy::Beside => match beside(log_dir).filter(usable) {
+                Some(folder) => Place::Folder(folder.join(run)),
+                None => Place::LogDir(format!("{IN_LOG_DIR}{run}-")),
+            },
+        };
+        Self { place, log_dir: log_dir.to_path_buf(), owner, kept: Mutex::default() }
     }
 
-    /// The folder in use, if anything was put there.
-    pub(crate) fn folder(&self) -> Option<PathBuf> {
-        let list = self.list.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        list.as_ref().map(|entry| entry.0.clone())
+    fn lock(&self) -> MutexGuard<'_, Kept> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Copies bytes `from..` of a log, flushed, with an entry in the list.
-    pub(crate) fn keep_tail(&self, partition: &str, base: i64, log: &Path, from: u64, why: &str) -> Result<()> {
-        if self.policy == CutPolicy::Discard {
-            return Ok(());
+    fn root(&self) -> &Path {
+        match &self.place {
+            Place::Folder(folder) => folder,
+            _ => &self.log_dir,
         }
-        let name = format!("{partition}/{base:020}.log.from-{from}");
-        self.with_list(|root, list| {
-            let source = File::open(log).map_err(Error::io("open segment", log))?;
-            let size = source.metadata().map_err(Error::io("look at", log))?.len();
-            copy(&source, log, from, size, &root.join(&name))?;
-            let held = describe(&source, log, from, size)?;
-            let entry = Entry {
-                partition,
-                segment: base,
-                what: "tail",
-                why,
-                file: name.clone(),
-                source: log,
-                from_byte: from,
-                bytes: size - from,
-                held,
-            };
-            note(list, root, &entry)
-        })
     }
 
-    /// Moves a whole log out of its partition, flushed, with an entry in the list; without a side folder it is deleted.
-    pub(crate) fn keep_segment(&self, partition: &str, base: i64, log: &Path, why: &str) -> Result<()> {
-        if self.policy == CutPolicy::Discard {
-            return remove(log);
+    fn list_path(&self) -> PathBuf {
+        match &self.place {
+            Place::LogDir(prefix) => self.log_dir.join(format!("{prefix}{LIST}")),
+            _ => self.root().join(LIST),
         }
-        let name = format!("{partition}/{base:020}.log");
-        self.with_list(|root, list| {
-            let source = File::open(log).map_err(Error::io("open segment", log))?;
-            let size = source.metadata().map_err(Error::io("look at", log))?.len();
-            let target = root.join(&name);
-            let held = describe(&source, log, 0, size)?;
-            let entry = Entry {
+    }
+
+    /// The space for keeping `loss` of a segment in `partition`. Fails if the place for cut data is unusable.
+    pub(crate) fn demand(
+        &self,
+        space: &Space,
+        partition: &Path,
+        loss: &Loss<'_>,
+        whole: bool,
+    ) -> Result<Option<Demand>> {
+        if matches!(self.place, Place::Nowhere) {
+            return Ok(None);
+        }
+        let existing = nearest_existing(self.root());
+        if !existing.is_dir() || check_writable(existing).is_err() {
+            return Err(Error::refused(
                 partition,
-                segment: base,
-                what: "segment",
-                why,
-                file: name.clone(),
-                source: log,
-                from_byte: 0,
-                bytes: size,
-                held,
-            };
-            if device(root)? == device(log)? {
-                source.sync_all().map_err(Error::io("flush segment", log))?;
-                make_parent(&target)?;
-                note(list, root, &entry)?;
-                std::fs::rename(log, &target).map_err(Error::io("move aside", log))?;
-                return sync_folder(target.parent().unwrap_or(root));
+                format!(
+                    "data must be cut from it, and {} is not a directory that trimtab can write to",
+                    existing.display()
+                ),
+                "give another --cut-dir, or --discard to drop the data",
+            ));
+        }
+        let disk = space.disk(existing)?;
+        let copied = if whole && same_mount(existing, partition) { 0 } else { loss.bytes.end - loss.bytes.start };
+        let written = disk.round_up(copied) + OVERHEAD_BLOCKS * disk.round_up(1);
+        Ok(Some(Demand { disk, written, freed: 0, is_cut_data: true }))
+    }
+
+    /// Copies the end of a log.
+    pub(crate) fn keep_tail(&self, partition: &str, log: &Path, loss: &Loss<'_>) -> Result<()> {
+        let name = format!("{:020}.log.from-{}", loss.base, loss.bytes.start);
+        self.keep(partition, log, loss, "tail", &name, |source, target| copy(source, log, &loss.bytes, target))
+    }
+
+    /// Moves a whole log out of its partition.
+    pub(crate) fn keep_segment(&self, partition: &str, log: &Path, loss: &Loss<'_>) -> Result<()> {
+        self.keep(partition, log, loss, "segment", &format!("{:020}.log", loss.base), |source, target| {
+            source.sync_all().map_err(Error::io("flush segment", log))?;
+            match std::fs::rename(log, target) {
+                Err(error) if error.kind() == ErrorKind::CrossesDevices => copy(source, log, &loss.bytes, target),
+                Err(error) => Err(Error::io("move aside", log)(error)),
+                Ok(()) => {
+                    // Only the owner may change the mode. For anyone else it stays as it was.
+                    let _ = source.set_permissions(Permissions::from_mode(0o600));
+                    Ok(())
+                }
             }
-            copy(&source, log, 0, size, &target)?;
-            note(list, root, &entry)?;
-            remove(log)
-        })
+        })?;
+        remove(log)
     }
 
-    fn with_list(&self, act: impl FnOnce(&Path, &mut File) -> Result<()>) -> Result<()> {
-        let mut list = self.list.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if list.is_none() {
-            *list = Some(self.create()?);
-        }
-        match list.as_mut() {
-            Some((root, file)) => act(root, file),
-            None => Ok(()),
-        }
-    }
-
-    fn create(&self) -> Result<(PathBuf, File)> {
-        let name = self.log_dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let root = match &self.policy {
-            CutPolicy::Into(folder) => folder.join(name).join(&self.run),
-            _ => self.beside(&name)?.join(&self.run),
+    /// Lists a piece and stores it. If it cannot be stored, the entry is withdrawn.
+    fn keep(
+        &self,
+        partition: &str,
+        log: &Path,
+        loss: &Loss<'_>,
+        what: &'static str,
+        name: &str,
+        store: impl FnOnce(&File, &Path) -> Result<()>,
+    ) -> Result<()> {
+        let mut kept = self.lock();
+        let file = match &self.place {
+            Place::Nowhere => return Ok(()),
+            Place::Folder(_) => format!("{partition}/{name}"),
+            // The name of a partition can be too long to be a part of a file name.
+            Place::LogDir(prefix) => format!("{prefix}{}-{name}", kept.pieces + 1),
         };
-        std::fs::create_dir_all(&root).map_err(Error::io("create the folder for cut data", &root))?;
-        let path = root.join(LIST);
-        let file = File::create(&path).map_err(Error::io("create the list of cut data", &path))?;
-        let mut above = Some(root.as_path());
-        for _ in 0..3 {
-            let Some(folder) = above else { break };
-            sync_folder(folder)?;
-            above = folder.parent();
+        let target = self.root().join(&file);
+        let folder = target.parent().unwrap_or(self.root());
+        self.create_folders(folder, &mut kept)?;
+        let source = File::open(log).map_err(Error::io("open segment", log))?;
+        let Range { start, end } = loss.bytes;
+        let held = describe(&source, log, start, end)?;
+        let (segment, why) = (loss.base, loss.why);
+        let entry =
+            Entry { partition, segment, what, why, file, source: log, from_byte: start, bytes: end - start, held };
+        match self.append_to_list(&mut kept, &entry).and_then(|length| store(&source, &target).map(|()| length)) {
+            Ok(length) => {
+                kept.list_bytes += length;
+                kept.pieces += 1;
+                sync_folder(folder)
+            }
+            Err(error) => {
+                let _ = kept.list.as_ref().map(|list| list.set_len(kept.list_bytes));
+                Err(error)
+            }
         }
-        Ok((root, file))
     }
 
-    fn beside(&self, name: &str) -> Result<PathBuf> {
-        let canonical = std::fs::canonicalize(&self.log_dir).map_err(Error::io("resolve", &self.log_dir))?;
-        let missing = || {
-            Error::refused(
-                &self.log_dir,
-                "data must be cut from it, and beside it there is no folder on the same file system to keep that data",
-                "give --cut-dir DIR, or --discard to drop the data",
-            )
+    fn append_to_list(&self, kept: &mut Kept, entry: &Entry<'_>) -> Result<u64> {
+        let path = self.list_path();
+        let list = match &mut kept.list {
+            Some(list) => list,
+            empty => {
+                let list = empty.insert(self.owner.private().create_file(&path)?);
+                sync_folder(self.root())?;
+                list
+            }
         };
-        let parent = canonical.parent().ok_or_else(missing)?;
-        if device(parent)? != device(&canonical)? {
-            return Err(missing());
+        let mut line =
+            serde_json::to_vec(entry).map_err(|error| Error::io("describe cut data in", &path)(error.into()))?;
+        line.push(b'\n');
+        list.write_all_at(&line, kept.list_bytes).map_err(Error::io("write the list of cut data", &path))?;
+        list.sync_all().map_err(Error::io("flush the list of cut data", &path))?;
+        Ok(line.len() as u64)
+    }
+
+    /// The folder of a run is private. Those above it are like the log dir, so that the broker's user can run next.
+    fn create_folders(&self, folder: &Path, kept: &mut Kept) -> Result<()> {
+        let existing = nearest_existing(folder);
+        let missing: Vec<&Path> = folder.ancestors().take_while(|path| *path != existing).collect();
+        for path in missing.into_iter().rev() {
+            let owner =
+                if path.starts_with(self.root()) { self.owner.private() } else { Owner::of_path(&self.log_dir)? };
+            match owner.create_folder(path) {
+                // Another log dir of this run was faster.
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => continue,
+                other => other.map_err(Error::io("create the folder for cut data", path))?,
+            }
+            kept.created_folders.push(path.to_path_buf());
+            sync_folder(path.parent().unwrap_or(path))?;
         }
-        Ok(parent.join(format!("{name}.trimtab-cut")))
+        Ok(())
+    }
+
+    /// Removes what a failure left empty. Returns the folder that holds cut data, or else a note on where it is.
+    pub(crate) fn finish(&self) -> (Option<PathBuf>, Option<String>) {
+        let mut kept = self.lock();
+        if kept.pieces == 0 && kept.list.take().is_some() {
+            let _ = remove(&self.list_path());
+        }
+        for folder in kept.created_folders.drain(..).rev() {
+            let _ = std::fs::remove_dir(folder);
+        }
+        match &self.place {
+            Place::Folder(folder) if kept.pieces > 0 => (Some(folder.clone()), None),
+            // Never reported as the folder: a script that deletes that folder would delete the log dir.
+            Place::LogDir(prefix) if kept.pieces > 0 => {
+                let files = self.log_dir.join(prefix);
+                let why = "the parent directory is another mount or is not writable; --cut-dir chooses another place";
+                (None, Some(format!("what was cut is in the files {}* ({why})", files.display())))
+            }
+            _ => (None, None),
+        }
     }
 }
 
-fn device(path: &Path) -> Result<u64> {
-    Ok(std::fs::metadata(path).map_err(Error::io("look at", path))?.dev())
+/// The folder below `--cut-dir` for a log dir.
+pub(crate) fn below(cut_dir: &Path, log_dir: &Path) -> PathBuf {
+    std::path::absolute(cut_dir).unwrap_or_else(|_| cut_dir.to_path_buf()).join(name_of(log_dir))
 }
 
-fn make_parent(path: &Path) -> Result<()> {
-    let Some(parent) = path.parent() else {
-        return Ok(());
+fn beside(log_dir: &Path) -> Option<PathBuf> {
+    Some(log_dir.canonicalize().ok()?.parent()?.join(format!("{}.trimtab-cut", name_of(log_dir))))
+}
+
+fn name_of(log_dir: &Path) -> String {
+    let real = log_dir.canonicalize().unwrap_or_default();
+    log_dir.file_name().or(real.file_name()).unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The cut data in the default places on the disk of `log_dir`.
+pub(crate) fn earlier_cut_data(log_dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(log_dir).into_iter().flatten().flatten().filter(|entry| entry.path().is_file());
+    let files = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(IN_LOG_DIR));
+    files.map(|entry| entry.path()).chain(beside(log_dir).filter(|folder| same_mount(folder, log_dir))).collect()
+}
+
+fn nearest_existing(path: &Path) -> &Path {
+    path.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(path)
+}
+
+/// A bind mount shares its device with its parent, so the mount id is compared too where the kernel reports it.
+fn same_mount(a: &Path, b: &Path) -> bool {
+    let mount = |path: &Path| {
+        let id = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).map_or(0, |stat| stat.stx_mnt_id);
+        path.metadata().ok().map(|metadata| (metadata.dev(), id))
     };
-    if !parent.exists() {
-        std::fs::create_dir_all(parent).map_err(Error::io("create folder", parent))?;
-        sync_folder(parent.parent().unwrap_or(parent))?;
-    }
-    Ok(())
+    mount(a).is_some_and(|found| Some(found) == mount(b))
 }
 
-/// Flushes a folder's entries.
-pub(crate) fn sync_folder(path: &Path) -> Result<()> {
-    let folder = File::open(path).map_err(Error::io("open folder", path))?;
-    folder.sync_all().map_err(Error::io("flush folder", path))
-}
-
-/// Deletes a file that may be gone already.
-pub(crate) fn remove(path: &Path) -> Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        other => other.map_err(Error::io("delete", path)),
-    }
-}
-
-fn copy(source: &File, path: &Path, mut from: u64, end: u64, target: &Path) -> Result<()> {
-    make_parent(target)?;
-    let mut out = File::create(target).map_err(Error::io("create the copy of cut data", target))?;
-    let mut buffer = vec![0; COPY.min(usize::try_from(end - from).unwrap_or(COPY)).max(1)];
-    while from < end {
-        let n = usize::try_from(end - from).unwrap_or(COPY).min(buffer.len());
-        source.read_exact_at(&mut buffer[..n], from).map_err(Error::io("read segment", path))?;
-        out.write_all(&buffer[..n]).map_err(Error::io("write the copy of cut data", target))?;
-        from += n as u64;
-    }
-    out.sync_all().map_err(Error::io("flush the copy of cut data", target))?;
-    sync_folder(target.parent().unwrap_or(target))
-}
-
-fn note(list: &mut File, root: &Path, entry: &Entry<'_>) -> Result<()> {
-    let path = root.join(LIST);
-    let mut line = serde_json::to_vec(entry).map_err(|error| Error::io("describe cut data in", &path)(error.into()))?;
-    line.push(b'\n');
-    list.write_all(&line).map_err(Error::io("write the list of cut data", &path))?;
-    list.sync_all().map_err(Error::io("flush the list of cut data", &path))
+/// Copies and flushes `bytes` of `source`. A failed copy is removed.
+fn copy(source: &File, path: &Path, bytes: &Range<u64>, target: &Path) -> Result<()> {
+    let out = Owner::of_path(path)?.private().create_file(target)?;
+    let fill = || {
+        let mut buffer = Vec::new();
+        for at in bytes.clone().step_by(COPY as usize) {
+            buffer.resize((bytes.end - at).min(COPY) as usize, 0);
+            source.read_exact_at(&mut buffer, at).map_err(Error::io("read segment", path))?;
+            out.write_all_at(&buffer, at - bytes.start).map_err(Error::io("write the copy of cut data", target))?;
+        }
+        out.sync_all().map_err(Error::io("flush the copy of cut data", target))
+    };
+    fill().inspect_err(|_| drop(remove(target)))
 }
 
 fn describe(file: &File, path: &Path, from: u64, size: u64) -> Result<Held> {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use crate::plan::EarlyReason;
 use crate::replay::Replayed;
 use crate::segment::SegmentReport;
 use crate::spool::{Image, Spool};
@@ -61,7 +62,7 @@ pub(crate) struct SegmentChange<'a> {
     pub(crate) transaction_index: Option<Content<'a>>,
     /// It was recovered while loading: its indexes are written last, since their absence is what makes a run that is
     /// repeated do the same again.
-    pub(crate) early: bool,
+    pub(crate) early: Option<EarlyReason>,
     pub(crate) verified: bool,
 }
 
@@ -70,6 +71,8 @@ pub(crate) struct SegmentChange<'a> {
 pub(crate) struct Cut {
     pub(crate) size_before: u64,
     pub(crate) size_after: u64,
+    /// Only zeros follow this position.
+    pub(crate) data_end: u64,
     pub(crate) next_offset: i64,
     pub(crate) why: String,
 }
@@ -78,7 +81,8 @@ pub(crate) struct Cut {
 #[derive(Clone, Debug)]
 pub(crate) struct Removed {
     pub(crate) base: i64,
-    pub(crate) size: u64,
+    /// Only zeros follow this position.
+    pub(crate) data_end: u64,
     pub(crate) why: String,
 }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 use crate::metadata::ClusterSettings;
+use crate::placeholders;
 use crate::properties::{self, Entry};
 
 const INDEX_INTERVAL: &str = "index.interval.bytes";
@@ -16,6 +17,8 @@ const SEGMENT_INDEX: &str = "segment.index.bytes";
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 const REMOTE_SYSTEM: &str = "remote.log.storage.system.enable";
 const PRODUCER_EXPIRATION: &str = "producer.id.expiration.ms";
+const TRANSACTIONAL_EXPIRATION: &str = "transactional.id.expiration.ms";
+const WEEK_MS: i64 = 604_800_000;
 
 /// The settings that matter, with the name of the broker-wide one.
 const TOPIC_KEYS: [(&str, &str); 3] = [
@@ -37,7 +40,7 @@ pub struct TopicSettings {
 }
 
 /// What the settings reveal about a topic's use of tiered storage.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tiering {
     Enabled,
     /// The operator ruled it out with a flag.
@@ -45,6 +48,13 @@ pub(crate) enum Tiering {
     /// Off according to the metadata or the broker's settings.
     Off,
     Unknown,
+}
+
+/// The limits beyond which the broker deletes a topic's segments.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Retention {
+    pub(crate) ms: Option<i64>,
+    pub(crate) bytes: Option<u64>,
 }
 
 /// A Java properties file, such as a broker's `server.properties`.
@@ -82,6 +92,34 @@ impl Properties {
         self.0.iter().map(|entry| (entry.line, entry.key.as_str(), entry.value.as_str()))
     }
 
+    /// Resolves the `${provider:…}` placeholders in the values of `keys`, as the broker does. Other values are left
+    /// alone, so that their secrets are not read.
+    ///
+    /// # Errors
+    /// When a placeholder cannot be resolved; the error names it and its key.
+    pub fn resolve(&mut self, keys: &[&str]) -> Result<()> {
+        for key in keys {
+            let Some(at) = self.0.iter().rposition(|entry| entry.key == *key) else { continue };
+            let value = &self.0[at].value;
+            self.0[at].value = placeholders::resolve(value, self).map_err(|why| {
+                Error::setting(
+                    format!("{key}={value}"),
+                    format!("{why}; correct that, or give the value on the command line"),
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::log_dirs`], with placeholders resolved.
+    ///
+    /// # Errors
+    /// As [`Self::resolve`].
+    pub fn resolved_log_dirs(&mut self) -> Result<Vec<PathBuf>> {
+        self.resolve(&[if self.get("log.dirs").is_some() { "log.dirs" } else { "log.dir" }])?;
+        Ok(self.log_dirs())
+    }
+
     /// `log.dirs`, else `log.dir`; empty when neither is set.
     #[must_use]
     pub fn log_dirs(&self) -> Vec<PathBuf> {
@@ -92,7 +130,7 @@ impl Properties {
     /// `metadata.log.dir`, if it is set.
     #[must_use]
     pub fn metadata_log_dir(&self) -> Option<PathBuf> {
-        self.get("metadata.log.dir").map(str::trim).map(PathBuf::from)
+        self.get("metadata.log.dir").map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from)
     }
 
     /// A whole number above zero; an error names the key.
@@ -117,6 +155,7 @@ pub struct Settings {
     defaults: HashMap<String, String>,
     properties: Properties,
     cluster: Option<ClusterSettings>,
+    may_be_old_broker: bool,
 }
 
 impl Settings {
@@ -160,6 +199,23 @@ impl Settings {
         Ok(())
     }
 
+    /// Resolves the placeholders of the properties that recovery uses and no flag overrides, and validates the values.
+    pub(crate) fn resolved(&self) -> Result<Self> {
+        let mut settings = self.clone();
+        let others = [(PRODUCER_EXPIRATION, TRANSACTIONAL_EXPIRATION)];
+        let keys = TOPIC_KEYS.into_iter().chain(BROKER_KEYS.map(|key| (key, key))).chain(others);
+        let needed: Vec<&str> = keys.filter(|(flag, _)| !self.defaults.contains_key(*flag)).map(|key| key.1).collect();
+        settings.properties.resolve(&needed)?;
+        settings.topic("")?;
+        Self { may_be_old_broker: true, ..settings.clone() }.producer_expiration_ms()?;
+        Ok(settings)
+    }
+
+    /// Notes that the broker may be Kafka 3.3 or older.
+    pub(crate) fn allow_for_old_broker(&mut self) {
+        self.may_be_old_broker = true;
+    }
+
     /// The settings found in the KRaft metadata.
     pub(crate) fn set_cluster(&mut self, cluster: ClusterSettings) {
         self.cluster = Some(cluster);
@@ -196,17 +252,16 @@ impl Settings {
     /// When a source holds a value that is none.
     pub fn topic(&self, topic: &str) -> Result<TopicSettings> {
         let [interval, index, remote] = TOPIC_KEYS.map(|(key, broker_key)| self.topic_value(topic, key, broker_key));
-        let system = self.broker_value(REMOTE_SYSTEM, REMOTE_SYSTEM).is_some_and(is_true);
+        let system_off = self.broker_value(REMOTE_SYSTEM, REMOTE_SYSTEM).is_some_and(is_false);
         Ok(TopicSettings {
             index_interval_bytes: Self::number(INDEX_INTERVAL, interval, 4096)?,
             segment_index_bytes: Self::number(SEGMENT_INDEX, index, 10_485_760)?,
-            remote_storage: system && remote.is_some_and(is_true),
+            remote_storage: !system_off && remote.is_some_and(is_true),
         })
     }
 
     /// Unlike [`TopicSettings::remote_storage`], this does not take a missing setting for `false`.
     pub(crate) fn tiering(&self, topic: &str) -> Tiering {
-        let is_false = |text: &str| text.trim().eq_ignore_ascii_case("false");
         let flag = self.topics.get(topic).and_then(|settings| settings.get(REMOTE_STORAGE));
         if self.topic_value(topic, REMOTE_STORAGE, REMOTE_STORAGE).is_some_and(is_true) {
             Tiering::Enabled
@@ -227,8 +282,42 @@ impl Settings {
     /// When a source holds a value that is none.
     pub fn producer_expiration_ms(&self) -> Result<i64> {
         let value = self.broker_value(PRODUCER_EXPIRATION, PRODUCER_EXPIRATION);
-        Self::number(PRODUCER_EXPIRATION, value, 86_400_000)
+        let current = Self::number(PRODUCER_EXPIRATION, value, 86_400_000)?;
+        if !self.may_be_old_broker || self.defaults.contains_key(PRODUCER_EXPIRATION) {
+            return Ok(current);
+        }
+        // Up to Kafka 3.3 the other setting applies. A newer broker drops the extra producers when it loads the snapshot.
+        Ok(current.max(Self::number(TRANSACTIONAL_EXPIRATION, self.properties.get(TRANSACTIONAL_EXPIRATION), WEEK_MS)?))
     }
+
+    /// A topic's retention, or `None` if a part of it is unknown or the topic is tiered.
+    pub(crate) fn retention(&self, topic: &str) -> Option<Retention> {
+        if !self.cluster.as_ref()?.has_topic(topic) || self.tiering(topic) == Tiering::Enabled {
+            return None;
+        }
+        let value = |key, broker_key| self.topic_value(topic, key, broker_key);
+        let policy = value("cleanup.policy", "log.cleanup.policy").unwrap_or("delete");
+        if policy.contains("${") {
+            return None;
+        } else if !policy.contains("delete") {
+            return Some(Retention::default());
+        }
+        let times = [
+            (value("retention.ms", "log.retention.ms"), 1),
+            (self.properties.get("log.retention.minutes"), 60_000),
+            (self.properties.get("log.retention.hours"), 3_600_000),
+            // Kafka's default applies only if the broker's properties are known not to change it.
+            (self.properties.entries().next().map(|_| "1"), WEEK_MS),
+        ];
+        let (time, unit) = times.into_iter().find_map(|(text, unit)| Some((text?, unit)))?;
+        let ms = time.trim().parse::<i64>().ok()?.saturating_mul(unit);
+        let bytes: i64 = value("retention.bytes", "log.retention.bytes").unwrap_or("-1").trim().parse().ok()?;
+        Some(Retention { ms: (ms >= 0).then_some(ms), bytes: u64::try_from(bytes).ok() })
+    }
+}
+
+fn is_false(text: &str) -> bool {
+    text.trim().eq_ignore_ascii_case("false")
 }
 
 fn is_true(text: &str) -> bool {
@@ -277,7 +366,7 @@ mod tests {
         settings.add_topic("t:index.interval.bytes=3").expect("known");
         let of = |name: &str| settings.topic(name).map(|s| s.index_interval_bytes).ok();
         assert_eq!((of("t"), of("u")), (Some(3), Some(2)));
-        assert_eq!(settings.topic("t").map(|s| s.remote_storage).ok(), Some(false));
+        assert_eq!(settings.topic("t").map(|s| s.remote_storage).ok(), Some(true));
         assert!(settings.add_default("segment.bytes=1").is_err());
         assert!(settings.add_topic("t:index.interval.bytes=x").is_err());
     }

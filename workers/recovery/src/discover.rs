@@ -6,13 +6,16 @@ use std::path::{Path, PathBuf};
 use crate::checkpoint::{self, TopicPartition};
 use crate::config::Properties;
 use crate::error::{Error, Result};
+use crate::files::metadata;
 use crate::metadata::METADATA_FOLDER;
+use crate::plan::{EPOCHS_FILE, METADATA_FILE};
 
+pub(crate) const META_PROPERTIES: &str = "meta.properties";
 /// The file that says a log dir was stopped cleanly. Its existence alone decides.
 pub(crate) const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
-const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 /// Not a partition: the cache of tiered storage.
 const REMOTE_INDEX_CACHE: &str = "remote-log-index-cache";
@@ -59,8 +62,12 @@ pub struct LogDir {
     pub(crate) recovery_points: BTreeMap<TopicPartition, i64>,
     /// Where each partition begins, if above its first segment.
     pub(crate) log_starts: BTreeMap<TopicPartition, i64>,
-    /// Unreadable checkpoints of the top folder that `--repair-checkpoints` will rewrite as empty.
-    pub(crate) rewrite_empty: Vec<&'static str>,
+    /// Unreadable checkpoints of the top folder, which `--repair-checkpoints` treats as empty.
+    pub(crate) unreadable: Vec<&'static str>,
+    /// False in ZooKeeper mode.
+    pub(crate) is_kraft: bool,
+    /// Brokers write `directory.id` since Kafka 3.7.
+    pub(crate) has_directory_id: bool,
     /// What the operator should know.
     pub warnings: Vec<String>,
 }
@@ -71,33 +78,33 @@ impl LogDir {
     /// # Errors
     /// When the folder cannot be read, or a broker would not start on it.
     pub fn open(path: &Path, repair: bool) -> Result<Self> {
-        let mut folders = Vec::new();
+        let mut subfolders = Vec::new();
         for entry in std::fs::read_dir(path).map_err(Error::io("list log dir", path))? {
-            let entry = entry.map_err(Error::io("list log dir", path))?;
-            let at = entry.path();
-            if !std::fs::metadata(&at).map_err(Error::io("look at", &at))?.is_dir() {
-                continue;
+            let at = entry.map_err(Error::io("list log dir", path))?.path();
+            // The broker ignores a dangling link.
+            if metadata(&at)?.is_some_and(|found| found.is_dir()) {
+                subfolders.push(at);
             }
-            folders.extend(folder(&at, &entry.file_name())?);
         }
-        folders.sort_by(|a, b| a.name.cmp(&b.name));
-        let node_id = format_version(path, folders.is_empty())?;
+        subfolders.sort();
+        let meta = read_meta_properties(path, &subfolders)?;
+        let folders = subfolders.iter().filter_map(|at| folder(at, at.file_name()?).transpose());
         let mut dir = Self {
             path: path.to_path_buf(),
-            clean: path.join(CLEAN_MARKER).exists(),
-            node_id,
-            folders,
+            clean: metadata(&path.join(CLEAN_MARKER))?.is_some(),
+            node_id: meta.get("node.id").or_else(|| meta.get("broker.id")).unwrap_or_default().trim().to_owned(),
+            folders: folders.collect::<Result<_>>()?,
             recovery_points: BTreeMap::new(),
             log_starts: BTreeMap::new(),
-            rewrite_empty: Vec::new(),
+            unreadable: Vec::new(),
+            is_kraft: meta.get("version").map(str::trim) == Some("1"),
+            has_directory_id: meta.get("directory.id").is_some(),
             warnings: Vec::new(),
         };
-        if !dir.clean {
-            dir.recovery_points = dir.offsets(RECOVERY_POINTS, repair)?;
-            dir.log_starts = dir.offsets(LOG_STARTS, repair)?;
-            dir.offsets(HIGH_WATERMARKS, repair)?;
-            dir.offsets(CLEANER_OFFSETS, repair)?;
-        }
+        dir.recovery_points = dir.offsets(RECOVERY_POINTS, repair)?;
+        dir.log_starts = dir.offsets(LOG_STARTS, repair)?;
+        dir.offsets(HIGH_WATERMARKS, repair)?;
+        dir.offsets(CLEANER_OFFSETS, repair)?;
         Ok(dir)
     }
 
@@ -107,10 +114,7 @@ impl LogDir {
             Ok(offsets) => Ok(offsets),
             Err(why) if repair => {
                 self.warnings.push(format!("{name} is unreadable ({why}); treated as absent"));
-                // The two others are written in any case.
-                if name == HIGH_WATERMARKS || name == CLEANER_OFFSETS {
-                    self.rewrite_empty.push(name);
-                }
+                self.unreadable.push(name);
                 Ok(BTreeMap::new())
             }
             Err(why) => Err(Error::refused(
@@ -128,8 +132,8 @@ impl LogDir {
 /// # Errors
 /// When its `meta.properties` cannot be read.
 pub fn log_dir_id(dir: &Path) -> Result<Option<String>> {
-    let path = dir.join("meta.properties");
-    if !path.exists() {
+    let path = dir.join(META_PROPERTIES);
+    if metadata(&path)?.is_none() {
         return Ok(None);
     }
     let properties = Properties::read(&path)?;
@@ -141,29 +145,65 @@ pub fn log_dir_id(dir: &Path) -> Result<Option<String>> {
     Ok(Some(format!("{}/{node}{}", properties.get("cluster.id").unwrap_or_default(), real.display())))
 }
 
-/// Checks `meta.properties` and returns the node id. A folder without it is fine only while it has no partitions: then
-/// no broker has used it yet.
-fn format_version(dir: &Path, empty: bool) -> Result<String> {
-    let path = dir.join("meta.properties");
-    if !path.exists() {
-        if empty {
-            return Ok(String::new());
-        }
-        return Err(Error::refused(&path, "no such file", "give a log dir of a broker (one of log.dirs)"));
+/// Fails if `folder`, which need not exist, is or lies in a log dir. A broker does not start with a foreign directory there.
+///
+/// # Errors
+/// [`Error::Setting`] that names `flag`.
+pub fn check_outside_log_dirs(flag: &str, folder: &Path) -> Result<()> {
+    let absolute = std::path::absolute(folder).map_err(Error::io("resolve", folder))?;
+    let real = absolute.ancestors().find_map(|path| path.canonicalize().ok()).unwrap_or_default();
+    match real.ancestors().find(|path| path.join(META_PROPERTIES).is_file()) {
+        Some(log_dir) => Err(Error::setting(
+            flag,
+            format!(
+                "it would create a directory in the log dir {}, and the broker would not start; choose a directory outside it",
+                log_dir.display()
+            ),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Reads `meta.properties`. It may be missing only from a directory that no broker has used.
+fn read_meta_properties(dir: &Path, subfolders: &[PathBuf]) -> Result<Properties> {
+    let path = dir.join(META_PROPERTIES);
+    if metadata(&path)?.is_none() {
+        return check_unused(dir, subfolders).map(|()| Properties::default());
     }
     let properties = Properties::read(&path)?;
+    let restore = "restore it from a backup; a broker does not start without it";
     match properties.get("version").map(str::trim) {
-        Some("0" | "1") => {}
-        other => {
-            let found = other.unwrap_or("none").to_owned();
-            return Err(Error::refused(
-                &path,
-                format!("format version {found}, and only 0 and 1 are known"),
-                "use a newer trimtab, or let the broker recover this log dir",
-            ));
+        Some("0" | "1") => Ok(properties),
+        Some(found) => Err(Error::refused(
+            &path,
+            format!("format version {found}, and only 0 and 1 are known"),
+            "use a newer trimtab, or let the broker recover this log dir",
+        )),
+        None if properties.entries().next().is_none() => Err(Error::refused(&path, "the file is empty", restore)),
+        None => Err(Error::refused(&path, "the file has no version", restore)),
+    }
+}
+
+fn check_unused(dir: &Path, subfolders: &[PathBuf]) -> Result<()> {
+    let inner: Vec<String> =
+        subfolders.iter().filter(|at| at.join(META_PROPERTIES).is_file()).map(|at| at.display().to_string()).collect();
+    if !inner.is_empty() {
+        return Err(Error::refused(dir, "it is not a log dir, but contains one", format!("give {}", inner.join(" "))));
+    }
+    let is_partition_file = |name: &str| {
+        [METADATA_FILE, EPOCHS_FILE].contains(&name) || name.strip_suffix(".log").is_some_and(|base| base.len() == 20)
+    };
+    let mut entries = std::fs::read_dir(dir).map_err(Error::io("list log dir", dir))?.flatten();
+    if entries.any(|entry| is_partition_file(&entry.file_name().to_string_lossy())) {
+        return Err(Error::refused(dir, "it is a partition directory, not a log dir", "give its parent"));
+    }
+    for at in subfolders {
+        if folder(at, at.file_name().unwrap_or_default())?.is_some() {
+            let hint = "give a log dir of a broker (one of log.dirs)";
+            return Err(Error::refused(&dir.join(META_PROPERTIES), "no such file", hint));
         }
     }
-    Ok(properties.get("node.id").or_else(|| properties.get("broker.id")).unwrap_or_default().trim().to_owned())
+    Ok(())
 }
 
 fn folder(path: &Path, name: &std::ffi::OsStr) -> Result<Option<PartitionFolder>> {

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::space::size_text;
+
 /// Any error of this crate. The text says what was attempted, on what, why it failed and what to do.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -56,6 +58,36 @@ pub enum Error {
         /// Base offsets of what remains.
         segments: String,
     },
+    /// A disk cannot hold what recovery must write.
+    #[error(
+        "not enough space on the file system of {}: recovery needs {}, and {} is free after removing leftovers; free {} more{}",
+        path.display(),
+        size_text(*needed),
+        size_text(*free),
+        size_text(needed.saturating_sub(*free)),
+        if *keeps_cut_data { ", or give --cut-dir on another disk or --discard, because this includes cut data" } else { "" }
+    )]
+    NoSpace {
+        /// A path on that file system.
+        path: PathBuf,
+        /// Bytes that recovery needs.
+        needed: u64,
+        /// Bytes that are available to it.
+        free: u64,
+        /// Whether `needed` includes copies of cut data.
+        keeps_cut_data: bool,
+    },
+    /// This process cannot create files that the broker's user can write.
+    #[error(
+        "cannot create files that the broker can write at {}: they must belong to user {uid}; run as that user or as root, or make the files writable for a group of both",
+        path.display()
+    )]
+    Owner {
+        /// The file or folder.
+        path: PathBuf,
+        /// The user who owns the broker's files.
+        uid: u32,
+    },
     /// A stored intermediate result does not read back as it was written.
     #[error("the intermediate result in {} does not read back ({why}); remove that file and run again", path.display())]
     Spool {
@@ -84,6 +116,11 @@ impl Error {
     /// A flag, key or file that cannot be used.
     pub(crate) fn setting(what: impl Into<String>, why: impl Into<String>) -> Self {
         Self::Setting { what: what.into(), why: why.into() }
+    }
+
+    /// Whether the operating system reported a full disk or an exceeded quota.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Io { reason, .. } if matches!(reason.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
     }
 
     /// Whether this is a refusal (the data needs a decision), as opposed to a failure that may pass.

@@ -1,17 +1,20 @@
 //! The end of a log dir's recovery: flush, recovery points, marker, in this order; and the summary of a run.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use crate::aside::sync_folder;
 use crate::checkpoint::format_offsets;
 use crate::discover::{CLEAN_MARKER, FolderKind, LOG_STARTS, LogDir, RECOVERY_POINTS};
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::files::freed_by_removing;
 use crate::flush::flush;
+use crate::owner::Owner;
+use crate::repair::replace;
 use crate::report::{DirReport, DirState, Outcome, PartitionReport, PartitionState, RunReport};
-use crate::run::model_of;
+use crate::space::{Demand, Disk};
+
+/// The most that a checkpoint line adds to the partition's name: an offset and two separators.
+const LINE_BYTES: u64 = 21;
 
 /// The marker is empty so that no broker epoch can be read from it. A broker sends that epoch to the controller as proof
 /// that it lost nothing (KIP-966), which is not known after a crash. An epoch of -1 is not enough: the broker takes it
@@ -37,41 +40,43 @@ pub(crate) fn log_start_line(partition: &PartitionReport, is_remote: bool) -> Op
     (partition.log_start > partition.first_segment || is_remote).then_some(partition.log_start)
 }
 
-/// Makes a dir whose partitions are all recovered as after a clean stop. The marker is the very last thing: a broker
-/// trusts it blindly.
-pub(crate) fn seal(dir: &LogDir, partitions: &[PartitionReport], is_remote: impl Fn(&str) -> bool) -> Result<()> {
+/// The space that [`seal`] needs at most.
+pub(crate) fn demand(dir: &LogDir, disk: Disk) -> Demand {
+    let points: u64 = dir.folders.iter().map(|folder| folder.name.len() as u64 + LINE_BYTES).sum();
+    let freed = [RECOVERY_POINTS, LOG_STARTS].map(|name| freed_by_removing(&dir.path.join(name)));
+    let written = disk.round_up(points + LINE_BYTES) + disk.round_up(freed[1].max(1));
+    Demand { disk, written, freed: freed.iter().sum(), is_cut_data: false }
+}
+
+/// Makes a dir whose partitions are all recovered as after a clean stop. The marker comes last, because a broker trusts it.
+pub(crate) fn seal(
+    dir: &LogDir,
+    owner: Owner,
+    partitions: &[PartitionReport],
+    is_remote: impl Fn(&PartitionReport) -> bool,
+) -> Result<()> {
     let in_service: Vec<_> = partitions
         .iter()
         .filter(|partition| matches!(partition.kind, FolderKind::Current | FolderKind::Future))
         .collect();
     let folders: Vec<PathBuf> = partitions.iter().map(|partition| dir.path.join(&partition.folder)).collect();
     flush(&dir.path, &folders)?;
-    for name in &dir.rewrite_empty {
-        replace(&dir.path, name, &format_offsets(&BTreeMap::new()))?;
+    for name in dir.unreadable.iter().filter(|name| ![RECOVERY_POINTS, LOG_STARTS].contains(name)) {
+        replace(&dir.path, name, &format_offsets(&BTreeMap::new()), owner)?;
     }
     let key = |partition: &PartitionReport| (partition.topic.clone(), partition.partition);
     let ends = in_service.iter().map(|partition| (key(partition), partition.log_end)).collect();
     let starts = in_service
         .iter()
-        .filter_map(|partition| Some((key(partition), log_start_line(partition, is_remote(&partition.topic))?)))
+        .filter_map(|partition| Some((key(partition), log_start_line(partition, is_remote(partition))?)))
         .collect();
-    replace(&dir.path, RECOVERY_POINTS, &format_offsets(&ends))?;
-    replace(&dir.path, LOG_STARTS, &format_offsets(&starts))?;
-    replace(&dir.path, CLEAN_MARKER, MARKER)
+    replace(&dir.path, RECOVERY_POINTS, &format_offsets(&ends), owner)?;
+    replace(&dir.path, LOG_STARTS, &format_offsets(&starts), owner)?;
+    write_marker(&dir.path, owner)
 }
 
-/// Replaces a file at the top of a log dir: flushed, renamed, and the folder flushed.
-fn replace(dir: &Path, name: &str, text: &str) -> Result<()> {
-    let path = dir.join(name);
-    let temporary = dir.join(format!("{name}.tmp"));
-    let mut file = File::create(&temporary).map_err(Error::io("create", &temporary))?;
-    if let Some(like) = std::fs::metadata(&path).ok().or_else(|| model_of(dir)) {
-        crate::repair::give(&file, &temporary, &like)?;
-    }
-    file.write_all(text.as_bytes()).map_err(Error::io("write", &temporary))?;
-    file.sync_all().map_err(Error::io("flush", &temporary))?;
-    std::fs::rename(&temporary, &path).map_err(Error::io("rename to its place", &temporary))?;
-    sync_folder(dir)
+pub(crate) fn write_marker(dir: &Path, owner: Owner) -> Result<()> {
+    replace(dir, CLEAN_MARKER, MARKER, owner)
 }
 
 /// The report of a run out of those of its dirs.

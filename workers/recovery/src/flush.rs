@@ -5,8 +5,8 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::aside::sync_folder;
 use crate::error::{Error, Result};
+use crate::files::sync_folder;
 
 /// Since this version `syncfs` reports that writing back failed.
 const RELIABLE_SYNCFS: (u32, u32) = (5, 8);

@@ -19,6 +19,7 @@ use crate::replay::{OffsetIndex, TrustedSegment};
 use crate::segment::{ScanEnd, SegmentReport};
 use crate::spool::{Image, Spool, Writer};
 use crate::summary::{EPOCH_BYTES, PRODUCER_BYTES, ProducerDelta, TRANSACTION_BYTES, TransactionEvent};
+use crate::tail::data_end;
 
 /// A segment in the picture.
 struct Segment<'a> {
@@ -91,7 +92,7 @@ impl<'a> Fold<'a, '_> {
             offset_index: None,
             time_index: (!planned.has_time_index).then_some(Content::Empty),
             transaction_index: None,
-            early: planned.early.is_some(),
+            early: planned.early,
             verified: planned.verify,
         };
         Segment {
@@ -137,12 +138,18 @@ impl<'a> Fold<'a, '_> {
                     if self.plan.snapshots.contains_key(&segment.base) {
                         self.snapshots.remove(&segment.base);
                     }
-                    self.removed.push(Removed { base: segment.base, size: segment.size, why: why.clone() });
+                    self.remove(&segment, &why)?;
                 }
                 break;
             }
         }
         Ok(count)
+    }
+
+    fn remove(&mut self, segment: &Segment<'_>, why: &str) -> Result<()> {
+        let data_end = data_end(&segment.path, 0, self.control)?;
+        self.removed.push(Removed { base: segment.base, data_end, why: why.to_owned() });
+        Ok(())
     }
 
     /// Recovers segment `i` on top of the producer state that the first `known` segments give; bytes cut.
@@ -166,6 +173,7 @@ impl<'a> Fold<'a, '_> {
             segment.change.cut = Some(Cut {
                 size_before: segment.size,
                 size_after: report.valid_bytes,
+                data_end: data_end(&segment.path, report.valid_bytes, self.control)?,
                 next_offset: report.next_offset,
                 why: why.unwrap_or_default(),
             });
@@ -377,7 +385,7 @@ impl<'a> Fold<'a, '_> {
         if let Some(reached) = end.filter(|end| *end < start) {
             let why = format!("the log ends at {reached}, before its start {start}");
             for segment in std::mem::take(&mut self.segments) {
-                self.removed.push(Removed { base: segment.base, size: segment.size, why: why.clone() });
+                self.remove(&segment, &why)?;
             }
             self.snapshots.clear();
             self.epochs.clear();
@@ -427,9 +435,11 @@ impl<'a> Fold<'a, '_> {
         let Some(last) = self.segments.len().checked_sub(1) else {
             return Ok(None);
         };
-        match self.segments[last].next_offset {
-            Some(next) => Ok(Some(next)),
-            None => self.trusted(last).next_offset(self.control).map(Some),
+        let segment = &self.segments[last];
+        match segment.next_offset {
+            // The broker searches from the last index entry, and finds nothing if the offsets go back after it.
+            Some(next) if next > segment.index.last_offset(segment.base)? => Ok(Some(next)),
+            _ => self.trusted(last).next_offset(self.control).map(Some),
         }
     }
 

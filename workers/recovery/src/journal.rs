@@ -5,24 +5,30 @@
 //! in it counts. Each entry is bound to the file it is about (device, inode, size, modification time); an entry that
 //! does not fit any more is not used, and the file is read again.
 //!
+//! In a dry run and on a nearly full disk the file is kept elsewhere, and nothing is remembered.
+//!
 //! Format: 8 bytes of magic, then frames: kind `u8`, length `u32`, CRC-32C of the payload `u32`, payload. The first
 //! frame is the header. A frame that is cut short ends the journal.
 
 use std::collections::HashMap;
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::path::Path;
+use std::sync::Arc;
 
+use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 
 use crate::batch::be;
 use crate::error::{Error, Result};
+use crate::files::{freed_by_removing, remove};
 use crate::finish::log_start_line;
+use crate::owner::Owner;
 use crate::plan::PlanInput;
 use crate::report::PartitionReport;
+use crate::scratch::Scratch;
 use crate::segment::{SegmentJob, SegmentReport};
+use crate::space::Space;
 use crate::spool::Spool;
 
 /// Name of the journal in a log dir.
@@ -82,83 +88,84 @@ pub(crate) struct Remembered {
 /// The open journal of a log dir.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    path: PathBuf,
-    file: File,
-    end: Mutex<u64>,
+    file: Scratch,
+    header: Vec<u8>,
 }
 
 impl Journal {
-    /// Opens the journal of `dir` and returns what in it still counts.
-    pub(crate) fn open(dir: &Path, like: Option<&Metadata>) -> Result<(Self, Remembered)> {
+    /// Opens the journal of `dir` and returns what in it still counts. A dry run leaves the file alone.
+    pub(crate) fn open(dir: &Path, owner: Owner, space: &Arc<Space>, dry_run: bool) -> Result<(Self, Remembered)> {
         let path = dir.join(JOURNAL);
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
-        let file = file.map_err(Error::io("open the journal", &path))?;
-        if let Some(like) = like {
-            crate::repair::give(&file, &path, like)?;
-        }
+        space.add_free(space.disk(dir)?, freed_by_removing(&path));
         let boot_id = boot_id();
-        let (end, remembered) = scan(&file, &path, &boot_id)?.unwrap_or_default();
-        file.set_len(end).map_err(Error::io("cut the journal", &path))?;
-        let journal = Self { path, file, end: Mutex::new(end) };
-        if end == 0 {
-            journal.file.write_all_at(&MAGIC, 0).map_err(Error::io("write the journal", &journal.path))?;
-            *journal.lock() = MAGIC.len() as u64;
-            journal.frame(HEADER, &[&encode(&Header { boot_id }, &journal.path)?])?;
+        let header = [&MAGIC[..], &frame(HEADER, &[&encode(&Header { boot_id: boot_id.clone() }, &path)?])].concat();
+        let journal = Self { file: Scratch::new(path.clone(), !dry_run, owner, space.clone()), header };
+        if dry_run {
+            return Ok((journal, Remembered::default()));
         }
-        Ok((journal, remembered))
+        if let Ok(file) =
+            rustix::fs::open(&path, OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()).map(File::from)
+            && let Some((end, remembered)) = scan(&file, &path, &boot_id)?
+        {
+            journal.file.resume(file, end)?;
+            return Ok((journal, remembered));
+        }
+        remove(&path)?;
+        Ok((journal, Remembered::default()))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, u64> {
-        self.end.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Writes one frame; the position of its payload.
-    fn frame(&self, kind: u8, parts: &[&[u8]]) -> Result<u64> {
-        let length: usize = parts.iter().map(|part| part.len()).sum();
-        let crc = parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part));
-        let mut bytes = Vec::with_capacity(FRAME + length);
-        bytes.push(kind);
-        bytes.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
-        bytes.extend_from_slice(&crc.to_be_bytes());
-        for part in parts {
-            bytes.extend_from_slice(part);
+    fn remember(&self, kind: u8, entry: &impl Serialize) -> Result<()> {
+        if self.file.is_in_log_dir() {
+            self.file.append(&self.header, &frame(kind, &[&encode(entry, self.path())?]))?;
         }
-        let mut end = self.lock();
-        let at = *end;
-        self.file.write_all_at(&bytes, at).map_err(Error::io("write the journal", &self.path))?;
-        *end = at + bytes.len() as u64;
-        Ok(at + FRAME as u64)
+        Ok(())
     }
 
     /// Remembers a verified segment.
     pub(crate) fn segment(&self, job: &SegmentJob, report: &SegmentReport) -> Result<()> {
-        let entry = SegmentEntry { job: job.clone(), report: report.clone() };
-        self.frame(SEGMENT, &[&encode(&entry, &self.path)?]).map(|_| ())
+        self.remember(SEGMENT, &SegmentEntry { job: job.clone(), report: report.clone() })
     }
 
     /// Remembers a finished partition.
     pub(crate) fn partition(&self, entry: &PartitionEntry) -> Result<()> {
-        self.frame(PARTITION, &[&encode(entry, &self.path)?]).map(|_| ())
+        self.remember(PARTITION, entry)
     }
 
-    /// Removes the journal.
-    pub(crate) fn remove(self) -> Result<()> {
-        crate::aside::remove(&self.path)
+    pub(crate) fn leave_full_disk(&self) -> Result<()> {
+        self.file.leave_full_disk()
+    }
+
+    /// Removes the journal from the log dir.
+    pub(crate) fn remove(&self) -> Result<()> {
+        remove(self.path())
     }
 }
 
 impl Spool for Journal {
     fn append(&self, parts: &[&[u8]]) -> Result<u64> {
-        self.frame(PART, parts)
+        Ok(self.file.append(&self.header, &frame(PART, parts))? + FRAME as u64)
     }
 
     fn read(&self, at: u64, into: &mut [u8]) -> Result<()> {
-        self.file.read_exact_at(into, at).map_err(Error::io("read the journal", &self.path))
+        self.file.read(at, into)
     }
 
     fn path(&self) -> &Path {
-        &self.path
+        self.file.path()
     }
+}
+
+fn frame(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let length: usize = parts.iter().map(|part| part.len()).sum();
+    let crc = parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part));
+    let mut bytes = Vec::with_capacity(FRAME + length);
+    bytes.push(kind);
+    bytes.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+    bytes.extend_from_slice(&crc.to_be_bytes());
+    for part in parts {
+        bytes.extend_from_slice(part);
+    }
+    bytes
 }
 
 fn encode(value: &impl Serialize, path: &Path) -> Result<Vec<u8>> {
@@ -227,7 +234,9 @@ mod tests {
     #[test]
     fn any_cut_and_any_flip_is_survived() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (journal, _) = Journal::open(dir.path(), None).expect("opened");
+        let owner = Owner::of_path(dir.path()).expect("an owner");
+        let open = || Journal::open(dir.path(), owner, &Arc::new(Space::new(0)), false).expect("opened");
+        let (journal, _) = open();
         let at = journal.append(&[b"abc", b"def"]).expect("written");
         let mut back = [0; 6];
         journal.read(at, &mut back).expect("read");
@@ -236,13 +245,13 @@ mod tests {
         let bytes = std::fs::read(&path).expect("read");
         for length in 0..bytes.len() {
             std::fs::write(&path, &bytes[..length]).expect("written");
-            Journal::open(dir.path(), None).expect("opened");
+            open();
         }
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 0xFF;
             std::fs::write(&path, &damaged).expect("written");
-            Journal::open(dir.path(), None).expect("opened");
+            open();
         }
     }
 }

@@ -17,34 +17,46 @@
 //! - [`fold_partition`] is the other pure half.
 //!
 //! Sizes are in bytes, times in milliseconds since 1970. Memory does not grow with the data: about 1 MiB a thread,
-//! under 200 bytes for each producer that a partition knows, and a few hundred bytes for each segment.
+//! under 200 bytes for each producer that a partition knows, and a few hundred bytes for each segment. If no disk has
+//! room for the journal, the new indexes are kept in memory too.
 
 mod aside;
 mod batch;
 mod change;
 mod checkpoint;
+mod clean;
 mod config;
 mod control;
 mod discover;
 mod epoch_repair;
 mod error;
+mod files;
 mod finish;
 mod flush;
 mod fold;
 mod journal;
 mod lock;
 mod metadata;
+mod occupancy;
+mod open;
+mod owner;
+mod placeholders;
 mod plan;
 mod producers;
+mod progress;
 mod properties;
 mod reader;
 mod repair;
 mod replay;
 mod report;
 mod run;
+mod scratch;
 mod segment;
+mod space;
 mod spool;
+mod steps;
 mod summary;
+mod tail;
 mod work;
 
 pub use aside::CutPolicy;
@@ -52,7 +64,7 @@ pub use batch::BatchHeader;
 pub use change::{FoldInput, PartitionChange, PreparedReplay, Verified};
 pub use config::{Properties, Settings, TopicSettings};
 pub use control::{Control, Stop};
-pub use discover::{FolderKind, LogDir, PartitionFolder, log_dir_id};
+pub use discover::{FolderKind, LogDir, PartitionFolder, check_outside_log_dirs, log_dir_id};
 pub use error::{Error, Result};
 pub use fold::fold_partition;
 pub use plan::{EarlyReason, PartitionPlan};

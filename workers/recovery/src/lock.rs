@@ -4,14 +4,16 @@
 //! locks belong to the process: closing any descriptor of the file drops them, so nothing else in this crate opens it.
 //! Locks do not cross hosts.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::path::Path;
 
-use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::fs::{CWD, FlockOperation, RenameFlags, fcntl_lock, renameat_with};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use crate::error::{Error, Result};
+use crate::files::{TEMPORARY, metadata, remove};
+use crate::owner::{Owner, check_writable};
 
 const LOCK: &str = ".lock";
 
@@ -22,15 +24,19 @@ pub(crate) struct DirLock {
 }
 
 impl DirLock {
-    /// Takes the lock, or says which process holds it. `like` gives owner and mode of a new lock file.
-    pub(crate) fn take(dir: &Path, like: Option<&Metadata>) -> Result<Self> {
+    /// Fails if [`Self::take`] would lack a permission.
+    pub(crate) fn check(dir: &Path, owner: Owner) -> Result<()> {
         let path = dir.join(LOCK);
-        let is_new = !path.exists();
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
-        let file = file.map_err(Error::io("open the lock", &path))?;
-        if let (true, Some(like)) = (is_new, like) {
-            crate::repair::give(&file, &path, like)?;
+        if metadata(&path)?.is_some() { check_writable(&path) } else { owner.check_reproducible(dir) }
+    }
+
+    /// Takes the lock, or says which process holds it.
+    pub(crate) fn take(dir: &Path, owner: Owner) -> Result<Self> {
+        let path = dir.join(LOCK);
+        if metadata(&path)?.is_none() {
+            create(&path, owner)?;
         }
+        let file = File::options().read(true).write(true).open(&path).map_err(Error::io("open the lock", &path))?;
         match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self { _file: file }),
             Err(Errno::AGAIN | Errno::ACCESS) => Err(in_use(dir, holder(&file).unwrap_or(0))),
@@ -49,6 +55,20 @@ impl DirLock {
             Some(pid) => Err(in_use(dir, pid)),
             None => Ok(()),
         }
+    }
+}
+
+/// The file gets its owner before its name, so that a kill cannot leave a lock that the broker may not open.
+fn create(path: &Path, owner: Owner) -> Result<()> {
+    let temporary = path.with_file_name(format!("{LOCK}{TEMPORARY}"));
+    owner.create_for_broker(&temporary)?;
+    // Neither call replaces a lock that a broker has just created. NFS lacks the first, and some other file systems the second.
+    let named = renameat_with(CWD, &temporary, CWD, path, RenameFlags::NOREPLACE);
+    let named = named.or_else(|_| std::fs::hard_link(&temporary, path));
+    remove(&temporary)?;
+    match named {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
+        other => other.map_err(Error::io("create the lock", path)),
     }
 }
 

@@ -3,15 +3,17 @@
 //! Newest `OFFSET-EPOCH.checkpoint` (a snapshot), then the batches of all segments from OFFSET on. Each data record's
 //! value is: frame version 1, record type and record version (unsigned varints), then fields in Kafka's flexible
 //! encoding. Types used: 2 topic, 9 topic removed, 4 setting. Reading stops at the first batch that is torn or fails its
-//! checksum; the last batches may never have been committed, which is good enough for settings.
+//! checksum, as the broker does. The last batches may never have been committed, which is good enough for settings.
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::batch::{Cursor, V2_HEADER};
+use crate::checkpoint::{Epochs, read_if_there};
 use crate::control::Control;
 use crate::error::{Error, Result};
+use crate::plan::EPOCHS_FILE;
 use crate::reader::{BatchReader, Step};
 
 /// The folder of the metadata log.
@@ -27,6 +29,7 @@ pub(crate) struct ClusterSettings {
     node_id: String,
     settings: HashMap<(i8, String), HashMap<String, String>>,
     topics: HashMap<[u8; 16], String>,
+    damage: Option<String>,
 }
 
 impl ClusterSettings {
@@ -35,9 +38,14 @@ impl ClusterSettings {
         self.get(TOPIC_RESOURCE, topic, key)
     }
 
-    /// Whether the metadata contains the topic.
+    /// Whether all settings of the topic are known.
     pub(crate) fn has_topic(&self, topic: &str) -> bool {
-        self.topics.values().any(|name| name == topic)
+        self.damage.is_none() && self.topics.values().any(|name| name == topic)
+    }
+
+    /// A warning if the log is damaged by more than an unfinished last write.
+    pub(crate) fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
     }
 
     /// The dynamic setting of this node, else that of the cluster.
@@ -60,21 +68,36 @@ impl ClusterSettings {
         names.sort();
         let snapshot = names.iter().rfind(|name| is_snapshot(name));
         let start = snapshot.and_then(|name| name[..20].parse().ok()).unwrap_or(0);
-        if let Some(name) = snapshot {
-            out.read_file(&folder.join(name), i64::MIN)?;
-        }
-        for name in names.iter().filter(|name| is_segment(name)) {
-            out.read_file(&folder.join(name), start)?;
+        let segments: Vec<&String> = names.iter().filter(|name| is_segment(name)).collect();
+        let files = snapshot.map(|name| (name, i64::MIN)).into_iter().chain(segments.iter().map(|name| (*name, start)));
+        for (name, from_offset) in files {
+            let path = folder.join(name);
+            if let Some((at, why)) = out.read_file(&path, from_offset, segments.last() == Some(&name))? {
+                out.damage = Some(format!(
+                    "{} is damaged at byte {at} ({why}) and was not changed. The broker drops the metadata after that \
+                     point; without another controller it can then rename partitions to -stray. Back up the log dirs first",
+                    path.display()
+                ));
+                break;
+            }
         }
         Ok(out)
     }
 
-    fn read_file(&mut self, path: &PathBuf, from_offset: i64) -> Result<()> {
+    /// Returns the position and the kind of damage that ended the reading.
+    fn read_file(&mut self, path: &Path, from_offset: i64, is_active: bool) -> Result<Option<(u64, &'static str)>> {
         let file = File::open(path).map_err(Error::io("open metadata", path))?;
         let size = file.metadata().map_err(Error::io("look at", path))?.len();
         let control = Control::default();
         let mut reader = BatchReader::new(&file, 0, size, true, &control);
-        while let Step::Batch(header) = reader.step().map_err(Error::io("read metadata", path))? {
+        loop {
+            let header = match reader.step().map_err(Error::io("read metadata", path))? {
+                Step::Batch(header) => header,
+                Step::End { torn } => {
+                    return Ok((torn && !is_active).then(|| (reader.position(), "an incomplete batch")));
+                }
+                Step::Corrupt(corruption) => return Ok(Some((reader.position(), corruption.text()))),
+            };
             if header.is_control() || header.is_compressed() || header.size > BATCH_LIMIT {
                 continue;
             }
@@ -93,7 +116,6 @@ impl ClusterSettings {
                 }
             }
         }
-        Ok(())
     }
 
     /// Takes one metadata record; one that does not parse (an unknown frame or version) is passed over.
@@ -128,6 +150,22 @@ impl ClusterSettings {
         }
         Some(())
     }
+}
+
+/// Refuses a metadata folder on which a broker does not start.
+pub(crate) fn check_state_files(folder: &Path) -> Result<()> {
+    let check = |name: &str, parse: fn(&[u8]) -> std::result::Result<(), String>| {
+        let path = folder.join(name);
+        read_if_there(&path)?.map_or(Ok(()), |bytes| parse(&bytes)).map_err(|why| {
+            let hint = "trimtab never writes the KRaft metadata: restore the file, or replace this node's copy from the quorum";
+            Error::refused(&path, format!("it is unreadable ({why}), and a broker does not start on it"), hint)
+        })
+    };
+    check(EPOCHS_FILE, |bytes| Epochs::parse(bytes).map(drop))?;
+    check("quorum-state", |bytes| {
+        let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        serde_json::from_slice::<serde_json::Map<_, _>>(line).map(drop).map_err(|error| error.to_string())
+    })
 }
 
 fn is_segment(name: &str) -> bool {

@@ -10,18 +10,18 @@ use std::path::{Path, PathBuf};
 
 use crate::batch::be;
 use crate::checkpoint::{self, Epochs};
-use crate::config::{Settings, TopicSettings};
+use crate::config::{Settings, Tiering, TopicSettings};
 use crate::control::Control;
-use crate::discover::PartitionFolder;
+use crate::discover::{FolderKind, LOG_STARTS, LogDir, PartitionFolder};
 use crate::epoch_repair;
 use crate::error::{Error, Result};
+use crate::files::TEMPORARY;
 use crate::producers::ABORTED_ENTRY;
-use crate::repair::TEMPORARY;
 use crate::replay::{OffsetIndex, TrustedSegment};
 use crate::segment::SegmentJob;
 
 pub(crate) const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
-const METADATA_FILE: &str = "partition.metadata";
+pub(crate) const METADATA_FILE: &str = "partition.metadata";
 
 /// Why a segment is recovered while it is loaded, whether it is flushed or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -89,7 +89,7 @@ pub struct PartitionPlan {
 
 /// What planning one partition needs to know of its surroundings.
 pub(crate) struct PlanInput<'a> {
-    pub(crate) log_dir: &'a Path,
+    pub(crate) log_dir: &'a LogDir,
     pub(crate) folder: &'a PartitionFolder,
     pub(crate) settings: TopicSettings,
     pub(crate) recovery_point: i64,
@@ -98,6 +98,31 @@ pub(crate) struct PlanInput<'a> {
     pub(crate) has_log_start: bool,
     pub(crate) all_settings: &'a Settings,
     pub(crate) repair_checkpoints: bool,
+}
+
+impl<'a> PlanInput<'a> {
+    pub(crate) fn new(
+        log_dir: &'a LogDir,
+        folder: &'a PartitionFolder,
+        all_settings: &'a Settings,
+        repair_checkpoints: bool,
+    ) -> Result<Self> {
+        let key = (folder.topic.clone(), folder.partition);
+        let log_start = log_dir.log_starts.get(&key).copied();
+        let mut settings = all_settings.topic(&folder.topic)?;
+        // A tiered partition needs its checkpointed log start, and the line does no harm to a local one.
+        settings.remote_storage |= log_start.is_some() && all_settings.tiering(&folder.topic) == Tiering::Unknown;
+        Ok(Self {
+            log_dir,
+            folder,
+            settings,
+            recovery_point: log_dir.recovery_points.get(&key).copied().unwrap_or(0),
+            log_start: log_start.unwrap_or(0),
+            has_log_start: log_start.is_some(),
+            all_settings,
+            repair_checkpoints,
+        })
+    }
 }
 
 impl PartitionPlan {
@@ -118,7 +143,7 @@ impl PartitionPlan {
 
     /// Makes the plan.
     pub(crate) fn make(input: &PlanInput<'_>, control: &Control) -> Result<Self> {
-        let path = input.log_dir.join(&input.folder.name);
+        let path = input.log_dir.path.join(&input.folder.name);
         let mut files = list_files(&path)?;
         let mut plan = Self {
             path,
@@ -136,11 +161,14 @@ impl PartitionPlan {
             has_epochs_file: files.contains(EPOCHS_FILE),
             warnings: Vec::new(),
         };
-        plan.check_metadata()?;
+        plan.check_metadata(input.log_dir.is_kraft)?;
         plan.temporary_files(&mut files)?;
         let swapped = plan.unfinished_swap(&mut files, control)?;
         plan.load_segments(&files, &swapped)?;
         plan.load_epochs(input)?;
+        if input.settings.remote_storage && input.log_dir.unreadable.contains(&LOG_STARTS) {
+            plan.warnings.push("it is tiered and its log start offset is lost; restore it from a replica".to_owned());
+        }
         Ok(plan)
     }
 
@@ -148,12 +176,13 @@ impl PartitionPlan {
         Error::refused(&self.path.join(name), why, hint)
     }
 
-    /// A broker renames a partition without this file away and fails on one that does not parse. We cannot know the
-    /// topic id, so we only tell.
-    fn check_metadata(&mut self) -> Result<()> {
+    /// A KRaft broker renames a partition without this file to `-stray`. Any broker fails on one that does not parse.
+    fn check_metadata(&mut self, is_kraft: bool) -> Result<()> {
         let Some(bytes) = checkpoint::read_if_there(&self.path.join(METADATA_FILE))? else {
-            self.warnings
-                .push(format!("{METADATA_FILE} is missing: the broker will take this partition for a stray one"));
+            if is_kraft {
+                self.warnings
+                    .push(format!("{METADATA_FILE} is missing: the broker will take this partition for a stray one"));
+            }
             return Ok(());
         };
         let text = String::from_utf8_lossy(&bytes);
@@ -240,6 +269,13 @@ impl PartitionPlan {
         let path = self.path.join(EPOCHS_FILE);
         match Epochs::parse(&checkpoint::read_if_there(&path)?.unwrap_or_default()) {
             Ok(epochs) => self.epochs = Some(epochs),
+            Err(why) if self.folder.kind == FolderKind::Delete => {
+                if !input.repair_checkpoints {
+                    let why = format!("an unreadable checkpoint ({why}), which takes the log dir offline in a broker");
+                    return Err(self.refuse(EPOCHS_FILE, why, "--repair-checkpoints empties it"));
+                }
+                self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); emptying it"));
+            }
             Err(why) => {
                 epoch_repair::check_allowed(input, self.segments.first().map(|segment| segment.base), &path, &why)?;
                 self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); rebuilding it from all segments"));
@@ -287,10 +323,12 @@ impl PartitionPlan {
     fn planned(&self, base: i64, files: &BTreeSet<String>, swapped: &BTreeSet<i64>) -> Result<PlannedSegment> {
         let name = |suffix: &str| format!("{base:020}.{suffix}");
         let log = self.present_name(&name("log"));
-        let index = if files.contains(&name("index")) {
-            PlannedIndex::File(self.present_name(&name("index")))
-        } else if swapped.contains(&base) {
+        let present = self.present_name(&name("index"));
+        // The broker creates an index for a swap file that has none, and it replaces the old segment's index.
+        let index = if swapped.contains(&base) && !present.ends_with(".swap") {
             PlannedIndex::Zeros
+        } else if files.contains(&name("index")) {
+            PlannedIndex::File(present)
         } else {
             PlannedIndex::Missing
         };
@@ -317,6 +355,13 @@ impl PartitionPlan {
     /// The name a file has now, before swap files are renamed.
     pub(crate) fn present_name(&self, name: &str) -> String {
         self.renames.iter().find(|pair| pair.1 == name).map_or_else(|| name.to_owned(), |pair| pair.0.clone())
+    }
+
+    /// Whether the present file `name` is gone once the swaps are finished, without a swap file to compare instead.
+    pub(crate) fn is_replaced_by_swap(&self, name: &str) -> bool {
+        let gets_zeros = |s: &PlannedSegment| s.index == PlannedIndex::Zeros && name == format!("{:020}.index", s.base);
+        let superseded = self.superseded.iter().any(|old| old == name) && self.present_name(name) == name;
+        superseded || (!self.renames.is_empty() && self.segments.iter().any(gets_zeros))
     }
 
     fn size_of(&self, name: &str) -> Result<u64> {

@@ -56,7 +56,7 @@ impl OffsetIndex<'_> {
     }
 
     /// The offset of the last entry, or the base offset.
-    fn last_offset(&self, base: i64) -> Result<i64> {
+    pub(crate) fn last_offset(&self, base: i64) -> Result<i64> {
         let mut last = base;
         match self {
             Self::Empty => {}

@@ -1,10 +1,11 @@
 //! What a recovery tells: per partition, per log dir, for the whole run; and its progress.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::discover::FolderKind;
+use crate::discover::{FolderKind, PartitionFolder};
+use crate::error::Error;
 use crate::plan::EarlyReason;
 
 /// How a partition came out.
@@ -95,6 +96,32 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
+    /// A report before anything is known.
+    pub(crate) fn new(folder: &PartitionFolder) -> Self {
+        Self {
+            folder: folder.name.clone(),
+            topic: folder.topic.clone(),
+            partition: folder.partition,
+            kind: folder.kind,
+            state: PartitionState::Recovered,
+            log_start: 0,
+            log_end: 0,
+            first_segment: 0,
+            recovery_point: 0,
+            segments: 0,
+            unflushed_segments: 0,
+            early: Vec::new(),
+            producers: 0,
+            cuts: Vec::new(),
+            removed: Vec::new(),
+            files_written: 0,
+            resumed: false,
+            unverified: Vec::new(),
+            warnings: Vec::new(),
+            errors: Vec::new(),
+        }
+    }
+
     /// Bytes that are gone from the log.
     #[must_use]
     pub fn lost_bytes(&self) -> u64 {
@@ -140,6 +167,26 @@ pub struct DirReport {
     pub warnings: Vec<String>,
     /// Why the dir itself is refused or failed.
     pub errors: Vec<String>,
+}
+
+impl DirReport {
+    pub(crate) fn new(path: &Path, state: DirState, warnings: Vec<String>) -> Self {
+        Self {
+            path: path.to_path_buf(),
+            state,
+            partitions: Vec::new(),
+            bytes_read: 0,
+            segments_remembered: 0,
+            cut_folder: None,
+            warnings,
+            errors: Vec::new(),
+        }
+    }
+
+    pub(crate) fn of_error(path: &Path, error: &Error) -> Self {
+        let state = if error.is_refusal() { DirState::Refused } else { DirState::Failed };
+        Self { errors: vec![error.to_string()], ..Self::new(path, state, Vec::new()) }
+    }
 }
 
 /// How a run came out.

@@ -1,39 +1,36 @@
 //! Recovers log dirs from beginning to end in this process.
 
-use std::collections::{BTreeMap, HashMap};
-use std::fs::Metadata;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
-use std::sync::mpsc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use rayon::prelude::*;
 
 use crate::aside::{Aside, CutPolicy};
 use crate::config::Settings;
 use crate::control::{Control, Stop};
-use crate::discover::{FolderKind, LogDir, PartitionFolder};
+use crate::discover::{FolderKind, PartitionFolder};
 use crate::error::{Error, Result};
-use crate::finish;
-use crate::journal::{Journal, Remembered};
-use crate::lock::DirLock;
-use crate::metadata::{ClusterSettings, METADATA_FOLDER};
-use crate::plan::{PartitionPlan, PlanInput};
+use crate::files::{freed_by_removing, remove};
+use crate::journal::Journal;
+use crate::open::{OpenDir, Opened, open_all};
+use crate::owner::check_writable;
+use crate::plan::{EPOCHS_FILE, PartitionPlan, PlanInput};
+use crate::progress::{Counters, observed, set_phase};
 use crate::report::{DirProgress, DirReport, DirState, PartitionReport, PartitionState, RunReport};
 use crate::segment::{Here, Verifier};
-use crate::spool::FileSpool;
-use crate::work::{Counters, DirRun, Job, Rules, Store, Task, folder_state, inputs, state_of, work};
-
-/// How often progress is told.
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-const PHASES: [&str; 4] = ["plan", "verify", "flush", "done"];
+use crate::space::{Space, size_text};
+use crate::work::{DirRun, Job, Rules, Task, folder_state, inputs, state_of, work};
+use crate::{clean, finish, occupancy, repair};
 
 /// What to recover and how.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Log dirs. One that does not exist is an error.
     pub dirs: Vec<PathBuf>,
-    /// Log dirs out of a configuration: one that does not exist has nothing to be recovered.
+    /// Log dirs out of a configuration: one that does not exist is reported, and is refused if its parent is missing too.
     pub optional_dirs: Vec<PathBuf>,
     /// The folder that holds the KRaft metadata log, if it is in none of the log dirs.
     pub metadata_dir: Option<PathBuf>,
@@ -82,20 +79,7 @@ pub fn recover_with(
         .map_err(|error| Error::setting(format!("{threads} threads"), error.to_string()))?;
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now_ms = options.now_ms.unwrap_or(i64::try_from(clock).unwrap_or(i64::MAX));
-    let mut reports = Vec::new();
-    let mut locks = Vec::new();
-    let mut opened = Vec::new();
-    for dir in distinct(options)? {
-        match open_dir(&dir, options) {
-            Ok(Some((lock, found))) => {
-                locks.extend(lock);
-                opened.push(found);
-            }
-            Ok(None) => reports.push(blank(&dir, DirState::Clean, vec!["no broker has used it yet".to_owned()])),
-            Err(error) => reports.push(failed_dir(&dir, &error)),
-        }
-    }
-    let settings = with_metadata(options, &opened)?;
+    let Opened { dirs, mut reports, settings } = open_all(options)?;
     let rules = Rules {
         now_ms,
         now_is_given: options.now_ms.is_some(),
@@ -103,171 +87,67 @@ pub fn recover_with(
         truncate_overflow: options.truncate_overflow,
         check: options.check,
     };
-    let duplicates = duplicates(&opened);
-    let mut runs = Vec::new();
-    for dir in opened {
-        if dir.clean {
-            reports.push(blank(&dir.path, DirState::Clean, dir.warnings.clone()));
-            continue;
+    let duplicates = duplicates(&dirs);
+    let space = Arc::new(Space::new(dirs.iter().map(|open| open.dir.folders.len()).sum()));
+    // Clean log dirs stay locked until the end too.
+    let (mut runs, mut locked) = (Vec::new(), Vec::new());
+    for mut open in dirs {
+        let path = open.dir.path.clone();
+        let is_clean = if open.dir.clean { clean::stays_clean(&mut open, &settings, options) } else { Ok(false) };
+        match is_clean {
+            Ok(false) => {
+                let name = format!("{clock}-{}-{}", std::process::id(), runs.len());
+                match start_dir(open, &name, options, &space, stop) {
+                    Ok(run) => runs.push(run),
+                    Err(error) => reports.push(DirReport::of_error(&path, &error)),
+                }
+                continue;
+            }
+            Ok(true) => reports.push(DirReport::new(&path, DirState::Clean, open.dir.warnings.clone())),
+            Err(error) => {
+                reports.push(DirReport { warnings: open.dir.warnings.clone(), ..DirReport::of_error(&path, &error) });
+            }
         }
-        let path = dir.path.clone();
-        match start_dir(dir, options, stop) {
-            Ok(run) => runs.push(run),
-            Err(error) => reports.push(failed_dir(&path, &error)),
-        }
+        locked.push(open);
     }
     let ours = Ours { options, settings: &settings, rules: &rules, duplicates: &duplicates, verifier };
     reports.extend(observed(&runs, observer, || ours.recover_dirs(&runs, &pool, threads)));
-    for run in runs {
-        finish_store(run, options.check, &mut reports);
-    }
-    drop(locks);
+    drop((runs, locked));
     reports.sort_by(|a, b| a.path.cmp(&b.path));
     let duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     Ok(finish::summary(reports, options.check, threads, now_ms, duration_ms))
 }
 
-fn distinct(options: &Options) -> Result<Vec<PathBuf>> {
-    let mut seen = HashMap::new();
-    let mut out = Vec::new();
-    for (required, dir) in
-        options.dirs.iter().map(|dir| (true, dir)).chain(options.optional_dirs.iter().map(|dir| (false, dir)))
-    {
-        match std::fs::canonicalize(dir) {
-            Ok(real) => {
-                if seen.insert(real, ()).is_none() {
-                    out.push(dir.clone());
-                }
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound && !required => out.push(dir.clone()),
-            Err(error) => return Err(Error::io("find log dir", dir)(error)),
-        }
+fn start_dir(mut open: OpenDir, name: &str, options: &Options, space: &Arc<Space>, stop: &Stop) -> Result<DirRun> {
+    let path = &open.dir.path;
+    match open.owner.check_reproducible(path) {
+        Err(error) if options.check => drop(open.unwritable.get_or_insert(error)),
+        other => other?,
     }
-    if out.is_empty() {
-        return Err(Error::setting("no log dir", "name at least one, or a --properties file with log.dirs"));
-    }
-    Ok(out)
-}
-
-/// Whose owner and mode our files at the top of a log dir get.
-pub(crate) fn model_of(dir: &Path) -> Option<Metadata> {
-    std::fs::metadata(dir.join("meta.properties")).or_else(|_| std::fs::metadata(dir)).ok()
-}
-
-type Opened = (Option<DirLock>, LogDir);
-
-fn open_dir(dir: &Path, options: &Options) -> Result<Option<Opened>> {
-    if !dir.exists() {
-        return Ok(None);
-    }
-    if !dir.join("meta.properties").exists() {
-        // No broker has used it. If it holds partitions it is refused, else there is nothing to do and nothing to lock.
-        return LogDir::open(dir, options.repair_checkpoints).map(|_| None);
-    }
-    let lock = if options.check {
-        DirLock::probe(dir)?;
-        None
-    } else {
-        Some(DirLock::take(dir, model_of(dir).as_ref())?)
-    };
-    Ok(Some((lock, LogDir::open(dir, options.repair_checkpoints)?)))
-}
-
-fn start_dir(dir: LogDir, options: &Options, stop: &Stop) -> Result<DirRun> {
-    let (store, remembered) = if options.check {
-        (Store::Scratch(FileSpool::unnamed()?), Remembered::default())
-    } else {
-        let (journal, remembered) = Journal::open(&dir.path, model_of(&dir.path).as_ref())?;
-        (Store::Journal(journal), remembered)
-    };
-    let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let name = format!("{started}-{}", std::process::id());
-    let aside = Aside::new(&options.cut, &dir.path, &name);
-    Ok(DirRun { dir, store, remembered, aside, control: Control::new(stop), counters: Counters::default() })
-}
-
-/// Adds what the KRaft metadata says about topics and brokers.
-fn with_metadata(options: &Options, dirs: &[LogDir]) -> Result<Settings> {
-    let mut settings = options.settings.clone();
-    let node_id = dirs.iter().map(|dir| dir.node_id.as_str()).find(|id| !id.is_empty()).unwrap_or_default();
-    let candidates = options.metadata_dir.iter().chain(dirs.iter().map(|dir| &dir.path));
-    if let Some(folder) = candidates.map(|dir| dir.join(METADATA_FOLDER)).find(|folder| folder.is_dir()) {
-        settings.set_cluster(ClusterSettings::read(&folder, node_id)?);
-    }
-    Ok(settings)
+    let (journal, remembered) = Journal::open(path, open.owner, space, options.check)?;
+    Ok(DirRun {
+        journal,
+        remembered,
+        aside: Aside::new(&options.cut, path, open.owner, name),
+        disk: space.disk(path)?,
+        space: space.clone(),
+        disk_was_full: AtomicBool::new(false),
+        shortages: Default::default(),
+        control: Control::new(stop),
+        counters: Counters::default(),
+        open,
+    })
 }
 
 /// Partitions that are current in more than one log dir; a broker does not start on them.
-fn duplicates(dirs: &[LogDir]) -> BTreeMap<(String, i32), usize> {
+fn duplicates(dirs: &[OpenDir]) -> BTreeMap<(String, i32), usize> {
     let mut counts = BTreeMap::new();
-    let folders = dirs.iter().flat_map(|dir| &dir.folders).filter(|folder| folder.kind == FolderKind::Current);
+    let folders = dirs.iter().flat_map(|open| &open.dir.folders).filter(|folder| folder.kind == FolderKind::Current);
     for folder in folders {
         *counts.entry((folder.topic.clone(), folder.partition)).or_insert(0) += 1;
     }
     counts.retain(|_, count| *count > 1);
     counts
-}
-
-fn blank(path: &Path, state: DirState, warnings: Vec<String>) -> DirReport {
-    DirReport {
-        path: path.to_path_buf(),
-        state,
-        partitions: Vec::new(),
-        bytes_read: 0,
-        segments_remembered: 0,
-        cut_folder: None,
-        warnings,
-        errors: Vec::new(),
-    }
-}
-
-fn failed_dir(path: &Path, error: &Error) -> DirReport {
-    let state = if error.is_refusal() { DirState::Refused } else { DirState::Failed };
-    DirReport { errors: vec![error.to_string()], ..blank(path, state, Vec::new()) }
-}
-
-/// Runs `act` while a thread of its own tells the progress.
-fn observed<T: Send>(runs: &[DirRun], observer: &(dyn Fn(&[DirProgress]) + Sync), act: impl FnOnce() -> T + Send) -> T {
-    let started = Instant::now();
-    let tell = || {
-        let progress: Vec<_> = runs.iter().map(|run| progress(run, started)).collect();
-        if !progress.is_empty() {
-            observer(&progress);
-        }
-    };
-    let (done, wait) = mpsc::channel::<()>();
-    let result = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while let Err(mpsc::RecvTimeoutError::Timeout) = wait.recv_timeout(PROGRESS_EVERY) {
-                tell();
-            }
-            drop(wait);
-        });
-        let result = act();
-        drop(done);
-        result
-    });
-    tell();
-    result
-}
-
-fn progress(run: &DirRun, started: Instant) -> DirProgress {
-    let get = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let counters = &run.counters;
-    let (read, total) = (run.control.bytes(), get(&counters.bytes_total));
-    let bytes = (read + get(&counters.bytes_remembered)).min(total);
-    let seconds = started.elapsed().as_secs_f64().max(0.001);
-    let rate = read as f64 / seconds;
-    DirProgress {
-        path: run.dir.path.clone(),
-        phase: PHASES[counters.phase.load(Ordering::Relaxed).min(PHASES.len() - 1)],
-        bytes: (bytes, total),
-        segments: (get(&counters.segments), get(&counters.segments_total)),
-        partitions: (get(&counters.partitions), get(&counters.partitions_total)),
-        failed: get(&counters.failed),
-        bytes_per_second: rate as u64,
-        seconds_left: (rate >= 1.0).then(|| ((total - bytes) as f64 / rate).ceil() as u64),
-    }
 }
 
 /// What planning a partition came to.
@@ -287,9 +167,9 @@ struct Ours<'a> {
 impl Ours<'_> {
     fn recover_dirs(&self, runs: &[DirRun], pool: &rayon::ThreadPool, threads: usize) -> Vec<DirReport> {
         let all: Vec<_> =
-            runs.iter().enumerate().flat_map(|(i, run)| run.dir.folders.iter().map(move |f| (i, f))).collect();
+            runs.iter().enumerate().flat_map(|(i, run)| run.dir().folders.iter().map(move |f| (i, f))).collect();
         for run in runs {
-            run.counters.partitions_total.store(run.dir.folders.len() as u64, Ordering::Relaxed);
+            run.counters.partitions_total.store(run.dir().folders.len() as u64, Ordering::Relaxed);
         }
         let planned: Vec<_> = pool.install(|| all.par_iter().map(|(i, folder)| self.plan(&runs[*i], folder)).collect());
         let mut reports: Vec<Vec<PartitionReport>> = runs.iter().map(|_| Vec::new()).collect();
@@ -303,6 +183,9 @@ impl Ours<'_> {
                     owners.push(*i);
                 }
             }
+        }
+        for run in runs {
+            run.space.take_or_defer(&[finish::demand(run.dir(), run.disk)]);
         }
         set_phase(runs, 1);
         let done = work(threads, self.verifier, &tasks, jobs);
@@ -320,7 +203,14 @@ impl Ours<'_> {
     fn plan<'a>(&'a self, run: &'a DirRun, folder: &'a PartitionFolder) -> Planned<'a> {
         let planned = match self.try_plan(run, folder) {
             Ok(planned) => planned,
-            Err(error) => Planned::Done(Box::new(with_error(empty_report(folder), &error))),
+            Err(error) => {
+                let errors = vec![error.to_string()];
+                Planned::Done(Box::new(PartitionReport {
+                    state: state_of(&error),
+                    errors,
+                    ..PartitionReport::new(folder)
+                }))
+            }
         };
         if let Planned::Done(report) = &planned {
             run.counters.finished(report.state);
@@ -329,24 +219,13 @@ impl Ours<'_> {
     }
 
     fn try_plan<'a>(&'a self, run: &'a DirRun, folder: &'a PartitionFolder) -> Result<Planned<'a>> {
-        let path = run.dir.path.join(&folder.name);
+        let path = run.dir().path.join(&folder.name);
+        let input = PlanInput::new(run.dir(), folder, self.settings, self.options.repair_checkpoints)?;
         if folder.kind == FolderKind::Delete {
-            let report = PartitionReport { state: PartitionState::Skipped, ..empty_report(folder) };
-            return Ok(Planned::Done(Box::new(report)));
+            return self.check_deleted(run, &input).map(|report| Planned::Done(Box::new(report)));
         }
         run.control.check().map_err(|error| crate::segment::read_error(error, &path))?;
         self.check_place(run, folder, &path)?;
-        let key = (folder.topic.clone(), folder.partition);
-        let input = PlanInput {
-            log_dir: &run.dir.path,
-            folder,
-            settings: self.settings.topic(&folder.topic)?,
-            recovery_point: run.dir.recovery_points.get(&key).copied().unwrap_or(0),
-            log_start: run.dir.log_starts.get(&key).copied().unwrap_or(0),
-            has_log_start: run.dir.log_starts.contains_key(&key),
-            all_settings: self.settings,
-            repair_checkpoints: self.options.repair_checkpoints,
-        };
         let inputs = inputs(&input.settings, self.rules);
         if let Some(entry) = run.remembered.partitions.get(&folder.name)
             && entry.inputs == inputs
@@ -354,21 +233,52 @@ impl Ours<'_> {
             && entry.folder == folder_state(&path, &entry.pending)?
         {
             if !self.options.check {
-                crate::repair::finish_pending(&path, &entry.pending)?;
+                repair::finish_pending(&path, &entry.pending)?;
             }
             let verified = entry.report.unflushed_segments + entry.report.early.len();
             run.counters.segments_remembered.fetch_add(verified as u64, Ordering::Relaxed);
             return Ok(Planned::Done(Box::new(PartitionReport { resumed: true, ..entry.report.clone() })));
         }
         let plan = PartitionPlan::make(&input, &run.control)?;
+        self.remove_leftovers(run, &plan)?;
         Ok(Planned::Task(Box::new(Task::new(run, self.rules, plan, inputs)?)))
+    }
+
+    /// The broker loads a `-delete` folder without recovering it, so only what stops the load matters.
+    fn check_deleted(&self, run: &DirRun, input: &PlanInput<'_>) -> Result<PartitionReport> {
+        let plan = PartitionPlan::make(input, &run.control.aside())?;
+        let mut report = PartitionReport { state: PartitionState::Skipped, ..PartitionReport::new(input.folder) };
+        if plan.epochs.is_none() {
+            check_writable(&plan.path)?;
+            if !self.options.check {
+                repair::replace(&plan.path, EPOCHS_FILE, "", run.open.owner)?;
+            }
+            report.warnings = plan.warnings;
+        }
+        Ok(report)
+    }
+
+    /// Frees their space before any partition is repaired.
+    fn remove_leftovers(&self, run: &DirRun, plan: &PartitionPlan) -> Result<()> {
+        if plan.leftovers.is_empty() || run.open.unwritable.is_some() {
+            return Ok(());
+        }
+        check_writable(&plan.path)?;
+        let disk = run.space.disk(&plan.path)?;
+        for path in plan.leftovers.iter().map(|name| plan.path.join(name)) {
+            run.space.add_free(disk, freed_by_removing(&path));
+            if !self.options.check {
+                remove(&path)?;
+            }
+        }
+        Ok(())
     }
 
     fn check_place(&self, run: &DirRun, folder: &PartitionFolder, path: &Path) -> Result<()> {
         let twice = |kind| {
             let same =
                 |f: &&PartitionFolder| f.topic == folder.topic && f.partition == folder.partition && f.kind == kind;
-            run.dir.folders.iter().any(|other| same(&other) && other.name != folder.name)
+            run.dir().folders.iter().any(|other| same(&other) && other.name != folder.name)
         };
         if folder.kind == FolderKind::Future && twice(FolderKind::Current) {
             return Err(Error::refused(
@@ -391,79 +301,54 @@ impl Ours<'_> {
     /// Flushes, writes checkpoints and marker, if every partition of the dir is done.
     fn close(&self, run: &DirRun, mut partitions: Vec<PartitionReport>) -> DirReport {
         partitions.sort_by(|a, b| a.folder.cmp(&b.folder));
-        let mut report = blank(&run.dir.path, DirState::Recovered, run.dir.warnings.clone());
+        let mut report = DirReport::new(&run.dir().path, finish::dir_state(&partitions), run.dir().warnings.clone());
         if !self.settings.knows_topics() {
             report.warnings.push(
                 "topic settings come from flags, properties and defaults only: no KRaft metadata was found".to_owned(),
             );
         }
-        report.state = finish::dir_state(&partitions);
-        if report.state == DirState::Recovered {
+        run.has_space(run.disk);
+        let shortages = run.shortage_messages();
+        report.errors.extend(run.open.unwritable.iter().map(ToString::to_string).chain(shortages.iter().cloned()));
+        if report.state == DirState::Recovered && report.errors.is_empty() {
             if self.options.check {
                 report.state = DirState::WouldRecover;
-            } else if let Err(error) = finish::seal(&run.dir, &partitions, |topic| {
-                self.settings.topic(topic).is_ok_and(|settings| settings.remote_storage)
-            }) {
-                report.state = DirState::Failed;
+            } else if let Err(error) = self.seal(run, &partitions) {
+                run.note_failure(&error);
                 report.errors.push(error.to_string());
             }
         }
-        report.partitions = partitions;
-        report.bytes_read = run.control.bytes();
-        report.segments_remembered = run.counters.segments_remembered.load(Ordering::Relaxed);
-        report.cut_folder = run.aside.folder();
-        report
+        let was_full = run.disk_was_full.load(Ordering::Relaxed);
+        if was_full {
+            let needed = size_text(run.space.estimate(run.disk));
+            report.errors.push(format!(
+                "a disk ran out of space or inodes, or a quota was reached; free at least {needed} and run again"
+            ));
+        }
+        if !report.errors.is_empty() {
+            report.state = DirState::Failed;
+        }
+        let lacks_space = was_full || !shortages.is_empty();
+        if lacks_space {
+            report.warnings.extend(occupancy::describe(run.dir(), self.settings, self.rules.now_ms));
+        }
+        // In any other case the journal serves the next run.
+        if !self.options.check && (report.state == DirState::Recovered || lacks_space) {
+            report.warnings.extend(run.journal.remove().err().map(|error| error.to_string()));
+        }
+        let (cut_folder, note) = run.aside.finish();
+        report.warnings.extend(note);
+        let segments_remembered = run.counters.segments_remembered.load(Ordering::Relaxed);
+        DirReport { partitions, bytes_read: run.control.bytes(), segments_remembered, cut_folder, ..report }
     }
-}
 
-fn set_phase(runs: &[DirRun], phase: usize) {
-    for run in runs {
-        run.counters.phase.store(phase, Ordering::Relaxed);
-    }
-}
-
-/// The journal of a finished log dir goes; that of another stays for the next run.
-fn finish_store(run: DirRun, check: bool, reports: &mut [DirReport]) {
-    let Some(report) = reports.iter_mut().find(|report| report.path == run.dir.path) else {
-        return;
-    };
-    if check || report.state != DirState::Recovered {
-        return;
-    }
-    if let Store::Journal(journal) = run.store
-        && let Err(error) = journal.remove()
-    {
-        report.warnings.push(error.to_string());
-    }
-}
-
-fn with_error(mut report: PartitionReport, error: &Error) -> PartitionReport {
-    report.state = state_of(error);
-    report.errors.push(error.to_string());
-    report
-}
-
-fn empty_report(folder: &PartitionFolder) -> PartitionReport {
-    PartitionReport {
-        folder: folder.name.clone(),
-        topic: folder.topic.clone(),
-        partition: folder.partition,
-        kind: folder.kind,
-        state: PartitionState::Recovered,
-        log_start: 0,
-        log_end: 0,
-        first_segment: 0,
-        recovery_point: 0,
-        segments: 0,
-        unflushed_segments: 0,
-        early: Vec::new(),
-        producers: 0,
-        cuts: Vec::new(),
-        removed: Vec::new(),
-        files_written: 0,
-        resumed: false,
-        unverified: Vec::new(),
-        warnings: Vec::new(),
-        errors: Vec::new(),
+    fn seal(&self, run: &DirRun, partitions: &[PartitionReport]) -> Result<()> {
+        run.journal.leave_full_disk()?;
+        finish::seal(run.dir(), run.open.owner, partitions, |partition| {
+            let PartitionReport { folder: name, topic, partition, kind, .. } = partition;
+            let folder =
+                PartitionFolder { name: name.clone(), topic: topic.clone(), partition: *partition, kind: *kind };
+            PlanInput::new(run.dir(), &folder, self.settings, false).is_ok_and(|input| input.settings.remote_storage)
+        })
     }
 }

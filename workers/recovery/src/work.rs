@@ -1,11 +1,11 @@
 //! The jobs of a run: segments in any order on a fixed pool, each partition folded and repaired by whoever verifies its
 //! last segment.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tracing::{Span, field, info_span};
 
@@ -16,72 +16,64 @@ use crate::discover::LogDir;
 use crate::error::{Error, Result};
 use crate::fold::fold_partition;
 use crate::journal::{Journal, PartitionEntry, Remembered};
+use crate::open::OpenDir;
 use crate::plan::{PartitionPlan, PlannedIndex};
 use crate::producers::read_snapshot;
+use crate::progress::Counters;
+use crate::repair::{self, Repaired};
 use crate::replay::{OffsetIndex, Replayed, TrustedSegment};
 use crate::report::{CutReport, PartitionReport, PartitionState, RemovedReport};
 use crate::segment::{FileIdentity, SegmentJob, SegmentReport, Verifier};
-use crate::spool::{FileSpool, Spool};
+use crate::space::{Disk, Space};
+use crate::spool::Spool;
+use crate::steps::Steps;
 
 /// Segments above this size are started first, so that no thread is left alone with a large one at the end.
 const LARGE_SEGMENT: u64 = 16 << 20;
 
-/// Where a log dir's intermediate results go.
-#[derive(Debug)]
-pub(crate) enum Store {
-    Journal(Journal),
-    Scratch(FileSpool),
-}
-
-impl Store {
-    pub(crate) fn spool(&self) -> &dyn Spool {
-        match self {
-            Self::Journal(journal) => journal,
-            Self::Scratch(spool) => spool,
-        }
-    }
-
-    fn journal(&self) -> Option<&Journal> {
-        match self {
-            Self::Journal(journal) => Some(journal),
-            Self::Scratch(_) => None,
-        }
-    }
-}
-
 /// A log dir that is being recovered.
 #[derive(Debug)]
 pub(crate) struct DirRun {
-    pub(crate) dir: LogDir,
-    pub(crate) store: Store,
+    pub(crate) open: OpenDir,
+    pub(crate) journal: Journal,
     pub(crate) remembered: Remembered,
     pub(crate) aside: Aside,
+    pub(crate) space: Arc<Space>,
+    pub(crate) disk: Disk,
+    /// A write failed for lack of space although the accounts allowed it.
+    pub(crate) disk_was_full: AtomicBool,
+    /// One message for each disk that is too small for this log dir's repairs.
+    pub(crate) shortages: Mutex<BTreeSet<String>>,
     pub(crate) control: Control,
     pub(crate) counters: Counters,
 }
 
-/// What progress is made of.
-#[derive(Debug, Default)]
-pub(crate) struct Counters {
-    pub(crate) bytes_total: AtomicU64,
-    pub(crate) bytes_remembered: AtomicU64,
-    pub(crate) segments: AtomicU64,
-    pub(crate) segments_total: AtomicU64,
-    pub(crate) segments_remembered: AtomicU64,
-    pub(crate) partitions: AtomicU64,
-    pub(crate) partitions_total: AtomicU64,
-    pub(crate) failed: AtomicU64,
-    pub(crate) phase: AtomicUsize,
+impl DirRun {
+    pub(crate) fn dir(&self) -> &LogDir {
+        &self.open.dir
+    }
+
+    /// Whether `disk` can hold its deferred repairs. If not, the shortage is recorded.
+    pub(crate) fn has_space(&self, disk: Disk) -> bool {
+        self.space.shortage(disk).map(|error| lock(&self.shortages).insert(error.to_string())).is_none()
+    }
+
+    pub(crate) fn shortage_messages(&self) -> Vec<String> {
+        lock(&self.shortages).iter().cloned().collect()
+    }
+
+    pub(crate) fn note_failure(&self, error: &Error) {
+        self.disk_was_full.fetch_or(error.is_disk_full(), Ordering::Relaxed);
+    }
 }
 
-impl Counters {
-    /// Counts a partition that is done with.
-    pub(crate) fn finished(&self, state: PartitionState) {
-        self.partitions.fetch_add(1, Ordering::Relaxed);
-        if matches!(state, PartitionState::Failed | PartitionState::Refused) {
-            self.failed.fetch_add(1, Ordering::Relaxed);
-        }
-    }
+/// When a partition's repair is attempted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    /// As soon as its segments are verified.
+    First,
+    /// After all others, because a disk is nearly full.
+    Deferred,
 }
 
 /// What applies to every partition of a run.
@@ -204,7 +196,7 @@ impl<'a> Task<'a> {
             parent: None,
             "recover partition",
             trimtab.folder = plan.folder.name,
-            trimtab.log_dir = %run.dir.path.display(),
+            trimtab.log_dir = %run.dir().path.display(),
             trimtab.recovery_point = plan.recovery_point,
             trimtab.segments = plan.segments.iter().filter(|segment| segment.verify).count(),
             trimtab.log_end = field::Empty,
@@ -244,6 +236,7 @@ impl<'a> Task<'a> {
     }
 
     fn fail(&self, error: Error) {
+        self.run.note_failure(&error);
         lock(&self.errors).push(error);
     }
 
@@ -260,10 +253,8 @@ impl<'a> Task<'a> {
             }
         }
         let span = info_span!(parent: &*lock(&self.span), "verify segment", trimtab.segment = job.base_offset);
-        let report = span.in_scope(|| verifier.verify(job, self.run.store.spool(), &self.run.control))?;
-        if let Some(journal) = self.run.store.journal() {
-            journal.segment(job, &report)?;
-        }
+        let report = span.in_scope(|| verifier.verify(job, &self.run.journal, &self.run.control))?;
+        self.run.journal.segment(job, &report)?;
         counters.segments.fetch_add(1, Ordering::Relaxed);
         lock(&self.segments).insert(job.base_offset, report);
         Ok(())
@@ -279,30 +270,32 @@ impl<'a> Task<'a> {
         };
         let path = self.plan.path.join(&segment.log);
         let trusted = TrustedSegment { path, base, size: segment.size, index };
-        let found = trusted.replay(from, None, self.run.store.spool(), &self.run.control.aside())?;
+        let found = trusted.replay(from, None, &self.run.journal, &self.run.control.aside())?;
         lock(&self.replays).insert(base, (from, found));
         Ok(())
     }
 
-    /// Folds and repairs; to be called once every job is done.
-    fn complete(&self, verifier: &dyn Verifier) -> PartitionReport {
-        let span = std::mem::replace(&mut *lock(&self.span), Span::none());
-        let report = span.in_scope(|| {
-            let report = self.fold_all();
-            verifier.partition_done(&self.run.dir.path, &report);
-            report
-        });
+    /// Folds and repairs; to be called once every job is done. Returns `None` if the repair is deferred.
+    fn complete(&self, verifier: &dyn Verifier, turn: Turn) -> Option<PartitionReport> {
+        let span = lock(&self.span).clone();
+        let report = span
+            .in_scope(|| self.fold_all(turn).inspect(|report| verifier.partition_done(&self.run.dir().path, report)))?;
         span.record("trimtab.log_end", report.log_end);
         span.record("trimtab.state", field::debug(report.state));
-        report
+        *lock(&self.span) = Span::none();
+        lock(&self.segments).clear();
+        lock(&self.replays).clear();
+        Some(report)
     }
 
-    fn fold_all(&self) -> PartitionReport {
+    fn fold_all(&self, turn: Turn) -> Option<PartitionReport> {
         let mut report = self.blank();
-        if lock(&self.errors).is_empty()
-            && let Err(error) = self.fold_and_repair(&mut report)
-        {
-            self.fail(error);
+        if lock(&self.errors).is_empty() {
+            match self.fold_and_repair(&mut report, turn) {
+                Ok(true) => {}
+                Ok(false) => return None,
+                Err(error) => self.fail(error),
+            }
         }
         let mut errors = std::mem::take(&mut *lock(&self.errors));
         report.unverified = std::mem::take(&mut *lock(&self.unverified));
@@ -317,13 +310,13 @@ impl<'a> Task<'a> {
             report.errors = errors.iter().map(ToString::to_string).collect();
         }
         self.run.counters.finished(report.state);
-        report
+        Some(report)
     }
 
-    fn fold_and_repair(&self, report: &mut PartitionReport) -> Result<()> {
-        let spool = self.run.store.spool();
-        let verified = std::mem::take(&mut *lock(&self.segments));
-        let replays = std::mem::take(&mut *lock(&self.replays));
+    /// Returns false if the repair is deferred.
+    fn fold_and_repair(&self, report: &mut PartitionReport, turn: Turn) -> Result<bool> {
+        let spool: &dyn Spool = &self.run.journal;
+        let (verified, replays) = (lock(&self.segments).clone(), lock(&self.replays).clone());
         let input = FoldInput {
             verified: verified.into_iter().map(|(base, report)| (base, Verified { report, spool })).collect(),
             replays: replays
@@ -337,50 +330,77 @@ impl<'a> Task<'a> {
         };
         let change = info_span!("fold").in_scope(|| fold_partition(&self.plan, &input, &self.run.control.aside()))?;
         describe(report, &change);
+        if self.run.open.unwritable.is_some() {
+            return Ok(true);
+        }
+        let mut done = Repaired::default();
+        let result = self.repair(&change, turn, report, &mut done);
+        if result.is_err() || report.state == PartitionState::Failed {
+            repair::discard_pending(&self.plan.path, &done.pending);
+            withdraw_cuts(report, &done.segments);
+        }
+        result
+    }
+
+    fn repair(
+        &self,
+        change: &PartitionChange<'_>,
+        turn: Turn,
+        report: &mut PartitionReport,
+        done: &mut Repaired,
+    ) -> Result<bool> {
+        let run = self.run;
+        let steps = Steps::new(&self.plan, change)?;
+        let demands = steps.demands(&run.space, &run.aside)?;
+        if turn == Turn::First && !run.space.take_or_defer(&demands) {
+            return Ok(false);
+        }
+        // The log dir's report states the shortage once for all its partitions.
+        if turn == Turn::Deferred && !demands.iter().all(|demand| run.has_space(demand.disk)) {
+            report.state = PartitionState::Failed;
+            return Ok(true);
+        }
         if self.rules.check {
-            return Ok(());
+            return Ok(true);
         }
         let _repair = info_span!("repair").entered();
-        let repaired = crate::repair::apply(&self.plan, &change, &self.run.aside)?;
-        report.files_written = repaired.files;
-        if let Some(journal) = self.run.store.journal() {
-            let folder = folder_state(&self.plan.path, &repaired.pending)?;
-            journal.partition(&PartitionEntry {
-                inputs: self.inputs.clone(),
-                points: (self.plan.recovery_point, self.plan.log_start),
-                folder,
-                pending: repaired.pending.clone(),
-                report: report.clone(),
-            })?;
-        }
-        crate::repair::finish_pending(&self.plan.path, &repaired.pending)
+        let applied = repair::apply(&self.plan, &steps, &run.aside, done);
+        report.files_written = done.files;
+        applied?;
+        run.journal.partition(&PartitionEntry {
+            inputs: self.inputs.clone(),
+            points: (self.plan.recovery_point, self.plan.log_start),
+            folder: folder_state(&self.plan.path, &done.pending)?,
+            pending: done.pending.clone(),
+            report: report.clone(),
+        })?;
+        repair::finish_pending(&self.plan.path, &done.pending).map(|()| true)
     }
 
     /// A report before anything is known.
     pub(crate) fn blank(&self) -> PartitionReport {
         let plan = &self.plan;
         PartitionReport {
-            folder: plan.folder.name.clone(),
-            topic: plan.folder.topic.clone(),
-            partition: plan.folder.partition,
-            kind: plan.folder.kind,
-            state: PartitionState::Recovered,
             log_start: plan.log_start,
-            log_end: 0,
-            first_segment: 0,
             recovery_point: plan.recovery_point,
             segments: plan.segments.len(),
-            unflushed_segments: 0,
             early: plan.segments.iter().filter_map(|s| Some((s.base, s.early?))).collect(),
-            producers: 0,
-            cuts: Vec::new(),
-            removed: Vec::new(),
-            files_written: 0,
-            resumed: false,
-            unverified: Vec::new(),
             warnings: plan.warnings.clone(),
-            errors: Vec::new(),
+            ..PartitionReport::new(&plan.folder)
         }
+    }
+}
+
+/// Turns the cuts and removals that did not happen into warnings.
+fn withdraw_cuts(report: &mut PartitionReport, made: &[i64]) {
+    for cut in report.cuts.extract_if(.., |cut| !made.contains(&cut.segment)) {
+        let CutReport { segment, at_byte, why, .. } = cut;
+        report.warnings.push(format!("segment {segment} needs a cut at byte {at_byte} ({why}); the cut was not made"));
+    }
+    for gone in report.removed.extract_if(.., |gone| !made.contains(&gone.segment)) {
+        report
+            .warnings
+            .push(format!("segment {} follows the damage or precedes the log start; it was not removed", gone.segment));
     }
 }
 
@@ -393,17 +413,18 @@ fn describe(report: &mut PartitionReport, change: &PartitionChange<'_>) {
     report.producers = change.producers;
     let cuts = change.segments.iter().filter_map(|segment| Some((segment.base, segment.cut.as_ref()?)));
     report.cuts = cuts
+        .filter(|(_, cut)| cut.data_end > cut.size_after)
         .map(|(segment, cut)| CutReport {
             segment,
             at_byte: cut.size_after,
-            bytes: cut.size_before - cut.size_after,
+            bytes: cut.data_end - cut.size_after,
             next_offset: cut.next_offset,
             why: cut.why.clone(),
         })
         .collect();
     let removed = change.removed.iter();
     report.removed =
-        removed.map(|gone| RemovedReport { segment: gone.base, bytes: gone.size, why: gone.why.clone() }).collect();
+        removed.map(|gone| RemovedReport { segment: gone.base, bytes: gone.data_end, why: gone.why.clone() }).collect();
 }
 
 /// The first few of many numbers, and how many more there are.
@@ -453,9 +474,9 @@ pub(crate) fn work(
                 task.fail(error);
             }
             if task.remaining.fetch_sub(1, Ordering::AcqRel) == 1 {
-                let report = task.complete(verifier);
+                let report = task.complete(verifier, Turn::First);
                 if let Some(slot) = lock(&reports).get_mut(index) {
-                    *slot = Some(report);
+                    *slot = report;
                 }
             }
         }
@@ -471,7 +492,17 @@ pub(crate) fn work(
         one_thread();
     });
     let reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
-    reports.into_iter().zip(tasks).map(|(report, task)| report.unwrap_or_else(|| task.blank())).collect()
+    for task in tasks {
+        if let Err(error) = task.run.journal.leave_full_disk() {
+            task.fail(error);
+        }
+    }
+    // One at a time, because the accounts allow for the temporary files of only one repair.
+    let finish = |(report, task): (Option<PartitionReport>, &Task<'_>)| {
+        let report = report.or_else(|| task.complete(verifier, Turn::Deferred));
+        report.unwrap_or_else(|| PartitionReport { state: PartitionState::Failed, ..task.blank() })
+    };
+    reports.into_iter().zip(tasks).map(finish).collect()
 }
 
 fn run_job(tasks: &[Task<'_>], job: &Job, verifier: &dyn Verifier) -> (usize, Result<()>) {

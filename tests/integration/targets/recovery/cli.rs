@@ -17,10 +17,7 @@ use trimtab_tests::typist::Typist;
 
 use super::support;
 
-use support::{content, fixture, large_log_dir, step, step_to_report};
-
-/// When the fixture's broker was killed.
-const NOW: &str = "2026-11-29T20:29:34.072Z";
+use support::{NOW, content, fixture, large_log_dir, step, step_to_report, tear};
 
 /// Runs `recover` on `dir`, which is called DIR in what comes back; times are called TIME.
 fn recover(dir: &Path, more: &[&str]) -> Ended {
@@ -57,13 +54,6 @@ fn the_quick_start_can_be_typed() {
 
 fn report(ended: &Ended) -> RunReport {
     serde_json::from_str(&ended.out).unwrap_or_else(|e| panic!("{e}: {ended:?}"))
-}
-
-/// Cuts the last batch of a log short.
-fn tear(dir: &Path, log: &str) {
-    let path = dir.join(log);
-    let size = fs::metadata(&path).unwrap().len();
-    fs::File::options().write(true).open(path).unwrap().set_len(size - 7).unwrap();
 }
 
 fn flip(dir: &Path, log: &str, at: usize) {
@@ -228,7 +218,7 @@ fn properties_are_read_and_flags_win() {
     let (top, dir) = fixture();
     let properties = top.path().join("server.properties");
     let text = format!(
-        "node.id=1\nlog.dirs={}, {}\nnum.recovery.threads.per.data.dir=3\nlog.recovery.max.interval.ms=1\n",
+        "node.id=1\nlog.dirs={}, {}\nlog.recovery.threads=3\nlog.recovery.max.interval.ms=1\n",
         dir.display(),
         top.path().join("never-used").display(),
     );

@@ -170,6 +170,10 @@ fn half(path: &Path) -> (u64, u64, i64) {
     all[all.len() / 2]
 }
 
+pub fn named(name: &str) -> &'static Case {
+    [LOGS, INDEXES, OTHERS].into_iter().flatten().find(|case| case.0 == name).unwrap()
+}
+
 /// What must come out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expect {
@@ -486,6 +490,13 @@ pub const OTHERS: &[Case] = &[
             [fs::read(p.file(flushed[0], "log")).unwrap(), fs::read(p.file(flushed[1], "log")).unwrap()].concat();
         fs::write(p.file(flushed[0], "log.swap"), both).unwrap();
     }),
+    ("an empty swap without indexes", Same, &[], |d| {
+        fs::write(d.plain().file(d.plain().flushed()[0], "log.swap"), b"").unwrap();
+    }),
+    ("offsets go back after the last index entry", Same, &["index.interval.bytes=10000"], |d| {
+        let log = d.plain().file(d.plain().last(), "log");
+        poke(&log, batches(&log).last().unwrap().0, &d.plain().last().to_be_bytes());
+    }),
     ("a finished swap with a torn log", Same, &[], |d| {
         let (p, flushed) = (d.plain(), d.plain().flushed());
         p.copy_as(flushed[0], "swap");
@@ -512,6 +523,17 @@ pub const OTHERS: &[Case] = &[
     ("a folder to be deleted", SameBut(&["-delete/"]), &[], |d| {
         d.copy_plain_as(&format!("{}.{UNIQUE}-delete", d.plain))
     }),
+    ("a preallocated segment in a folder to be deleted", SameBut(&["-delete/"]), &[], |d| {
+        let name = format!("{}.{UNIQUE}-delete", d.plain);
+        d.copy_plain_as(&name);
+        cut(&d.top(&name).join(format!("{:020}.log", d.plain().last())), 1 << 20);
+    }),
+    ("unreadable epochs in a folder to be deleted", Refuse, &[], |d| {
+        let name = format!("{}.{UNIQUE}-delete", d.plain);
+        d.copy_plain_as(&name);
+        fs::write(d.top(&name).join("leader-epoch-checkpoint"), [0; 14]).unwrap();
+    }),
+    ("a dangling link", Same, &[], |d| std::os::unix::fs::symlink("nothing", d.top("old")).unwrap()),
     // Kafka does not close stray logs, so their active indexes stay preallocated.
     ("a stray folder", SameBut(&["-stray/"]), &[], |d| d.copy_plain_as(&format!("plain-7.{UNIQUE}-stray"))),
     ("a future folder beside the current one", OnlyWe, &[], |d| {
@@ -525,7 +547,7 @@ pub const OTHERS: &[Case] = &[
     ("a log that is none", Refuse, &[], |d| fs::write(d.plain().path.join("backup.log"), b"x").unwrap()),
     ("a snapshot that is none", Refuse, &[], |d| fs::write(d.plain().path.join("backup.snapshot"), b"x").unwrap()),
     // Kafka writes a new temporary file over the old one and renames it.
-    ("half-written checkpoints", SameBut(&["leader-epoch-checkpoint.tmp"]), &[], |d| {
+    ("half-written checkpoints", SameBut(&["-checkpoint.tmp"]), &[], |d| {
         fs::write(d.plain().path.join("leader-epoch-checkpoint.tmp"), b"0\n").unwrap();
         fs::write(d.top("recovery-point-offset-checkpoint.tmp"), b"0\n2").unwrap();
     }),

@@ -14,9 +14,14 @@ mod bus;
 mod cli;
 mod damage;
 mod epochs;
+mod failing_writes;
 mod kafka;
 mod reference;
+mod settings;
 mod support;
+mod surroundings;
+mod users;
+mod volumes;
 
 use support::{Batch, FIXTURE_NOW, content, differences, fixture, log_dir, options, run, run_out_of_time, run_well};
 
@@ -391,7 +396,6 @@ const MANY_STEPS: [&[&str]; 7] = [
 fn killed_at_any_moment_the_next_run_comes_to_the_same_end() {
     let rounds = std::env::var("TRIMTAB_RECOVERY_KILL_ROUNDS").ok().and_then(|v| v.parse().ok()).unwrap_or(6_u32);
     let (_top, source) = fixture();
-    let all: Vec<&damage::Case> = [damage::LOGS, damage::INDEXES, damage::OTHERS].into_iter().flatten().collect();
     let mut state = 12_345_u64;
     let mut killed = 0;
     for names in MANY_STEPS {
@@ -399,7 +403,7 @@ fn killed_at_any_moment_the_next_run_comes_to_the_same_end() {
         fs::remove_dir_all(&damaged).ok();
         trimtab_tests::kafka::copy(&source, &damaged).unwrap();
         for name in names {
-            all.iter().find(|case| case.0 == *name).unwrap().3(&damage::Dir::fixture(&damaged));
+            damage::named(name).3(&damage::Dir::fixture(&damaged));
         }
         let undisturbed = source.with_file_name("undisturbed");
         fs::remove_dir_all(&undisturbed).ok();
@@ -423,8 +427,6 @@ fn killed_at_any_moment_the_next_run_comes_to_the_same_end() {
             }
             let report = run(&options(&copy, FIXTURE_NOW));
             assert!(matches!(report.outcome, Outcome::Recovered | Outcome::NothingToDo), "{:?}", report.errors);
-            // A journal is left when the process dies between the marker and its removal.
-            fs::remove_file(copy.join(".trimtab-recovery.journal")).ok();
             assert_eq!(differences(&undisturbed, &copy), Vec::<String>::new(), "{names:?}, round {round}");
         }
     }
@@ -549,10 +551,7 @@ proptest! {
         for one in damages {
             damage(&mut segments, one);
         }
-        // In memory if possible: each case flushes its file system.
-        let memory = Path::new("/dev/shm");
-        let folder = if memory.is_dir() { memory.to_path_buf() } else { std::env::temp_dir() };
-        let top = tempfile::tempdir_in(folder).unwrap();
+        let top = support::in_memory();
         log_dir(top.path(), &segments);
         let expected = reference::recover(&segments, interval);
         let mut options = Options { threads, cut: CutPolicy::Discard, ..options(top.path(), 2_000_000) };

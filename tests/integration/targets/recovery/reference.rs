@@ -88,7 +88,7 @@ pub fn recover(segments: &[(i64, Vec<u8>)], interval: u64) -> Expected {
     let mut producers = JavaMap::new();
     let mut open: BTreeMap<i64, i64> = BTreeMap::new();
     let mut contiguous = true;
-    let mut end = 0;
+    let (mut end, mut hidden_end) = (0, None);
     for (i, (base, bytes)) in segments.iter().enumerate() {
         contiguous &= i == 0 || end == *base;
         let mut segment = Segment::new(*base, interval);
@@ -103,6 +103,8 @@ pub fn recover(segments: &[(i64, Vec<u8>)], interval: u64) -> Expected {
             Scan::Done => {}
         }
         end = segment.next;
+        // The broker finds the log end by searching for the offset of the last index entry.
+        hidden_end = segment.entries.last().filter(|entry| end <= entry.0 && !segment.passes_entry).map(|_| *base);
         files.insert(format!("{base:020}.log"), bytes[..segment.valid].to_vec());
         files.insert(format!("{base:020}.index"), segment.index());
         files.insert(format!("{base:020}.timeindex"), segment.times());
@@ -119,7 +121,7 @@ pub fn recover(segments: &[(i64, Vec<u8>)], interval: u64) -> Expected {
     if end == 0 {
         files.retain(|name, _| !name.ends_with(".snapshot"));
     }
-    Expected { files: Some(files), contiguous, end }
+    Expected { files: Some(files), contiguous: contiguous && hidden_end.is_none(), end: hidden_end.unwrap_or(end) }
 }
 
 enum Scan {
@@ -139,6 +141,8 @@ struct Segment {
     aborted: Vec<u8>,
     last_aborted: i64,
     before_first_entry: i64,
+    /// A batch since the last index entry starts at or after that entry's offset.
+    passes_entry: bool,
 }
 
 impl Segment {
@@ -154,6 +158,7 @@ impl Segment {
             aborted: Vec::new(),
             last_aborted: i64::MIN,
             before_first_entry: base,
+            passes_entry: false,
         }
     }
 
@@ -224,7 +229,9 @@ impl Segment {
                     return self.emptied();
                 }
                 indexed = at;
+                self.passes_entry = false;
             }
+            self.passes_entry |= self.entries.last().is_some_and(|entry| first >= entry.0);
             at += size;
             self.valid = at;
             self.next = last + 1;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use trimtab_recovery::{CutPolicy, Options, Outcome, Properties, RunReport, Settings, Stop, recover};
 use trimtab_tests::kafka::unpack;
-use trimtab_tests::trimtab::Running;
+use trimtab_tests::trimtab::{Ended, Running, begin_as, binary};
 
 use super::reference::crc32c;
 
@@ -85,6 +86,43 @@ pub fn run_well(options: &Options) -> RunReport {
 
 /// When the fixture's broker was killed.
 pub const FIXTURE_NOW: i64 = 1_795_984_174_072;
+pub const NOW: &str = "2026-11-29T20:29:34.072Z";
+pub const MARKER: &str = ".kafka_cleanshutdown";
+/// An active segment of the fixture.
+pub const ACTIVE: &str = "lab-plain-0-0/00000000000000000268.log";
+
+/// `trimtab recover` at the fixture's time, without a state directory.
+pub fn recover_command(dirs: &[&Path], flags: &[&str]) -> Command {
+    let mut command = Command::new(binary());
+    command.args(["recover", "--now", NOW]).args(dirs).args(flags).env_clear();
+    command
+}
+
+pub fn recover_dirs(dirs: &[&Path], flags: &[&str]) -> Ended {
+    begin_as(recover_command(dirs, flags)).wait()
+}
+
+/// A directory in memory if possible, because each recovery flushes its whole file system.
+pub fn in_memory() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir_in("/tmp")).unwrap()
+}
+
+/// Makes `second` another log dir of the broker of `first`, and moves `partitions` there.
+pub fn second_log_dir(first: &Path, second: &Path, partitions: &[&str]) {
+    fs::create_dir_all(second).unwrap();
+    let meta = fs::read_to_string(first.join("meta.properties")).unwrap();
+    fs::write(second.join("meta.properties"), meta + "directory.id=CcccAAAAAAAAAAAAAAAAAQ\n").unwrap();
+    for name in partitions {
+        fs::rename(first.join(name), second.join(name)).unwrap();
+    }
+}
+
+/// Cuts the last batch of a log short.
+pub fn tear(dir: &Path, log: &str) {
+    let path = dir.join(log);
+    let size = fs::metadata(&path).unwrap().len();
+    fs::File::options().write(true).open(path).unwrap().set_len(size - 7).unwrap();
+}
 
 /// The log dir of a real broker that was killed.
 pub fn fixture() -> (tempfile::TempDir, PathBuf) {

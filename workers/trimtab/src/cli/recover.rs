@@ -3,24 +3,24 @@
 //! Calls the recovery library in this process; with --nats, workers elsewhere verify segments for it. Progress goes to standard
 //! error (bars on a terminal, plain lines otherwise), the result to standard output.
 
-use std::collections::BTreeMap;
-use std::io::IsTerminal;
+mod output;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt};
-use indicatif::{HumanBytes, HumanDuration, MultiProgress, ProgressBar, ProgressStyle};
 use tokio_util::sync::CancellationToken;
 use trimtab_events::{Event, Trace};
 use trimtab_recovery::{
-    CutPolicy, DirProgress, DirReport, DirState, Options, Outcome, PartitionReport, PartitionState, Properties,
-    RunReport, Settings, Stop,
+    CutPolicy, DirProgress, DirReport, Options, Outcome, PartitionReport, Properties, RunReport, Settings, Stop,
+    check_outside_log_dirs,
 };
 
+use self::output::{Display, print_report};
 use super::runtime::{self, Wires};
 use super::{Context as CommandContext, Usage, roles};
 use crate::clock::{Clock, timestamp};
@@ -31,8 +31,6 @@ use crate::sign::{Signer, Trusted};
 use crate::values::{Unit, parse_count, parse_duration, parse_moment};
 use crate::workers::source;
 
-/// How often a plain progress line is written when standard error is no terminal.
-const PLAIN_EVERY: Duration = Duration::from_secs(1);
 /// How long reaching NATS may take before the log dirs are recovered without.
 const REACH_BUS: Duration = Duration::from_secs(15);
 /// How long telling the audit may take: the broker waits.
@@ -60,7 +58,7 @@ pub struct RecoverArgs {
     /// A setting for all topics, or of the broker (producer.id.expiration.ms, remote.log.storage.system.enable)
     #[arg(long, value_name = "key=value")]
     pub default: Vec<String>,
-    /// Threads [default: log.recovery.threads, else num.recovery.threads.per.data.dir, else the number of cores]
+    /// Threads [default: log.recovery.threads, else the number of cores, or the broker's own number if that is higher]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub threads: Option<u16>,
     /// Give up after this time, such as 10m [default: log.recovery.max.interval.ms, else never]
@@ -72,7 +70,7 @@ pub struct RecoverArgs {
     /// The time that idle producers are judged by [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub now: Option<jiff::Timestamp>,
-    /// Keep cut data in this folder [default: DIR.trimtab-cut beside each log dir]
+    /// Keep cut data in this folder, outside the log dirs [default: DIR.trimtab-cut beside each log dir, else files in it]
     #[arg(long, value_name = "DIR", conflicts_with = "discard")]
     pub cut_dir: Option<PathBuf>,
     /// Drop cut data, as a broker does
@@ -113,6 +111,10 @@ pub struct SharedArgs {
 }
 
 impl SharedArgs {
+    pub(super) fn check_side_dir(&self) -> trimtab_recovery::Result<()> {
+        self.side_dir.as_ref().map_or(Ok(()), |folder| check_outside_log_dirs("--side-dir", folder))
+    }
+
     /// The lanes of log dirs that a broker has used.
     pub(super) fn lanes<'a>(&self, dirs: impl IntoIterator<Item = &'a PathBuf>) -> Result<Vec<LogDirLane>> {
         let host = self.host.clone().map_or_else(this_host, Ok)?;
@@ -129,6 +131,9 @@ impl SharedArgs {
 pub(crate) async fn run(context: &CommandContext, args: RecoverArgs) -> Result<u8> {
     let usage = |e: anyhow::Error| anyhow::Error::from(Usage(format!("{e:#}")));
     let (options, limit) = options(&args).map_err(usage)?;
+    if let Some(Place::Folder(folder)) = folder(context) {
+        check_outside_log_dirs("the state directory (--state-dir)", &folder).map_err(|e| usage(e.into()))?;
+    }
     let stop = Stop::at(limit.map(|limit| Instant::now() + limit));
     stop_on_signals(&stop);
     let metrics = Arc::new(RecoveryMetrics::new());
@@ -332,28 +337,33 @@ fn exit_code(outcome: Outcome) -> u8 {
 
 /// Flags first, then the broker's properties, then defaults.
 fn options(args: &RecoverArgs) -> Result<(Options, Option<Duration>)> {
-    let properties = match &args.properties {
+    let mut properties = match &args.properties {
         Some(path) => Properties::read(path)?,
         None => Properties::default(),
     };
-    let configured = properties.log_dirs();
+    let configured = if args.dirs.is_empty() { properties.resolved_log_dirs()? } else { Vec::new() };
     if args.dirs.is_empty() && configured.is_empty() {
         bail!("the properties file names no log.dirs; give the log dirs as arguments");
     }
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut positive = |key| properties.resolve(&[key]).and_then(|()| properties.positive(key));
     let threads = match args.threads {
-        Some(threads) => usize::from(threads),
-        None => {
-            let own = properties.positive("log.recovery.threads")?;
-            let kafka = properties.positive("num.recovery.threads.per.data.dir")?;
-            own.or(kafka).map_or(cores, |n| usize::try_from(n).unwrap_or(cores).min(1024))
-        }
+        Some(threads) => u64::from(threads),
+        None => match positive("log.recovery.threads")? {
+            Some(threads) => threads,
+            None => {
+                let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+                let dirs = args.dirs.iter().chain(&configured).filter(|dir| dir.is_dir()).count() as u64;
+                cores.max(positive("num.recovery.threads.per.data.dir")?.unwrap_or(0).saturating_mul(dirs))
+            }
+        },
     };
     let limit = match args.max_interval {
         Some(limit) => Some(limit),
-        None => properties.positive("log.recovery.max.interval.ms")?.map(Duration::from_millis),
+        None => positive("log.recovery.max.interval.ms")?.map(Duration::from_millis),
     };
+    properties.resolve(&["metadata.log.dir"])?;
     let metadata_dir = properties.metadata_log_dir();
+    args.shared.check_side_dir()?;
     let mut settings = Settings::new(properties);
     for text in &args.topic {
         settings.add_topic(&convert_unit("--topic", text)?)?;
@@ -367,11 +377,11 @@ fn options(args: &RecoverArgs) -> Result<(Options, Option<Duration>)> {
         (None, false) => CutPolicy::Beside,
     };
     let options = Options {
-        optional_dirs: if args.dirs.is_empty() { configured } else { Vec::new() },
+        optional_dirs: configured,
         dirs: args.dirs.clone(),
         metadata_dir,
         settings,
-        threads,
+        threads: threads.min(1024) as usize,
         check: args.check,
         now_ms: args.now.map(jiff::Timestamp::as_millisecond),
         cut,
@@ -410,147 +420,4 @@ fn stop_on_signals(stop: &Stop) {
             }
         });
     });
-}
-
-/// Shows progress on standard error.
-struct Display {
-    bars: Option<MultiProgress>,
-    state: Mutex<Shown>,
-}
-
-struct Shown {
-    bars: BTreeMap<PathBuf, ProgressBar>,
-    /// When lines were last written; in the beginning, when it began.
-    last_lines: Instant,
-}
-
-impl Display {
-    fn new() -> Self {
-        let bars = std::io::stderr().is_terminal().then(MultiProgress::new);
-        Self { bars, state: Mutex::new(Shown { bars: BTreeMap::new(), last_lines: Instant::now() }) }
-    }
-
-    fn show(&self, progress: &[DirProgress]) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        match &self.bars {
-            Some(bars) => {
-                for dir in progress {
-                    let bar = state.bars.entry(dir.path.clone()).or_insert_with(|| {
-                        let style = ProgressStyle::with_template("{prefix} {bar:30} {msg}");
-                        let bar = bars.add(ProgressBar::new(0));
-                        bar.set_prefix(dir.path.display().to_string());
-                        bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-                    });
-                    bar.set_length(dir.bytes.1);
-                    bar.set_position(dir.bytes.0);
-                    bar.set_message(progress_text(dir));
-                }
-            }
-            None => {
-                if state.last_lines.elapsed() >= PLAIN_EVERY {
-                    state.last_lines = Instant::now();
-                    for dir in progress {
-                        eprintln!("{}: {}", dir.path.display(), progress_text(dir));
-                    }
-                }
-            }
-        }
-    }
-
-    fn finish(&self) {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        for bar in state.bars.values() {
-            bar.finish_and_clear();
-        }
-    }
-}
-
-fn progress_text(dir: &DirProgress) -> String {
-    let left = match dir.seconds_left {
-        Some(seconds) => format!("{} left", HumanDuration(Duration::from_secs(seconds))),
-        None => "remaining time not known yet".to_owned(),
-    };
-    format!(
-        "{}: {} of {}, {} of {} segments, {} of {} partitions, {}/s, {left}",
-        dir.phase,
-        HumanBytes(dir.bytes.0),
-        HumanBytes(dir.bytes.1),
-        dir.segments.0,
-        dir.segments.1,
-        dir.partitions.0,
-        dir.partitions.1,
-        HumanBytes(dir.bytes_per_second),
-    )
-}
-
-fn print_report(report: &RunReport) {
-    for dir in &report.dirs {
-        print_dir(dir);
-    }
-    let what = match (report.outcome, report.check) {
-        (Outcome::NothingToDo, _) => "nothing to do",
-        (Outcome::Recovered, true) => "check only: recovery would succeed",
-        (Outcome::Recovered, false) => "recovered",
-        (Outcome::Failed, _) => "log recovery failed",
-        (Outcome::Stopped, _) => "log recovery stopped before it was finished",
-        (Outcome::Refused, _) => "log recovery refused a part",
-    };
-    println!("{what} ({:.1} s, {} threads)", report.duration_ms as f64 / 1000.0, report.threads);
-    if !report.errors.is_empty() {
-        eprintln!("{what}:");
-        for error in &report.errors {
-            eprintln!("  {error}");
-        }
-    }
-}
-
-fn print_dir(dir: &DirReport) {
-    let state = match dir.state {
-        DirState::Clean => "clean, nothing to do",
-        DirState::Recovered => "recovered",
-        DirState::WouldRecover => "would be recovered",
-        DirState::Refused => "refused, no clean-shutdown marker",
-        DirState::Failed => "failed, no clean-shutdown marker",
-        DirState::Unfinished => "not finished, no clean-shutdown marker",
-    };
-    let unflushed: usize = dir.partitions.iter().map(|partition| partition.unflushed_segments).sum();
-    let lost: u64 = dir.partitions.iter().map(|partition| partition.lost_bytes()).sum();
-    println!("{}: {state}", dir.path.display());
-    if !dir.partitions.is_empty() {
-        println!(
-            "  {} partitions, {unflushed} unflushed segments, {} read, {} verified earlier, {} cut",
-            dir.partitions.len(),
-            HumanBytes(dir.bytes_read),
-            dir.segments_remembered,
-            HumanBytes(lost),
-        );
-    }
-    for partition in &dir.partitions {
-        let name = &partition.folder;
-        if partition.state == PartitionState::Skipped {
-            println!("  {name}: waits to be deleted, left alone");
-        }
-        for cut in &partition.cuts {
-            println!(
-                "  {name}: segment {} cut at byte {}, {} from offset {} on ({})",
-                cut.segment,
-                cut.at_byte,
-                HumanBytes(cut.bytes),
-                cut.next_offset,
-                cut.why
-            );
-        }
-        for gone in &partition.removed {
-            println!("  {name}: segment {} taken out, {} ({})", gone.segment, HumanBytes(gone.bytes), gone.why);
-        }
-        for warning in &partition.warnings {
-            println!("  {name}: {warning}");
-        }
-    }
-    for warning in &dir.warnings {
-        println!("  {warning}");
-    }
-    if let Some(folder) = &dir.cut_folder {
-        println!("  what was cut is in {}", folder.display());
-    }
 }

@@ -51,8 +51,10 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
     }
     let mut dirs = args.dirs.clone();
     if let (Some(file), true) = (&args.properties, dirs.is_empty()) {
-        dirs = Properties::read(file).map_err(|e| Usage(e.to_string()))?.log_dirs();
+        dirs =
+            Properties::read(file).and_then(|mut file| file.resolved_log_dirs()).map_err(|e| Usage(e.to_string()))?;
     }
+    args.shared.check_side_dir().map_err(|e| Usage(e.to_string()))?;
     let lanes = args.shared.lanes(&dirs).map_err(|e| Usage(format!("{e:#}")))?;
     if lanes.is_empty() {
         anyhow::bail!(Usage("no broker has used these log dirs yet: none has a meta.properties".to_owned()));

@@ -1,0 +1,47 @@
+//! Small file operations with errors that name the path.
+
+use std::fs::{File, Metadata};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::error::{Error, Result};
+
+/// The suffix of our unfinished files. A broker ignores them, and never opens a file of that name itself.
+pub(crate) const TEMPORARY: &str = ".trimtab-tmp";
+
+/// Flushes a folder's entries.
+pub(crate) fn sync_folder(path: &Path) -> Result<()> {
+    let folder = File::open(path).map_err(Error::io("open folder", path))?;
+    folder.sync_all().map_err(Error::io("flush folder", path))
+}
+
+/// Deletes a file that may be gone already.
+pub(crate) fn remove(path: &Path) -> Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        other => other.map_err(Error::io("delete", path)),
+    }
+}
+
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
+    std::fs::rename(from, to).map_err(Error::io("rename to its place", from))
+}
+
+/// Returns `None` for a missing file. Unlike [`Path::exists`], this does not take an inaccessible path for a missing one.
+pub(crate) fn metadata(path: &Path) -> Result<Option<Metadata>> {
+    match std::fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some).map_err(Error::io("look at", path)),
+    }
+}
+
+/// The bytes that a file occupies on disk, without its holes.
+pub(crate) fn allocated(metadata: &Metadata) -> u64 {
+    metadata.blocks() * 512
+}
+
+/// The bytes that deleting `path` frees; 0 if that is unknown.
+pub(crate) fn freed_by_removing(path: &Path) -> u64 {
+    path.symlink_metadata().ok().filter(|file| file.nlink() == 1).map_or(0, |file| allocated(&file))
+}

@@ -1,0 +1,90 @@
+//! Counts and reports the progress of a run.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use crate::report::{DirProgress, PartitionState};
+use crate::work::DirRun;
+
+/// How often progress is told.
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+const PHASES: [&str; 4] = ["plan", "verify", "flush", "done"];
+
+/// What progress is made of.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    pub(crate) bytes_total: AtomicU64,
+    pub(crate) bytes_remembered: AtomicU64,
+    pub(crate) segments: AtomicU64,
+    pub(crate) segments_total: AtomicU64,
+    pub(crate) segments_remembered: AtomicU64,
+    pub(crate) partitions: AtomicU64,
+    pub(crate) partitions_total: AtomicU64,
+    pub(crate) failed: AtomicU64,
+    pub(crate) phase: AtomicUsize,
+}
+
+impl Counters {
+    /// Counts a partition that is done with.
+    pub(crate) fn finished(&self, state: PartitionState) {
+        self.partitions.fetch_add(1, Ordering::Relaxed);
+        if matches!(state, PartitionState::Failed | PartitionState::Refused) {
+            self.failed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Runs `act` while a thread of its own tells the progress.
+pub(crate) fn observed<T: Send>(
+    runs: &[DirRun],
+    observer: &(dyn Fn(&[DirProgress]) + Sync),
+    act: impl FnOnce() -> T + Send,
+) -> T {
+    let started = Instant::now();
+    let tell = || {
+        let progress: Vec<_> = runs.iter().map(|run| progress(run, started)).collect();
+        if !progress.is_empty() {
+            observer(&progress);
+        }
+    };
+    let (done, wait) = mpsc::channel::<()>();
+    let result = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while let Err(mpsc::RecvTimeoutError::Timeout) = wait.recv_timeout(PROGRESS_EVERY) {
+                tell();
+            }
+            drop(wait);
+        });
+        let result = act();
+        drop(done);
+        result
+    });
+    tell();
+    result
+}
+
+fn progress(run: &DirRun, started: Instant) -> DirProgress {
+    let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    let counters = &run.counters;
+    let (read, total) = (run.control.bytes(), get(&counters.bytes_total));
+    let bytes = (read + get(&counters.bytes_remembered)).min(total);
+    let seconds = started.elapsed().as_secs_f64().max(0.001);
+    let rate = read as f64 / seconds;
+    DirProgress {
+        path: run.dir().path.clone(),
+        phase: PHASES[counters.phase.load(Ordering::Relaxed).min(PHASES.len() - 1)],
+        bytes: (bytes, total),
+        segments: (get(&counters.segments), get(&counters.segments_total)),
+        partitions: (get(&counters.partitions), get(&counters.partitions_total)),
+        failed: get(&counters.failed),
+        bytes_per_second: rate as u64,
+        seconds_left: (rate >= 1.0).then(|| ((total - bytes) as f64 / rate).ceil() as u64),
+    }
+}
+
+pub(crate) fn set_phase(runs: &[DirRun], phase: usize) {
+    for run in runs {
+        run.counters.phase.store(phase, Ordering::Relaxed);
+    }
+}

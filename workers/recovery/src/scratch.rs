@@ -1,0 +1,168 @@
+//! An append-only file for intermediate results that moves away from a disk that is nearly full.
+//!
+//! It moves from the log dir to an unnamed temporary file, and from there to memory. Positions stay valid.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::error::{Error, Result};
+use crate::owner::Owner;
+use crate::space::{Disk, Space};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    LogDir,
+    Temporary,
+    Memory,
+}
+
+#[derive(Debug)]
+struct State {
+    place: Place,
+    /// `None` before the first append, so that leftovers are removed before this file takes space.
+    file: Option<Arc<File>>,
+    /// The disk whose account holds the first `end` bytes.
+    disk: Option<Disk>,
+    end: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Scratch {
+    path: PathBuf,
+    owner: Owner,
+    space: Arc<Space>,
+    state: Mutex<State>,
+}
+
+impl Scratch {
+    /// Starts empty, at `path` if `in_log_dir`.
+    pub(crate) fn new(path: PathBuf, in_log_dir: bool, owner: Owner, space: Arc<Space>) -> Self {
+        let place = if in_log_dir { Place::LogDir } else { Place::Temporary };
+        Self { path, owner, space, state: Mutex::new(State { place, file: None, disk: None, end: 0 }) }
+    }
+
+    /// Continues after the first `end` bytes of the file that an earlier run left in the log dir.
+    pub(crate) fn resume(&self, file: File, end: u64) -> Result<()> {
+        let disk = self.space.disk(&self.path)?;
+        let stays = file.set_len(end).is_ok() && self.space.take_scratch(disk, end);
+        let mut state = self.lock();
+        *state = State { place: Place::LogDir, file: Some(Arc::new(file)), disk: stays.then_some(disk), end };
+        if stays { Ok(()) } else { self.move_on(&mut state) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Whether the content would survive this process.
+    pub(crate) fn is_in_log_dir(&self) -> bool {
+        self.lock().place == Place::LogDir
+    }
+
+    /// Appends `bytes`, after `header` if the file is empty, and returns their position.
+    pub(crate) fn append(&self, header: &[u8], bytes: &[u8]) -> Result<u64> {
+        let mut state = self.lock();
+        if state.end == 0 {
+            self.write_anywhere(&mut state, header)?;
+        }
+        let at = state.end;
+        self.write_anywhere(&mut state, bytes)?;
+        Ok(at)
+    }
+
+    pub(crate) fn read(&self, at: u64, into: &mut [u8]) -> Result<()> {
+        let file = self.lock().file.clone().ok_or(io::Error::from(io::ErrorKind::UnexpectedEof));
+        file.and_then(|file| file.read_exact_at(into, at)).map_err(Error::io("read the journal", &self.path))
+    }
+
+    /// Gives the disk space back if the file is on a disk that is nearly full.
+    pub(crate) fn leave_full_disk(&self) -> Result<()> {
+        let mut state = self.lock();
+        match state.disk {
+            Some(disk) if !self.space.take_scratch(disk, 0) => self.move_on(&mut state),
+            _ => Ok(()),
+        }
+    }
+
+    fn write_anywhere(&self, state: &mut State, bytes: &[u8]) -> Result<()> {
+        loop {
+            match self.write(state, bytes) {
+                Ok(()) => return Ok(()),
+                Err(error) if state.place == Place::Memory => return Err(self.memory_error(error)),
+                Err(_) => self.move_on(state)?,
+            }
+        }
+    }
+
+    fn write(&self, state: &mut State, bytes: &[u8]) -> io::Result<()> {
+        let file = match &state.file {
+            Some(file) => file.clone(),
+            None => {
+                *state = self.copy_to(state.place, state)?;
+                return self.write(state, bytes);
+            }
+        };
+        let length = bytes.len() as u64;
+        self.on_account(state.disk, length, || file.write_all_at(bytes, state.end))?;
+        state.end += length;
+        Ok(())
+    }
+
+    /// Runs `write` if `disk` has room for `length` more bytes.
+    fn on_account<T>(&self, disk: Option<Disk>, length: u64, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let Some(disk) = disk else { return write() };
+        if !self.space.take_scratch(disk, length) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        write().inspect_err(|_| self.space.release_scratch(disk, length))
+    }
+
+    /// Moves the content to the next place that can hold it.
+    fn move_on(&self, state: &mut State) -> Result<()> {
+        let temporary = (state.place < Place::Temporary).then(|| self.copy_to(Place::Temporary, state).ok()).flatten();
+        let next = temporary.map_or_else(|| self.copy_to(Place::Memory, state), Ok);
+        let old = std::mem::replace(state, next.map_err(|error| self.memory_error(error))?);
+        if let Some(disk) = old.disk {
+            self.space.release_scratch(disk, old.end);
+        }
+        if old.place == Place::LogDir {
+            // A journal that cannot be deleted is still valid up to its last whole frame.
+            let _ = std::fs::remove_file(&self.path);
+        }
+        Ok(())
+    }
+
+    fn copy_to(&self, place: Place, from: &State) -> io::Result<State> {
+        let folder = match place {
+            Place::LogDir => self.path.parent().map(Path::to_path_buf),
+            Place::Temporary => Some(std::env::temp_dir()),
+            Place::Memory => None,
+        };
+        let disk = folder.map(|folder| self.space.disk(&folder)).transpose().map_err(io::Error::other)?;
+        self.on_account(disk, from.end, || {
+            let mut file = match place {
+                Place::LogDir => self.owner.create_file(&self.path).map_err(io::Error::other)?,
+                Place::Temporary => tempfile::tempfile()?,
+                Place::Memory => memfd_create("trimtab-recovery", MemfdFlags::CLOEXEC)?.into(),
+            };
+            if let Some(mut old) = from.file.as_deref() {
+                old.rewind()?;
+                io::copy(&mut old.take(from.end), &mut file)?;
+            }
+            Ok(State { place, file: Some(Arc::new(file)), disk, end: from.end })
+        })
+    }
+
+    fn memory_error(&self, error: io::Error) -> Error {
+        Error::io("keep in memory the intermediate results of", &self.path)(error)
+    }
+}

@@ -1,0 +1,160 @@
+//! What `trimtab recover` prints: progress on standard error, and the report.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use indicatif::{HumanBytes, HumanDuration, MultiProgress, ProgressBar, ProgressStyle};
+use trimtab_recovery::{DirProgress, DirReport, DirState, Outcome, PartitionState, RunReport};
+
+/// How often a plain progress line is written when standard error is no terminal.
+const PLAIN_EVERY: Duration = Duration::from_secs(1);
+
+/// Shows progress on standard error.
+pub(super) struct Display {
+    bars: Option<MultiProgress>,
+    state: Mutex<Shown>,
+}
+
+struct Shown {
+    bars: BTreeMap<PathBuf, ProgressBar>,
+    /// When lines were last written; in the beginning, when it began.
+    last_lines: Instant,
+}
+
+impl Display {
+    pub(super) fn new() -> Self {
+        let bars = std::io::stderr().is_terminal().then(MultiProgress::new);
+        Self { bars, state: Mutex::new(Shown { bars: BTreeMap::new(), last_lines: Instant::now() }) }
+    }
+
+    pub(super) fn show(&self, progress: &[DirProgress]) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        match &self.bars {
+            Some(bars) => {
+                for dir in progress {
+                    let bar = state.bars.entry(dir.path.clone()).or_insert_with(|| {
+                        let style = ProgressStyle::with_template("{prefix} {bar:30} {msg}");
+                        let bar = bars.add(ProgressBar::new(0));
+                        bar.set_prefix(dir.path.display().to_string());
+                        bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+                    });
+                    bar.set_length(dir.bytes.1);
+                    bar.set_position(dir.bytes.0);
+                    bar.set_message(progress_text(dir));
+                }
+            }
+            None => {
+                if state.last_lines.elapsed() >= PLAIN_EVERY {
+                    state.last_lines = Instant::now();
+                    for dir in progress {
+                        eprintln!("{}: {}", dir.path.display(), progress_text(dir));
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn finish(&self) {
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        for bar in state.bars.values() {
+            bar.finish_and_clear();
+        }
+    }
+}
+
+fn progress_text(dir: &DirProgress) -> String {
+    let left = match dir.seconds_left {
+        Some(seconds) => format!("{} left", HumanDuration(Duration::from_secs(seconds))),
+        None => "remaining time not known yet".to_owned(),
+    };
+    format!(
+        "{}: {} of {}, {} of {} segments, {} of {} partitions, {}/s, {left}",
+        dir.phase,
+        HumanBytes(dir.bytes.0),
+        HumanBytes(dir.bytes.1),
+        dir.segments.0,
+        dir.segments.1,
+        dir.partitions.0,
+        dir.partitions.1,
+        HumanBytes(dir.bytes_per_second),
+    )
+}
+
+pub(super) fn print_report(report: &RunReport) {
+    for dir in &report.dirs {
+        print_dir(dir);
+    }
+    let what = match (report.outcome, report.check) {
+        (Outcome::NothingToDo, _) => "nothing to do",
+        (Outcome::Recovered, true) => "check only: recovery would succeed",
+        (Outcome::Recovered, false) => "recovered",
+        (Outcome::Failed, _) => "log recovery failed",
+        (Outcome::Stopped, _) => "log recovery stopped before it was finished",
+        (Outcome::Refused, _) => "log recovery refused a part",
+    };
+    println!("{what} ({:.1} s, {} threads)", report.duration_ms as f64 / 1000.0, report.threads);
+    if !report.errors.is_empty() {
+        eprintln!("{what}:");
+        for error in &report.errors {
+            eprintln!("  {error}");
+        }
+    }
+}
+
+fn print_dir(dir: &DirReport) {
+    let has_marker = dir.path.join(".kafka_cleanshutdown").exists();
+    let state = match dir.state {
+        DirState::Clean if !has_marker => "not checked",
+        DirState::Refused if has_marker => "refused",
+        DirState::Failed if has_marker => "failed",
+        DirState::Clean => "clean, nothing to do",
+        DirState::Recovered => "recovered",
+        DirState::WouldRecover => "would be recovered",
+        DirState::Refused => "refused, no clean-shutdown marker",
+        DirState::Failed => "failed, no clean-shutdown marker",
+        DirState::Unfinished => "not finished, no clean-shutdown marker",
+    };
+    let unflushed: usize = dir.partitions.iter().map(|partition| partition.unflushed_segments).sum();
+    let lost: u64 = dir.partitions.iter().map(|partition| partition.lost_bytes()).sum();
+    println!("{}: {state}", dir.path.display());
+    if !dir.partitions.is_empty() {
+        println!(
+            "  {} partitions, {unflushed} unflushed segments, {} read, {} verified earlier, {} cut",
+            dir.partitions.len(),
+            HumanBytes(dir.bytes_read),
+            dir.segments_remembered,
+            HumanBytes(lost),
+        );
+    }
+    for partition in &dir.partitions {
+        let name = &partition.folder;
+        if partition.state == PartitionState::Skipped {
+            println!("  {name}: waits to be deleted, left alone");
+        }
+        for cut in &partition.cuts {
+            println!(
+                "  {name}: segment {} cut at byte {}, {} from offset {} on ({})",
+                cut.segment,
+                cut.at_byte,
+                HumanBytes(cut.bytes),
+                cut.next_offset,
+                cut.why
+            );
+        }
+        for gone in &partition.removed {
+            println!("  {name}: segment {} taken out, {} ({})", gone.segment, HumanBytes(gone.bytes), gone.why);
+        }
+        for warning in &partition.warnings {
+            println!("  {name}: {warning}");
+        }
+    }
+    for warning in &dir.warnings {
+        println!("  {warning}");
+    }
+    if let Some(folder) = &dir.cut_folder {
+        println!("  what was cut is in {}", folder.display());
+    }
+}
