@@ -1,5 +1,6 @@
 //! Whichever write of a recovery fails, Kafka's loader gets the same result as from an untouched copy.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +8,9 @@ use std::process::Command;
 use trimtab_tests::kafka::{Load, Loaded, Loader, copy};
 use trimtab_tests::trimtab::Ended;
 
-use super::support::{FIXTURE_NOW, MARKER, differences, fixture, in_memory, recover_command, second_log_dir};
+use super::support::{
+    FIXTURE_NOW, MARKER, all_files, differences, fixture, in_memory, recover_command, second_log_dir,
+};
 use super::{MANY_STEPS, damage};
 
 fn build_preload(folder: &Path) -> PathBuf {
@@ -53,6 +56,16 @@ fn recover_failing(top: &Path, preload: &Path, with: &str, at: u32) -> Ended {
     trimtab_tests::trimtab::begin_as(command).wait()
 }
 
+fn file_names(folder: &Path) -> BTreeSet<String> {
+    all_files(folder).iter().map(|file| file.file_name().unwrap().to_string_lossy().into_owned()).collect()
+}
+
+/// A second load writes a snapshot without producers for a log that has none.
+fn is_additional_empty_snapshot(dir: &Path, difference: &str) -> bool {
+    let name = difference.strip_suffix(" is only in the second").filter(|name| name.ends_with(".snapshot"));
+    name.is_some_and(|name| dir.join(name).metadata().unwrap().len() == 10)
+}
+
 fn fail_each_write(damages: &[&str]) {
     let (scratch, tools) = (in_memory(), tempfile::tempdir().unwrap());
     let preload = build_preload(tools.path());
@@ -67,17 +80,18 @@ fn fail_each_write(damages: &[&str]) {
             copy(&pristine, &ours).unwrap();
             let ended = recover_failing(&ours, &preload, with, at);
             let case = format!("{damages:?}, {with} at call {at}: {ended:?}");
-            let files = super::support::content(&ours.join("a"));
-            assert!(ended.code != 0 || files.contains_key(MARKER), "{case}");
+            let files = file_names(&ours.join("a"));
+            assert!(ended.code != 0 || files.contains(MARKER), "{case}");
             if with != "kill" {
-                assert!(!files.keys().any(|name| name.ends_with(".trimtab-tmp")), "{case}");
+                assert!(!files.iter().any(|name| name.ends_with(".trimtab-tmp")), "{case}");
             }
             if with == "full" && ended.code != 0 {
-                assert!(!files.contains_key(".trimtab-recovery.journal") && ended.err.contains("space"), "{case}");
+                assert!(!files.contains(".trimtab-recovery.journal") && ended.err.contains("space"), "{case}");
             }
             assert_eq!(load(&mut loader, &ours, &case), epoch, "{case}");
             let mut different = differences(&theirs.join("a"), &ours.join("a"));
-            different.retain(|line| !line.contains(".trimtab-"));
+            different
+                .retain(|line| !line.contains(".trimtab-") && !is_additional_empty_snapshot(&ours.join("a"), line));
             assert_eq!(different, Vec::<String>::new(), "{case}");
             if !ended.err.contains("injected: ") {
                 assert!(at > 20 && ended.code == 0, "the failures were not injected: {case}");
@@ -93,8 +107,11 @@ fn a_failure_at_any_write_leaves_the_broker_as_well_off() {
     fail_each_write(MANY_STEPS[0]);
 }
 
-#[test]
-#[ignore = "needs Kafka"]
-fn extended_kinds_of_damage_survive_a_failure_at_any_write() {
-    MANY_STEPS[1..].iter().for_each(|damages| fail_each_write(damages));
+/// `tests/run --extended` runs these.
+mod extended {
+    #[test]
+    #[ignore = "needs Kafka"]
+    fn other_damage_survives_a_failure_at_any_write() {
+        super::MANY_STEPS[1..].iter().for_each(|damages| super::fail_each_write(damages));
+    }
 }

@@ -269,3 +269,8 @@ pub fn log_dir(top: &Path, segments: &[(i64, Vec<u8>)]) {
         fs::write(partition.join(format!("{base:020}.timeindex")), b"").expect("written");
     }
 }
+
+pub fn all_files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    entries.flat_map(|path| if path.is_dir() { all_files(&path) } else { vec![path] }).collect()
+}

@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use trimtab_tests::trimtab::{Ended, begin_as, binary};
 
-use super::support::{ACTIVE, MARKER, NOW, content, fixture, in_memory, recover_dirs, second_log_dir, tear};
+use super::support::{ACTIVE, MARKER, NOW, all_files, content, fixture, in_memory, recover_dirs, second_log_dir, tear};
 
 const BROKER: u32 = 4711;
 const OTHER: u32 = 4712;
@@ -45,11 +45,6 @@ fn recover_as(uid: u32, gid: u32, dirs: &[&Path]) -> Ended {
     };
     let predicted = run(&["--check"]).code;
     run(&[]).exits(predicted)
-}
-
-fn all_files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    entries.flat_map(|path| if path.is_dir() { all_files(&path) } else { vec![path] }).collect()
 }
 
 fn can(access: &str, uid: u32, gid: u32, file: &Path) -> bool {
