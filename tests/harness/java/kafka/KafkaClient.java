@@ -2,10 +2,12 @@ import java.io.*;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import org.apache.kafka.clients.admin.*;
 import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.clients.producer.*;
+import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.*;
 
@@ -13,7 +15,8 @@ import org.apache.kafka.common.serialization.*;
  * A client that does what it is told, one command a line, each answered by "ok ..." or "error ...". The first argument is the
  * broker's address; producers and open transactions live as long as the process, also while the broker is away.
  *
- *   create NAME PARTITIONS [key=value]...        creates a topic
+ *   create NAME PARTITIONS [key=value]...        creates a topic; the key "replicas" lists the brokers of every partition
+ *   produce NAME PARTITION COUNT                 sends records with acks=all and waits for each acknowledgement
  *   fill NAME PARTITIONS KIND BYTES RECORD BATCH SEED
  *       KIND: none gzip snappy lz4 zstd (compression), idempotent, keyed (few keys, some tombstones), headers, disorder (timestamps)
  *   transactions NAME PARTITIONS BYTES RECORD BATCH SEED OPEN
@@ -21,6 +24,9 @@ import org.apache.kafka.common.serialization.*;
  *   begin ID | send ID NAME PARTITION COUNT | commit ID | abort ID      one transactional producer by name
  *   stream NAME PARTITION SECONDS                sends without pause in the background
  *   read NAME committed|uncommitted              counts records and sums up a checksum of them
+ *   describe NAME PARTITION                      "leader=2 isr=[1, 2] elr=[]"; elr lists the eligible leader replicas
+ *   earliest NAME PARTITION                      the log start offset
+ *   delete-records NAME PARTITION OFFSET         deletes the records below OFFSET
  */
 public class KafkaClient {
     static String broker;
@@ -62,21 +68,79 @@ public class KafkaClient {
             case "abort": named(w[1]).abortTransaction(); return "";
             case "stream": return stream(w[1], Integer.parseInt(w[2]), Long.parseLong(w[3]));
             case "read": return read(w[1], w[2]);
+            case "produce": return produce(partition(w), Integer.parseInt(w[3]));
+            case "describe": return describe(partition(w));
+            case "earliest": return earliest(partition(w));
+            case "delete-records": return deleteRecords(partition(w), Long.parseLong(w[3]));
             default: throw new IllegalArgumentException(w[0]);
         }
     }
 
+    static TopicPartition partition(String[] w) {
+        return new TopicPartition(w[1], Integer.parseInt(w[2]));
+    }
+
+    static Admin admin() {
+        return Admin.create(Map.<String, Object>of("bootstrap.servers", broker));
+    }
+
+    static NewTopic topic(String name, int partitions, String replicas) {
+        if (replicas == null) return new NewTopic(name, partitions, (short) 1);
+        Map<Integer, List<Integer>> assignment = new HashMap<>();
+        for (int p = 0; p < partitions; p++) assignment.put(p, Arrays.stream(replicas.split(",")).map(Integer::valueOf).toList());
+        return new NewTopic(name, assignment);
+    }
+
     static String create(String name, int partitions, List<String> settings) throws Exception {
-        try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", broker))) {
+        try (Admin admin = admin()) {
             Map<String, String> configs = new HashMap<>();
             for (String setting : settings) configs.put(setting.split("=")[0], setting.split("=")[1]);
+            String replicas = configs.remove("replicas");
             List<NewTopic> topics = new ArrayList<>();
             // "name*40" makes name-0 to name-39.
             String[] parts = name.split("\\*");
-            if (parts.length == 1) topics.add(new NewTopic(name, partitions, (short) 1).configs(configs));
-            else for (int i = 0; i < Integer.parseInt(parts[1]); i++) topics.add(new NewTopic(parts[0] + "-" + i, partitions, (short) 1).configs(configs));
+            if (parts.length == 1) topics.add(topic(name, partitions, replicas).configs(configs));
+            else for (int i = 0; i < Integer.parseInt(parts[1]); i++) topics.add(topic(parts[0] + "-" + i, partitions, replicas).configs(configs));
             admin.createTopics(topics).all().get(120, TimeUnit.SECONDS);
             return Integer.toString(topics.size());
+        }
+    }
+
+    static String describe(TopicPartition p) throws Exception {
+        try (Admin admin = admin()) {
+            var info = admin.describeTopics(List.of(p.topic())).allTopicNames().get().get(p.topic()).partitions().get(p.partition());
+            return "leader=" + (info.leader() == null ? -1 : info.leader().id()) + " isr=" + ids(info.isr()) + " elr=" + ids(info.elr());
+        }
+    }
+
+    static List<Integer> ids(List<Node> nodes) {
+        return nodes.stream().map(Node::id).sorted().toList();
+    }
+
+    static String earliest(TopicPartition p) throws Exception {
+        try (Admin admin = admin()) {
+            return Long.toString(admin.listOffsets(Map.of(p, OffsetSpec.earliest())).partitionResult(p).get().offset());
+        }
+    }
+
+    static String deleteRecords(TopicPartition p, long offset) throws Exception {
+        try (Admin admin = admin()) {
+            admin.deleteRecords(Map.of(p, RecordsToDelete.beforeOffset(offset))).all().get();
+            return "";
+        }
+    }
+
+    static String produce(TopicPartition p, int count) throws Exception {
+        Random random = new Random(count);
+        try (var producer = producer("none", true, null, 4096)) {
+            List<Future<RecordMetadata>> sent = new ArrayList<>();
+            for (int i = 0; i < count; i++) {
+                sent.add(producer.send(new ProducerRecord<>(p.topic(), p.partition(), null, payload(random, 400, false))));
+                // A new leader could reject the first batch and accept the second, which leaves the first out of sequence.
+                if (i == 0) producer.flush();
+            }
+            for (var acknowledgement : sent) acknowledgement.get();
+            return "";
         }
     }
 

@@ -1,0 +1,63 @@
+//! Unclean log dirs that a real broker writes once and the cache keeps.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+
+use super::release::CLIENT;
+use super::{KafkaRig, Release, copy};
+use crate::cache;
+
+/// What makes an unclean log dir: a name for the cache, settings of the broker, and the rounds of commands for the client.
+/// Each round but the last ends with a clean stop, the last with `kill -9`.
+#[derive(Clone, Debug)]
+pub struct Mess<'a> {
+    /// Name in the cache.
+    pub name: &'a str,
+    /// Lines of server.properties.
+    pub settings: &'a [&'a str],
+    /// Commands of [`KafkaRig::client`].
+    pub rounds: Vec<Vec<String>>,
+    /// Megabytes of heap.
+    pub heap_mb: u32,
+}
+
+/// The log dir that a [`Mess`] leaves, made once and kept in the cache; and the time when it was made.
+pub fn mess(mess: &Mess<'_>) -> Result<(PathBuf, i64)> {
+    let commands: Vec<&str> = mess.rounds.iter().flatten().map(String::as_str).collect();
+    let texts = [Release::V4_4.pom(), CLIENT, include_str!("config.rs"), include_str!("mess.rs")];
+    let key = cache::key(texts.into_iter().chain(mess.settings.iter().copied()).chain(commands));
+    let folder = cache::entry(
+        &format!("kafka/{}-{key}", mess.name),
+        |folder| folder.join("made").is_file(),
+        |folder| make_mess(mess, folder),
+    )?;
+    let made = fs::read_to_string(folder.join("made"))?.trim().parse().context("reading when it was made")?;
+    Ok((folder.join("logs"), made))
+}
+
+fn make_mess(mess: &Mess<'_>, folder: &Path) -> Result<()> {
+    let started = Instant::now();
+    let mut builder = KafkaRig::builder().heap_mb(mess.heap_mb);
+    for line in mess.settings {
+        builder = builder.setting(line);
+    }
+    let mut rig = builder.start()?;
+    for (i, round) in mess.rounds.iter().enumerate() {
+        let mut client = rig.client()?;
+        client.run_all(round.iter().map(String::as_str)).context("filling the broker")?;
+        // The client goes without closing anything, so that open transactions stay open.
+        drop(client);
+        if i + 1 < mess.rounds.len() {
+            rig.stop()?;
+            rig.start()?;
+        }
+    }
+    rig.kill9()?;
+    copy(rig.log_dir(), &folder.join("logs"))?;
+    fs::write(folder.join("made"), crate::now_ms().to_string())?;
+    eprintln!("rig: made Kafka mess {} in {} s", mess.name, started.elapsed().as_secs());
+    Ok(())
+}
