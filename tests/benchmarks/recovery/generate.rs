@@ -1,127 +1,176 @@
-//! Unclean log dirs of any size, written directly: formatted, never stopped, everything unflushed.
+//! Generates the log dir of a killed broker without running one.
 //!
-//! Batches are valid and sized like a producer's. What a broker leaves beside them is there as well: indexes of rolled
-//! segments (written by a first recovery), preallocated ones of the active segment, no recovery points.
+//! The layout follows `tests/data/kafka/unclean-small.tar.zst`. Rolled segments have trimmed indexes, every roll has
+//! left a producer snapshot, and the active segment has preallocated indexes that start with its entries.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-/// What a shape is made of.
+/// Just below the producer's default `batch.size`, and above the default `index.interval.bytes`.
+const BATCH_BYTES: usize = 16_000;
+const HEADER_BYTES: usize = 61;
+const RECORDS_PER_BATCH: i32 = 16;
+/// Idempotent producers that write to each partition in turn.
+const PRODUCERS: i64 = 3;
+/// The default `segment.index.bytes`.
+const INDEX_BYTES: u64 = 10 << 20;
+
+/// The partitions of a log dir, which all have the same content.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    pub name: &'static str,
-    pub partitions: usize,
-    pub segments: usize,
-    pub segment_bytes: usize,
-    pub batch_bytes: usize,
-    pub kind: Kind,
+pub(crate) struct Shape {
+    pub(crate) partitions: usize,
+    /// Sizes of the segments before the recovery point.
+    pub(crate) flushed: &'static [usize],
+    /// Sizes of the segments after the recovery point. The last one is the active segment.
+    pub(crate) unflushed: &'static [usize],
 }
 
-/// Who writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Half of the partitions without producer ids, half with three idempotent producers.
-    PlainAndIdempotent,
-    /// Thirds: four producers with overlapping transactions, three idempotent ones, compressed batches without ids.
-    Mixed,
+/// Writes a log dir into the empty directory `dir` and returns the number of unflushed bytes.
+pub(crate) fn generate(shape: &Shape, dir: &Path) -> Result<usize> {
+    let mut writer = PartitionWriter::new(dir.join("bench-0"))?;
+    for &bytes in shape.flushed {
+        writer.write_segment(bytes, false)?;
+    }
+    let recovery_point = writer.next_batch;
+    for (i, &bytes) in shape.unflushed.iter().enumerate() {
+        writer.write_segment(bytes, i + 1 == shape.unflushed.len())?;
+    }
+    for partition in 1..shape.partitions {
+        trimtab_tests::kafka::copy(&writer.dir, &dir.join(format!("bench-{partition}")))?;
+    }
+
+    let checkpoint = |offset: i64| {
+        let lines: Vec<String> =
+            (0..shape.partitions).map(|partition| format!("bench {partition} {offset}\n")).collect();
+        format!("0\n{}\n{}", lines.len(), lines.concat())
+    };
+    for (name, text) in [
+        ("meta.properties", "version=1\nnode.id=1\ncluster.id=bench\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n"),
+        ("recovery-point-offset-checkpoint", &checkpoint(first_offset(recovery_point))),
+        ("replication-offset-checkpoint", &checkpoint(first_offset(writer.next_batch))),
+        ("log-start-offset-checkpoint", "0\n0\n"),
+        ("cleaner-offset-checkpoint", ""),
+        (".lock", ""),
+    ] {
+        fs::write(dir.join(name), text)?;
+    }
+    Ok(shape.partitions * usize::try_from(writer.next_batch - recovery_point)? * BATCH_BYTES)
 }
 
-struct Writer {
-    out: BufWriter<File>,
-    offset: i64,
-    written: usize,
+/// The first offset of a partition's `batch`-th batch.
+fn first_offset(batch: i64) -> i64 {
+    batch * i64::from(RECORDS_PER_BATCH)
 }
 
-const RECORD_BYTES: usize = 1000;
+fn last_offset(batch: i64) -> i64 {
+    first_offset(batch + 1) - 1
+}
 
-impl Writer {
-    fn batch(&mut self, producer: Option<(i64, i32)>, attributes: u8, payload: &[u8]) -> std::io::Result<()> {
-        let records = if attributes & 0x20 != 0 { 1 } else { (payload.len() / RECORD_BYTES).max(1) as i32 };
-        let timestamp = 1_795_984_000_000_i64 + self.offset / 10;
-        let (id, sequence) = producer.unwrap_or((-1, -1));
-        let mut head = [0_u8; 61];
-        head[..8].copy_from_slice(&self.offset.to_be_bytes());
-        head[8..12].copy_from_slice(&(49 + payload.len() as i32).to_be_bytes());
-        head[16] = 2;
-        head[22] = attributes;
-        head[23..27].copy_from_slice(&(records - 1).to_be_bytes());
-        head[27..35].copy_from_slice(&timestamp.to_be_bytes());
-        head[35..43].copy_from_slice(&timestamp.to_be_bytes());
-        head[43..51].copy_from_slice(&id.to_be_bytes());
-        head[51..53].copy_from_slice(&if id < 0 { -1_i16 } else { 0 }.to_be_bytes());
-        head[53..57].copy_from_slice(&sequence.to_be_bytes());
-        head[57..61].copy_from_slice(&records.to_be_bytes());
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&head[21..]), payload);
-        head[17..21].copy_from_slice(&crc.to_be_bytes());
-        self.out.write_all(&head)?;
-        self.out.write_all(payload)?;
-        self.offset += i64::from(records);
-        self.written += 61 + payload.len();
+fn first_sequence(batch: i64) -> i32 {
+    first_offset(batch / PRODUCERS) as i32
+}
+
+struct PartitionWriter {
+    dir: PathBuf,
+    next_batch: i64,
+    /// The timestamp of the first batch. It is recent, so that no producer expires during recovery.
+    start_ms: i64,
+    /// Stands in for the records of a batch. Recovery checksums them but does not parse them.
+    payload: Vec<u8>,
+}
+
+impl PartitionWriter {
+    fn new(dir: PathBuf) -> Result<Self> {
+        fs::create_dir(&dir)?;
+        fs::write(dir.join("partition.metadata"), "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAg")?;
+        fs::write(dir.join("leader-epoch-checkpoint"), "0\n1\n0 0\n")?;
+        let payload = (0..=u8::MAX).cycle().take(BATCH_BYTES - HEADER_BYTES).collect();
+        Ok(Self { dir, next_batch: 0, start_ms: trimtab_tests::now_ms() - 600_000, payload })
+    }
+
+    fn path(&self, offset: i64, extension: &str) -> PathBuf {
+        self.dir.join(format!("{offset:020}.{extension}"))
+    }
+
+    fn timestamp(&self, batch: i64) -> i64 {
+        self.start_ms + batch
+    }
+
+    fn write_segment(&mut self, bytes: usize, is_active: bool) -> Result<()> {
+        let base = first_offset(self.next_batch);
+        let mut log = BufWriter::with_capacity(1 << 20, File::create(self.path(base, "log"))?);
+        let (mut offset_index, mut time_index) = (Vec::new(), Vec::new());
+        for position in (0..bytes / BATCH_BYTES).map(|i| i * BATCH_BYTES) {
+            let batch = self.next_batch;
+            log.write_all(&self.batch_header(batch))?;
+            log.write_all(&self.payload)?;
+            // Every batch exceeds the index interval, so all but the first are indexed.
+            if position > 0 {
+                let relative_offset = i32::try_from(last_offset(batch) - base)?.to_be_bytes();
+                offset_index.extend(relative_offset);
+                offset_index.extend(i32::try_from(position)?.to_be_bytes());
+                time_index.extend(self.timestamp(batch).to_be_bytes());
+                time_index.extend(relative_offset);
+            }
+            self.next_batch += 1;
+        }
+        log.flush()?;
+        for (extension, entries, entry_bytes) in [("index", offset_index, 8), ("timeindex", time_index, 12)] {
+            let mut file = File::create(self.path(base, extension))?;
+            file.write_all(&entries)?;
+            if is_active {
+                file.set_len(INDEX_BYTES / entry_bytes * entry_bytes)?;
+            }
+        }
+        if !is_active {
+            fs::write(self.path(first_offset(self.next_batch), "snapshot"), self.snapshot())?;
+        }
         Ok(())
     }
 
-    fn marker(&mut self, id: i64, abort: bool) -> std::io::Result<()> {
-        let record = [32, 0, 0, 0, 8, 0, 0, 0, u8::from(!abort), 12, 0, 0, 0, 0, 0, 1, 0];
-        self.batch(Some((id, -1)), 0x30, &record)
+    /// The header of an uncompressed record batch in message format 2.
+    fn batch_header(&self, batch: i64) -> Vec<u8> {
+        let timestamp = self.timestamp(batch).to_be_bytes();
+        let checksummed = [
+            &0_i16.to_be_bytes()[..], // attributes
+            &(RECORDS_PER_BATCH - 1).to_be_bytes(),
+            &timestamp,
+            &timestamp,
+            &(batch % PRODUCERS).to_be_bytes(),
+            &0_i16.to_be_bytes(), // producer epoch
+            &first_sequence(batch).to_be_bytes(),
+            &RECORDS_PER_BATCH.to_be_bytes(),
+        ]
+        .concat();
+        [
+            &first_offset(batch).to_be_bytes()[..],
+            &(BATCH_BYTES as i32 - 12).to_be_bytes(), // length after this field
+            &0_i32.to_be_bytes(),                     // leader epoch
+            &[2],                                     // magic
+            &crc32c::crc32c_append(crc32c::crc32c(&checksummed), &self.payload).to_be_bytes(),
+            &checksummed,
+        ]
+        .concat()
     }
-}
 
-/// Writes a shape into the empty folder `top`.
-pub fn generate(shape: &Shape, top: &Path) -> Result<()> {
-    fs::write(
-        top.join("meta.properties"),
-        "version=1\nnode.id=1\ncluster.id=bench\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n",
-    )?;
-    let mut random = 1_u64;
-    let mut payload = vec![0_u8; shape.batch_bytes];
-    for byte in &mut payload {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        *byte = (random >> 56) as u8;
-    }
-    for partition in 0..shape.partitions {
-        let folder = top.join(format!("bench-{partition}"));
-        fs::create_dir(&folder)?;
-        fs::write(folder.join("partition.metadata"), "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAg")?;
-        fs::write(folder.join("leader-epoch-checkpoint"), "0\n1\n0 0\n")?;
-        let mut offset = 0;
-        let mut step = partition;
-        for segment in 0..shape.segments {
-            let path = folder.join(format!("{offset:020}.log"));
-            let out = BufWriter::with_capacity(1 << 20, File::create(&path).context("creating a segment")?);
-            let mut writer = Writer { out, offset, written: 0 };
-            while writer.written + shape.batch_bytes < shape.segment_bytes {
-                write_one(shape, &mut writer, partition, step, &payload)?;
-                step += 1;
-            }
-            writer.out.flush()?;
-            let last = segment + 1 == shape.segments;
-            for (suffix, size) in [("index", 10_485_760), ("timeindex", 10_485_756)] {
-                let file = File::create(folder.join(format!("{offset:020}.{suffix}")))?;
-                file.set_len(if last { size } else { 0 })?;
-            }
-            offset = writer.offset;
+    /// A producer snapshot (version 1) with the latest batch of each producer, in the order of their ids.
+    fn snapshot(&self) -> Vec<u8> {
+        let mut batches: Vec<i64> = ((self.next_batch - PRODUCERS).max(0)..self.next_batch).collect();
+        batches.sort_by_key(|batch| batch % PRODUCERS);
+        let mut entries = (batches.len() as i32).to_be_bytes().to_vec();
+        for batch in batches {
+            entries.extend((batch % PRODUCERS).to_be_bytes());
+            entries.extend(0_i16.to_be_bytes()); // producer epoch
+            entries.extend((first_sequence(batch) + RECORDS_PER_BATCH - 1).to_be_bytes());
+            entries.extend(last_offset(batch).to_be_bytes());
+            entries.extend((RECORDS_PER_BATCH - 1).to_be_bytes());
+            entries.extend(self.timestamp(batch).to_be_bytes());
+            entries.extend((-1_i32).to_be_bytes()); // no coordinator epoch
+            entries.extend((-1_i64).to_be_bytes()); // no open transaction
         }
-    }
-    Ok(())
-}
-
-fn write_one(shape: &Shape, writer: &mut Writer, partition: usize, step: usize, payload: &[u8]) -> std::io::Result<()> {
-    let sequence = |every: usize| (step / every) as i32 & 0x00FF_FFFF;
-    let idempotent = |writer: &mut Writer| writer.batch(Some((1000 + (step % 3) as i64, sequence(3))), 0, payload);
-    match (shape.kind, partition % 2, partition % 3) {
-        (Kind::PlainAndIdempotent, 0, _) => writer.batch(None, 0, payload),
-        (Kind::PlainAndIdempotent, _, _) | (Kind::Mixed, _, 1) => idempotent(writer),
-        // lz4; recovery never looks inside
-        (Kind::Mixed, _, 2) => writer.batch(None, 3, payload),
-        (Kind::Mixed, _, _) => {
-            let id = (step % 4) as i64;
-            writer.batch(Some((id, sequence(4))), 0x10, payload)?;
-            // The first producer's transactions are long.
-            let ends = (step / 4).is_multiple_of(if id == 0 { 9 } else { 2 });
-            if ends { writer.marker(id, step % 8 < 4) } else { Ok(()) }
-        }
+        [&1_i16.to_be_bytes()[..], &crc32c::crc32c(&entries).to_be_bytes(), &entries].concat()
     }
 }
