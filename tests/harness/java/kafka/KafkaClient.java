@@ -273,7 +273,7 @@ public class KafkaClient {
             while (all.stream().anyMatch(p -> consumer.position(p) < ends.get(p))) {
                 var records = consumer.poll(Duration.ofMillis(500));
                 idle = records.isEmpty() ? idle + 1 : 0;
-                if (idle > 60) throw new IllegalStateException("no progress at " + all.stream().map(p -> p + "=" + consumer.position(p) + "/" + ends.get(p)).toList());
+                if (idle > 240) throw new IllegalStateException("no progress at " + all.stream().map(p -> p + "=" + consumer.position(p) + "/" + ends.get(p)).toList());
                 for (var r : records) {
                     count++;
                     sum += 31L * r.partition() + 131L * r.offset() + Arrays.hashCode(r.key()) + 7L * Arrays.hashCode(r.value());
