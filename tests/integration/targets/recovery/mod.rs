@@ -13,10 +13,12 @@ use trimtab_recovery::{CutPolicy, DirState, Options, Outcome, PartitionState, St
 mod bus;
 mod cli;
 mod damage;
+mod election;
 mod epochs;
 mod kafka;
 mod reference;
 mod support;
+mod versions;
 
 use support::{Batch, FIXTURE_NOW, content, differences, fixture, log_dir, options, run, run_out_of_time, run_well};
 
