@@ -44,6 +44,19 @@ impl Scratch {
     }
 }
 
+impl Drop for Scratch {
+    /// Deletes the copies concurrently. On a file system that discards freed blocks, each deletion waits for the disk,
+    /// and deleting them in sequence takes minutes.
+    fn drop(&mut self) {
+        let Ok(entries) = fs::read_dir(self.0.path()) else { return };
+        std::thread::scope(|scope| {
+            for entry in entries.flatten() {
+                scope.spawn(move || fs::remove_dir_all(entry.path()));
+            }
+        });
+    }
+}
+
 /// The state of a log dir's files in the page cache when a sample starts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cache {
