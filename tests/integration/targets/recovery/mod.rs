@@ -13,6 +13,7 @@ use trimtab_recovery::{CutPolicy, DirState, Options, Outcome, PartitionState, St
 mod bus;
 mod cli;
 mod damage;
+mod election;
 mod epochs;
 mod failing_writes;
 mod kafka;
@@ -21,6 +22,7 @@ mod settings;
 mod support;
 mod surroundings;
 mod users;
+mod versions;
 mod volumes;
 
 use support::{Batch, FIXTURE_NOW, content, differences, fixture, log_dir, options, run, run_out_of_time, run_well};
