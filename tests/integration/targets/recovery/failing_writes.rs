@@ -22,8 +22,10 @@ fn build_preload(folder: &Path) -> PathBuf {
     library
 }
 
-/// A broker with a damaged log dir `a`, and a log dir `b` that was shut down cleanly at epoch 23.
-fn damaged_broker(top: &Path, damages: &[&str]) {
+const EPOCHS: &str = "lab-plain-0-0/leader-epoch-checkpoint";
+
+/// Makes a damaged log dir `a`, and a log dir `b` that was shut down cleanly at epoch 23. Returns the undamaged [`EPOCHS`].
+fn damaged_broker(top: &Path, damages: &[&str]) -> Vec<u8> {
     let (_fixture, source) = fixture();
     let dir = damage::Dir::fixture(&top.join("a"));
     fs::create_dir(top).unwrap();
@@ -38,6 +40,7 @@ fn damaged_broker(top: &Path, damages: &[&str]) {
     for name in damages {
         damage::named(name).3(&dir);
     }
+    fs::read(source.join(EPOCHS)).unwrap()
 }
 
 /// Loads both log dirs and returns the epoch that the broker would report as clean.
@@ -70,7 +73,7 @@ fn fail_each_write(damages: &[&str]) {
     let (scratch, tools) = (in_memory(), tempfile::tempdir().unwrap());
     let preload = build_preload(tools.path());
     let [pristine, theirs, ours] = ["pristine", "theirs", "ours"].map(|name| scratch.path().join(name));
-    damaged_broker(&pristine, damages);
+    let true_epochs = damaged_broker(&pristine, damages);
     copy(&pristine, &theirs).unwrap();
     let mut loader = Loader::start().unwrap();
     let epoch = load(&mut loader, &theirs, "untouched");
@@ -92,6 +95,10 @@ fn fail_each_write(damages: &[&str]) {
             let mut different = differences(&theirs.join("a"), &ours.join("a"));
             different
                 .retain(|line| !line.contains(".trimtab-") && !is_additional_empty_snapshot(&ours.join("a"), line));
+            // A stale epoch hides later ones from a first recovery. Any second recovery finds them.
+            different.retain(|line| {
+                !line.starts_with(EPOCHS) || fs::read(ours.join("a").join(EPOCHS)).unwrap() != true_epochs
+            });
             assert_eq!(different, Vec::<String>::new(), "{case}");
             if !ended.err.contains("injected: ") {
                 assert!(at > 20 && ended.code == 0, "the failures were not injected: {case}");
