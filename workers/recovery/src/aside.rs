@@ -1,11 +1,11 @@
 //! Keeps the data that recovery cuts from a log. A broker drops it.
 //!
-//! Each piece is flushed and listed before the log is cut. Only the owner of the log can read it.
+//! Each piece is flushed and listed before the log is cut. It is never more readable than the log.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -17,14 +17,15 @@ use crate::error::{Error, Result};
 use crate::files::{remove, sync_folder};
 use crate::owner::{Owner, check_writable};
 use crate::reader::{BatchReader, Step};
-use crate::space::{Demand, Space};
+use crate::report::DirReport;
+use crate::space::{Demand, Space, size_text};
 
 const LIST: &str = "cut-list.jsonl";
 /// Starts the names of cut data that is kept in the log dir itself.
 const IN_LOG_DIR: &str = "trimtab-cut-";
 const COPY: u64 = 1024 * 1024;
-/// Blocks for the folders and the list entry of one piece.
-const OVERHEAD_BLOCKS: u64 = 4;
+/// The folders and the list that one piece can need, each with an inode and a block.
+const OVERHEAD_FILES: u64 = 4;
 
 /// Where cut data goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,9 +84,23 @@ enum Place {
 #[derive(Debug, Default)]
 struct Kept {
     list: Option<File>,
-    list_bytes: u64,
-    pieces: usize,
+    pieces: Vec<Piece>,
+    attempts: usize,
     created_folders: Vec<PathBuf>,
+}
+
+impl Kept {
+    fn list_bytes(&self) -> u64 {
+        self.pieces.iter().map(|piece| piece.line.len() as u64).sum()
+    }
+}
+
+#[derive(Debug)]
+struct Piece {
+    source: PathBuf,
+    target: PathBuf,
+    bytes: u64,
+    line: Vec<u8>,
 }
 
 /// The cut data of one log dir. Nothing is created until it is needed.
@@ -156,9 +171,9 @@ impl Aside {
             ));
         }
         let disk = space.disk(existing)?;
-        let copied = if whole && same_mount(existing, partition) { 0 } else { loss.bytes.end - loss.bytes.start };
-        let written = disk.round_up(copied) + OVERHEAD_BLOCKS * disk.round_up(1);
-        Ok(Some(Demand { disk, written, freed: 0, is_cut_data: true }))
+        let copied = if whole && self.can_move_from(partition) { 0 } else { loss.bytes.end - loss.bytes.start };
+        let written = disk.round_up(copied) + OVERHEAD_FILES * disk.round_up(1);
+        Ok(Some(Demand { disk, written, freed: 0, files: OVERHEAD_FILES + 1, is_cut_data: true }))
     }
 
     /// Copies the end of a log.
@@ -170,18 +185,36 @@ impl Aside {
     /// Moves a whole log out of its partition.
     pub(crate) fn keep_segment(&self, partition: &str, log: &Path, loss: &Loss<'_>) -> Result<()> {
         self.keep(partition, log, loss, "segment", &format!("{:020}.log", loss.base), |source, target| {
+            if !log.parent().is_some_and(|partition| self.can_move_from(partition)) {
+                return copy(source, log, &loss.bytes, target);
+            }
             source.sync_all().map_err(Error::io("flush segment", log))?;
             match std::fs::rename(log, target) {
+                // An old kernel does not reveal a bind mount.
                 Err(error) if error.kind() == ErrorKind::CrossesDevices => copy(source, log, &loss.bytes, target),
-                Err(error) => Err(Error::io("move aside", log)(error)),
-                Ok(()) => {
-                    // Only the owner may change the mode. For anyone else it stays as it was.
-                    let _ = source.set_permissions(Permissions::from_mode(0o600));
-                    Ok(())
-                }
+                other => other.map_err(Error::io("move aside", log)),
             }
         })?;
         remove(log)
+    }
+
+    /// A moved segment keeps its mode, so its new folder must admit nobody that the partition's folder does not.
+    fn can_move_from(&self, partition: &Path) -> bool {
+        let access =
+            |path: &Path| path.metadata().ok().map(|folder| (folder.uid(), folder.gid(), folder.mode() & 0o111));
+        let is_private = matches!(self.place, Place::Folder(_)) || access(partition) == access(&self.log_dir);
+        is_private && same_mount(nearest_existing(self.root()), partition)
+    }
+
+    /// Removes the copy of a tail that was not cut after all.
+    pub(crate) fn withdraw_tail(&self, log: &Path) -> Result<()> {
+        let mut kept = self.lock();
+        let Some(at) = kept.pieces.iter().position(|piece| piece.source == log) else { return Ok(()) };
+        remove(&kept.pieces[at].target)?;
+        kept.pieces.remove(at);
+        let text: Vec<u8> = kept.pieces.iter().flat_map(|piece| piece.line.iter().copied()).collect();
+        let rewrite = |list: &File| list.write_all_at(&text, 0).and_then(|()| list.set_len(text.len() as u64));
+        kept.list.as_ref().map_or(Ok(()), rewrite).map_err(Error::io("write the list of cut data", &self.list_path()))
     }
 
     /// Lists a piece and stores it. If it cannot be stored, the entry is withdrawn.
@@ -195,11 +228,12 @@ impl Aside {
         store: impl FnOnce(&File, &Path) -> Result<()>,
     ) -> Result<()> {
         let mut kept = self.lock();
+        kept.attempts += 1;
         let file = match &self.place {
             Place::Nowhere => return Ok(()),
             Place::Folder(_) => format!("{partition}/{name}"),
             // The name of a partition can be too long to be a part of a file name.
-            Place::LogDir(prefix) => format!("{prefix}{}-{name}", kept.pieces + 1),
+            Place::LogDir(prefix) => format!("{prefix}{}-{name}", kept.attempts),
         };
         let target = self.root().join(&file);
         let folder = target.parent().unwrap_or(self.root());
@@ -210,21 +244,20 @@ impl Aside {
         let (segment, why) = (loss.base, loss.why);
         let entry =
             Entry { partition, segment, what, why, file, source: log, from_byte: start, bytes: end - start, held };
-        match self.append_to_list(&mut kept, &entry).and_then(|length| store(&source, &target).map(|()| length)) {
-            Ok(length) => {
-                kept.list_bytes += length;
-                kept.pieces += 1;
+        match self.append_to_list(&mut kept, &entry).and_then(|line| store(&source, &target).map(|()| line)) {
+            Ok(line) => {
+                kept.pieces.push(Piece { source: log.to_path_buf(), target: target.clone(), bytes: end - start, line });
                 sync_folder(folder)
             }
             Err(error) => {
-                let _ = kept.list.as_ref().map(|list| list.set_len(kept.list_bytes));
+                let _ = kept.list.as_ref().map(|list| list.set_len(kept.list_bytes()));
                 Err(error)
             }
         }
     }
 
-    fn append_to_list(&self, kept: &mut Kept, entry: &Entry<'_>) -> Result<u64> {
-        let path = self.list_path();
+    fn append_to_list(&self, kept: &mut Kept, entry: &Entry<'_>) -> Result<Vec<u8>> {
+        let (path, end) = (self.list_path(), kept.list_bytes());
         let list = match &mut kept.list {
             Some(list) => list,
             empty => {
@@ -236,9 +269,9 @@ impl Aside {
         let mut line =
             serde_json::to_vec(entry).map_err(|error| Error::io("describe cut data in", &path)(error.into()))?;
         line.push(b'\n');
-        list.write_all_at(&line, kept.list_bytes).map_err(Error::io("write the list of cut data", &path))?;
+        list.write_all_at(&line, end).map_err(Error::io("write the list of cut data", &path))?;
         list.sync_all().map_err(Error::io("flush the list of cut data", &path))?;
-        Ok(line.len() as u64)
+        Ok(line)
     }
 
     /// The folder of a run is private. Those above it are like the log dir, so that the broker's user can run next.
@@ -259,24 +292,34 @@ impl Aside {
         Ok(())
     }
 
-    /// Removes what a failure left empty. Returns the folder that holds cut data, or else a note on where it is.
-    pub(crate) fn finish(&self) -> (Option<PathBuf>, Option<String>) {
+    /// Removes what a failure left empty, and adds to `report` where the cut data is.
+    pub(crate) fn finish(&self, report: &mut DirReport) {
         let mut kept = self.lock();
-        if kept.pieces == 0 && kept.list.take().is_some() {
+        if kept.pieces.is_empty() && kept.list.take().is_some() {
             let _ = remove(&self.list_path());
         }
         for folder in kept.created_folders.drain(..).rev() {
             let _ = std::fs::remove_dir(folder);
         }
         match &self.place {
-            Place::Folder(folder) if kept.pieces > 0 => (Some(folder.clone()), None),
+            Place::Folder(folder) if !kept.pieces.is_empty() => report.cut_folder = Some(folder.clone()),
             // Never reported as the folder: a script that deletes that folder would delete the log dir.
-            Place::LogDir(prefix) if kept.pieces > 0 => {
+            Place::LogDir(prefix) if !kept.pieces.is_empty() => {
                 let files = self.log_dir.join(prefix);
                 let why = "the parent directory is another mount or is not writable; --cut-dir chooses another place";
-                (None, Some(format!("what was cut is in the files {}* ({why})", files.display())))
+                report.warnings.push(format!("what was cut is in the files {}* ({why})", files.display()));
             }
-            _ => (None, None),
+            _ => return,
+        }
+        let bytes: u64 = kept.pieces.iter().map(|piece| piece.bytes).sum();
+        let free =
+            rustix::fs::statvfs(&self.log_dir).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize));
+        if bytes > free && same_mount(self.root(), &self.log_dir) {
+            report.warnings.push(format!(
+                "the cut data takes {}, and only {} is free; move it to another disk before the broker fetches those records again",
+                size_text(bytes),
+                size_text(free)
+            ));
         }
     }
 }

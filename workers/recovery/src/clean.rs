@@ -1,62 +1,87 @@
 //! Checks a log dir that has a clean-shutdown marker. The broker reads its checkpoints regardless of the marker.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::checkpoint::{Epochs, read_if_there};
+use crate::checkpoint::{Epochs, format_offsets, read_if_there};
 use crate::config::Settings;
 use crate::control::Control;
-use crate::discover::{CLEAN_MARKER, LogDir};
+use crate::discover::{CLEAN_MARKER, FolderKind, LOG_STARTS, LogDir};
+use crate::epoch_repair::read_epochs;
 use crate::error::Result;
-use crate::files::{TEMPORARY, remove, sync_folder};
+use crate::files::{TEMPORARY, remove};
+use crate::finish::write_marker;
 use crate::journal::JOURNAL;
 use crate::open::OpenDir;
+use crate::owner::{Owner, check_writable};
 use crate::plan::{EPOCHS_FILE, PartitionPlan, PlanInput};
+use crate::repair::replace;
+use crate::report::{DirReport, DirState};
 use crate::run::Options;
 
 /// What trimtab 0.1.0 wrote. With several log dirs, it makes the broker report the next dir's epoch as clean.
 const UNSAFE_MARKER: &[u8] = br#"{"version":0,"brokerEpoch":-1}"#;
 
-/// Returns whether the log dir stays clean. If a checkpoint must be repaired, the marker is removed and the log dir is
-/// recovered like an unclean one. If the repair is refused, the marker stays.
-pub(crate) fn stays_clean(open: &mut OpenDir, settings: &Settings, options: &Options) -> Result<bool> {
+/// Empties a marker with epoch -1, and returns a warning if there was one.
+pub(crate) fn empty_unsafe_marker(dir: &Path, owner: Owner, dry_run: bool) -> Result<Option<String>> {
+    if read_if_there(&dir.join(CLEAN_MARKER))?.is_none_or(|text| text.trim_ascii() != UNSAFE_MARKER) {
+        return Ok(None);
+    }
+    owner.check_reproducible(dir)?;
+    if !dry_run {
+        write_marker(dir, owner)?;
+    }
+    let verb = if dry_run { "would be" } else { "was" };
+    Ok(Some(format!("{CLEAN_MARKER} held the broker epoch -1, which is unsafe; it {verb} emptied")))
+}
+
+/// Rewrites the unreadable checkpoints, or none if one repair is refused. The segments were flushed and are not verified.
+pub(crate) fn check(open: &mut OpenDir, settings: &Settings, options: &Options) -> Result<DirReport> {
     if let Some(error) = open.unwritable.take() {
         return Err(error);
     }
-    let dir = &mut open.dir;
-    let marker = dir.path.join(CLEAN_MARKER);
-    if read_if_there(&marker)?.is_some_and(|text| text.trim_ascii() == UNSAFE_MARKER) {
-        if !options.check {
-            crate::finish::write_marker(&dir.path, open.owner)?;
-        }
-        let verb = if options.check { "would be" } else { "was" };
-        dir.warnings.push(format!("{CLEAN_MARKER} held the broker epoch -1, which is unsafe; it {verb} emptied"));
-    }
-    if !needs_repair(dir, settings, options)? {
-        if !options.check {
-            remove_own_files(dir)?;
-        }
-        return Ok(true);
-    }
-    if !options.check {
-        remove(&marker)?;
-        sync_folder(&dir.path)?;
-    }
-    dir.warnings.push("a checkpoint is unreadable, so the shutdown no longer counts as clean".to_owned());
-    Ok(false)
-}
-
-fn needs_repair(dir: &LogDir, settings: &Settings, options: &Options) -> Result<bool> {
-    let mut damaged = !dir.unreadable.is_empty();
+    let dir = &open.dir;
+    let mut report = DirReport::new(&dir.path, DirState::Clean, dir.warnings.clone());
+    let empty = format_offsets(&BTreeMap::new());
+    let mut repairs: Vec<_> = dir.unreadable.iter().map(|name| (dir.path.clone(), *name, empty.clone())).collect();
     for folder in &dir.folders {
         let text = read_if_there(&dir.path.join(&folder.name).join(EPOCHS_FILE))?;
-        if Epochs::parse(&text.unwrap_or_default()).is_err() {
+        if Epochs::parse(&text.unwrap_or_default()).is_err() || dir.unreadable.contains(&LOG_STARTS) {
             // Planning refuses a repair that is unsafe or was not requested.
             let input = PlanInput::new(dir, folder, settings, options.repair_checkpoints)?;
-            PartitionPlan::make(&input, &Control::default())?;
-            damaged = true;
+            let plan = PartitionPlan::make(&input, &Control::default())?;
+            if plan.epochs.is_none() {
+                repairs.push((plan.path.clone(), EPOCHS_FILE, rebuild_epochs(&plan)?));
+                report.warnings.extend(plan.warnings.iter().map(|warning| format!("{}: {warning}", folder.name)));
+            }
         }
     }
-    Ok(damaged)
+    for (folder, ..) in &repairs {
+        check_writable(folder).and_then(|()| open.owner.check_reproducible(folder))?;
+    }
+    if !repairs.is_empty() {
+        report.state = if options.check { DirState::WouldRecover } else { DirState::Recovered };
+        report.warnings.push("after a repair, the broker reports its shutdown to the controller as unclean".to_owned());
+    }
+    if !options.check {
+        remove_own_files(dir)?;
+        if !repairs.is_empty() {
+            write_marker(&dir.path, open.owner)?;
+        }
+        repairs.iter().try_for_each(|(folder, name, text)| replace(folder, name, text, open.owner))?;
+    }
+    Ok(report)
+}
+
+fn rebuild_epochs(plan: &PartitionPlan) -> Result<String> {
+    let mut epochs = Epochs::default();
+    if plan.folder.kind != FolderKind::Delete {
+        for segment in &plan.segments {
+            read_epochs(&plan.path.join(&segment.log), segment.size, &mut epochs, &Control::default())?;
+        }
+    }
+    epochs.cut_start(plan.log_start);
+    Ok(epochs.format())
 }
 
 /// Removes what an interrupted run left before the broker recovered the log dir itself.

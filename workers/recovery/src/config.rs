@@ -104,7 +104,7 @@ impl Properties {
             self.0[at].value = placeholders::resolve(value, self).map_err(|why| {
                 Error::setting(
                     format!("{key}={value}"),
-                    format!("{why}; correct that, or give the value on the command line"),
+                    format!("{why}; correct that, or give a copy of the file with the plain value"),
                 )
             })?;
         }

@@ -62,6 +62,7 @@ pub struct LogDir {
     pub(crate) recovery_points: BTreeMap<TopicPartition, i64>,
     /// Where each partition begins, if above its first segment.
     pub(crate) log_starts: BTreeMap<TopicPartition, i64>,
+    pub(crate) high_watermarks: BTreeMap<TopicPartition, i64>,
     /// Unreadable checkpoints of the top folder, which `--repair-checkpoints` treats as empty.
     pub(crate) unreadable: Vec<&'static str>,
     /// False in ZooKeeper mode.
@@ -96,6 +97,7 @@ impl LogDir {
             folders: folders.collect::<Result<_>>()?,
             recovery_points: BTreeMap::new(),
             log_starts: BTreeMap::new(),
+            high_watermarks: BTreeMap::new(),
             unreadable: Vec::new(),
             is_kraft: meta.get("version").map(str::trim) == Some("1"),
             has_directory_id: meta.get("directory.id").is_some(),
@@ -103,7 +105,7 @@ impl LogDir {
         };
         dir.recovery_points = dir.offsets(RECOVERY_POINTS, repair)?;
         dir.log_starts = dir.offsets(LOG_STARTS, repair)?;
-        dir.offsets(HIGH_WATERMARKS, repair)?;
+        dir.high_watermarks = dir.offsets(HIGH_WATERMARKS, repair)?;
         dir.offsets(CLEANER_OFFSETS, repair)?;
         Ok(dir)
     }
@@ -145,14 +147,20 @@ pub fn log_dir_id(dir: &Path) -> Result<Option<String>> {
     Ok(Some(format!("{}/{node}{}", properties.get("cluster.id").unwrap_or_default(), real.display())))
 }
 
-/// Fails if `folder`, which need not exist, is or lies in a log dir. A broker does not start with a foreign directory there.
+/// Fails if `folder`, which need not exist, is or lies in one of `log_dirs` or any other formatted log dir. A broker does
+/// not start with a foreign directory there.
 ///
 /// # Errors
 /// [`Error::Setting`] that names `flag`.
-pub fn check_outside_log_dirs(flag: &str, folder: &Path) -> Result<()> {
-    let absolute = std::path::absolute(folder).map_err(Error::io("resolve", folder))?;
-    let real = absolute.ancestors().find_map(|path| path.canonicalize().ok()).unwrap_or_default();
-    match real.ancestors().find(|path| path.join(META_PROPERTIES).is_file()) {
+pub fn check_outside_log_dirs(flag: &str, folder: &Path, log_dirs: &[PathBuf]) -> Result<()> {
+    let resolve = |path: &Path| {
+        let absolute = std::path::absolute(path).unwrap_or_default();
+        let real = |base: &Path| Some(base.canonicalize().ok()?.join(absolute.strip_prefix(base).ok()?));
+        absolute.ancestors().find_map(real).unwrap_or_default()
+    };
+    let is_log_dir =
+        |path: &&Path| path.join(META_PROPERTIES).is_file() || log_dirs.iter().any(|dir| resolve(dir) == *path);
+    match resolve(folder).ancestors().find(is_log_dir) {
         Some(log_dir) => Err(Error::setting(
             flag,
             format!(

@@ -3,8 +3,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::space::size_text;
-
 /// Any error of this crate. The text says what was attempted, on what, why it failed and what to do.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -59,23 +57,12 @@ pub enum Error {
         segments: String,
     },
     /// A disk cannot hold what recovery must write.
-    #[error(
-        "not enough space on the file system of {}: recovery needs {}, and {} is free after removing leftovers; free {} more{}",
-        path.display(),
-        size_text(*needed),
-        size_text(*free),
-        size_text(needed.saturating_sub(*free)),
-        if *keeps_cut_data { ", or give --cut-dir on another disk or --discard, because this includes cut data" } else { "" }
-    )]
+    #[error("not enough space on the file system of {}: {why}", path.display())]
     NoSpace {
         /// A path on that file system.
         path: PathBuf,
-        /// Bytes that recovery needs.
-        needed: u64,
-        /// Bytes that are available to it.
-        free: u64,
-        /// Whether `needed` includes copies of cut data.
-        keeps_cut_data: bool,
+        /// How much is needed, and what to do.
+        why: String,
     },
     /// This process cannot create files that the broker's user can write.
     #[error(

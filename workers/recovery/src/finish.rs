@@ -45,7 +45,7 @@ pub(crate) fn demand(dir: &LogDir, disk: Disk) -> Demand {
     let points: u64 = dir.folders.iter().map(|folder| folder.name.len() as u64 + LINE_BYTES).sum();
     let freed = [RECOVERY_POINTS, LOG_STARTS].map(|name| freed_by_removing(&dir.path.join(name)));
     let written = disk.round_up(points + LINE_BYTES) + disk.round_up(freed[1].max(1));
-    Demand { disk, written, freed: freed.iter().sum(), is_cut_data: false }
+    Demand { disk, written, freed: freed.iter().sum(), files: 1, is_cut_data: false }
 }
 
 /// Makes a dir whose partitions are all recovered as after a clean stop. The marker comes last, because a broker trusts it.

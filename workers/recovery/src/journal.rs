@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::batch::be;
 use crate::error::{Error, Result};
-use crate::files::{freed_by_removing, remove};
+use crate::files::remove;
 use crate::finish::log_start_line;
 use crate::owner::Owner;
 use crate::plan::PlanInput;
@@ -96,7 +96,7 @@ impl Journal {
     /// Opens the journal of `dir` and returns what in it still counts. A dry run leaves the file alone.
     pub(crate) fn open(dir: &Path, owner: Owner, space: &Arc<Space>, dry_run: bool) -> Result<(Self, Remembered)> {
         let path = dir.join(JOURNAL);
-        space.add_free(space.disk(dir)?, freed_by_removing(&path));
+        space.add_free(space.disk(dir)?, &path);
         let boot_id = boot_id();
         let header = [&MAGIC[..], &frame(HEADER, &[&encode(&Header { boot_id: boot_id.clone() }, &path)?])].concat();
         let journal = Self { file: Scratch::new(path.clone(), !dry_run, owner, space.clone()), header };

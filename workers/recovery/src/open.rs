@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::aside::{self, CutPolicy};
+use crate::clean::empty_unsafe_marker;
 use crate::config::Settings;
 use crate::discover::{LogDir, META_PROPERTIES, check_outside_log_dirs};
 use crate::error::{Error, Result};
@@ -37,14 +38,15 @@ pub(crate) struct Opened {
 pub(crate) fn open_all(options: &Options) -> Result<Opened> {
     let paths = distinct(options)?;
     if let CutPolicy::Into(folder) = &options.cut {
-        paths.iter().try_for_each(|dir| check_outside_log_dirs("--cut-dir", &aside::below(folder, dir)))?;
+        paths.iter().try_for_each(|dir| check_outside_log_dirs("--cut-dir", &aside::below(folder, dir), &paths))?;
     }
     let mut opened = Opened { dirs: Vec::new(), reports: Vec::new(), settings: options.settings.resolved()? };
     for path in &paths {
-        match open(path, options) {
+        let mut warnings = Vec::new();
+        match open(path, options, &mut warnings) {
             Ok(Found::Dir(dir)) => opened.dirs.push(*dir),
             Ok(Found::Unused(why)) => opened.reports.push(DirReport::new(path, DirState::Clean, vec![why.to_owned()])),
-            Err(error) => opened.reports.push(DirReport::of_error(path, &error)),
+            Err(error) => opened.reports.push(DirReport::of_error(path, &error, warnings)),
         }
     }
     if !opened.dirs.is_empty() {
@@ -82,7 +84,7 @@ enum Found {
     Unused(&'static str),
 }
 
-fn open(path: &Path, options: &Options) -> Result<Found> {
+fn open(path: &Path, options: &Options, warnings: &mut Vec<String>) -> Result<Found> {
     if metadata(path)?.is_none() {
         // A new broker has an empty volume, and an init container must not keep it from starting.
         if std::path::absolute(path).is_ok_and(|path| path.parent().is_some_and(Path::is_dir)) {
@@ -107,7 +109,10 @@ fn open(path: &Path, options: &Options) -> Result<Found> {
         Some(error) => return Err(error),
         None => (None, Some(DirLock::take(path, owner)?)),
     };
-    let dir = LogDir::open(path, options.repair_checkpoints)?;
+    // Before anything else can fail, because the broker may start regardless.
+    warnings.extend(empty_unsafe_marker(path, owner, options.check)?);
+    let mut dir = LogDir::open(path, options.repair_checkpoints)?;
+    dir.warnings.append(warnings);
     Ok(Found::Dir(Box::new(OpenDir { dir, owner, unwritable, _lock: lock })))
 }
 
@@ -128,11 +133,12 @@ impl Opened {
             metadata::check_state_files(&folder)
         });
         if let Err(error) = read {
-            self.dirs.retain(|open| !is_same(&open.dir.path, holder));
+            let dropped = self.dirs.extract_if(.., |open| is_same(&open.dir.path, holder));
+            let failed = DirReport::of_error(holder, &error, dropped.flat_map(|open| open.dir.warnings).collect());
             match self.reports.iter_mut().find(|report| is_same(&report.path, holder)) {
                 Some(report) if report.state != DirState::Clean => report.errors.push(error.to_string()),
-                Some(report) => *report = DirReport::of_error(holder, &error),
-                None => self.reports.push(DirReport::of_error(holder, &error)),
+                Some(report) => *report = failed,
+                None => self.reports.push(failed),
             }
         }
     }

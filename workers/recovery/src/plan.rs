@@ -166,9 +166,7 @@ impl PartitionPlan {
         let swapped = plan.unfinished_swap(&mut files, control)?;
         plan.load_segments(&files, &swapped)?;
         plan.load_epochs(input)?;
-        if input.settings.remote_storage && input.log_dir.unreadable.contains(&LOG_STARTS) {
-            plan.warnings.push("it is tiered and its log start offset is lost; restore it from a replica".to_owned());
-        }
+        plan.check_log_start(input)?;
         Ok(plan)
     }
 
@@ -265,6 +263,27 @@ impl PartitionPlan {
         Ok(swapped)
     }
 
+    /// The log start of a tiered partition lies in remote storage, so the local segments cannot replace a lost one.
+    fn check_log_start(&self, input: &PlanInput<'_>) -> Result<()> {
+        let may_be_tiered = match input.all_settings.tiering(&self.folder.topic) {
+            Tiering::Enabled => true,
+            Tiering::Unknown => self.segments.first().is_some_and(|segment| segment.base > 0),
+            Tiering::Off | Tiering::DeclaredOff => false,
+        };
+        if !may_be_tiered || self.folder.kind == FolderKind::Delete || !input.log_dir.unreadable.contains(&LOG_STARTS) {
+            return Ok(());
+        }
+        Err(Error::refused(
+            &input.log_dir.path.join(LOG_STARTS),
+            format!(
+                "it is unreadable, and {} is or may be tiered, so its log start cannot be rebuilt",
+                self.folder.name
+            ),
+            "restore the file, or write it with the earliest offsets that another replica reports; \
+             if no topic uses tiered storage, add --default remote.storage.enable=false",
+        ))
+    }
+
     fn load_epochs(&mut self, input: &PlanInput<'_>) -> Result<()> {
         let path = self.path.join(EPOCHS_FILE);
         match Epochs::parse(&checkpoint::read_if_there(&path)?.unwrap_or_default()) {
@@ -355,13 +374,6 @@ impl PartitionPlan {
     /// The name a file has now, before swap files are renamed.
     pub(crate) fn present_name(&self, name: &str) -> String {
         self.renames.iter().find(|pair| pair.1 == name).map_or_else(|| name.to_owned(), |pair| pair.0.clone())
-    }
-
-    /// Whether the present file `name` is gone once the swaps are finished, without a swap file to compare instead.
-    pub(crate) fn is_replaced_by_swap(&self, name: &str) -> bool {
-        let gets_zeros = |s: &PlannedSegment| s.index == PlannedIndex::Zeros && name == format!("{:020}.index", s.base);
-        let superseded = self.superseded.iter().any(|old| old == name) && self.present_name(name) == name;
-        superseded || (!self.renames.is_empty() && self.segments.iter().any(gets_zeros))
     }
 
     fn size_of(&self, name: &str) -> Result<u64> {

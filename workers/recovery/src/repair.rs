@@ -24,7 +24,19 @@ pub(crate) struct Repaired {
 
 /// Runs `steps`. If one fails, the partition is still recoverable.
 pub(crate) fn apply(plan: &PartitionPlan, steps: &Steps<'_>, aside: &Aside, done: &mut Repaired) -> Result<()> {
-    steps.list.iter().try_for_each(|step| run(plan, step, aside, done))
+    let result = steps.list.iter().try_for_each(|step| run(plan, step, aside, done));
+    for step in &steps.list {
+        if let Step::KeepTail(loss) = step
+            && !done.segments.contains(&loss.base)
+        {
+            let log = plan.path.join(segment_file(loss.base, "log"));
+            // The broker may need the space of a copy whose original is still there.
+            if log.metadata().is_ok_and(|file| file.len() >= loss.bytes.end) {
+                let _ = aside.withdraw_tail(&log);
+            }
+        }
+    }
+    result
 }
 
 /// Renames the pending files. A missing one was renamed by an earlier run.

@@ -183,9 +183,9 @@ impl DirReport {
         }
     }
 
-    pub(crate) fn of_error(path: &Path, error: &Error) -> Self {
+    pub(crate) fn of_error(path: &Path, error: &Error, warnings: Vec<String>) -> Self {
         let state = if error.is_refusal() { DirState::Refused } else { DirState::Failed };
-        Self { errors: vec![error.to_string()], ..Self::new(path, state, Vec::new()) }
+        Self { errors: vec![error.to_string()], ..Self::new(path, state, warnings) }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::control::{Control, Stop};
 use crate::discover::{FolderKind, PartitionFolder};
 use crate::error::{Error, Result};
-use crate::files::{freed_by_removing, remove};
+use crate::files::remove;
 use crate::journal::Journal;
 use crate::open::{OpenDir, Opened, open_all};
 use crate::owner::check_writable;
@@ -92,23 +92,17 @@ pub fn recover_with(
     // Clean log dirs stay locked until the end too.
     let (mut runs, mut locked) = (Vec::new(), Vec::new());
     for mut open in dirs {
-        let path = open.dir.path.clone();
-        let is_clean = if open.dir.clean { clean::stays_clean(&mut open, &settings, options) } else { Ok(false) };
-        match is_clean {
-            Ok(false) => {
-                let name = format!("{clock}-{}-{}", std::process::id(), runs.len());
-                match start_dir(open, &name, options, &space, stop) {
-                    Ok(run) => runs.push(run),
-                    Err(error) => reports.push(DirReport::of_error(&path, &error)),
-                }
-                continue;
-            }
-            Ok(true) => reports.push(DirReport::new(&path, DirState::Clean, open.dir.warnings.clone())),
-            Err(error) => {
-                reports.push(DirReport { warnings: open.dir.warnings.clone(), ..DirReport::of_error(&path, &error) });
-            }
+        let (path, warnings) = (open.dir.path.clone(), open.dir.warnings.clone());
+        let failed = |error| DirReport::of_error(&path, &error, warnings);
+        if open.dir.clean {
+            reports.push(clean::check(&mut open, &settings, options).unwrap_or_else(failed));
+            locked.push(open);
+            continue;
         }
-        locked.push(open);
+        match start_dir(open, &format!("{clock}-{}-{}", std::process::id(), runs.len()), options, &space, stop) {
+            Ok(run) => runs.push(run),
+            Err(error) => reports.push(failed(error)),
+        }
     }
     let ours = Ours { options, settings: &settings, rules: &rules, duplicates: &duplicates, verifier };
     reports.extend(observed(&runs, observer, || ours.recover_dirs(&runs, &pool, threads)));
@@ -247,6 +241,7 @@ impl Ours<'_> {
     /// The broker loads a `-delete` folder without recovering it, so only what stops the load matters.
     fn check_deleted(&self, run: &DirRun, input: &PlanInput<'_>) -> Result<PartitionReport> {
         let plan = PartitionPlan::make(input, &run.control.aside())?;
+        self.remove_leftovers(run, &plan)?;
         let mut report = PartitionReport { state: PartitionState::Skipped, ..PartitionReport::new(input.folder) };
         if plan.epochs.is_none() {
             check_writable(&plan.path)?;
@@ -266,7 +261,7 @@ impl Ours<'_> {
         check_writable(&plan.path)?;
         let disk = run.space.disk(&plan.path)?;
         for path in plan.leftovers.iter().map(|name| plan.path.join(name)) {
-            run.space.add_free(disk, freed_by_removing(&path));
+            run.space.add_free(disk, &path);
             if !self.options.check {
                 remove(&path)?;
             }
@@ -336,10 +331,9 @@ impl Ours<'_> {
         if !self.options.check && (report.state == DirState::Recovered || lacks_space) {
             report.warnings.extend(run.journal.remove().err().map(|error| error.to_string()));
         }
-        let (cut_folder, note) = run.aside.finish();
-        report.warnings.extend(note);
+        run.aside.finish(&mut report);
         let segments_remembered = run.counters.segments_remembered.load(Ordering::Relaxed);
-        DirReport { partitions, bytes_read: run.control.bytes(), segments_remembered, cut_folder, ..report }
+        DirReport { partitions, bytes_read: run.control.bytes(), segments_remembered, ..report }
     }
 
     fn seal(&self, run: &DirRun, partitions: &[PartitionReport]) -> Result<()> {

@@ -11,12 +11,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::error::{Error, Result};
+use crate::files::freed_by_removing;
 
 /// A starting broker writes a few checkpoints, and up to four small files for each partition.
 const BROKER_BYTES: u64 = 1 << 20;
 const BROKER_BYTES_PER_PARTITION: u64 = 16 << 10;
 /// With less than this beyond the broker's needs, a disk counts as nearly full.
 const MARGIN: u64 = 64 << 20;
+/// The same for inodes: what a broker needs, what one repair needs while it runs, and the margin.
+const BROKER_FILES: u64 = 16;
+const BROKER_FILES_PER_PARTITION: u64 = 4;
+const TRANSIENT_FILES: u64 = 4;
+const MARGIN_FILES: u64 = 1024;
 
 /// A file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +45,8 @@ pub(crate) struct Demand {
     pub(crate) written: u64,
     /// Freed by the same repair, possibly after the writes.
     pub(crate) freed: u64,
+    /// The inodes that it adds.
+    pub(crate) files: u64,
     /// The writes are cut data, which a broker would not keep.
     pub(crate) is_cut_data: bool,
 }
@@ -62,6 +70,9 @@ struct Account {
     deferred: u64,
     /// The most that one deferred repair needs only while it runs.
     transient: u64,
+    free_files: u64,
+    /// Inodes for all repairs, deferred or not.
+    files: u64,
     keeps_cut_data: bool,
 }
 
@@ -70,11 +81,16 @@ struct Account {
 pub(crate) struct Space {
     accounts: Mutex<HashMap<u64, Account>>,
     broker_bytes: u64,
+    broker_files: u64,
 }
 
 impl Space {
     pub(crate) fn new(partitions: usize) -> Self {
-        Self { accounts: Mutex::default(), broker_bytes: BROKER_BYTES + BROKER_BYTES_PER_PARTITION * partitions as u64 }
+        Self {
+            accounts: Mutex::default(),
+            broker_bytes: BROKER_BYTES + BROKER_BYTES_PER_PARTITION * partitions as u64,
+            broker_files: BROKER_FILES + BROKER_FILES_PER_PARTITION * partitions as u64,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, Account>> {
@@ -96,19 +112,25 @@ impl Space {
                 let block = stat.f_frsize.max(1);
                 // Blocks reserved for root are of no use to the broker. Some file systems report no size at all.
                 let free = if stat.f_blocks == 0 { u64::MAX } else { stat.f_bavail.saturating_mul(block) };
-                slot.insert(Account { path: path.to_path_buf(), block, free, ..Account::default() }).block
+                let free_files = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
+                slot.insert(Account { path: path.to_path_buf(), block, free, free_files, ..Account::default() }).block
             }
         };
         Ok(Disk { device, block })
     }
 
-    /// Counts files that are deleted before anything is written.
-    pub(crate) fn add_free(&self, disk: Disk, bytes: u64) {
-        self.with(disk, |account| account.free = account.free.saturating_add(bytes));
+    /// Counts a file that is deleted before anything is written, if it exists.
+    pub(crate) fn add_free(&self, disk: Disk, file: &Path) {
+        let (bytes, files) = (freed_by_removing(file), u64::from(file.exists()));
+        self.with(disk, |account| {
+            account.free = account.free.saturating_add(bytes);
+            account.free_files = account.free_files.saturating_add(files);
+        });
     }
 
     fn has_margin(&self, account: &Account, bytes: u64) -> bool {
         account.taken + account.scratch + account.deferred + bytes + self.broker_bytes + MARGIN <= account.free
+            && account.files + self.broker_files + MARGIN_FILES <= account.free_files
     }
 
     /// Takes space for intermediate results, unless the disk would be nearly full.
@@ -140,6 +162,7 @@ impl Space {
                 account.deferred += demand.growth();
                 account.transient = account.transient.max(demand.written - demand.growth());
             }
+            account.files += demand.files;
             account.keeps_cut_data |= demand.is_cut_data;
         }
         granted
@@ -158,13 +181,20 @@ impl Space {
     /// The error for a disk that cannot hold its deferred repairs.
     pub(crate) fn shortage(&self, disk: Disk) -> Option<Error> {
         self.with(disk, |account| {
-            let (needed, free) = (self.needed(account), account.free);
-            (needed > free).then(|| Error::NoSpace {
-                path: account.path.clone(),
-                needed,
-                free,
-                keeps_cut_data: account.keeps_cut_data,
-            })
+            let files = account.files + if account.keeps_cut_data { self.broker_files } else { TRANSIENT_FILES };
+            let amounts: [(_, _, fn(_) -> _); 2] = [
+                (self.needed(account), account.free, size_text),
+                (files, account.free_files, |count| format!("{count} inodes")),
+            ];
+            let (needed, free, text) = amounts.into_iter().find(|(needed, free, _)| needed > free)?;
+            let hint = match account.keeps_cut_data {
+                true => ", or give --cut-dir on another disk or --discard, because this includes cut data",
+                false => "",
+            };
+            let (needed, missing, free) = (text(needed), text(needed - free), text(free));
+            let why =
+                format!("recovery needs {needed} and has {free} after removing leftovers; free {missing} more{hint}");
+            Some(Error::NoSpace { path: account.path.clone(), why })
         })
     }
 }

@@ -10,6 +10,7 @@
 //! ensures that none is lost.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::fs::{File, Metadata};
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
@@ -91,6 +92,10 @@ pub(crate) struct Steps<'a> {
     pub(crate) list: Vec<Step<'a>>,
     /// Allocated bytes of the files that are replaced or deleted.
     freed: u64,
+    /// Files that are gone or replaced by the time a later step runs.
+    gone: HashSet<String>,
+    /// Files created, less those deleted.
+    added_files: i64,
 }
 
 pub(crate) fn segment_file(base: i64, suffix: &str) -> String {
@@ -102,7 +107,7 @@ impl<'a> Steps<'a> {
     pub(crate) fn new(plan: &'a PartitionPlan, change: &'a PartitionChange<'_>) -> Result<Self> {
         let log = plan.segments.first().map(|segment| plan.path.join(&segment.log));
         let owner = Owner::of_path(log.as_deref().unwrap_or(&plan.path))?;
-        let mut steps = Self { plan, owner, list: Vec::new(), freed: 0 };
+        let mut steps = Self { plan, owner, list: Vec::new(), freed: 0, gone: HashSet::new(), added_files: 0 };
         steps.finish_swaps();
         // If all segments go, the epochs go first: afterwards nothing shows that they are stale.
         let all_gone = change.segments.is_empty();
@@ -146,7 +151,8 @@ impl<'a> Steps<'a> {
     /// The space that the steps need. Fails if there is cut data and no place for it.
     pub(crate) fn demands(&self, space: &Space, aside: &Aside) -> Result<Vec<Demand>> {
         let disk = space.disk(&self.plan.path)?;
-        let mut own = Demand { disk, written: 0, freed: self.freed, is_cut_data: false };
+        let files = u64::try_from(self.added_files).unwrap_or(0);
+        let mut own = Demand { disk, written: 0, freed: self.freed, files, is_cut_data: false };
         let mut demands = Vec::new();
         for step in &self.list {
             match step {
@@ -162,7 +168,11 @@ impl<'a> Steps<'a> {
 
     fn remove(&mut self, name: impl Into<Cow<'a, str>>) {
         let name = name.into();
-        self.freed += freed_by_removing(&self.plan.path.join(&*name));
+        let path = self.plan.path.join(&*name);
+        if self.gone.insert(name.to_string()) && path.exists() {
+            self.added_files -= 1;
+            self.freed += freed_by_removing(&path);
+        }
         self.list.push(Step::Remove(name));
     }
 
@@ -174,6 +184,7 @@ impl<'a> Steps<'a> {
         }
         for name in &plan.orphans {
             self.remove(plan.present_name(name));
+            self.gone.insert(name.clone());
         }
         // These indexes exist before their logs are renamed, so that a repeated run finds them.
         let zeros: Vec<i64> = plan.segments.iter().filter(|s| s.index == PlannedIndex::Zeros).map(|s| s.base).collect();
@@ -183,9 +194,12 @@ impl<'a> Steps<'a> {
             self.list.push(Step::Write { name, data, owner: self.owner, how: How::Now });
         }
         for (from, to) in plan.renames.iter().filter(|(_, to)| !plan.orphans.contains(to)) {
+            self.gone.remove(to);
             self.list.push(Step::Rename(from.into(), to.into()));
         }
         for base in zeros {
+            // There is no file yet to compare this index with.
+            self.gone.insert(segment_file(base, "index"));
             self.list.push(Step::Rename(segment_file(base, "index.swap").into(), segment_file(base, "index").into()));
         }
         if !plan.superseded.is_empty() || !plan.renames.is_empty() {
@@ -204,6 +218,7 @@ impl<'a> Steps<'a> {
         }
         for gone in &change.removed {
             self.list.push(Step::RemoveSegment(Loss { base: gone.base, bytes: 0..gone.data_end, why: &gone.why }));
+            self.gone.insert(segment_file(gone.base, "log"));
             for suffix in ["index", "timeindex", "txnindex"] {
                 self.remove(segment_file(gone.base, suffix));
             }
@@ -254,7 +269,7 @@ impl<'a> Steps<'a> {
     /// Makes `name` hold `data`. An equal file stays, a preallocated index is trimmed, and any other file is replaced.
     fn put(&mut self, name: String, data: Data<'a>, how: How) -> Result<()> {
         let path = self.plan.path.join(self.plan.present_name(&name));
-        let old = if self.plan.is_replaced_by_swap(&name) { None } else { open_existing(&path)? };
+        let old = if self.gone.contains(&name) { None } else { open_existing(&path)? };
         let length = data.stored_bytes();
         if let Some((file, metadata)) = &old {
             let may_stay = metadata.len() == length || (metadata.len() > length && how == How::Now);
@@ -267,6 +282,7 @@ impl<'a> Steps<'a> {
             }
             self.freed += allocated(metadata);
         }
+        self.added_files += i64::from(old.is_none());
         let owner = self.owner.or_of(old.as_ref().map(|(_, metadata)| metadata));
         self.list.push(Step::Write { name, data, owner, how });
         Ok(())

@@ -12,7 +12,7 @@ use tracing::{Span, field, info_span};
 use crate::aside::Aside;
 use crate::change::{FoldInput, PartitionChange, PreparedReplay, Verified};
 use crate::control::Control;
-use crate::discover::LogDir;
+use crate::discover::{FolderKind, LogDir};
 use crate::error::{Error, Result};
 use crate::fold::fold_partition;
 use crate::journal::{Journal, PartitionEntry, Remembered};
@@ -330,6 +330,15 @@ impl<'a> Task<'a> {
         };
         let change = info_span!("fold").in_scope(|| fold_partition(&self.plan, &input, &self.run.control.aside()))?;
         describe(report, &change);
+        let high_watermark = self.run.dir().high_watermarks.get(&(report.topic.clone(), report.partition));
+        if let Some(committed) = high_watermark.filter(|offset| **offset > report.log_end)
+            && report.kind == FolderKind::Current
+        {
+            report.warnings.push(format!(
+                "the log ends at offset {}, below its high watermark {committed}: this replica has lost committed records",
+                report.log_end
+            ));
+        }
         if self.run.open.unwritable.is_some() {
             return Ok(true);
         }
@@ -413,7 +422,8 @@ fn describe(report: &mut PartitionReport, change: &PartitionChange<'_>) {
     report.producers = change.producers;
     let cuts = change.segments.iter().filter_map(|segment| Some((segment.base, segment.cut.as_ref()?)));
     report.cuts = cuts
-        .filter(|(_, cut)| cut.data_end > cut.size_after)
+        // Trailing zeros are normal, unless they cost later segments.
+        .filter(|(_, cut)| cut.data_end > cut.size_after || !change.removed.is_empty())
         .map(|(segment, cut)| CutReport {
             segment,
             at_byte: cut.size_after,

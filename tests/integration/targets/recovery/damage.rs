@@ -455,6 +455,15 @@ pub const OTHERS: &[Case] = &[
     ("no recovery point for the partition", Same, &[], |d| d.line("recovery-point-offset-checkpoint", None)),
     ("garbage in the log starts", Refuse, &[], |d| fs::write(d.top("log-start-offset-checkpoint"), b"no\n").unwrap()),
     ("log start inside", Same, &[], |d| d.line("log-start-offset-checkpoint", Some(d.plain().bases()[1] + 5))),
+    ("log start at a segment after a torn one", Same, &[], |d| {
+        let (p, unflushed) = (d.plain(), d.plain().unflushed());
+        cut(&p.file(unflushed[0], "log"), 100);
+        d.line("log-start-offset-checkpoint", Some(unflushed[1]));
+    }),
+    ("an index without any log", Same, &[], |d| {
+        let p = d.plain();
+        p.bases().into_iter().for_each(|base| remove(&p.file(base, "log")));
+    }),
     ("log start beyond the end", Same, &[], |d| d.line("log-start-offset-checkpoint", Some(99_999))),
     ("garbage in the high watermarks", OnlyWe, &[], |d| {
         fs::write(d.top("replication-offset-checkpoint"), b"garbage\n").unwrap();

@@ -88,6 +88,9 @@ fn fail_each_write(damages: &[&str]) {
             if with != "kill" {
                 assert!(!files.iter().any(|name| name.ends_with(".trimtab-tmp")), "{case}");
             }
+            if with != "kill" && ended.out.contains("the cut was not made") {
+                assert!(!file_names(&ours).iter().any(|name| name.contains(".log.from-")), "{case}");
+            }
             if with == "full" && ended.code != 0 {
                 assert!(!files.contains(".trimtab-recovery.journal") && ended.err.contains("space"), "{case}");
             }

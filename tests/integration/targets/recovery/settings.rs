@@ -124,3 +124,17 @@ fn a_broker_that_may_be_old_keeps_idle_producers_and_has_no_strays() {
         assert_eq!(partition.warnings.iter().any(|warning| warning.contains("stray")), !zookeeper);
     }
 }
+
+#[test]
+fn a_lost_log_start_is_not_repaired_if_a_partition_may_be_tiered() {
+    let (_top, dir) = fixture();
+    let starts = dir.join("log-start-offset-checkpoint");
+    fs::write(&starts, [0; 20]).unwrap();
+    let repair = |flag: &str| recover_dirs(&[&dir], &["--repair-checkpoints", flag]);
+    assert!(repair("--topic=lab-plain-0:remote.storage.enable=true").exits(4).err.contains("tiered"));
+    make_zookeeper_mode(&dir);
+    fs::remove_file(dir.join("lab-plain-0-0/00000000000000000000.log")).unwrap();
+    assert!(repair("--threads=2").exits(4).err.contains("lab-plain-0-0 is or may be tiered"));
+    assert_eq!(fs::read(&starts).unwrap(), [0; 20]);
+    let _ = repair("--default=remote.storage.enable=false").exits(0);
+}

@@ -41,6 +41,10 @@ fn an_unreadable_checkpoint_in_a_clean_log_dir_is_refused_or_repaired() {
     ] {
         let (_top, dir) = cleanly_stopped();
         trimtab_tests::kafka::copy(&dir.join("lab-gzip-1-0"), &dir.join(&deleted)).unwrap();
+        // Old damage that a clean start never reads must not cost any segment.
+        poke(&dir.join("lab-plain-0-0/00000000000000000000.log"), 100, b"rot");
+        let epochs = || fs::read(dir.join("lab-plain-0-0/leader-epoch-checkpoint")).unwrap();
+        let true_epochs = epochs();
         let logs = || content(&dir).into_iter().filter(|(name, _)| name.ends_with(".log")).collect::<Vec<_>>();
         let before = logs();
         fs::write(dir.join(&file), [0; 30]).unwrap();
@@ -49,7 +53,7 @@ fn an_unreadable_checkpoint_in_a_clean_log_dir_is_refused_or_repaired() {
         assert_eq!(marker(&dir), CLEAN_AT_23, "{file}");
         let _ = recover_dirs(&[&dir], &["--repair-checkpoints"]).exits(0);
         assert!(recover_dirs(&[&dir], &[]).exits(0).out.contains("clean, nothing to do"), "{file}");
-        assert!(marker(&dir).is_empty() && logs() == before, "{file}");
+        assert!(marker(&dir).is_empty() && logs() == before && epochs() == true_epochs, "{file}");
     }
 }
 
@@ -71,8 +75,10 @@ fn no_directory_of_ours_may_lie_in_a_log_dir() {
     let (top, dir) = fixture();
     tear(&dir, ACTIVE);
     std::os::unix::fs::symlink(&dir, top.path().join("link")).unwrap();
-    let before = content(&dir);
+    let (before, unformatted) = (content(&dir), top.path().join("new-disk"));
+    fs::create_dir(&unformatted).unwrap();
     for (flag, folder) in [
+        ("--cut-dir", unformatted.join("cut")),
         ("--cut-dir", dir.join("cut")),
         ("--cut-dir", top.path().join("link/a/b")),
         // The folder for this log dir would be the log dir itself.
@@ -80,7 +86,7 @@ fn no_directory_of_ours_may_lie_in_a_log_dir() {
         ("--side-dir", dir.join("side")),
         ("--state-dir", dir.join("state")),
     ] {
-        let ended = recover_dirs(&[&dir], &[flag, folder.to_str().unwrap()]).exits(2);
+        let ended = recover_dirs(&[&dir, &unformatted], &[flag, folder.to_str().unwrap()]).exits(2);
         assert!(ended.err.contains(flag) && content(&dir) == before, "{folder:?}: {}", ended.err);
     }
 }
@@ -135,4 +141,13 @@ fn files_of_an_interrupted_run_are_removed_from_a_clean_log_dir() {
     }
     let _ = recover_dirs(&[&dir], &[]).exits(0);
     assert!(content(&dir) == before);
+}
+
+#[test]
+fn zeroed_records_below_the_high_watermark_are_reported() {
+    let (_top, dir) = fixture();
+    fs::write(dir.join("replication-offset-checkpoint"), "0\n1\nlab-plain-0 0 324\n").unwrap();
+    assert!(!recover_dirs(&[&dir], &["--check"]).exits(0).out.contains("high watermark"));
+    fs::write(dir.join(ACTIVE), [0; 20_000]).unwrap();
+    assert!(recover_dirs(&[&dir], &[]).exits(0).out.contains("ends at offset 268, below its high watermark 324"));
 }

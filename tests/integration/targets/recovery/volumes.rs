@@ -17,7 +17,7 @@ fn on_small_disk(test: impl FnOnce(&Path)) {
     if let Some(disk) = std::env::var_os(INSIDE) {
         assert!(
             Command::new("mount")
-                .args(["-t", "tmpfs", "-o", "size=16m", "tmpfs"])
+                .args(["-t", "tmpfs", "-o", "size=16m,nr_inodes=2000", "tmpfs"])
                 .arg(&disk)
                 .status()
                 .unwrap()
@@ -157,6 +157,7 @@ fn a_mount_point_keeps_cut_data_in_files_that_kafka_ignores() {
         let middle = disk.join("lab-plain-0-0/00000000000000000217.log");
         let (damaged, later) = (fs::read(&middle).unwrap(), fs::read(disk.join(ACTIVE)).unwrap());
         cut(&middle, 12_000);
+        fs::set_permissions(disk.join("lab-plain-0-0"), fs::Permissions::from_mode(0o700)).unwrap();
         let _ = recover_dirs(&[disk], &["--check"]).exits(0);
         let report = recover_dirs(&[disk], &["--output", "json"]).exits(0).json();
         assert!(report["dirs"][0]["cut_folder"].is_null() && disk.join(MARKER).exists(), "{report}");
@@ -189,5 +190,22 @@ fn a_preallocated_segment_is_trimmed_without_a_copy_of_its_zeros() {
             assert!((missing > 0) == torn && (missing..missing + 4096).contains(&lost), "{lost} for {missing}");
             assert_eq!(disk.join("data.trimtab-cut").exists(), torn);
         }
+    });
+}
+
+#[test]
+fn cut_data_does_not_take_the_last_inodes() {
+    on_small_disk(|disk| {
+        let dir = fresh_log_dir(disk);
+        tear(&dir, ACTIVE);
+        for number in 40..rustix::fs::statvfs(disk).unwrap().f_favail {
+            fs::write(disk.join(number.to_string()), "").unwrap();
+        }
+        let before = content(&dir);
+        for flag in ["--check", "--threads=2"] {
+            assert!(recover_dirs(&[&dir], &[flag]).exits(1).err.contains(" and has 40 inodes"));
+        }
+        assert!(content(&dir) == before);
+        let _ = recover_dirs(&[&dir], &["--discard"]).exits(0);
     });
 }

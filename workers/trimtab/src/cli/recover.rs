@@ -111,8 +111,8 @@ pub struct SharedArgs {
 }
 
 impl SharedArgs {
-    pub(super) fn check_side_dir(&self) -> trimtab_recovery::Result<()> {
-        self.side_dir.as_ref().map_or(Ok(()), |folder| check_outside_log_dirs("--side-dir", folder))
+    pub(super) fn check_side_dir(&self, log_dirs: &[PathBuf]) -> trimtab_recovery::Result<()> {
+        self.side_dir.as_ref().map_or(Ok(()), |folder| check_outside_log_dirs("--side-dir", folder, log_dirs))
     }
 
     /// The lanes of log dirs that a broker has used.
@@ -131,8 +131,10 @@ impl SharedArgs {
 pub(crate) async fn run(context: &CommandContext, args: RecoverArgs) -> Result<u8> {
     let usage = |e: anyhow::Error| anyhow::Error::from(Usage(format!("{e:#}")));
     let (options, limit) = options(&args).map_err(usage)?;
+    let log_dirs = [&options.dirs[..], &options.optional_dirs].concat();
+    args.shared.check_side_dir(&log_dirs).map_err(|e| usage(e.into()))?;
     if let Some(Place::Folder(folder)) = folder(context) {
-        check_outside_log_dirs("the state directory (--state-dir)", &folder).map_err(|e| usage(e.into()))?;
+        check_outside_log_dirs("the state directory (--state-dir)", &folder, &log_dirs).map_err(|e| usage(e.into()))?;
     }
     let stop = Stop::at(limit.map(|limit| Instant::now() + limit));
     stop_on_signals(&stop);
@@ -363,7 +365,6 @@ fn options(args: &RecoverArgs) -> Result<(Options, Option<Duration>)> {
     };
     properties.resolve(&["metadata.log.dir"])?;
     let metadata_dir = properties.metadata_log_dir();
-    args.shared.check_side_dir()?;
     let mut settings = Settings::new(properties);
     for text in &args.topic {
         settings.add_topic(&convert_unit("--topic", text)?)?;

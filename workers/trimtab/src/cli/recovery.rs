@@ -54,7 +54,7 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
         dirs =
             Properties::read(file).and_then(|mut file| file.resolved_log_dirs()).map_err(|e| Usage(e.to_string()))?;
     }
-    args.shared.check_side_dir().map_err(|e| Usage(e.to_string()))?;
+    args.shared.check_side_dir(&dirs).map_err(|e| Usage(e.to_string()))?;
     let lanes = args.shared.lanes(&dirs).map_err(|e| Usage(format!("{e:#}")))?;
     if lanes.is_empty() {
         anyhow::bail!(Usage("no broker has used these log dirs yet: none has a meta.properties".to_owned()));

@@ -32,6 +32,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const PUBLISH: Duration = Duration::from_secs(3);
 /// After the bus failed, how long everything is done here.
 const BUS_REST: Duration = Duration::from_secs(30);
+/// Side files usually share the log dir's disk, so no segment is offered when it has less free space than this.
+const MIN_FREE_BYTES: u64 = 256 << 20;
 
 /// Times and sizes of asking over the bus.
 #[derive(Debug, Clone)]
@@ -258,7 +260,9 @@ impl Segments {
         let at = over.lanes.iter().find(|lane| Some(lane.dir.as_path()) == folder.parent())?;
         let text = |name: Option<&std::ffi::OsStr>| name.and_then(|name| name.to_str()).map(str::to_owned);
         let seen = seen(FileIdentity::read(&job.path).ok()?)?;
-        if seen.size < over.options.min_bytes {
+        let disk = rustix::fs::statvfs(&at.dir).ok()?;
+        let is_nearly_full = disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES;
+        if seen.size < over.options.min_bytes || is_nearly_full {
             return None;
         }
         let mut segment = RecoverySegment {
@@ -439,6 +443,8 @@ impl Segments {
         let images = report.images.as_ref().ok_or(("side-file", "it names no side file".to_owned()))?;
         let opened = side::open(&at.side, images, job.base_offset, &segment.seen);
         let (found, images) = opened.map_err(|e| ("side-file", e.to_string()))?;
+        // The open file stays readable, and its space returns as soon as it is imported.
+        let _ = std::fs::remove_file(images.path());
         found.check(job, &images).map_err(|why| ("side-file", why))?;
         if found.end != ScanEnd::Complete {
             // What is cut is decided by who cuts it.
