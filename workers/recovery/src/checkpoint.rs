@@ -18,6 +18,9 @@ pub(crate) type TopicPartition = (String, i32);
 
 /// Splits a checkpoint into the fields of its entries. `Err` says what is wrong.
 pub(crate) fn parse(text: &[u8], fields: usize) -> std::result::Result<Vec<Vec<&str>>, String> {
+    if !text.is_empty() && text.iter().all(|byte| *byte == 0) {
+        return Err("it contains only zero bytes".to_owned());
+    }
     let text = std::str::from_utf8(text).map_err(|_| "not UTF-8".to_owned())?;
     let mut lines = split_lines(text).into_iter();
     let Some(version) = lines.next() else {

@@ -10,10 +10,12 @@ use crate::batch::be;
 use crate::config::{Retention, Settings};
 use crate::discover::{FolderKind, LogDir};
 use crate::files::allocated;
+use crate::metadata::METADATA_FOLDER;
 use crate::space::size_text;
 
 /// Entries named in each line.
 const LARGEST: usize = 10;
+const NOTABLE_BYTES: u64 = 1 << 20;
 const TIME_ENTRY: u64 = 12;
 
 /// One line for each kind of data that an operator may be able to move or delete.
@@ -34,6 +36,11 @@ pub(crate) fn describe(dir: &LogDir, settings: &Settings, now_ms: i64) -> Vec<St
         list.push((bytes, folder.name.clone()));
     }
     let cut = aside::earlier_cut_data(&dir.path).into_iter().map(|path| (disk_use(&path), path.display().to_string()));
+    let cut: Vec<_> = cut.collect();
+    let files = std::fs::read_dir(&dir.path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let other = files.filter(|path| path.is_file() || path.ends_with(METADATA_FOLDER));
+    let other = other.map(|path| (disk_use(&path), path.display().to_string()));
+    let other = other.filter(|entry| entry.0 >= NOTABLE_BYTES && !cut.contains(entry)).collect();
     let lines = [
         ("stray directories, each of which can be the last copy of its partition", stray),
         ("directories that the broker deletes after it starts", deleted),
@@ -42,7 +49,8 @@ pub(crate) fn describe(dir: &LogDir, settings: &Settings, now_ms: i64) -> Vec<St
             "partitions whose retention is unknown (it needs the KRaft metadata and --properties, and no tiering)",
             unknown,
         ),
-        ("cut data that trimtab kept", cut.collect()),
+        ("cut data that trimtab kept", cut),
+        ("large files that belong to no partition, and the KRaft metadata log, which must stay", other),
     ];
     let lines: Vec<String> = lines.into_iter().filter_map(|(what, entries)| line(what, entries)).collect();
     if lines.is_empty() {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::Path;
 use std::sync::LazyLock;
 
-use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::fs::{Access, AtFlags, CWD, XattrFlags, accessat, fsetxattr};
 use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::discover::{HIGH_WATERMARKS, RECOVERY_POINTS};
@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 
 const GROUP_READ_WRITE: u32 = 0o060;
 const OTHER_READ_WRITE: u32 = 0o006;
+const ACL_VERSION: u32 = 2;
 
 /// A container can run as root without `CAP_CHOWN`, which is bit 0.
 static MAY_CHOWN: LazyLock<bool> = LazyLock::new(|| {
@@ -132,7 +133,21 @@ impl Owner {
             file.set_permissions(Permissions::from_mode(mode))?;
         }
         let has_user = now.uid() == self.uid || chown(Some(self.uid), None)?;
-        Ok(has_user || self.is_writable_without_user(has_group))
+        if has_user || !self.is_writable_without_user(has_group) {
+            return Ok(has_user);
+        }
+        // The broker's user need not be in the group. Without ACL support it must be.
+        let _ = fsetxattr(file, "system.posix_acl_access", &self.acl(mode), XattrFlags::empty());
+        Ok(true)
+    }
+
+    /// An access ACL in the kernel's format that equals `mode`, and gives this user the owner's permissions too.
+    fn acl(self, mode: u32) -> Vec<u8> {
+        let [user, group, other] = [6, 3, 0].map(|shift| mode >> shift & 0o7);
+        // The tags are: owner, named user, group, mask, others.
+        let entries = [(0x01, user), (0x02, user), (0x04, group), (0x10, user | group), (0x20, other)];
+        let words = entries.into_iter().flat_map(|(tag, permissions)| [tag | permissions << 16, self.uid]);
+        std::iter::once(ACL_VERSION).chain(words).flat_map(u32::to_le_bytes).collect()
     }
 }
 

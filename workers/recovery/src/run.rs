@@ -326,6 +326,10 @@ impl Ours<'_> {
         let lacks_space = was_full || !shortages.is_empty();
         if lacks_space {
             report.warnings.extend(occupancy::describe(run.dir(), self.settings, self.rules.now_ms));
+        } else if let Some(left) = run.space.little_left(run.disk) {
+            report
+                .warnings
+                .push(format!("only about {} is free after recovery; the broker will soon need more", size_text(left)));
         }
         // In any other case the journal serves the next run.
         if !self.options.check && (report.state == DirState::Recovered || lacks_space) {

@@ -18,10 +18,9 @@ const BROKER_BYTES: u64 = 1 << 20;
 const BROKER_BYTES_PER_PARTITION: u64 = 16 << 10;
 /// With less than this beyond the broker's needs, a disk counts as nearly full.
 const MARGIN: u64 = 64 << 20;
-/// The same for inodes: what a broker needs, what one repair needs while it runs, and the margin.
+/// The same for inodes: what a broker needs, and the margin.
 const BROKER_FILES: u64 = 16;
 const BROKER_FILES_PER_PARTITION: u64 = 4;
-const TRANSIENT_FILES: u64 = 4;
 const MARGIN_FILES: u64 = 1024;
 
 /// A file system.
@@ -73,7 +72,8 @@ struct Account {
     free_files: u64,
     /// Inodes for all repairs, deferred or not.
     files: u64,
-    keeps_cut_data: bool,
+    /// The part of `taken` and `deferred` that is cut data.
+    cut_data: u64,
 }
 
 /// The accounts of all disks of a run.
@@ -163,14 +163,20 @@ impl Space {
                 account.transient = account.transient.max(demand.written - demand.growth());
             }
             account.files += demand.files;
-            account.keeps_cut_data |= demand.is_cut_data;
+            account.cut_data += if demand.is_cut_data { demand.written } else { 0 };
         }
         granted
     }
 
     fn needed(&self, account: &Account) -> u64 {
-        let reserve = if account.keeps_cut_data { self.broker_bytes } else { 0 };
-        account.taken + account.deferred + account.transient + reserve
+        account.taken + account.deferred + account.transient + self.broker_bytes
+    }
+
+    /// The space that will be left on `disk`, if that is less than the margin.
+    pub(crate) fn little_left(&self, disk: Disk) -> Option<u64> {
+        self.with(disk, |account| {
+            Some(account.free.saturating_sub(account.taken + account.deferred)).filter(|left| *left < MARGIN)
+        })
     }
 
     /// An estimate of what the repairs on `disk` need, as far as they are known.
@@ -181,19 +187,20 @@ impl Space {
     /// The error for a disk that cannot hold its deferred repairs.
     pub(crate) fn shortage(&self, disk: Disk) -> Option<Error> {
         self.with(disk, |account| {
-            let files = account.files + if account.keeps_cut_data { self.broker_files } else { TRANSIENT_FILES };
-            let amounts: [(_, _, fn(_) -> _); 2] = [
-                (self.needed(account), account.free, size_text),
-                (files, account.free_files, |count| format!("{count} inodes")),
+            let amounts: [(_, _, _, fn(_) -> _); 2] = [
+                (self.needed(account), self.broker_bytes, account.free, size_text),
+                (account.files + self.broker_files, self.broker_files, account.free_files, |n| format!("{n} inodes")),
             ];
-            let (needed, free, text) = amounts.into_iter().find(|(needed, free, _)| needed > free)?;
-            let hint = match account.keeps_cut_data {
-                true => ", or give --cut-dir on another disk or --discard, because this includes cut data",
-                false => "",
-            };
-            let (needed, missing, free) = (text(needed), text(needed - free), text(free));
-            let why =
-                format!("recovery needs {needed} and has {free} after removing leftovers; free {missing} more{hint}");
+            let (needed, broker, free, text) = amounts.into_iter().find(|(needed, _, free, _)| needed > free)?;
+            let [needed, broker, missing, free] = [needed, broker, needed - free, free].map(text);
+            let mut why = format!(
+                "recovery needs {needed}, including {broker} for the broker to start, and has {free} after removing \
+                 leftovers; free {missing} more"
+            );
+            if account.cut_data > 0 {
+                let saved = size_text(account.cut_data);
+                why += &format!(". With --cut-dir on another disk, or with --discard, it needs {saved} less");
+            }
             Some(Error::NoSpace { path: account.path.clone(), why })
         })
     }

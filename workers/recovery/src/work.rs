@@ -24,7 +24,7 @@ use crate::repair::{self, Repaired};
 use crate::replay::{OffsetIndex, Replayed, TrustedSegment};
 use crate::report::{CutReport, PartitionReport, PartitionState, RemovedReport};
 use crate::segment::{FileIdentity, SegmentJob, SegmentReport, Verifier};
-use crate::space::{Disk, Space};
+use crate::space::{Disk, Space, size_text};
 use crate::spool::Spool;
 use crate::steps::Steps;
 
@@ -403,13 +403,12 @@ impl<'a> Task<'a> {
 /// Turns the cuts and removals that did not happen into warnings.
 fn withdraw_cuts(report: &mut PartitionReport, made: &[i64]) {
     for cut in report.cuts.extract_if(.., |cut| !made.contains(&cut.segment)) {
-        let CutReport { segment, at_byte, why, .. } = cut;
-        report.warnings.push(format!("segment {segment} needs a cut at byte {at_byte} ({why}); the cut was not made"));
+        let (segment, size, why) = (cut.segment, size_text(cut.bytes), cut.why);
+        report.warnings.push(format!("segment {segment} must lose its last {size} ({why}); the cut was not made"));
     }
     for gone in report.removed.extract_if(.., |gone| !made.contains(&gone.segment)) {
-        report
-            .warnings
-            .push(format!("segment {} follows the damage or precedes the log start; it was not removed", gone.segment));
+        let (segment, size, why) = (gone.segment, size_text(gone.bytes), gone.why);
+        report.warnings.push(format!("segment {segment} ({size}) must be removed ({why}); it was not removed"));
     }
 }
 

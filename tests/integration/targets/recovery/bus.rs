@@ -147,7 +147,7 @@ async fn workers_leave_what_one_process_leaves() {
     assert_eq!((report.outcome, elsewhere), (Outcome::Recovered, SEGMENTS), "{:?}", report.errors);
     ground.came_out_the_same();
     let left = fs::read_dir(&ground.at.side).unwrap().count();
-    assert_eq!(left as u64, SEGMENTS, "a side file for each, beside the log dir");
+    assert_eq!(left, 0, "a side file is deleted when it is imported");
     ground.at.clean();
     assert!(!ground.at.side.exists());
 }
@@ -161,8 +161,6 @@ async fn only_what_is_large_enough_goes_over_the_bus() {
     let (report, elsewhere) = ground.recover(0, keys, over).await;
     assert_eq!(report.outcome, Outcome::Recovered);
     assert!(elsewhere > 0 && elsewhere < SEGMENTS, "{elsewhere}");
-    let side_files = fs::read_dir(&ground.at.side).unwrap().count();
-    assert_eq!(side_files as u64, elsewhere);
     ground.came_out_the_same();
 }
 

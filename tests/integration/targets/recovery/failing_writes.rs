@@ -24,8 +24,8 @@ fn build_preload(folder: &Path) -> PathBuf {
 
 const EPOCHS: &str = "lab-plain-0-0/leader-epoch-checkpoint";
 
-/// Makes a damaged log dir `a`, and a log dir `b` that was shut down cleanly at epoch 23. Returns the undamaged [`EPOCHS`].
-fn damaged_broker(top: &Path, damages: &[&str]) -> Vec<u8> {
+/// Makes a damaged log dir `a`, and a log dir `b` that was shut down cleanly at epoch 23.
+fn damaged_broker(top: &Path, damages: &[&str]) {
     let (_fixture, source) = fixture();
     let dir = damage::Dir::fixture(&top.join("a"));
     fs::create_dir(top).unwrap();
@@ -40,7 +40,6 @@ fn damaged_broker(top: &Path, damages: &[&str]) -> Vec<u8> {
     for name in damages {
         damage::named(name).3(&dir);
     }
-    fs::read(source.join(EPOCHS)).unwrap()
 }
 
 /// Loads both log dirs and returns the epoch that the broker would report as clean.
@@ -59,6 +58,10 @@ fn recover_failing(top: &Path, preload: &Path, with: &str, at: u32) -> Ended {
     trimtab_tests::trimtab::begin_as(command).wait()
 }
 
+fn epochs(top: &Path) -> Vec<String> {
+    fs::read_to_string(top.join("a").join(EPOCHS)).unwrap().lines().skip(2).map(str::to_owned).collect()
+}
+
 fn file_names(folder: &Path) -> BTreeSet<String> {
     all_files(folder).iter().map(|file| file.file_name().unwrap().to_string_lossy().into_owned()).collect()
 }
@@ -73,7 +76,7 @@ fn fail_each_write(damages: &[&str]) {
     let (scratch, tools) = (in_memory(), tempfile::tempdir().unwrap());
     let preload = build_preload(tools.path());
     let [pristine, theirs, ours] = ["pristine", "theirs", "ours"].map(|name| scratch.path().join(name));
-    let true_epochs = damaged_broker(&pristine, damages);
+    damaged_broker(&pristine, damages);
     copy(&pristine, &theirs).unwrap();
     let mut loader = Loader::start().unwrap();
     let epoch = load(&mut loader, &theirs, "untouched");
@@ -98,10 +101,10 @@ fn fail_each_write(damages: &[&str]) {
             let mut different = differences(&theirs.join("a"), &ours.join("a"));
             different
                 .retain(|line| !line.contains(".trimtab-") && !is_additional_empty_snapshot(&ours.join("a"), line));
-            // A stale epoch hides later ones from a first recovery. Any second recovery finds them.
-            different.retain(|line| {
-                !line.starts_with(EPOCHS) || fs::read(ours.join("a").join(EPOCHS)).unwrap() != true_epochs
-            });
+            // A stale epoch hides later ones from a first recovery. A second one adds them, also if Kafka made the first.
+            if damages.contains(&"an epoch beyond the end") && epochs(&ours).starts_with(&epochs(&theirs)) {
+                different.retain(|line| !line.starts_with(EPOCHS));
+            }
             assert_eq!(different, Vec::<String>::new(), "{case}");
             if !ended.err.contains("injected: ") {
                 assert!(at > 20 && ended.code == 0, "the failures were not injected: {case}");

@@ -88,6 +88,10 @@ fn a_member_of_the_volume_group_can_recover() {
             .filter(|file| file.to_str().unwrap().contains("trimtab-cut-"))
             .for_each(|file| fs::remove_file(file).unwrap());
         assert_broker_can_write(dir);
+        // The broker's user is admitted by name too, where the file system has ACLs.
+        let checkpoint = dir.join("recovery-point-offset-checkpoint");
+        let acl = rustix::fs::getxattr(&checkpoint, "system.posix_acl_access", &mut [0_u8; 64][..]);
+        assert!(acl == Err(rustix::io::Errno::NOTSUP) || can("-w", BROKER, BROKER, &checkpoint), "{acl:?}");
     });
 }
 

@@ -83,7 +83,7 @@ fn kafka_loads_the_same_records_however_little_space_is_free() {
         assert!(complete.is_some());
         let mut codes = Vec::new();
         for (kib, flags) in
-            [(0, "--discard"), (32, "--discard"), (128, "--discard"), (128, "--threads=2"), (2048, "--threads=2")]
+            [(0, "--discard"), (128, "--discard"), (1488, "--threads=2"), (1488, "--discard"), (2048, "--threads=2")]
         {
             let dir = prepare(kib);
             let before = content(&dir);
@@ -98,7 +98,7 @@ fn kafka_loads_the_same_records_however_little_space_is_free() {
                 assert_eq!(ended.err.matches("recovery needs").count(), 1, "{}", ended.err);
             }
         }
-        assert_eq!(codes, [1, 1, 0, 1, 0]);
+        assert_eq!(codes, [1, 1, 1, 0, 0]);
     });
 }
 
@@ -108,7 +108,7 @@ fn leftovers_are_removed_first_on_a_full_disk() {
         let dir = fresh_log_dir(disk);
         // In the last partition, so that the others need its space before its own turn.
         let leftover = dir.join("lab-zstd-4-1/00000000000000000000.log.deleted");
-        fs::write(&leftover, vec![1; 1 << 20]).unwrap();
+        fs::write(&leftover, vec![1; 2 << 20]).unwrap();
         leave_kib(disk, 0);
         let _ = recover_dirs(&[&dir], &["--check"]).exits(0);
         assert!(leftover.exists());
@@ -130,6 +130,7 @@ fn a_shortage_reports_what_occupies_the_disk_and_deletes_none_of_it() {
         for name in [&stray, &deleted] {
             copy(&dir.join("lab-gzip-1-0"), &dir.join(name)).unwrap();
         }
+        fs::write(dir.join("heap.hprof"), vec![1; 1 << 20]).unwrap();
         leave_kib(disk, 0);
         let before = content(&dir);
         let settings = tempfile::NamedTempFile::new().unwrap();
@@ -141,6 +142,7 @@ fn a_shortage_reports_what_occupies_the_disk_and_deletes_none_of_it() {
         let out = report("log.retention.ms=1");
         assert!(line(&out, "in stray directories").contains(&format!("{stray} (")), "{out}");
         assert!(line(&out, "in directories that the broker deletes").contains(&format!("{deleted} (")), "{out}");
+        assert!(line(&out, "belong to no partition").contains("heap.hprof (1.00 MiB)"), "{out}");
         let expired = line(&out, "past their topic's retention");
         assert!(expired.contains("lab-plain-0-0 (") && !expired.contains("compact"), "{out}");
         assert_eq!(line(&report("log.retention.hours=168"), "past their topic's retention"), "");
@@ -198,12 +200,12 @@ fn cut_data_does_not_take_the_last_inodes() {
     on_small_disk(|disk| {
         let dir = fresh_log_dir(disk);
         tear(&dir, ACTIVE);
-        for number in 40..rustix::fs::statvfs(disk).unwrap().f_favail {
+        for number in 115..rustix::fs::statvfs(disk).unwrap().f_favail {
             fs::write(disk.join(number.to_string()), "").unwrap();
         }
         let before = content(&dir);
         for flag in ["--check", "--threads=2"] {
-            assert!(recover_dirs(&[&dir], &[flag]).exits(1).err.contains(" and has 40 inodes"));
+            assert!(recover_dirs(&[&dir], &[flag]).exits(1).err.contains(" and has 115 inodes"));
         }
         assert!(content(&dir) == before);
         let _ = recover_dirs(&[&dir], &["--discard"]).exits(0);
