@@ -200,12 +200,12 @@ fn cut_data_does_not_take_the_last_inodes() {
     on_small_disk(|disk| {
         let dir = fresh_log_dir(disk);
         tear(&dir, ACTIVE);
-        for number in 115..rustix::fs::statvfs(disk).unwrap().f_favail {
+        for number in 123..rustix::fs::statvfs(disk).unwrap().f_favail {
             fs::write(disk.join(number.to_string()), "").unwrap();
         }
         let before = content(&dir);
         for flag in ["--check", "--threads=2"] {
-            assert!(recover_dirs(&[&dir], &[flag]).exits(1).err.contains(" and has 115 inodes"));
+            assert!(recover_dirs(&[&dir], &[flag]).exits(1).err.contains(" and has 123 inodes"));
         }
         assert!(content(&dir) == before);
         let _ = recover_dirs(&[&dir], &["--discard"]).exits(0);
