@@ -103,6 +103,14 @@ async fn shown_as_micro_services(pipeline: &Pipeline) {
     let shipped = &pipeline.world.shipped;
     let operator = shipped.client("operator").await;
     let names: BTreeSet<String> = ROLES.iter().map(|role| format!("trimtab-{role}")).collect();
+    // A role registers its service in the background, after it has logged that it runs.
+    for name in &names {
+        let info =
+            || async { operator.request(format!("$SRV.INFO.{name}"), "".into()).await.map(|reply| reply.payload) };
+        let _ = eventually!(async format!("{name} has an endpoint"), info().await, |reply| reply
+            .as_ref()
+            .is_ok_and(|json| serde_json::from_slice::<Value>(json).unwrap()["endpoints"][0].is_object()));
+    }
     let pings = answers(&operator, "$SRV.PING", 4).await;
     assert_eq!(texts(&pings, "name"), names);
     assert_eq!(texts(&pings, "type"), ["io.nats.micro.v1.ping_response".to_owned()].into());

@@ -38,6 +38,7 @@ fn two_brokers_that_ask_for_tokens() {
     let first = BinaryOptions { urls: vec![rig.service()], ..BinaryOptions::default() };
     let ground = Ground::of(&rig, "n", Some(SUPERUSER), first);
     let topics: Vec<String> = (0..12).map(|i| format!("acme/n/t{i}")).collect();
+    give_each_broker_a_bundle(&ground, &topics);
     let entries: Vec<_> = topics.iter().map(|topic| ground.topic(topic, "s", 15)).collect();
     let mut owners = [0, 0];
     for (topic, entries) in topics.iter().zip(&entries) {
@@ -79,6 +80,25 @@ fn two_brokers_that_ask_for_tokens() {
     assert_eq!(refused.class(), Class::Refused, "{refused}");
     assert_eq!(ground.rest.owed(&topics[0], "s"), &entries[0][10..]);
     a_broker_dies(&ground, second);
+}
+
+/// Left to itself, the load manager can give all four bundles to one broker.
+fn give_each_broker_a_bundle(ground: &Ground, topics: &[String]) {
+    let rig = &ground.rig;
+    let call = |method, path: String| {
+        http::request(method, &format!("{}{path}", rig.web()), ground.rest.token.as_deref(), None)?.ok()
+    };
+    let bundle = |topic: &str| call("GET", format!("/lookup/v2/topic/persistent/{topic}/bundle")).unwrap().body;
+    let other = topics.iter().find(|topic| bundle(topic) != bundle(&topics[0])).unwrap();
+    for (topic, web, service) in [(&topics[0], rig.web(), rig.service()), (other, rig.web2(), rig.service2())] {
+        let (bundle, broker) = (bundle(topic), web.trim_start_matches("http://"));
+        let unload =
+            format!("/admin/v2/namespaces/acme/n/{}/unload?destinationBroker={broker}", bundle.trim_matches('"'));
+        let moved = || call("PUT", unload.clone()).map(|_| ground.rest.owner(topic));
+        let _ = eventually!(format!("{broker} owns {topic}"), moved(), |owner| owner
+            .as_ref()
+            .is_ok_and(|owner| *owner == service));
+    }
 }
 
 /// The broker dies while we are attached: once before the acknowledgement, once after it was answered.

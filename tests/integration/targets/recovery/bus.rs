@@ -795,7 +795,9 @@ fn a_console_shows_how_far_it_is_and_what_came_of_it() {
         step_to_report(&mut running);
         recoveries().unwrap()
     };
-    let first = eventually!("a progress report", progress(), |all| !all.is_empty()).remove(0);
+    // The first report can precede the count of the partitions.
+    let counted = |all: &[serde_json::Value]| all.first().is_some_and(|one| one["progress"]["partitions"][1] != 0);
+    let first = eventually!("a progress report", progress(), |all| counted(all)).remove(0);
     running.thaw();
     assert_eq!(
         (&first["state"], &first["progress"]["partitions"][1]),
