@@ -11,6 +11,7 @@ mod envelope;
 mod evidence;
 mod ids;
 mod jetstream;
+mod jetstream_readers;
 mod ledger;
 mod ledger_ids;
 pub mod names;
@@ -21,6 +22,7 @@ mod plan;
 mod recovery;
 mod scan;
 pub mod schema;
+pub mod subjects;
 mod subscriber;
 mod survey;
 
@@ -34,6 +36,7 @@ pub use ids::{SHARDS, decision_id, event_id, key_of, shard_of};
 pub use jetstream::{
     Aged, DeliverPolicy, JetStreamConsumer, JetStreamRest, JetStreamStream, StreamOwner, StreamRetention,
 };
+pub use jetstream_readers::ImpliedReader;
 pub use ledger::{
     Cursor, CursorDetail, CursorKind, LastLedger, LedgerCandidate, LedgerInfo, Level, Loaded, Offload, Partition,
     Policies, Position, Retention, Seen, Setting, Told, TopicClass,

@@ -2,7 +2,7 @@
 //!
 //! This shares the name lookup with the rules, but works out from the decision alone which data the action releases.
 
-use trimtab_events::{Candidate, Consume, Decision, LedgerCandidate, Log, Reason, SubscriberCandidate, Verdict};
+use trimtab_events::{Candidate, Consume, Decision, JetStreamStream, LedgerCandidate, Log, Reason, SubscriberCandidate, Verdict};
 
 use crate::check::{Violation, bytes_of, closed_of, holds_something};
 use crate::config::Rule;
@@ -37,7 +37,8 @@ impl Released {
         Released { age_ms: ages.min().unwrap_or(Some(i64::MAX)), remaining: Some(sizes.fold(0, i64::saturating_add)) }
     }
 
-    fn by_subscriber(log: &SubscriberCandidate, consume: &Consume, deletes: bool, now_ms: i64) -> Released {
+    fn by_subscriber(log: &SubscriberCandidate, decision: &Decision, consume: &Consume, now_ms: i64) -> Released {
+        let deletes = decision.verdict == Verdict::DeleteSubscription;
         match &log.log {
             Log::Pulsar(topic) => {
                 Released::up_to_ledger(topic, if deletes { i64::MAX } else { consume.to.ledger }, now_ms)
@@ -48,13 +49,16 @@ impl Released {
             },
             Log::JetStream(stream) => {
                 let to = if deletes { stream.last } else { consume.to.entry.unsigned_abs() };
-                let most_bytes = to.saturating_add(1).saturating_sub(stream.first).saturating_mul(stream.largest);
+                let removed = to.saturating_add(1).saturating_sub(stream.first);
+                let by_bytes = stream.bytes.saturating_sub(removed.saturating_mul(stream.largest));
+                let by_count = stream.messages.saturating_sub(removed).saturating_mul(JetStreamStream::SMALLEST_MESSAGE);
+                let by_steps = decision.bytes_to_keep().filter(|_| consume.subscription.is_empty()).unwrap_or(0);
                 Released {
                     age_ms: stream
                         .aged
                         .filter(|aged| to < aged.first_younger)
                         .map(|aged| aged.age_s.saturating_mul(1000)),
-                    remaining: i64::try_from(stream.bytes.saturating_sub(most_bytes)).ok(),
+                    remaining: i64::try_from(by_bytes.max(by_count).max(by_steps)).ok(),
                 }
             }
         }
@@ -95,8 +99,7 @@ pub(crate) fn check_kept(
             let holds = policy.log_holds(target, log, now_ms);
             require_unprotected(holds.reason(None))?;
             let Some(consume) = &decision.consume else { return Ok(()) };
-            let released =
-                Released::by_subscriber(log, consume, decision.verdict == Verdict::DeleteSubscription, now_ms);
+            let released = Released::by_subscriber(log, decision, consume, now_ms);
             let rule = |name| policy.effective_rule(target, &log.subject, log.whole() != log.subject, name);
             for name in consume.stale.iter().map(|stale| stale.subscription.as_str()) {
                 require_unprotected(holds.reason(Some(name)))?;

@@ -1,7 +1,8 @@
 //! The promises about subscribers, stated without the rules.
 
+use trimtab_events::subjects::overlap;
 use trimtab_events::{
-    Consume, Decision, Evidence, JetStreamConsumer, JetStreamStream, Log, Position, StreamOwner, StreamRetention,
+    Consume, Decision, Evidence, ImpliedReader, JetStreamConsumer, JetStreamRest, JetStreamStream, Log, Position, StreamOwner, StreamRetention,
     Subscriber, SubscriberCandidate, SubscriberClass, Verdict, show_ledgers, subscriber_subject,
 };
 
@@ -203,6 +204,7 @@ fn on_stream(
     if !free(consumer) || consumer.waiting > 0 || consumer.push_bound || !consumer.holds() {
         return broken("the consumer is protected, paused, in use, its servers' own business, or holds nothing".into());
     }
+    spares_implied_readers(decision.verdict, consume, log, stream, consumer)?;
     let movable = consumer.deliver.movable() && stream.can_reset;
     match decision.verdict {
         Verdict::Consume if !movable => return broken("its servers cannot move the consumer".into()),
@@ -217,7 +219,31 @@ fn on_stream(
             && other.waiting == 0
             && !other.push_bound
     };
-    passed_by_all(consume, log, stream, &idle)
+    passed_by_all(consume, log, stream, stream.purge_filter(consumer), &idle)
+}
+
+/// An action on a consumer keeps its dead letters, overtakes no copy and respects the stream's options.
+fn spares_implied_readers(
+    verdict: Verdict,
+    consume: &Consume,
+    log: &SubscriberCandidate,
+    stream: &JetStreamStream,
+    consumer: &JetStreamConsumer,
+) -> Result<(), Violation> {
+    let to = if verdict == Verdict::DeleteSubscription { u64::MAX } else { consume.to.entry.unsigned_abs() };
+    for (subscriber, state) in log.subscribers.iter().zip(&stream.consumers) {
+        let Some(reader) = ImpliedReader::parse(&subscriber.name) else { continue };
+        let overtaken = state
+            .present()
+            .is_none_or(|state| state.needs() && state.floor < to && overlap(&state.filters, &consumer.filters));
+        if reader.forbids(verdict == Verdict::Purge)
+            || reader == ImpliedReader::DeadLetters(&consume.subscription)
+            || (reader.is_copy() && overtaken)
+        {
+            return Err(Violation(format!("{:?} still needs messages that the action releases", subscriber.name)));
+        }
+    }
+    Ok(())
 }
 
 /// A stream is purged as a whole only up to what everybody has passed, and only where nobody forbids it.
@@ -243,7 +269,7 @@ fn whole_stream(
         return broken("not all of what it purges was seen to be old, or it counts on somebody");
     }
     bounds(consume, log)?;
-    passed_by_all(consume, log, stream, &|_, _| false)
+    passed_by_all(consume, log, stream, &[], &|_, _| false)
 }
 
 /// Nobody needs what a purge removes, but those of whom `idle` says that they let go.
@@ -251,6 +277,7 @@ fn passed_by_all(
     consume: &Consume,
     log: &SubscriberCandidate,
     stream: &JetStreamStream,
+    subjects: &[String],
     idle: &dyn Fn(&Subscriber, &JetStreamConsumer) -> bool,
 ) -> Result<(), Violation> {
     let to = u64::try_from(consume.to.entry).unwrap_or(u64::MAX);
@@ -260,11 +287,12 @@ fn passed_by_all(
     }
     for (subscriber, other) in log.subscribers.iter().zip(&stream.consumers) {
         let Some(other) = other.present() else { return holds(&subscriber.name) };
-        if other.needs() && other.floor < to && !idle(subscriber, other) {
+        if other.needs() && other.floor < to && overlap(&other.filters, subjects) && !idle(subscriber, other) {
             return holds(&subscriber.name);
         }
     }
-    match stream.rest.iter().find(|rest| rest.unknown || rest.floor.is_some_and(|floor| floor < to)) {
+    let needs = |rest: &JetStreamRest| rest.floor.is_some_and(|floor| floor < to) && overlap(&rest.filters, subjects);
+    match stream.rest.iter().find(|rest| rest.unknown || needs(rest)) {
         Some(_) => holds("one that is not listed"),
         None => Ok(()),
     }

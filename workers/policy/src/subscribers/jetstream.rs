@@ -4,14 +4,13 @@
 //! The servers do not say how many bytes lie between two sequences. What is said of that is an estimate: the messages, as far as they can
 //! be counted, times the average size of the stream's messages.
 
-use std::collections::BTreeMap;
-
+use trimtab_events::subjects::{covers, overlap};
 use trimtab_events::{
-    Consume, Evidence, Holder, JetStreamConsumer, JetStreamRest, JetStreamStream, Log, Position, Reason, Stale,
+    Consume, Evidence, Holder, ImpliedReader, JetStreamConsumer, JetStreamStream, Position, Reason, Stale,
     StreamOwner, StreamRetention, SubscriberCandidate, Verdict,
 };
 
-use super::filters::{covers, overlap};
+use super::readers::{self, Readers};
 use super::{Judged, grace_of, limits, notice, stale};
 use crate::config::{Action, Rule, Trust};
 use crate::decide::Context;
@@ -31,8 +30,9 @@ pub(super) fn judge(
     }
     let mut judged: Vec<Option<Judged>> = log.subscribers.iter().map(|_| None).collect();
     let mut found = Vec::new();
-    for (index, consumer) in stream.consumers.iter().enumerate() {
-        match one(log, index, consumer, stream, settings, context) {
+    let readers = Readers::of(log, stream);
+    for index in 0..stream.consumers.len() {
+        match one(log, index, stream, &readers, settings, context) {
             Ok(idle) => found.push(idle),
             Err(ruled) => judged[index] = Some(ruled.into()),
         }
@@ -53,69 +53,6 @@ pub(super) fn holds(stream: &JetStreamStream, index: usize) -> bool {
         // Where it stands is not known; then nobody can say that it holds nothing.
         _ => true,
     }
-}
-
-/// How many groups of unlisted consumers a stream has at most. What reads other subjects beyond that is taken to read everything.
-const GROUPS: usize = 128;
-
-/// Lists only the consumers that `keep` says, and sums up the others; of those `idle` says whether they are stale as well.
-pub(super) fn fold(
-    log: &mut SubscriberCandidate,
-    keep: &dyn Fn(usize, &str) -> bool,
-    idle: &dyn Fn(usize, &str) -> bool,
-) {
-    let Log::JetStream(stream) = &mut log.log else { return };
-    if stream.consumers.len() != log.subscribers.len() {
-        return;
-    }
-    let mut rest: BTreeMap<(Vec<String>, bool), JetStreamRest> = BTreeMap::new();
-    for known in stream.rest.drain(..) {
-        rest.insert((known.filters.clone(), known.stale), known);
-    }
-    let (subscribers, consumers) = (std::mem::take(&mut log.subscribers), std::mem::take(&mut stream.consumers));
-    for (index, (subscriber, consumer)) in subscribers.into_iter().zip(consumers).enumerate() {
-        if keep(index, &subscriber.name) {
-            log.subscribers.push(subscriber);
-            stream.consumers.push(consumer);
-            continue;
-        }
-        let stale = idle(index, &subscriber.name);
-        let filters = consumer.present().map(|consumer| consumer.filters.clone()).unwrap_or_default();
-        add(&mut rest, filters, stale, &one_of(consumer.present()));
-    }
-    if rest.len() > GROUPS {
-        for ((_, stale), known) in std::mem::take(&mut rest) {
-            add(&mut rest, Vec::new(), stale, &known);
-        }
-    }
-    stream.rest = rest.into_values().collect();
-}
-
-fn one_of(consumer: Option<&JetStreamConsumer>) -> JetStreamRest {
-    let Some(consumer) = consumer else {
-        return JetStreamRest { consumers: 1, unknown: true, ..JetStreamRest::default() };
-    };
-    JetStreamRest {
-        consumers: 1,
-        delivered: (consumer.pending > 0).then(|| consumer.delivered.max(consumer.floor)),
-        floor: consumer.needs().then_some(consumer.floor),
-        ack_pending: consumer.ack_pending,
-        ..JetStreamRest::default()
-    }
-}
-
-fn add(to: &mut BTreeMap<(Vec<String>, bool), JetStreamRest>, filters: Vec<String>, stale: bool, more: &JetStreamRest) {
-    let lower = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
-    let known = to.entry((filters.clone(), stale)).or_insert_with(|| JetStreamRest {
-        filters,
-        stale,
-        ..JetStreamRest::default()
-    });
-    known.consumers += more.consumers;
-    known.delivered = lower(known.delivered, more.delivered);
-    known.floor = lower(known.floor, more.floor);
-    known.ack_pending = known.ack_pending.saturating_add(more.ack_pending);
-    known.unknown |= more.unknown;
 }
 
 /// What ends the matter for all consumers of a stream.
@@ -179,19 +116,22 @@ struct Idle<'a> {
 fn one<'a>(
     log: &'a SubscriberCandidate,
     index: usize,
-    consumer: &'a Evidence<JetStreamConsumer>,
-    stream: &JetStreamStream,
+    stream: &'a JetStreamStream,
+    readers: &Readers<'_>,
     settings: &'a stale::Settings<'_>,
     context: &Context<'_>,
 ) -> Result<Idle<'a>, Ruled> {
     let subscriber = &log.subscribers[index];
-    let consumer = match consumer {
+    let consumer = match &stream.consumers[index] {
         Evidence::Present(consumer) => consumer,
         Evidence::Absent => return Err((Verdict::Skip, reason(UNKNOWN, "it has no state"))),
         Evidence::Unknown(why) => {
             return Err((Verdict::Skip, reason(UNKNOWN, format!("its state is not known: {why}"))));
         }
     };
+    if let Some(reader) = ImpliedReader::parse(&subscriber.name) {
+        return Err(readers::explain(reader, consumer));
+    }
     let rule = stale::touchable(log, index, settings, context)?;
     let keep = |rule: &'static str, says: String| Err((Verdict::Keep, reason(rule, says)));
     if let Some(label) = &consumer.keep {
@@ -208,11 +148,13 @@ fn one<'a>(
     if stream.retention == StreamRetention::Limits {
         return Err((
             Verdict::Nothing,
-            reason("limits", "consumers of a stream that only its limits bound hold nothing"),
+            reason("limits", "consumers of a limits stream hold nothing, unless they delay the purge of a ttl rule"),
         ));
     }
+    let dead_letters = readers.dead_letters(&subscriber.name, stream);
     if !consumer.holds() {
-        return Err((Verdict::Nothing, reason("caught-up", "there is nothing that it has not acknowledged")));
+        let caught_up = || (Verdict::Nothing, reason("caught-up", "there is nothing that it has not acknowledged"));
+        return Err(dead_letters.unwrap_or_else(caught_up));
     }
     if rule.is_some_and(|rule| rule.trust == Trust::Field) && consumer.last_active_ms.is_none() {
         let says = "when it was last used is not known: its server forgets that when it restarts";
@@ -229,7 +171,10 @@ fn one<'a>(
         _ => Means::Purge,
     };
     let stale = Stale { subscription: subscriber.name.clone(), progress: found.progress, history: found.history };
-    let only_told = only_told(found.rule, means, stream);
+    let only_told = readers
+        .report_only(means == Means::Purge)
+        .or(dead_letters.map(|(_, why)| why.says))
+        .or_else(|| only_told(found.rule, means, stream));
     Ok(Idle {
         index,
         name: &subscriber.name,
@@ -278,6 +223,8 @@ struct Other<'a> {
     since_ms: i64,
     /// It is stale too, and is not acted on now.
     stale: bool,
+    /// It is a mirror or source that the server may not keep messages for.
+    copy: bool,
     /// Why nothing is known of it.
     unknown: Option<&'a str>,
 }
@@ -292,6 +239,7 @@ impl<'a> Other<'a> {
             ack_pending: consumer.ack_pending,
             since_ms: consumer.last_active_ms.unwrap_or(consumer.created_ns / 1_000_000),
             stale,
+            copy: ImpliedReader::parse(name).is_some_and(ImpliedReader::is_copy),
             unknown: None,
         }
     }
@@ -312,6 +260,7 @@ fn others<'a>(log: &'a SubscriberCandidate, stream: &'a JetStreamStream, found: 
         ack_pending: 0,
         since_ms: 0,
         stale: false,
+        copy: false,
         unknown: Some(why),
     };
     let listed = log.subscribers.iter().zip(&stream.consumers).enumerate();
@@ -335,10 +284,13 @@ fn others<'a>(log: &'a SubscriberCandidate, stream: &'a JetStreamStream, found: 
             ack_pending: rest.ack_pending,
             since_ms: 0,
             stale: rest.stale,
+            copy: false,
             unknown: None,
         }
     });
-    listed.chain(rest).filter(|other| other.floor.is_some()).collect()
+    // A restriction makes the consumer report-only, and must not hide how much it holds.
+    let restriction = |name| ImpliedReader::parse(name).is_some_and(|reader| reader.forbids(true));
+    listed.chain(rest).filter(|other| other.floor.is_some() && !restriction(other.name)).collect()
 }
 
 /// What a consumer is called that is not listed.
@@ -387,7 +339,7 @@ impl<'a> Case<'a> {
                 Err(ruled) => idle.with(ruled),
             });
         }
-        let all = self.bytes(agreed.iter().map(|(_, prospect)| prospect.share).sum());
+        let all = self.stream.estimate_bytes(agreed.iter().map(|(_, prospect)| prospect.share).sum());
         let announced: Vec<&Idle<'a>> = agreed.iter().map(|(idle, _)| *idle).collect();
         let mut ready = Vec::new();
         for (idle, prospect) in &agreed {
@@ -449,9 +401,16 @@ impl<'a> Case<'a> {
             ),
         };
         let mut one = Judged::from((verdict, idle.why.clone()));
-        one.bytes = self.bytes(prospect.share);
+        one.bytes = self.stream.estimate_bytes(prospect.share);
         let says = format!("{how}; up to sequence {} about {} messages go", prospect.to, prospect.share);
         one.reasons.push(reason("estimate", says));
+        if let (Means::Purge, [filter]) = (idle.means, self.affected_subjects(idle)) {
+            one.reasons.push(reason("filter", format!("only the subject {filter:?} is purged")));
+        }
+        // From 2.14 on, the server itself keeps the messages of an interest stream for its copies.
+        if idle.means == Means::Purge || !self.stream.can_reset {
+            one.reasons.push(readers::remote_copies());
+        }
         one.consume = Some(self.consume(idle, prospect.to, moved));
         one
     }
@@ -460,17 +419,17 @@ impl<'a> Case<'a> {
     fn told(&self, idle: &Idle<'a>, told: &[&Idle<'a>], chosen: &[&Idle<'a>], work_out: bool) -> Judged {
         let moved = || -> Vec<&Idle<'a>> { told.iter().take(AT_ONCE).chain(chosen).copied().collect() };
         let could = match work_out.then(|| self.prospect(idle, &moved())) {
-            Some(Ok(prospect)) => format!("about {} bytes could go", self.bytes(prospect.share)),
+            Some(Ok(prospect)) => format!("about {} bytes could go", self.stream.estimate_bytes(prospect.share)),
             Some(Err((_, why))) => format!("what could go is not known: {}", why.says),
-            None => format!("at most {} bytes could go", self.bytes(idle.held())),
+            None => format!("at most {} bytes could go", self.stream.estimate_bytes(idle.held())),
         };
         let why = idle.only_told.as_deref().unwrap_or_default();
         idle.with((Verdict::Report, reason("rule", format!("{why}; {could}"))))
     }
 
     fn consume(&self, idle: &Idle<'a>, to: u64, moved: &[&Idle<'a>]) -> Consume {
-        let counts_on =
-            |other: &&&Idle<'a>| idle.means == Means::Purge || overlap(&other.consumer.filters, &idle.consumer.filters);
+        let subjects = self.affected_subjects(idle);
+        let counts_on = |other: &&&Idle<'a>| overlap(&other.consumer.filters, subjects);
         Consume {
             log: self.log.subject.clone(),
             subscription: idle.name.to_owned(),
@@ -479,6 +438,14 @@ impl<'a> Case<'a> {
             messages: i64::try_from(self.between(idle, to)).unwrap_or(i64::MAX),
             grace_s: grace_of(idle.rule),
             stale: moved.iter().filter(counts_on).map(|other| other.stale.clone()).collect(),
+        }
+    }
+
+    /// The subjects on which the action for this consumer can remove messages; all if empty.
+    fn affected_subjects(&self, idle: &Idle<'a>) -> &'a [String] {
+        match idle.means {
+            Means::Purge => self.stream.purge_filter(idle.consumer),
+            Means::Reset | Means::Delete => &idle.consumer.filters,
         }
     }
 
@@ -495,7 +462,9 @@ impl<'a> Case<'a> {
         let staying: Vec<Other<'_>> = idling.chain(self.others.iter().copied()).collect();
         let filters = &idle.consumer.filters;
         // A purge also removes the messages of the other stale consumers.
-        let affected = moved.iter().filter(|_| idle.means == Means::Purge);
+        let subjects = self.affected_subjects(idle);
+        let affected =
+            moved.iter().filter(|other| idle.means == Means::Purge && overlap(&other.consumer.filters, subjects));
         let bound = affected.map(|other| other.bound).fold(idle.bound, u64::min);
         let end = self.stream.last.min(self.stream.until.unwrap_or(u64::MAX)).min(bound);
         let (mut to, mut reach, mut in_hand) = (end, end, 0_u64);
@@ -508,16 +477,18 @@ impl<'a> Case<'a> {
                 );
                 return Err((Verdict::Skip, reason(UNKNOWN, says)));
             }
-            let at = match idle.means {
-                // A purge takes from everybody.
-                Means::Purge => other.floor,
-                Means::Reset | Means::Delete => other.delivered.filter(|_| covers(other.filters, filters)),
+            // The server does not keep messages for this reader, so the action must stop at its position.
+            let exposed = idle.means == Means::Purge || other.copy;
+            let at = match exposed {
+                true => other.floor.filter(|_| overlap(other.filters, subjects)),
+                false => other.delivered.filter(|_| covers(other.filters, filters)),
             };
             if let Some(at) = at {
-                reach = reach.min(at);
+                // A deletion cannot stop at a position.
+                reach = reach.min(if exposed && idle.means == Means::Delete { 0 } else { at });
                 // To go beyond what others have taken frees nothing now. Those who are stale as well let go of it later. A decision that
                 // is looked at again has its place already.
-                if idle.means == Means::Purge || !(other.stale || self.stream.until.is_some()) {
+                if exposed || !(other.stale || self.stream.until.is_some()) {
                     to = to.min(at);
                 }
                 if lowest.is_none_or(|(lowest, _)| at < lowest) {
@@ -541,17 +512,10 @@ impl<'a> Case<'a> {
         let holder = holder.map(|(at, other)| Holder {
             cursor: other.name.to_owned(),
             position: Position::of_sequence(at),
-            bytes: self.bytes(self.between(idle, end).saturating_sub(messages)),
+            bytes: self.stream.estimate_bytes(self.between(idle, end).saturating_sub(messages)),
             since_ms: other.since_ms,
         });
         Ok(Prospect { to, messages, share, holder })
-    }
-
-    /// About how many bytes so many messages have.
-    fn bytes(&self, messages: u64) -> i64 {
-        let stream = self.stream;
-        let bytes = u128::from(messages) * u128::from(stream.bytes) / u128::from(stream.messages.max(1));
-        i64::try_from(bytes).unwrap_or(i64::MAX)
     }
 }
 
@@ -573,10 +537,14 @@ impl Idle<'_> {
         let Some(holder) = holder else {
             return self.with((Verdict::Nothing, reason("caught-up", "nothing that it holds is still there")));
         };
-        let says = format!(
-            "pinned by another: consumer {:?} stands at {}, so moving this one would cost it its messages and free nothing",
-            holder.cursor, holder.position.entry
+        let mut says = format!(
+            "pinned by another: {} stands at {}, so moving this one would cost it its messages and free nothing",
+            readers::describe(&holder.cursor),
+            holder.position.entry
         );
+        if self.means == Means::Purge && !ImpliedReader::parse(&holder.cursor).is_some_and(ImpliedReader::is_copy) {
+            says.push_str("; action = \"delete\" frees the messages that only this consumer holds");
+        }
         Judged { holder: Some(holder), ..self.with((Verdict::Blocked, reason("pinned-by-other", says))) }
     }
 }

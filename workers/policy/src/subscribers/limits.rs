@@ -50,10 +50,7 @@ pub(super) fn hedwig(topic: &HedwigTopic, rule: &Rule, now_ms: i64) -> Result<()
 
 /// The highest stream sequence that may be removed without going below the rule's `size`.
 pub(super) fn size_bound(stream: &JetStreamStream, rule: &Rule) -> u64 {
-    let Some(size) = rule.retention_bytes else { return u64::MAX };
-    // The server does not report the size of a range, so assume the largest possible messages.
-    let may_go = stream.bytes.saturating_sub(size.unsigned_abs()) / stream.largest.max(1);
-    stream.first.saturating_sub(1).saturating_add(may_go)
+    rule.retention_bytes.filter(|size| *size != 0).map_or(u64::MAX, |size| stream.last_removable(size.unsigned_abs()))
 }
 
 /// The highest stream sequence that a consumer with this acknowledgement floor may pass.

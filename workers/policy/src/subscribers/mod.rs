@@ -3,16 +3,17 @@
 //! A log is decided as a whole, because whether moving one subscriber frees anything depends on where the others stand.
 
 mod check;
-mod filters;
+mod fold;
 mod hedwig;
 mod jetstream;
 mod limits;
 mod pulsar;
+mod readers;
 mod stale;
 mod ttl;
 
 use trimtab_events::{
-    Consume, Decision, Holder, Log, Reason, Seen, Stale, Subscriber, SubscriberCandidate, Verdict, decision_id,
+    Consume, Decision, Holder, ImpliedReader, Log, Reason, Seen, Stale, Subscriber, SubscriberCandidate, Verdict, decision_id,
     show_ledgers, subscriber_subject,
 };
 
@@ -74,7 +75,9 @@ pub fn holds(log: &SubscriberCandidate, index: usize) -> bool {
     match &log.log {
         Log::Pulsar(topic) => pulsar::holds(topic, &log.subscribers[index].name),
         Log::Hedwig(topic) => hedwig::holds(topic, index),
-        Log::JetStream(stream) => jetstream::holds(stream, index),
+        Log::JetStream(stream) => {
+            ImpliedReader::parse(&log.subscribers[index].name).is_none() && jetstream::holds(stream, index)
+        }
     }
 }
 
@@ -100,7 +103,7 @@ pub fn narrow(log: &mut SubscriberCandidate, decision: &Decision) {
     }
     let named =
         |name: &str| name == consume.subscription || consume.stale.iter().any(|stale| stale.subscription == name);
-    jetstream::fold(log, &|_, name| named(name), &|_, _| false);
+    fold::fold(log, &|_, name| named(name), &|_, _| false);
 }
 
 /// Leaves of a log, after it was decided about, what deciding again about those that are acted on needs: a stream can have more consumers
@@ -113,7 +116,7 @@ pub fn abridge(log: &mut SubscriberCandidate, decisions: &[Decision]) {
             decision.verdict != Verdict::Report && decision.reasons.iter().any(|reason| reason.rule == stale::STALE)
         })
     };
-    jetstream::fold(log, &|index, _| acts(index), &|index, _| waits(index));
+    fold::fold(log, &|index, _| acts(index), &|index, _| waits(index));
 }
 
 /// What was found out about one subscriber.

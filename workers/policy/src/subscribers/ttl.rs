@@ -2,9 +2,10 @@
 //! streams whose owners did not, and stays below everybody who has not taken them.
 
 use trimtab_events::{
-    Consume, Evidence, JetStreamStream, Position, Seen, StreamOwner, StreamRetention, SubscriberCandidate, Verdict,
+    Consume, Evidence, JetStreamStream, Position, Reason, Seen, StreamOwner, StreamRetention, SubscriberCandidate, Verdict,
 };
 
+use super::readers::{self, Readers};
 use super::{Judged, limits};
 use crate::config::{Action, Rule};
 use crate::decide::Context;
@@ -30,8 +31,39 @@ pub(super) fn judge(
     context: &Context<'_>,
 ) -> Option<Judged> {
     let rule = policy.effective_rule(context.target, &log.subject, false, None)?;
-    let ttl_s = policy.ages_out(context.target, &log.subject)?;
-    Some(purge(log, stream, policy, &rule, ttl_s, context).unwrap_or_else(Judged::from))
+    rule.ttl_s?;
+    Some(purge(log, stream, policy, &rule, context).unwrap_or_else(Judged::from))
+}
+
+/// Names the settings that a rule with a `ttl` lacks.
+fn missing_settings(rule: &Rule) -> Ruled {
+    let missing = match (rule.overrides, rule.allow_unguarded) {
+        (true, _) => "allow_unguarded = true",
+        (false, true) => "override = true",
+        (false, false) => "override = true and allow_unguarded = true",
+    };
+    let says = format!("the ttl of rule {} has no effect on a stream; add {missing} to purge old messages", rule.name);
+    (Verdict::Report, reason("ttl", says))
+}
+
+/// The reader that has acknowledged the least, and its position. `None` if no reader needs a message.
+fn slowest_reader(log: &SubscriberCandidate, stream: &JetStreamStream) -> Result<Option<(u64, String)>, Ruled> {
+    let unknown = |says: String| Err((Verdict::Skip, reason(UNKNOWN, says)));
+    let mut needing = Vec::new();
+    for (subscriber, state) in log.subscribers.iter().zip(&stream.consumers) {
+        match state {
+            Evidence::Present(state) => needing.extend(state.needs().then_some((state.floor, subscriber.name.as_str()))),
+            Evidence::Absent | Evidence::Unknown(_) => {
+                return unknown(format!("where consumer {:?} stands is not known: kept", subscriber.name));
+            }
+        }
+    }
+    if stream.rest.iter().any(|rest| rest.unknown) || stream.consumers.len() != log.subscribers.len() {
+        return unknown("not every consumer is known: kept".to_owned());
+    }
+    let listed = needing.into_iter().min().map(|(floor, name)| (floor, readers::describe(name)));
+    let unlisted = stream.rest.iter().filter_map(|rest| rest.floor).min().map(|floor| (floor, "a consumer".to_owned()));
+    Ok(listed.into_iter().chain(unlisted).min_by_key(|(floor, _)| *floor))
 }
 
 fn purge(
@@ -39,7 +71,6 @@ fn purge(
     stream: &JetStreamStream,
     policy: &Policy,
     rule: &Rule,
-    ttl_s: i64,
     context: &Context<'_>,
 ) -> Result<Judged, Ruled> {
     let skip = |rule: &'static str, says: &str| Err((Verdict::Skip, reason(rule, says)));
@@ -69,44 +100,43 @@ fn purge(
     if stream.messages == 0 {
         return Err((Verdict::Nothing, reason("ttl", "it is empty")));
     }
-    let Some(aged) = stream.aged else { return skip(UNKNOWN, "where its old messages end was not read") };
-    if aged.age_s < ttl_s {
-        return skip(UNKNOWN, "where its old messages end was read for a shorter time");
-    }
+    let ttl_s = policy.ages_out(context.target, &log.subject).ok_or_else(|| missing_settings(rule))?;
+    let report_only = Readers::of(log, stream).report_only(true);
+    let aged = match (stream.aged, &report_only) {
+        (Some(aged), _) if aged.age_s >= ttl_s => aged,
+        (_, Some(why)) => return Err((Verdict::Report, reason("ttl", why))),
+        (Some(_), None) => return skip(UNKNOWN, "where its old messages end was read for a shorter time"),
+        (None, None) => return skip(UNKNOWN, "where its old messages end was not read"),
+    };
     let begin = stream.first.saturating_sub(1);
-    let mut to = aged.first_younger.saturating_sub(1).min(stream.last).min(stream.until.unwrap_or(u64::MAX));
-    let old = to;
-    for (subscriber, state) in log.subscribers.iter().zip(&stream.consumers) {
-        match state {
-            Evidence::Present(state) if !state.needs() => {}
-            Evidence::Present(state) => to = to.min(state.floor),
-            Evidence::Absent | Evidence::Unknown(_) => {
-                let says = format!("where consumer {:?} stands is not known: kept", subscriber.name);
-                return Err((Verdict::Skip, reason(UNKNOWN, says)));
-            }
-        }
-    }
-    if stream.rest.iter().any(|rest| rest.unknown) || stream.consumers.len() != log.subscribers.len() {
-        return skip(UNKNOWN, "not every consumer is known: kept");
-    }
-    to = stream.rest.iter().filter_map(|rest| rest.floor).fold(to, u64::min);
-    to = to.min(limits::size_bound(stream, rule));
+    let old = aged.first_younger.saturating_sub(1).min(stream.last).min(stream.until.unwrap_or(u64::MAX));
+    let slowest = slowest_reader(log, stream)?.filter(|(floor, _)| *floor < old);
     if old <= begin {
         return Err((Verdict::Nothing, reason("ttl", format!("nothing in it is older than {} s", aged.age_s))));
     }
-    if to <= begin {
+    let expired = format!("messages up to sequence {old} are older than {} s", aged.age_s);
+    if let Some(why) = report_only {
+        let bytes = stream.estimate_bytes((old - begin).min(stream.messages));
+        return Err((Verdict::Report, reason("ttl", format!("{expired} (about {bytes} bytes), but {why}"))));
+    }
+    if let Some((_, name)) = slowest.as_ref().filter(|(floor, _)| *floor <= begin) {
+        return keep("ttl", format!("{expired}, but {name} still needs them"));
+    }
+    let to = slowest.as_ref().map_or(old, |(floor, _)| *floor);
+    let in_one_step = limits::size_bound(stream, rule);
+    if in_one_step <= begin {
+        let largest = stream.largest;
         return keep(
             "ttl",
-            format!(
-                "older than {} s up to sequence {old}, but somebody has not taken it, or a rule keeps it",
-                aged.age_s
-            ),
+            format!("{expired}, but the size of rule {} keeps them (a message can have {largest} bytes)", rule.name),
         );
     }
+    let keep_bytes = rule.retention_bytes.filter(|_| in_one_step < to).map(i64::unsigned_abs);
     let messages = (to - begin).min(stream.messages);
-    let bytes = u128::from(messages) * u128::from(stream.bytes) / u128::from(stream.messages.max(1));
-    let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-    let says = format!("older than {} s, and taken by everybody: up to sequence {to}, about {bytes} bytes", aged.age_s);
+    let above_size = i64::try_from(stream.bytes.saturating_sub(keep_bytes.unwrap_or(0))).unwrap_or(i64::MAX);
+    let bytes = stream.estimate_bytes(messages).min(above_size);
+    let says =
+        format!("older than {} s, and no known reader needs them: up to sequence {to}, about {bytes} bytes", aged.age_s);
     if rule.action == Action::Report {
         return Err((Verdict::Report, reason("ttl", says)));
     }
@@ -116,6 +146,9 @@ fn purge(
     }
     let mut one = Judged::from((Verdict::Purge, reason("ttl", says)));
     one.bytes = bytes;
+    one.reasons.extend(slowest.map(|(_, name)| reason("reader", format!("{name} still needs the later messages"))));
+    one.reasons.extend(keep_bytes.map(Reason::measured_steps));
+    one.reasons.push(readers::remote_copies());
     one.consume = Some(Consume {
         log: log.subject.clone(),
         subscription: String::new(),

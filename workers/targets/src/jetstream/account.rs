@@ -13,8 +13,10 @@ use serde_json::{Value, json};
 use trimtab_events::names::Alias;
 use trimtab_events::{Aged, Evidence, JetStreamConsumer, JetStreamStream, Subscriber};
 
+use super::copies::{CopyIndex, Freshness};
 use super::names::is_token;
-use super::wire::{self, Ages, ConsumerInfo, Found, Head, ListPage, NamesPage, StreamInfo};
+use super::readers::{self, Consumer};
+use super::wire::{self, Ages, ConsumerInfo, Described, Found, Head, ListPage, NamesPage, StreamInfo};
 use crate::error::{Class, Result, TargetError};
 use crate::pace::Pace;
 
@@ -55,6 +57,7 @@ pub struct Account {
     prefix: Arc<str>,
     wire: Wire,
     dial: Dial,
+    copy_index: Arc<CopyIndex>,
 }
 
 /// A consumer of a list.
@@ -68,7 +71,8 @@ impl Account {
     /// When the servers do not say what it is called.
     pub async fn open(wire: Wire, dial: Dial, name: Option<String>, domain: Option<&str>) -> Result<Account> {
         let prefix = domain.map_or("$JS.API".to_owned(), |domain| format!("$JS.{domain}.API")).into();
-        let account = Account { name: name.clone().unwrap_or_default(), display_name: None, prefix, wire, dial };
+        let (display_name, copy_index) = (None, Arc::default());
+        let account = Account { name: name.clone().unwrap_or_default(), display_name, prefix, wire, dial, copy_index };
         let Some(_) = name else {
             let what = "asking NATS what the account is called";
             let told = account.calls().raw("$SYS.REQ.USER.INFO", &Value::Null).await.map_err(|e| {
@@ -91,6 +95,10 @@ impl Account {
 
     pub(super) fn alias(&self) -> Option<Alias> {
         Some(Alias { canonical: self.name.clone(), name: self.display_name.clone()? })
+    }
+
+    pub(super) fn copy_index(&self) -> &CopyIndex {
+        &self.copy_index
     }
 
     /// Whether the connection that all share stands.
@@ -117,7 +125,7 @@ impl Account {
     }
 
     /// Reads; tries again what fails for a reason that passes.
-    async fn read(&self, pace: &Pace, tail: &str, body: &Value) -> Result<Bytes> {
+    pub(super) async fn read(&self, pace: &Pace, tail: &str, body: &Value) -> Result<Bytes> {
         let begun = Instant::now();
         let mut wait = Duration::from_millis(50);
         loop {
@@ -149,8 +157,8 @@ impl Account {
         }
     }
 
-    /// A stream with all its consumers; none if there is no such stream. The stream is read before its consumers: whoever has passed its
-    /// end then has passed it.
+    /// A stream with all its readers; none if there is no such stream. The stream is read first, so a reader that has passed
+    /// its end has passed all of it.
     ///
     /// `age_s` asks where the messages end that are older.
     pub(super) async fn stream(
@@ -158,24 +166,39 @@ impl Account {
         pace: &Pace,
         stream: &str,
         age_s: Option<i64>,
+        freshness: Freshness,
     ) -> Result<Option<(JetStreamStream, Vec<Listed>)>> {
-        let Some((mut info, ages)) = self.stream_info(pace, stream).await? else { return Ok(None) };
-        if let (Some(age_s), Some(ages)) = (age_s, ages) {
-            info.aged = self.aged(pace, stream, &info, age_s, &ages).await?;
+        let Some(mut described) = self.stream_info(pace, stream).await? else { return Ok(None) };
+        if let (Some(age_s), Some(ages)) = (age_s, &described.ages) {
+            described.stream.aged = self.aged(pace, stream, &described, age_s, ages).await?;
         }
-        match self.consumers(pace, stream).await {
-            Ok(consumers) => Ok(Some((info, consumers))),
+        match self.readers(pace, stream, &described, age_s.is_some(), freshness).await {
+            Ok(readers) => Ok(Some((described.stream, readers))),
             Err(e) if e.class == Class::Gone => Ok(None),
             Err(e) => Err(e),
         }
     }
 
-    /// A stream by itself.
-    pub(super) async fn stream_info(
+    /// Everything that needs a message of a stream. Copies are looked up for a `purge`, and where another action could overtake them.
+    pub(super) async fn readers(
         &self,
         pace: &Pace,
-        stream: &str,
-    ) -> Result<Option<(JetStreamStream, Option<Ages>)>> {
+        name: &str,
+        described: &Described,
+        purge: bool,
+        freshness: Freshness,
+    ) -> Result<Vec<Listed>> {
+        let (stream, consumers) = (&described.stream, self.consumers(pace, name).await?);
+        let at_risk = readers::is_reclaimable(stream) && stream.messages > 0;
+        let copies = match at_risk && (purge || readers::may_overtake_copies(stream, &consumers)) {
+            true => self.copies(pace, name, stream, freshness).await?,
+            false => Vec::new(),
+        };
+        Ok(readers::list(described, consumers, copies))
+    }
+
+    /// A stream by itself.
+    pub(super) async fn stream_info(&self, pace: &Pace, stream: &str) -> Result<Option<Described>> {
         let tail = format!("STREAM.INFO.{}", checked(stream)?);
         match self.read(pace, &tail, &Value::Null).await {
             Ok(answer) => self.described(&tail, &answer).map(Some),
@@ -184,14 +207,9 @@ impl Account {
         }
     }
 
-    pub(super) fn described(&self, tail: &str, answer: &[u8]) -> Result<(JetStreamStream, Option<Ages>)> {
-        let info: StreamInfo = parsed(tail, answer)?;
-        let ages = info.ages();
-        let client = &self.wire.client;
-        let largest = u64::try_from(client.server_info().max_payload).unwrap_or(u64::MAX / 2);
-        let stream = info.read(client.is_server_compatible(2, 14, 0), largest);
-        let why = "the answer does not say when the stream was made";
-        Ok((stream.ok_or_else(|| TargetError::new(Class::Invalid, asking(tail), why))?, ages))
+    pub(super) fn described(&self, tail: &str, answer: &[u8]) -> Result<Described> {
+        let max_payload = u64::try_from(self.wire.client.server_info().max_payload).unwrap_or(u64::MAX / 2);
+        described(tail, answer, max_payload)
     }
 
     /// Where the messages end that are older than this, by the servers' clock; none where that cannot be told.
@@ -199,10 +217,11 @@ impl Account {
         &self,
         pace: &Pace,
         stream: &str,
-        info: &JetStreamStream,
+        described: &Described,
         age_s: i64,
         ages: &Ages,
     ) -> Result<Option<Aged>> {
+        let info = &described.stream;
         let at = |first_younger: u64| Some(Aged { age_s, first_younger });
         let Some(since_ns) = age_s.checked_mul(1_000_000_000).and_then(|age| ages.read_ns.checked_sub(age)) else {
             return Ok(at(info.first));
@@ -212,6 +231,10 @@ impl Account {
         }
         if ages.last_ns < since_ns {
             return Ok(at(info.last + 1));
+        }
+        if described.is_old_server() {
+            // It cannot look up a message by time.
+            return Ok(None);
         }
         let tail = format!("STREAM.MSG.GET.{}", checked(stream)?);
         let Some(since) = wire::timestamp(since_ns) else { return Ok(None) };
@@ -225,14 +248,14 @@ impl Account {
 
     /// All consumers of a stream, by name. Pages are cut by number, and consumers come and go meanwhile: each page must begin with the last
     /// name of the one before, or it is read again from further in front. By name, nobody is then missed or counted twice.
-    pub(super) async fn consumers(&self, pace: &Pace, stream: &str) -> Result<Vec<Listed>> {
+    async fn consumers(&self, pace: &Pace, stream: &str) -> Result<Vec<Consumer>> {
         let tail = format!("CONSUMER.LIST.{}", checked(stream)?);
         let read = async |offset: usize| {
             let answer = self.read(pace, &tail, &json!({ "offset": offset })).await?;
             let page: ListPage<'_> = parsed(&tail, &answer)?;
             Ok::<_, TargetError>((offset, page.total, page.limit.max(2), listed(&tail, page)?))
         };
-        let mut all: BTreeMap<String, Listed> = BTreeMap::new();
+        let mut all: BTreeMap<String, Consumer> = BTreeMap::new();
         let mut last: Option<String> = None;
         let (mut next, mut tries) = (0_usize, 0);
         let (mut end, mut stride) = (1, 1);
@@ -241,7 +264,7 @@ impl Account {
             let mut pages = stream::iter((next..end).step_by(stride)).map(&read).buffered(AHEAD);
             while let Some(page) = pages.next().await {
                 let (offset, total, limit, listed) = page?;
-                let first = listed.first().map(|(subscriber, _)| subscriber.name.as_str());
+                let first = listed.first().map(Consumer::name);
                 if offset > 0 && total > 0 && first.is_none_or(|first| last.as_deref().is_some_and(|last| first > last))
                 {
                     tries += 1;
@@ -251,8 +274,8 @@ impl Account {
                     next = offset.saturating_sub(limit / 4 + 1);
                     break;
                 }
-                last = listed.last().map(|(subscriber, _)| subscriber.name.clone()).max(last);
-                all.extend(listed.into_iter().map(|listed| (listed.0.name.clone(), listed)));
+                last = listed.last().map(|consumer| consumer.name().to_owned()).max(last);
+                all.extend(listed.into_iter().map(|listed| (listed.name().to_owned(), listed)));
                 // The last entry of a page is the first one of the next.
                 (stride, end) = (limit - 1, total.saturating_sub(1));
                 next = if offset + limit >= total { end } else { offset + stride };
@@ -270,16 +293,19 @@ impl Account {
 /// # Errors
 /// When one of them is something else.
 pub(super) fn answers(stream: &[u8], consumers: &[u8]) -> Result<(JetStreamStream, Vec<Listed>)> {
-    let info: StreamInfo = parsed("STREAM.INFO", stream)?;
-    let why = "the answer does not say when the stream was made";
-    let stream =
-        info.read(true, 1 << 20).ok_or_else(|| TargetError::new(Class::Invalid, asking("STREAM.INFO"), why))?;
-    Ok((stream, listed("CONSUMER.LIST", parsed("CONSUMER.LIST", consumers)?)?))
+    let described = described("STREAM.INFO", stream, 1 << 20)?.or_current_server();
+    let consumers = listed("CONSUMER.LIST", parsed("CONSUMER.LIST", consumers)?)?;
+    let readers = readers::list(&described, consumers, Vec::new());
+    Ok((described.stream, readers))
+}
+
+fn described(tail: &str, answer: &[u8], max_payload: u64) -> Result<Described> {
+    parsed::<StreamInfo>(tail, answer)?.read(max_payload).map_err(|why| TargetError::new(Class::Invalid, asking(tail), why))
 }
 
 /// Those of a page that are there, and those of which only the name is, by name.
-fn listed(tail: &str, page: ListPage<'_>) -> Result<Vec<Listed>> {
-    let mut listed: Vec<Listed> = Vec::new();
+fn listed(tail: &str, page: ListPage<'_>) -> Result<Vec<Consumer>> {
+    let mut listed: Vec<Consumer> = Vec::new();
     for one in page.consumers.unwrap_or_default() {
         let read = serde_json::from_str::<ConsumerInfo>(one.get()).map_err(|e| e.to_string());
         let (name, read) = match read {
@@ -287,14 +313,11 @@ fn listed(tail: &str, page: ListPage<'_>) -> Result<Vec<Listed>> {
             Ok(info) => (info.name.clone(), info.read()),
             Err(why) => (name_of(tail, one.get())?, Err(why)),
         };
-        listed.push(match read {
-            Ok((subscriber, consumer)) => (subscriber, Evidence::Present(consumer)),
-            Err(why) => wire::unknown(&name, why),
-        });
+        listed.push(read.unwrap_or_else(|why| Consumer::unknown(&name, why)));
     }
     let missing = page.missing.unwrap_or_default();
-    listed.extend(missing.iter().map(|name| wire::unknown(name, "none of its servers answers")));
-    listed.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+    listed.extend(missing.iter().map(|name| Consumer::unknown(name, "none of its servers answers")));
+    listed.sort_by(|one, other| one.name().cmp(other.name()));
     Ok(listed)
 }
 
@@ -371,11 +394,11 @@ impl Calls<'_> {
     }
 }
 
-fn asking(tail: &str) -> String {
+pub(super) fn asking(tail: &str) -> String {
     format!("asking NATS for {tail}")
 }
 
-fn parsed<'a, T: serde::Deserialize<'a>>(tail: &str, answer: &'a [u8]) -> Result<T> {
+pub(super) fn parsed<'a, T: serde::Deserialize<'a>>(tail: &str, answer: &'a [u8]) -> Result<T> {
     serde_json::from_slice(answer)
         .map_err(|e| TargetError::new(Class::Invalid, asking(tail), format!("the answer cannot be read: {e}")))
 }

@@ -28,6 +28,7 @@ use trimtab_events::{Candidate, Consume, Decision, JetStreamStream, Log, Positio
 use super::hands::{Hands, Signs};
 use super::inventory::JetStreamInventory;
 use super::names::StreamName;
+use super::purge;
 use super::wire::ConsumerInfo;
 use crate::error::{Class, Result, TargetError};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
@@ -218,20 +219,20 @@ impl JetStreamAct {
                 }
             }
         }
-        let _turn = self.turn(case.log).lock().await;
+        let turn = self.turn(case.log).lock().await;
         // What the last look and the call cost is waited for before them, not between them.
         for _ in 0..parties.len() + 2 {
             hands.pace.one().await;
         }
-        let before = match self.last_look(hands, parties, case).await? {
-            Ok(stream) => stream,
+        let (before, filter) = match self.last_look(hands, parties, case).await? {
+            Ok(checked) => checked,
             Err(why) => {
                 effect.skipped = Some(why);
                 return Ok(());
             }
         };
         self.reached(Moment::Looked).await;
-        let end = case.to.min(before.last);
+        let mut end = case.to.min(before.last);
         if end < case.to {
             effect.notes.push(format!("the stream ends at {end}, not at {} or beyond", case.to));
         }
@@ -239,7 +240,17 @@ impl JetStreamAct {
         let called = match (case.decision.verdict, subject.as_deref()) {
             (Verdict::Consume, Some(subject)) => hands.reset(subject, end + 1).await,
             (Verdict::DeleteSubscription, Some(subject)) => hands.delete(subject).await,
-            _ => hands.purge(end + 1).await,
+            _ => match case.decision.bytes_to_keep() {
+                None => hands.purge(end + 1, filter.as_deref()).await,
+                Some(keep_bytes) => {
+                    // Steps take long, and other streams share the lock.
+                    drop(turn);
+                    purge::in_steps(hands, &before, end, keep_bytes).await.map(|(purged, note)| {
+                        end = purged;
+                        effect.notes.extend(note);
+                    })
+                }
+            },
         };
         *unanswered = called.as_ref().is_err_and(|e| e.class == Class::Transient);
         called?;
@@ -263,13 +274,13 @@ impl JetStreamAct {
         Ok(())
     }
 
-    /// The last look: the stream as it is, if nothing forbids the call. The stream is read first, and the consumer itself last.
+    /// The last look: the stream as it is and the filter of a purge, if nothing forbids the call. The stream is read first, and the consumer itself last.
     async fn last_look(
         &self,
         hands: &Hands<'_>,
         parties: &mut [Party],
         case: &Case<'_>,
-    ) -> Result<std::result::Result<JetStreamStream, Skipped>> {
+    ) -> Result<std::result::Result<(JetStreamStream, Option<String>), Skipped>> {
         let stream = hands.stream_info().await?;
         if stream.created_ns != case.created_ns {
             return Ok(Err(skipped("changed", "the stream was deleted and made anew", false)));
@@ -279,14 +290,15 @@ impl JetStreamAct {
             let says = format!("the stream goes from {} to {} by now", stream.first, stream.last);
             return Ok(Err(skipped("changed", says, false)));
         }
+        if case.decision.bytes_to_keep().is_some_and(|bytes| stream.last_removable(bytes) <= stands) {
+            return Ok(Err(skipped("changed", "the stream has shrunk to the size that its rule keeps", false)));
+        }
+        let mut filter = None;
         if case.decision.verdict == Verdict::Purge {
-            let held = |name: &str| parties.iter().any(|party| party.name == name);
-            for (other, state) in hands.consumers().await? {
-                let passed = state.present().is_some_and(|state| !state.needs() || state.floor >= case.to);
-                if !passed && !held(&other.name) {
-                    let says = format!("consumer {:?} needs what would be purged", other.name);
-                    return Ok(Err(skipped("changed", says, false)));
-                }
+            let released: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
+            match purge::check_readers(hands, &released, case.to).await? {
+                Ok(safe) => filter = safe,
+                Err(why) => return Ok(Err(skipped("changed", why, false))),
             }
         }
         if case.since.elapsed() > self.times.within {
@@ -298,7 +310,7 @@ impl JetStreamAct {
                 return Ok(Err(why));
             }
         }
-        Ok(Ok(stream))
+        Ok(Ok((stream, filter)))
     }
 
     /// How many bytes the stream gave back, as far as it shows in time.

@@ -14,7 +14,7 @@ const SAMPLED: usize = 8;
 
 async fn token(account: &Account, pace: &Pace, stream: &str) -> Result<Option<String>> {
     let subject = StreamName::new(account.name(), stream).subject();
-    Ok(account.stream_info(pace, stream).await?.map(|(info, _)| format!("{subject}@{}", info.created_ns)))
+    Ok(account.stream_info(pace, stream).await?.map(|info| format!("{subject}@{}", info.stream.created_ns)))
 }
 
 pub(super) async fn take(accounts: &[Account], pace: &Pace) -> Result<Vec<String>> {

@@ -12,8 +12,9 @@ use serde_json::{Map, Value, json};
 use trimtab_events::JetStreamStream;
 
 use super::account::{Account, Calls, Listed, Wire, checked};
+use super::copies::Freshness;
 use super::names::StreamName;
-use super::wire::{self, ConsumerInfo};
+use super::wire::{self, ConsumerInfo, Described};
 use crate::error::{Class, Result, TargetError};
 use crate::pace::Pace;
 
@@ -95,16 +96,22 @@ impl<'a> Hands<'a> {
         }
     }
 
-    /// The stream, as it is now.
-    pub(super) async fn stream_info(&self) -> Result<JetStreamStream> {
+    async fn described(&self) -> Result<Described> {
         let tail = format!("STREAM.INFO.{}", self.stream);
-        let answer = self.calls().once(&tail, &Value::Null).await?;
-        self.account.described(&tail, &answer).map(|(stream, _)| stream)
+        self.account.described(&tail, &self.calls().once(&tail, &Value::Null).await?)
     }
 
-    /// All consumers.
-    pub(super) async fn consumers(&self) -> Result<Vec<Listed>> {
-        self.account.consumers(self.pace, self.stream).await
+    /// The stream, as it is now.
+    pub(super) async fn stream_info(&self) -> Result<JetStreamStream> {
+        Ok(self.described().await?.stream)
+    }
+
+    /// The stream and everything that a purge must spare, as they are now.
+    pub(super) async fn readers(&self) -> Result<(JetStreamStream, Vec<Listed>)> {
+        self.pace.one().await;
+        let described = self.described().await?;
+        let readers = self.account.readers(self.pace, self.stream, &described, true, Freshness::Now).await?;
+        Ok((described.stream, readers))
     }
 
     /// Pauses a consumer until a moment of its servers' clock, nanoseconds since 1970.
@@ -138,9 +145,14 @@ impl<'a> Hands<'a> {
         self.calls().once(&self.tail("CONSUMER.DELETE", consumer)?, &Value::Null).await.map(drop)
     }
 
-    /// Removes all messages before this one, for everybody.
-    pub(super) async fn purge(&self, before: u64) -> Result<()> {
-        self.calls().once(&format!("STREAM.PURGE.{}", self.stream), &json!({ "seq": before })).await.map(drop)
+    /// Removes the messages before this sequence for all readers: those that match the filter, or all of them.
+    pub(super) async fn purge(&self, before: u64, filter: Option<&str>) -> Result<()> {
+        if before < 2 {
+            // The server takes sequence 0 or 1 as no limit.
+            return Ok(());
+        }
+        let body = filter.map_or_else(|| json!({ "seq": before }), |filter| json!({ "seq": before, "filter": filter }));
+        self.calls().once(&format!("STREAM.PURGE.{}", self.stream), &body).await.map(drop)
     }
 
     /// Makes a consumer that does not exist.

@@ -8,6 +8,7 @@ use trimtab_events::names::Alias;
 use trimtab_events::{Candidate, JetStreamStream, Log, Scope, SubscriberCandidate, split_subscriber};
 
 use super::account::{Account, Listed};
+use super::copies::Freshness;
 use super::fingerprint;
 use super::names::StreamName;
 use super::scope::ScopeFilter;
@@ -66,9 +67,9 @@ impl JetStreamInventory {
         })
     }
 
-    async fn read(&self, name: &StreamName) -> Result<Option<SubscriberCandidate>> {
+    async fn read(&self, name: &StreamName, freshness: Freshness) -> Result<Option<SubscriberCandidate>> {
         let age_s = (self.ages_out)(&name.subject());
-        let read = self.account(&name.account)?.stream(&self.pace, &name.stream, age_s).await?;
+        let read = self.account(&name.account)?.stream(&self.pace, &name.stream, age_s, freshness).await?;
         Ok(read.map(|(stream, consumers)| candidate(name, stream, consumers)))
     }
 }
@@ -119,6 +120,7 @@ impl Inventory for JetStreamInventory {
             let filter = ScopeFilter::new(scope)?.recording(&self.matches);
             let mut shards = Vec::new();
             for account in self.accounts.iter().filter(|account| filter.account(account.name())) {
+                account.copy_index().invalidate().await;
                 for stream in account.streams(&self.pace).await? {
                     let name = StreamName::new(account.name(), stream);
                     if filter.stream(&name) {
@@ -137,7 +139,7 @@ impl Inventory for JetStreamInventory {
         let read = async move {
             let invalid = || TargetError::new(Class::Invalid, format!("reading {shard:?}"), "it is no account/stream");
             let name = StreamName::of_plain(shard).ok_or_else(invalid)?;
-            self.read(&name).await
+            self.read(&name, Freshness::Scan).await
         };
         let item = |read: Result<Option<SubscriberCandidate>>| {
             let log = read.transpose()?;
@@ -152,7 +154,7 @@ impl Inventory for JetStreamInventory {
             let invalid =
                 || TargetError::new(Class::Invalid, format!("observing {subject:?}"), "it is not a stream's name");
             let name = StreamName::of_subject(log).ok_or_else(invalid)?;
-            Ok(self.read(&name).await?.map(|log| Candidate::Subscriber(Box::new(log))))
+            Ok(self.read(&name, Freshness::Now).await?.map(|log| Candidate::Subscriber(Box::new(log))))
         }
         .boxed()
     }

@@ -5,10 +5,14 @@
 
 mod account;
 mod act;
+mod copies;
 mod fingerprint;
 mod hands;
 mod inventory;
 mod names;
+mod options;
+mod purge;
+mod readers;
 mod scope;
 mod undo;
 mod wire;

@@ -42,9 +42,8 @@ impl StreamName {
 
 /// Whether it can be the name of a stream or of a consumer: one token of a subject, so that no name leads to another one's.
 pub(super) fn is_token(name: &str) -> bool {
-    !name.is_empty()
-        && !name.contains(['.', '*', '>', '/', '\\'])
-        && !name.contains(|c: char| c.is_whitespace() || c.is_control())
+    // The server's own rule, `isValidAssetName`.
+    !name.is_empty() && !name.contains(['.', '*', '>', '/', '\\', ' ', '\t', '\r', '\n', '\x0c'])
 }
 
 fn encoded(part: &str) -> String {
@@ -82,6 +81,7 @@ mod tests {
             ("$G", "ORDERS", "$G/ORDERS"),
             ("a/b", "x?y#z%", "a%2Fb/x%3Fy%23z%25"),
             ("my account", "ü", "my%20account/ü"),
+            ("$G", "A\u{a0}B\u{1b}", "$G/A\u{a0}B%1B"),
         ] {
             let name = StreamName::new(account, stream);
             assert_eq!(name.plain(), plain);

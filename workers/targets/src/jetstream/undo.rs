@@ -56,10 +56,7 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
     });
     match verdict {
         Verdict::Consume => move_back(&hands, &was, was.next(&stream), consume, &mut effect).await?,
-        _ => {
-            let next = was.next(&stream);
-            make_again(&hands, was, next, consume, &mut effect).await?;
-        }
+        _ => make_again(&hands, was, &stream, consume, &mut effect).await?,
     }
     Ok(effect)
 }
@@ -82,8 +79,8 @@ async fn move_back(hands: &Hands<'_>, was: &Was, next: u64, consume: &Consume, e
     Ok(())
 }
 
-async fn make_again(hands: &Hands<'_>, was: Was, next: u64, consume: &Consume, effect: &mut Effect) -> Result<()> {
-    let name = &consume.subscription;
+async fn make_again(hands: &Hands<'_>, was: Was, stream: &JetStreamStream, consume: &Consume, effect: &mut Effect) -> Result<()> {
+    let (name, next) = (&consume.subscription, was.next(stream));
     if hands.info(name).await?.is_some() {
         let says = format!("there is a consumer {name:?} again");
         effect.skipped = Some(Skipped { rule: "changed", says, alive: true });
@@ -96,8 +93,9 @@ async fn make_again(hands: &Hands<'_>, was: Was, next: u64, consume: &Consume, e
     }
     // Only what began at a place that stays the same can be moved back to where it stood. Another one gets that place as its beginning.
     let text = |key: &str| config.get(key).and_then(Value::as_str).unwrap_or_default();
-    let moves = matches!(text("deliver_policy"), "all" | "by_start_sequence" | "by_start_time");
-    if !moves {
+    let moves = stream.can_reset && matches!(text("deliver_policy"), "all" | "by_start_sequence" | "by_start_time");
+    let starts_there = text("deliver_policy") == "all" && next == stream.first;
+    if !moves && !starts_there {
         effect.notes.push(format!(
             "it began with deliver_policy = {:?}; now it begins by_start_sequence, which is where it stood",
             text("deliver_policy")

@@ -15,6 +15,9 @@ use trimtab_events::{
     SubscriberClass,
 };
 
+use super::options;
+use super::readers::Consumer;
+
 /// The label that keeps a stream or a consumer.
 const KEEP: &str = "trimtab.keep";
 /// What a stored message takes beside its payload at most: its head, and a subject, which servers allow 4 KiB of control line for.
@@ -65,7 +68,7 @@ pub(super) struct ListPage<'a> {
 /// `STREAM.INFO`
 #[derive(Debug, Deserialize)]
 pub(super) struct StreamInfo {
-    config: StreamConfig,
+    config: Box<RawValue>,
     created: String,
     state: StreamState,
     #[serde(default)]
@@ -128,9 +131,47 @@ pub(super) struct Ages {
     pub(super) last_ns: i64,
 }
 
+/// The major and minor version of the server that leads a stream. It can differ from the server that we are connected to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ServerVersion(u32, u32);
+
+impl ServerVersion {
+    /// The label in which servers report their version, from 2.11 on.
+    pub(super) const LABEL: &str = "_nats.ver";
+    const RESET: ServerVersion = ServerVersion(2, 14);
+    pub(super) const SOURCE_SEQUENCES: ServerVersion = ServerVersion(2, 15);
+
+    pub(super) fn parse(text: &str) -> Option<ServerVersion> {
+        let mut numbers = text.split('.').map(|number| number.parse().ok());
+        Some(ServerVersion(numbers.next()??, numbers.next()??))
+    }
+}
+
+/// A stream without its readers.
+pub(super) struct Described {
+    pub(super) stream: JetStreamStream,
+    pub(super) ages: Option<Ages>,
+    /// Its options that make it report-only.
+    pub(super) restricting: Vec<String>,
+    version: Option<ServerVersion>,
+}
+
+impl Described {
+    /// Whether the server is older than 2.11.
+    pub(super) fn is_old_server(&self) -> bool {
+        self.version.is_none()
+    }
+
+    /// Assumes a server that can reset consumers, if the answer does not name a version.
+    pub(super) fn or_current_server(mut self) -> Described {
+        self.stream.can_reset |= self.version.is_none();
+        Described { version: self.version.or(Some(ServerVersion::RESET)), ..self }
+    }
+}
+
 impl StreamInfo {
     /// When it was read, and when its messages came; none where it does not say, or has none.
-    pub(super) fn ages(&self) -> Option<Ages> {
+    fn ages(&self) -> Option<Ages> {
         let moment = |text: &Option<String>| text.as_deref().and_then(nanoseconds);
         (self.state.messages > 0).then_some(())?;
         Some(Ages {
@@ -140,19 +181,26 @@ impl StreamInfo {
         })
     }
 
-    /// Without consumers. None when the answer does not say when it was made.
-    pub(super) fn read(self, can_reset: bool, max_payload: u64) -> Option<JetStreamStream> {
+    /// The stream without its readers, or why the answer is unusable.
+    pub(super) fn read(self, max_payload: u64) -> Result<Described, String> {
+        let ages = self.ages();
         let StreamInfo { config, created, state, mirror, ts } = self;
+        let unreadable = |e: serde_json::Error| format!("the stream's configuration cannot be read: {e}");
+        let restricting = options::restricting_stream(&serde_json::from_str::<Config<'_>>(config.get()).map_err(unreadable)?.0);
+        let config: StreamConfig = serde_json::from_str(config.get()).map_err(unreadable)?;
+        let label = |key: &str| label(config.metadata.as_ref()?.get(key).map(AsRef::as_ref));
+        let version = label(ServerVersion::LABEL).and_then(|text| ServerVersion::parse(&text));
         let begins = |with: &str| config.subjects.iter().flatten().any(|subject| subject.starts_with(with));
-        let owner = if config.name.starts_with('$') || begins("$") {
+        // A bucket that only has sources or a mirror has no subjects.
+        let owner = if ["$", "KV_", "OBJ_"].iter().any(|prefix| config.name.starts_with(prefix)) || begins("$") {
             StreamOwner::System
         } else if begins("trimtab.") {
             StreamOwner::Trimtab
         } else {
             StreamOwner::User
         };
-        Some(JetStreamStream {
-            created_ns: nanoseconds(&created)?,
+        let stream = JetStreamStream {
+            created_ns: nanoseconds(&created).ok_or("the answer does not say when the stream was made")?,
             read_ms: ts.as_deref().and_then(nanoseconds).map_or(0, |ns| ns / 1_000_000),
             retention: match config.retention.as_str() {
                 "limits" => StreamRetention::Limits,
@@ -161,7 +209,7 @@ impl StreamInfo {
                 _ => StreamRetention::Unknown,
             },
             owner,
-            keep: label(config.metadata.unwrap_or_default().get(KEEP).map(AsRef::as_ref)),
+            keep: label(KEEP),
             first: state.first_seq,
             last: state.last_seq,
             messages: state.messages,
@@ -169,8 +217,8 @@ impl StreamInfo {
             sealed: config.sealed,
             deny_purge: config.deny_purge,
             mirror: mirror.is_some() || config.mirror.is_some(),
-            sources: u32::try_from(config.sources.map_or(0, |sources| sources.len())).unwrap_or(u32::MAX),
-            can_reset,
+            sources: u32::try_from(config.sources.as_ref().map_or(0, Vec::len)).unwrap_or(u32::MAX),
+            can_reset: version >= Some(ServerVersion::RESET),
             consumers: Vec::new(),
             rest: Vec::new(),
             // With its subject, its headers and what the store adds, as the servers count it.
@@ -178,7 +226,8 @@ impl StreamInfo {
                 + MESSAGE_OVERHEAD,
             aged: None,
             until: None,
-        })
+        };
+        Ok(Described { stream, ages, restricting, version })
     }
 }
 
@@ -197,6 +246,8 @@ pub(super) struct ConsumerInfo {
     ack_floor: Sequence,
     #[serde(default)]
     num_ack_pending: i64,
+    #[serde(default)]
+    num_redelivered: i64,
     #[serde(default)]
     num_waiting: i64,
     #[serde(default)]
@@ -219,7 +270,7 @@ struct Sequence {
     last_active: Option<String>,
 }
 
-/// A consumer's configuration: its fields, and each one's text.
+/// A stream's or consumer's configuration: its fields, and each one's text.
 struct Config<'a>(Vec<(&'a str, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Config<'de> {
@@ -229,7 +280,7 @@ impl<'de> Deserialize<'de> for Config<'de> {
             type Value = Config<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a consumer's configuration")
+                f.write_str("a configuration object")
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Config<'de>, A::Error> {
@@ -358,7 +409,7 @@ impl ConsumerInfo {
     }
 
     /// Why it cannot be judged, or it.
-    pub(super) fn read(&self) -> Result<(Subscriber, JetStreamConsumer), String> {
+    pub(super) fn read(&self) -> Result<Consumer, String> {
         let config = self.config()?;
         let labels = config.labels()?;
         let created_ns = nanoseconds(&self.created).ok_or("it does not say when it was made")?;
@@ -417,7 +468,12 @@ impl ConsumerInfo {
             expiration_s: None,
             stood: None,
         };
-        Ok((subscriber, consumer))
+        Ok(Consumer {
+            listed: (subscriber, Evidence::Present(consumer)),
+            max_deliver: config.get("max_deliver")?.unwrap_or(0),
+            redelivered: self.num_redelivered.unsigned_abs(),
+            restricting: options::restricting_consumer(&config.0),
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 //! without any filter reads everything.
 
 /// Whether everything that `narrow` reads is also read by `wide`. Said only when one of its filters alone covers each of the other's.
-pub(super) fn covers(wide: &[String], narrow: &[String]) -> bool {
+pub fn covers(wide: &[String], narrow: &[String]) -> bool {
     if wide.is_empty() {
         return true;
     }
@@ -11,7 +11,7 @@ pub(super) fn covers(wide: &[String], narrow: &[String]) -> bool {
 }
 
 /// Whether there is a subject that both read.
-pub(super) fn overlap(one: &[String], other: &[String]) -> bool {
+pub fn overlap(one: &[String], other: &[String]) -> bool {
     one.is_empty() || other.is_empty() || one.iter().any(|one| other.iter().any(|other| subjects_overlap(one, other)))
 }
 

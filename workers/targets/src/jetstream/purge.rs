@@ -1,0 +1,76 @@
+//! Purges a stream after checking its readers, by subject filter and in measured steps.
+
+use std::time::{Duration, Instant};
+
+use trimtab_events::subjects::overlap;
+use trimtab_events::{ImpliedReader, JetStreamStream};
+
+use super::hands::Hands;
+use crate::error::Result;
+
+/// How long one action purges in steps. The next scan continues.
+const STEPS_FOR: Duration = Duration::from_secs(20);
+/// How often the readers are checked again between steps.
+const RECHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Reads all readers of the stream. Returns the filter with which a purge up to `to` is safe, or why it is not safe.
+///
+/// `released` are the paused stale consumers that give up their messages, starting with the one that the purge is for.
+pub(super) async fn check_readers(
+    hands: &Hands<'_>,
+    released: &[&str],
+    to: u64,
+) -> Result<std::result::Result<Option<String>, String>> {
+    let (mut stream, readers) = hands.readers().await?;
+    let (subscribers, states): (Vec<_>, Vec<_>) = readers.into_iter().unzip();
+    stream.consumers = states;
+    let readers = || subscribers.iter().map(|subscriber| subscriber.name.as_str()).zip(&stream.consumers);
+    let owner = readers().find(|(name, _)| Some(name) == released.first()).and_then(|(_, state)| state.present());
+    let filter = owner.map_or(&[][..], |owner| stream.purge_filter(owner));
+    for (name, state) in readers().filter(|(name, _)| !released.contains(name)) {
+        if state.present().is_none_or(|state| state.needs() && state.floor < to && overlap(&state.filters, filter)) {
+            let kind = if ImpliedReader::parse(name).is_some() { "reader" } else { "consumer" };
+            return Ok(Err(format!("{kind} {name:?} needs what would be purged")));
+        }
+    }
+    Ok(Ok(filter.first().cloned()))
+}
+
+/// Purges up to `to` in steps that each leave at least `keep_bytes`, and measures the stream after each step.
+///
+/// Returns the last purged sequence, and a note if the purge stopped before `to`.
+pub(super) async fn in_steps(
+    hands: &Hands<'_>,
+    before: &JetStreamStream,
+    to: u64,
+    keep_bytes: u64,
+) -> Result<(u64, Option<String>)> {
+    let (started, mut checked) = (Instant::now(), Instant::now());
+    let mut stream = before.clone();
+    let mut purged = stream.first.saturating_sub(1);
+    let stop = loop {
+        let next = stream.last_removable(keep_bytes).min(to);
+        if purged >= to || stream.first > to {
+            return Ok((to, None));
+        } else if next <= purged.max(stream.first.saturating_sub(1)) {
+            break format!("another step could leave fewer than {keep_bytes} bytes");
+        } else if started.elapsed() > STEPS_FOR {
+            break format!("one action purges for at most {} s, and the next scan continues", STEPS_FOR.as_secs());
+        }
+        hands.pace.one().await;
+        hands.purge(next + 1, None).await?;
+        purged = next;
+        if checked.elapsed() > RECHECK_EVERY {
+            if let Err(why) = check_readers(hands, &[], to).await? {
+                break why;
+            }
+            checked = Instant::now();
+        }
+        hands.pace.one().await;
+        stream = hands.stream_info().await?;
+        if stream.created_ns != before.created_ns {
+            break "the stream was recreated".to_owned();
+        }
+    };
+    Ok((purged, Some(format!("the purge stopped at sequence {purged}: {stop}"))))
+}
