@@ -2,7 +2,9 @@
 //!
 //! This shares the name lookup with the rules, but works out from the decision alone which data the action releases.
 
-use trimtab_events::{Candidate, Consume, Decision, JetStreamStream, LedgerCandidate, Log, Reason, SubscriberCandidate, Verdict};
+use trimtab_events::{
+    Candidate, Consume, Decision, JetStreamStream, LedgerCandidate, Log, Reason, SubscriberCandidate, Verdict,
+};
 
 use crate::check::{Violation, bytes_of, closed_of, holds_something};
 use crate::config::Rule;
@@ -51,7 +53,8 @@ impl Released {
                 let to = if deletes { stream.last } else { consume.to.entry.unsigned_abs() };
                 let removed = to.saturating_add(1).saturating_sub(stream.first);
                 let by_bytes = stream.bytes.saturating_sub(removed.saturating_mul(stream.largest));
-                let by_count = stream.messages.saturating_sub(removed).saturating_mul(JetStreamStream::SMALLEST_MESSAGE);
+                let by_count =
+                    stream.messages.saturating_sub(removed).saturating_mul(JetStreamStream::SMALLEST_MESSAGE);
                 let by_steps = decision.bytes_to_keep().filter(|_| consume.subscription.is_empty()).unwrap_or(0);
                 Released {
                     age_ms: stream

@@ -319,14 +319,15 @@ fn old_messages_go_below_everybody_who_has_not_taken_them() {
     let decision = whole(&log, aging()).unwrap();
     assert_eq!((decision.verdict, to(&decision), decision.bytes), (Verdict::Purge, 600, 60_000));
     assert_eq!(decision.consume.as_ref().map(|c| (c.subscription.as_str(), c.from.entry)), Some(("", 0)));
-    // Nothing is said of streams that no rule is about, nor of those that a rule says less of.
-    for rule in [
-        Rule { ttl_s: None, ..aging() },
-        Rule { overrides: false, ..aging() },
-        Rule { allow_unguarded: false, ..aging() },
-        Rule { topics: vec!["acme/OTHER".into()], ..aging() },
-    ] {
+    for rule in [Rule { ttl_s: None, ..aging() }, Rule { topics: vec!["acme/OTHER".into()], ..aging() }] {
         assert_eq!(whole(&log, rule), None);
+    }
+    for (rule, missing) in [
+        (Rule { overrides: false, ..aging() }, "add override = true to"),
+        (Rule { allow_unguarded: false, ..aging() }, "add allow_unguarded = true to"),
+    ] {
+        let decision = whole(&log, rule).unwrap();
+        assert!(decision.verdict == Verdict::Report && decision.reasons[0].says.contains(missing), "{decision:?}");
     }
     // Whoever has not taken them holds them, idle or not; who has given some up after max_deliver tries too.
     for (floor, delivered, pending) in [(100, 100, 900), (100, 1_000, 0)] {
@@ -335,7 +336,8 @@ fn old_messages_go_below_everybody_who_has_not_taken_them() {
         assert_eq!((decision.verdict, to(&decision)), (Verdict::Purge, 100));
     }
     let waits = old(vec![("none", consumer(0, 1_000), 10)]);
-    assert_eq!(whole(&waits, aging()).map(|decision| decision.verdict), Some(Verdict::Keep));
+    let kept = whole(&waits, aging()).unwrap();
+    assert!(kept.verdict == Verdict::Keep && kept.reasons[0].says.contains("consumer \"none\""), "{kept:?}");
     type Change = fn(&mut SubscriberCandidate);
     let cases: [(&str, Change); 12] = [
         ("keep", |log| inner(log).keep = Some("x".into())),
@@ -370,7 +372,8 @@ fn old_messages_go_below_everybody_who_has_not_taken_them() {
     let policy = Policy::new(PolicyConfig { rules: vec![longer], ..PolicyConfig::default() }, "test").unwrap();
     assert_eq!(policy.ages_out("a", &log.subject), Some(2 * 86_400), "that is the age that is asked for");
     let larger = Rule { retention_bytes: Some(60_000), ..aging() };
-    assert_eq!(whole(&log, larger).map(|decision| to(&decision)), Some(40), "no message is larger than 1,000 bytes");
+    let in_steps = whole(&log, larger).unwrap();
+    assert_eq!((to(&in_steps), in_steps.bytes, in_steps.bytes_to_keep()), (600, 40_000, Some(60_000)));
     let report = Rule { action: Action::Report, ..aging() };
     assert_eq!(whole(&log, report).map(|decision| decision.verdict), Some(Verdict::Report));
     // Looked at again a day later: no further than was decided.
@@ -453,7 +456,7 @@ impl Model {
                 reader.in_hand.clear();
                 reader.delivered = u64::MAX;
             }
-            Verdict::Purge => self.present.retain(|seq| *seq > to),
+            Verdict::Purge => self.present.retain(|seq| *seq > to || !reader.reads(self.subjects[(*seq - 1) as usize])),
             other => panic!("{other}"),
         }
         self.settle();

@@ -4,6 +4,7 @@ mod agreement;
 mod cases;
 mod history;
 mod jetstream;
+mod jetstream_answers;
 mod keeping;
 mod make;
 mod reports;

@@ -6,8 +6,12 @@ mod back;
 mod cluster;
 mod ground;
 mod lists;
+mod operator;
 mod permissions;
+mod read_only;
+mod readers;
 mod story;
+mod twins;
 mod undo;
 
 macro_rules! together {

@@ -2,8 +2,9 @@
 
 use trimtab_events::subjects::overlap;
 use trimtab_events::{
-    Consume, Decision, Evidence, ImpliedReader, JetStreamConsumer, JetStreamRest, JetStreamStream, Log, Position, StreamOwner, StreamRetention,
-    Subscriber, SubscriberCandidate, SubscriberClass, Verdict, show_ledgers, subscriber_subject,
+    Consume, Decision, Evidence, ImpliedReader, JetStreamConsumer, JetStreamRest, JetStreamStream, Log, Position,
+    StreamOwner, StreamRetention, Subscriber, SubscriberCandidate, SubscriberClass, Verdict, show_ledgers,
+    subscriber_subject,
 };
 
 use crate::check::Violation;

@@ -6,8 +6,8 @@
 
 use trimtab_events::subjects::{covers, overlap};
 use trimtab_events::{
-    Consume, Evidence, Holder, ImpliedReader, JetStreamConsumer, JetStreamStream, Position, Reason, Stale,
-    StreamOwner, StreamRetention, SubscriberCandidate, Verdict,
+    Consume, Evidence, Holder, ImpliedReader, JetStreamConsumer, JetStreamStream, Position, Reason, Stale, StreamOwner,
+    StreamRetention, SubscriberCandidate, Verdict,
 };
 
 use super::readers::{self, Readers};

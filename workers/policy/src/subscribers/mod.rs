@@ -13,8 +13,8 @@ mod stale;
 mod ttl;
 
 use trimtab_events::{
-    Consume, Decision, Holder, ImpliedReader, Log, Reason, Seen, Stale, Subscriber, SubscriberCandidate, Verdict, decision_id,
-    show_ledgers, subscriber_subject,
+    Consume, Decision, Holder, ImpliedReader, Log, Reason, Seen, Stale, Subscriber, SubscriberCandidate, Verdict,
+    decision_id, show_ledgers, subscriber_subject,
 };
 
 pub use check::check_subscriber;

@@ -37,7 +37,9 @@ impl<'a> Readers<'a> {
     pub(super) fn dead_letters(&self, consumer: &str, stream: &JetStreamStream) -> Option<Ruled> {
         let (verdict, amount) = match *self.dead_letters.get(consumer)? {
             0 => (Verdict::Keep, "an unknown number of messages".to_owned()),
-            count => (Verdict::Report, format!("up to {count} messages (about {} bytes)", stream.estimate_bytes(count))),
+            count => {
+                (Verdict::Report, format!("up to {count} messages (about {} bytes)", stream.estimate_bytes(count)))
+            }
         };
         let says = format!(
             "{amount} reached max_deliver and are kept for dead-letter handling; process and remove them, \
@@ -57,7 +59,8 @@ fn restriction(reader: ImpliedReader<'_>) -> String {
             "the stream has allow_msg_counter, and removing a message could reset a counter".to_owned()
         }
         ImpliedReader::Option("allow_msg_ttl") => {
-            "the stream has allow_msg_ttl, and a purge could remove messages that have a longer TTL of their own".to_owned()
+            "the stream has allow_msg_ttl, and a purge could remove messages that have a longer TTL of their own"
+                .to_owned()
         }
         ImpliedReader::Option(option) => format!(
             "the stream or one of its consumers sets the option {option:?}, which this trimtab release does not know; \
@@ -85,7 +88,9 @@ pub(super) fn explain(reader: ImpliedReader<'_>, state: &JetStreamConsumer) -> R
     let says = match reader {
         _ if reader.forbids(true) => restriction(reader),
         _ if !state.needs() => format!("{name} has copied all messages"),
-        _ if reader.is_copy() => format!("{name} is not known to have copied the messages after sequence {}", state.floor),
+        _ if reader.is_copy() => {
+            format!("{name} is not known to have copied the messages after sequence {}", state.floor)
+        }
         _ => format!("{name} prevents any purge of that consumer's subjects"),
     };
     (Verdict::Keep, reason("reader", says))
@@ -93,6 +98,7 @@ pub(super) fn explain(reader: ImpliedReader<'_>, state: &JetStreamConsumer) -> R
 
 /// The warning on an action that could overtake a copy that the scan cannot see.
 pub(super) fn remote_copies() -> Reason {
-    let says = "mirrors and sources in other accounts, in other domains or on leaf nodes cannot be seen and were not checked";
+    let says =
+        "mirrors and sources in other accounts, in other domains or on leaf nodes cannot be seen and were not checked";
     reason("remote-copies", says)
 }

@@ -2,7 +2,8 @@
 //! streams whose owners did not, and stays below everybody who has not taken them.
 
 use trimtab_events::{
-    Consume, Evidence, JetStreamStream, Position, Reason, Seen, StreamOwner, StreamRetention, SubscriberCandidate, Verdict,
+    Consume, Evidence, JetStreamStream, Position, Reason, Seen, StreamOwner, StreamRetention, SubscriberCandidate,
+    Verdict,
 };
 
 use super::readers::{self, Readers};
@@ -52,7 +53,9 @@ fn slowest_reader(log: &SubscriberCandidate, stream: &JetStreamStream) -> Result
     let mut needing = Vec::new();
     for (subscriber, state) in log.subscribers.iter().zip(&stream.consumers) {
         match state {
-            Evidence::Present(state) => needing.extend(state.needs().then_some((state.floor, subscriber.name.as_str()))),
+            Evidence::Present(state) => {
+                needing.extend(state.needs().then_some((state.floor, subscriber.name.as_str())))
+            }
             Evidence::Absent | Evidence::Unknown(_) => {
                 return unknown(format!("where consumer {:?} stands is not known: kept", subscriber.name));
             }
@@ -135,8 +138,10 @@ fn purge(
     let messages = (to - begin).min(stream.messages);
     let above_size = i64::try_from(stream.bytes.saturating_sub(keep_bytes.unwrap_or(0))).unwrap_or(i64::MAX);
     let bytes = stream.estimate_bytes(messages).min(above_size);
-    let says =
-        format!("older than {} s, and no known reader needs them: up to sequence {to}, about {bytes} bytes", aged.age_s);
+    let says = format!(
+        "older than {} s, and no known reader needs them: up to sequence {to}, about {bytes} bytes",
+        aged.age_s
+    );
     if rule.action == Action::Report {
         return Err((Verdict::Report, reason("ttl", says)));
     }

@@ -300,7 +300,9 @@ pub(super) fn answers(stream: &[u8], consumers: &[u8]) -> Result<(JetStreamStrea
 }
 
 fn described(tail: &str, answer: &[u8], max_payload: u64) -> Result<Described> {
-    parsed::<StreamInfo>(tail, answer)?.read(max_payload).map_err(|why| TargetError::new(Class::Invalid, asking(tail), why))
+    parsed::<StreamInfo>(tail, answer)?
+        .read(max_payload)
+        .map_err(|why| TargetError::new(Class::Invalid, asking(tail), why))
 }
 
 /// Those of a page that are there, and those of which only the name is, by name.

@@ -150,7 +150,8 @@ impl Config {
 
     /// Whether the stream refuses messages when it is full. It then reports no lag with two messages still to copy.
     fn may_refuse_messages(&self) -> bool {
-        self.discard == "new" && [self.max_msgs, self.max_bytes, self.max_msgs_per_subject].iter().any(|limit| *limit > 0)
+        self.discard == "new"
+            && [self.max_msgs, self.max_bytes, self.max_msgs_per_subject].iter().any(|limit| *limit > 0)
     }
 
     fn reports_source_sequences(&self) -> bool {
@@ -236,7 +237,9 @@ impl Account {
             let filters = link.filters();
             let copied = match stored {
                 Some(stored) if stored >= origin.last => self.beyond_the_end(pace, name, origin, link, stored).await,
-                Some(stored) if !filters.is_empty() => self.before_next_match(pace, name, origin, &filters, stored).await,
+                Some(stored) if !filters.is_empty() => {
+                    self.before_next_match(pace, name, origin, &filters, stored).await
+                }
                 Some(stored) => stored,
                 None if link.reports_no_lag() && !config.may_refuse_messages() => origin.last,
                 None => 0,
@@ -334,6 +337,10 @@ impl Account {
                 offset += limit - 1;
             }
         }
-        Err(TargetError::new(Class::Transient, asking(TAIL), "the list of streams kept changing; the next scan tries again"))
+        Err(TargetError::new(
+            Class::Transient,
+            asking(TAIL),
+            "the list of streams kept changing; the next scan tries again",
+        ))
     }
 }

@@ -43,7 +43,8 @@ impl Consumer {
         // With one delivery, the server does not count a message as redelivered.
         let possible = self.max_deliver == 1 || (self.max_deliver > 1 && self.redelivered > 0);
         let stored_and_delivered = state.delivered.saturating_sub(stream.first.saturating_sub(1));
-        let entry = JetStreamConsumer { delivered: state.delivered, ack_pending: self.redelivered, ..state_of(stream, 0, 0) };
+        let entry =
+            JetStreamConsumer { delivered: state.delivered, ack_pending: self.redelivered, ..state_of(stream, 0, 0) };
         let entry = JetStreamConsumer { filters: state.filters.clone(), ..entry };
         (possible && stream.messages > 0 && stored_and_delivered > state.ack_pending)
             .then(|| implied(ImpliedReader::DeadLetters(self.name()), entry))

@@ -79,7 +79,13 @@ async fn move_back(hands: &Hands<'_>, was: &Was, next: u64, consume: &Consume, e
     Ok(())
 }
 
-async fn make_again(hands: &Hands<'_>, was: Was, stream: &JetStreamStream, consume: &Consume, effect: &mut Effect) -> Result<()> {
+async fn make_again(
+    hands: &Hands<'_>,
+    was: Was,
+    stream: &JetStreamStream,
+    consume: &Consume,
+    effect: &mut Effect,
+) -> Result<()> {
     let (name, next) = (&consume.subscription, was.next(stream));
     if hands.info(name).await?.is_some() {
         let says = format!("there is a consumer {name:?} again");

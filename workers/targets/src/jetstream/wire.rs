@@ -186,7 +186,8 @@ impl StreamInfo {
         let ages = self.ages();
         let StreamInfo { config, created, state, mirror, ts } = self;
         let unreadable = |e: serde_json::Error| format!("the stream's configuration cannot be read: {e}");
-        let restricting = options::restricting_stream(&serde_json::from_str::<Config<'_>>(config.get()).map_err(unreadable)?.0);
+        let restricting =
+            options::restricting_stream(&serde_json::from_str::<Config<'_>>(config.get()).map_err(unreadable)?.0);
         let config: StreamConfig = serde_json::from_str(config.get()).map_err(unreadable)?;
         let label = |key: &str| label(config.metadata.as_ref()?.get(key).map(AsRef::as_ref));
         let version = label(ServerVersion::LABEL).and_then(|text| ServerVersion::parse(&text));
