@@ -43,6 +43,9 @@ async fn streams(url: &str) {
             sent.await.unwrap();
         }
     }
+    // Elapsed time is the input: every message must be older than the ttl before the first scan. Otherwise a scan
+    // purges the older part of a stream, and a later scan the rest.
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
 }
 
 /// The series of a page in Prometheus' format: name and labels, without values.
