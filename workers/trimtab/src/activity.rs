@@ -5,6 +5,7 @@
 //! writes the shard's next generation beside the present one and switches to it when the shard was read completely; a crash leaves the
 //! present one. Losing it delays acts and does nothing else.
 
+mod actions;
 mod protections;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -446,6 +447,7 @@ impl Watch {
             topic: String::new(),
             here: HashMap::new(),
             absorbed: Vec::new(),
+            caught_up: BTreeMap::new(),
             cleared: Vec::new(),
         })
     }
@@ -476,6 +478,8 @@ pub struct ShardWatch {
     topic: String,
     here: HashMap<u64, Sighting>,
     absorbed: Vec<String>,
+    /// Marked subscribers that hold nothing in at least one partition of the topic.
+    caught_up: BTreeMap<u64, String>,
     cleared: Vec<Cleared>,
 }
 
@@ -530,7 +534,7 @@ impl ShardWatch {
             if !holds(log, index) {
                 // It has taken everything since it was announced.
                 if self.known(key).is_some_and(|known| self.marked(key, known)) {
-                    self.cleared.push(Cleared { subject, gone: false });
+                    self.caught_up.insert(key, subject);
                 }
                 continue;
             }
@@ -669,6 +673,9 @@ impl ShardWatch {
 
     /// Leaves one topic and goes to the next.
     async fn turn(&mut self, next: String) -> Result<(), Failure> {
+        // A subscriber that still holds another partition was judged there, by its progress over all partitions.
+        let caught_up = std::mem::take(&mut self.caught_up).into_iter().filter(|(key, _)| !self.here.contains_key(key));
+        self.cleared.extend(caught_up.map(|(_, subject)| Cleared { subject, gone: false }));
         let mut entries: Vec<(u64, Sighting)> = self.here.drain().collect();
         entries.sort_unstable_by_key(|(key, _)| *key);
         if !self.record {
@@ -748,7 +755,7 @@ impl ShardWatch {
     }
 
     /// Ends the shard. If all of it was read, what was seen is what is remembered from now on, and the marks of those that showed a sign
-    /// of life are removed; they are returned.
+    /// of life are removed; they are returned. The marks of subscribers that trimtab acted on are removed and not returned.
     ///
     /// # Errors
     /// When the store cannot be written, or another scan has remembered the shard meanwhile.
@@ -775,9 +782,12 @@ impl ShardWatch {
         for subject in &self.absorbed {
             store.delete(OWN, &self.activity.key(subject), Expect::Anything).await?;
         }
-        for cleared in &self.cleared {
-            store.delete(MARKS, &self.activity.key(&cleared.subject), Expect::Anything).await?;
+        let mut announced = Vec::new();
+        for cleared in self.cleared {
+            if !self.activity.remove_mark(&cleared.subject).await? {
+                announced.push(cleared);
+            }
         }
-        Ok(self.cleared)
+        Ok(announced)
     }
 }

@@ -8,6 +8,7 @@ mod fixture;
 mod hedwig;
 mod jetstream;
 mod mock_target;
+mod notices;
 mod pulsar;
 mod recorder;
 mod scanner;

@@ -2,6 +2,7 @@
 
 mod retry;
 mod revalidate;
+mod stake;
 mod verify;
 
 use std::collections::{BTreeSet, HashMap};
@@ -336,8 +337,10 @@ impl Executor {
             self.intend(&again, &before, &seen, &confirmation).await?;
             return self.mark(&again, &seen, before, out).await;
         }
+        let records = parts.activity.record_action(&again, &seen).await?;
         let bytes = u64::try_from(again.bytes).unwrap_or(0);
         if !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
+            parts.activity.withdraw_action(records).await;
             let says = "carrying it out would cross max_acts or max_bytes for its scan";
             return Ok(Ended::skipped("caps", says));
         }
@@ -348,9 +351,15 @@ impl Executor {
             if let Err(e) = parts.scans.give_back(decision.scan.id, bytes).await {
                 warn!(error = %e, "what was set aside for an act that was not begun still counts for its scan");
             }
+            parts.activity.withdraw_action(records).await;
             return Err(e);
         }
-        Ok(self.act(&again, &seen, before, &permit).await?.with_notes(confirmation.side_effects))
+        let ended = self.act(&again, &seen, before, &permit).await?;
+        // A failed call may still take effect, so its records stay.
+        if ended.status == Status::Skipped {
+            parts.activity.withdraw_action(records).await;
+        }
+        Ok(ended.with_notes(confirmation.side_effects))
     }
 
     /// Gives the subscribers of a log what is known of them: marks, and the histories of the decision where they have not moved
@@ -390,15 +399,16 @@ impl Executor {
         let progress = own.map(|stale| stale.progress.clone()).unwrap_or_default();
         let marked_ms = self.now_ms();
         let says = decision.reasons.first().map(|reason| reason.says.clone()).unwrap_or_default();
+        let (bytes, at_stake) = stake::estimate(log, consume, &self.parts.policy, &self.context(decision));
         let notice = Notice {
             scan: decision.scan.id,
             target: self.parts.target.clone(),
             subject: decision.subject.clone(),
             announced: Announced::Marked,
-            says: says.clone(),
+            says: format!("{says}; {at_stake}"),
             at_ms: marked_ms,
             not_before_ms: Some(marked_ms.saturating_add(consume.grace_s.saturating_mul(1000))),
-            bytes: decision.bytes,
+            bytes,
             trace_id: telemetry::trace_id(&Span::current()),
         };
         let id = event_id("notice", &[&notice.scan.to_string(), &notice.subject, notice.announced.name()]);

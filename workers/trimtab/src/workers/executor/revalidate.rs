@@ -61,7 +61,7 @@ impl Executor {
         Ok(if mutant!(IgnoreStoredProtections) { self.parts.policy.clone() } else { policy })
     }
 
-    fn context(&self, decision: &Decision) -> Context<'_> {
+    pub(super) fn context(&self, decision: &Decision) -> Context<'_> {
         Context { scan: decision.scan, target: &self.parts.target, now_ms: self.now_ms() }
     }
 
