@@ -70,6 +70,9 @@ pub struct Served {
 /// Requests larger than this are refused.
 const MAX_BODY: usize = 1024 * 1024;
 
+/// Longer error messages are truncated.
+const MAX_ERROR_BYTES: usize = 8192;
+
 /// The routes.
 pub fn routes(served: Served) -> Router {
     let guard = middleware::from_fn_with_state(served.token.clone(), guard);
@@ -144,6 +147,9 @@ async fn metrics(State(served): State<Served>, headers: HeaderMap) -> Response {
 }
 
 fn problem(status: StatusCode, why: &str) -> Response {
+    // An error may quote a field of the request.
+    let end = why.floor_char_boundary(MAX_ERROR_BYTES);
+    let why = if end < why.len() { format!("{}…", &why[..end]) } else { why.to_owned() };
     (status, Json(json!({ "error": why }))).into_response()
 }
 
@@ -227,7 +233,12 @@ async fn protections(State(wishes): State<Wishes>, body: Bytes) -> Response {
 async fn trims(State(triggers): State<Triggers>, body: Bytes) -> Response {
     let trim: Trim = match serde_json::from_slice(&body) {
         Ok(trim) => trim,
-        Err(e) => return problem(StatusCode::BAD_REQUEST, &format!("expected {{\"topic\": \"persistent://…\"}}: {e}")),
+        Err(e) => {
+            return problem(
+                StatusCode::BAD_REQUEST,
+                &format!("expected {{\"topic\": \"NAME\"}}, the full name of a topic or stream: {e}"),
+            );
+        }
     };
     let scope = Scope { topic: Some(trim.topic), ..Scope::default() };
     match triggers.scan(scope, Trigger::Http).await {

@@ -19,6 +19,18 @@ use crate::workers::source;
 /// Validates a scope with the names of one target.
 pub(crate) type ScopeCheck = Arc<dyn Fn(&Scope) -> Result<(), TargetError> + Send + Sync>;
 
+/// The longest name or glob in a requested scope. Scopes are copied into events, logs and the audit log.
+const MAX_NAME_BYTES: usize = 4096;
+
+fn check_lengths(scope: &Scope) -> Result<(), Failure> {
+    let single = [&scope.tenant, &scope.namespace, &scope.topic].into_iter().flatten();
+    let mut names = single.chain(&scope.topics).chain(&scope.include).chain(&scope.exclude);
+    let Some(name) = names.find(|name| name.len() > MAX_NAME_BYTES) else { return Ok(()) };
+    let (start, length) = (&name[..name.floor_char_boundary(40)], name.len());
+    let why = format!("the name {start:?}… in the scope has {length} bytes; use at most {MAX_NAME_BYTES}");
+    Err(Failure::new(Class::Invalid, why))
+}
+
 /// Asks for scans of one target.
 #[derive(Clone)]
 pub struct Triggers {
@@ -60,13 +72,18 @@ impl Triggers {
     /// When the scope is not valid, or the request could not be stored.
     pub async fn scan(&self, scope: Scope, trigger: Trigger) -> Result<Uuid, Failure> {
         // Whoever asks is told now; a scanner could only make it a dead letter.
+        if matches!(trigger, Trigger::Cli | Trigger::Http | Trigger::Alert | Trigger::Nats) {
+            check_lengths(&scope)?;
+        }
         (self.check_scope)(&scope)?;
         let id = (self.ids)();
-        info!(scan = %id, %scope, ?trigger, "a scan is asked for");
+        let shown = scope.to_string();
         let body = ScanRequest { id, target: self.target.clone(), scope, trigger };
         let trace: Trace = crate::telemetry::trace_of(&tracing::Span::current());
         let now = timestamp(self.clock.now_ms());
-        let event = Event::new(id.to_string(), &self.source, &self.target, now, trace, body)?;
+        let event = Event::new(id.to_string(), &self.source, &self.target, now, trace, body)
+            .map_err(|e| Failure::new(Class::Invalid, format!("the scope is too large: {e}; request several scans")))?;
+        info!(scan = %id, scope = %shown, ?trigger, "a scan is asked for");
         self.bus.publish(&event).await?;
         Ok(id)
     }
@@ -153,7 +170,8 @@ pub fn scopes_of(body: &[u8]) -> Result<(Vec<Scope>, Trigger), Failure> {
 fn scope_of_labels(labels: &std::collections::BTreeMap<String, String>) -> Option<Scope> {
     let label =
         |names: &[&str]| names.iter().find_map(|name| labels.get(*name)).filter(|value| !value.is_empty()).cloned();
-    if let Some(topic) = label(&["topic", "pulsar_topic"]).filter(|topic| topic.matches('/').count() >= 2) {
+    let is_full_name = |topic: &String| topic.matches('/').count() >= 2 || topic.starts_with("$G/");
+    if let Some(topic) = label(&["topic", "pulsar_topic"]).filter(is_full_name) {
         return Some(Scope { topic: Some(topic), ..Scope::default() });
     }
     if let (Some(account), Some(stream)) = (label(&["account"]), label(&["stream_name"])) {

@@ -37,7 +37,8 @@ impl Wishes {
     /// If the name is malformed, the owner is missing, the change would shorten another owner's protection, there is
     /// nothing to remove, or the audit log or the store fails.
     pub async fn note(&self, protection: &Protection, remove: bool) -> Result<(), Failure> {
-        if !remove && protection.subject.len().max(protection.by.len()) > MAX_FIELD_BYTES {
+        // A longer subject that an earlier release stored can still be removed.
+        if protection.by.len() > MAX_FIELD_BYTES || (!remove && protection.subject.len() > MAX_FIELD_BYTES) {
             return Err(invalid(format!(
                 "the subject or owner of the protection is too long; use at most {MAX_FIELD_BYTES} bytes"
             )));
