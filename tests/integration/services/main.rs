@@ -12,4 +12,5 @@ mod protections;
 mod pulsar_auth;
 mod pulsar_confirm;
 mod pulsar_metadata;
+mod reports;
 mod workers;

@@ -160,7 +160,7 @@ impl<'a> Evaluator<'a> {
                 (u64::from(topic.class == TopicClass::User), topic.seen.modified_ms)
             }
             Candidate::Subscriber(log) => {
-                decisions.iter().for_each(|decision| counts::count_subscriber(report, decision));
+                decisions.iter().for_each(|decision| counts::count_subscriber(report, log, decision));
                 (
                     counts::count_log(report, log),
                     log.subscribers.iter().map(|one| one.seen.modified_ms).max().unwrap_or(0),

@@ -32,16 +32,27 @@ pub fn subject(role: &str) -> String {
 
 /// Answers until `ended`. A process that cannot be asked works all the same.
 pub async fn serve(client: async_nats::Client, status: Status, ended: CancellationToken) {
-    let answering = ended.run_until_cancelled(answer(client, &status)).await;
+    serve_with_policy(client, status, None, ended).await;
+}
+
+/// [`serve`], with the hash of the process's policy in the service metadata.
+pub(crate) async fn serve_with_policy(
+    client: async_nats::Client,
+    status: Status,
+    policy: Option<String>,
+    ended: CancellationToken,
+) {
+    let answering = ended.run_until_cancelled(answer(client, &status, policy)).await;
     if let Some(Err(e)) = answering {
         warn!(role = status.role, error = %e, "this process is not shown as a NATS micro service");
     }
 }
 
-async fn answer(client: async_nats::Client, status: &Status) -> Result<(), async_nats::Error> {
+async fn answer(client: async_nats::Client, status: &Status, policy: Option<String>) -> Result<(), async_nats::Error> {
     let metadata = [("role", status.role), ("instance", &status.instance), ("target", &status.target)];
-    let metadata: HashMap<String, String> =
+    let mut metadata: HashMap<String, String> =
         metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    metadata.extend(policy.map(|hash| ("policy".to_owned(), hash)));
     let service = client
         .service_builder()
         .description(format!("trimtab {}", status.role))

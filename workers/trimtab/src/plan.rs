@@ -1,5 +1,6 @@
 //! Planning: reads, decides, and hands the items over one after the other. Nothing is called; what is kept is the plan itself.
 
+mod backlogs;
 mod discards;
 
 use std::fs::File;
@@ -19,6 +20,7 @@ use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
 use trimtab_targets::bookkeeper::ALL_LEDGERS;
 use trimtab_targets::{Class, Inventory, Reads, TargetError};
 
+pub(crate) use backlogs::{Backlog, Backlogs, Idle, Largest};
 pub(crate) use discards::DISCARDS;
 
 use crate::activity::{Activity, Watch};
@@ -97,7 +99,7 @@ impl Planner {
         Ok(self.plan_with_notes(scan, scope, now_ms, explain, each).await?.0)
     }
 
-    /// [`Planner::plan`], with the warnings and the other optional fields of the plan file.
+    /// [`Planner::plan`], with the optional fields of the plan file and the largest backlogs.
     pub(crate) async fn plan_with_notes(
         &self,
         scan: ScanRef,
@@ -105,7 +107,7 @@ impl Planner {
         now_ms: i64,
         explain: bool,
         each: &mut dyn FnMut(PlanItem),
-    ) -> Result<(Planned, PlanNotes), Failure> {
+    ) -> Result<(Planned, PlanNotes, Backlogs), Failure> {
         let watch = match &self.store {
             Some(store) => Some(Activity::new(store.clone(), &self.cluster).begin().await?),
             None => None,
@@ -175,8 +177,8 @@ pub(crate) fn exceeded_limit(
         ..ScanReport::begun(scan, &plan.target, &plan.scope, plan.now_ms)
     };
     // Of a system whose logs are no candidates of their own, subscribers are what is acted on.
-    let alone = totals.verdicts.is_empty();
-    let parts = if alone { totals.subscribers.values().sum() } else { totals.topics };
+    let alone = totals.verdicts.is_empty() || plan.cluster.starts_with("jetstream ");
+    let parts = if alone { totals.subscribers.values().chain(totals.verdicts.values()).sum() } else { totals.topics };
     over_caps(&report, notes.user_resources.unwrap_or(parts), None, caps)
 }
 
@@ -266,10 +268,11 @@ impl Planning<'_> {
         &self,
         scan: ScanRef,
         each: &mut dyn FnMut(PlanItem),
-    ) -> Result<(Planned, PlanNotes), TargetError> {
+    ) -> Result<(Planned, PlanNotes, Backlogs), TargetError> {
         let policy = ScanPolicy::new(self.policy, self.inventory, self.scope, self.watch.map(|(watch, _)| watch));
         let policy = policy.map_err(|e| TargetError::new(Class::Invalid, "reading the scope", e))?;
         let (mut coverage, mut accounting) = (Coverage::default(), Accounting::default());
+        let mut backlogs = Backlogs::default();
         let report = ScanReport::begun(scan, self.target, self.scope, self.now_ms);
         let mut planned = Planned { report, user_topics: 0, problems: Vec::new() };
         let shards = self.inventory.shards(self.scope).await?;
@@ -284,10 +287,11 @@ impl Planning<'_> {
                     .await;
                 tries += 1;
                 match read {
-                    Ok((matched, bytes)) => {
+                    Ok((matched, bytes, held)) => {
                         planned.report.shards += 1;
                         coverage.merge(&matched);
                         accounting.merge(&bytes);
+                        backlogs.merge(held);
                     }
                     Err(e) if whole => return Err(e),
                     Err(e) => {
@@ -312,7 +316,7 @@ impl Planning<'_> {
         notes.warnings = coverage.warnings(&policy.effective, &planned.report);
         notes.user_resources = Some(planned.user_topics);
         notes.accounting = Some(accounting);
-        Ok((planned, notes))
+        Ok((planned, notes, backlogs))
     }
 
     async fn shard(
@@ -321,7 +325,7 @@ impl Planning<'_> {
         policy: &ScanPolicy,
         planned: &mut Planned,
         each: &mut (dyn FnMut(PlanItem) + '_),
-    ) -> Result<(Coverage, Accounting), TargetError> {
+    ) -> Result<(Coverage, Accounting, Backlogs), TargetError> {
         let scan = planned.report.scan;
         let context = Context { scan, target: self.target, now_ms: self.now_ms };
         let reads = |topic: &LedgerCandidate| {
@@ -332,10 +336,14 @@ impl Planning<'_> {
         let sightings =
             self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
         let mut evaluator = Evaluator::new(policy, history, sightings);
+        let mut backlogs = Backlogs::default();
         let mut items = self.inventory.scan(shard, self.scope, &reads);
         while let Some(item) = items.next().await {
             let evaluated = evaluator.evaluate(item?, &mut planned.report, &context).await.map_err(remembering)?;
             let Some((candidate, decisions)) = evaluated else { continue };
+            if let Candidate::Subscriber(log) = &candidate {
+                backlogs.add(log, &decisions, &policy.effective, &context);
+            }
             for item in decisions.into_iter().filter_map(|decision| self.item(&candidate, decision)) {
                 each(item);
             }
@@ -345,7 +353,7 @@ impl Planning<'_> {
         for (part, problem) in summary.problems {
             planned.problem(part.map(|part| format!("{part}: {problem}")).unwrap_or(problem));
         }
-        Ok((summary.coverage, summary.accounting))
+        Ok((summary.coverage, summary.accounting, backlogs))
     }
 
     /// The plan item for a decision, if the plan lists it.

@@ -164,11 +164,11 @@ fn settle<'a>(
     for candidate in &reported {
         let alone: Vec<&Candidate<'a>> = movable.iter().chain([candidate]).collect();
         let found = predict(&alone);
-        let says = format!(
-            "a rule only reports it: {} bytes in ledgers {} could go",
-            found.bytes,
-            show_ledgers(&found.ledgers)
-        );
+        let ledgers = show_ledgers(&found.ledgers);
+        let says = match log.log {
+            Log::Hedwig(_) => format!("a rule only reports it: ledgers {ledgers} could go (size unknown)"),
+            _ => format!("a rule only reports it: {} bytes in ledgers {ledgers} could go", found.bytes),
+        };
         let mut one = Judged::from((Verdict::Report, reason("rule", says)));
         one.reasons.push(candidate.why.clone());
         judged[candidate.index] = Some(one);
@@ -188,10 +188,13 @@ fn settle<'a>(
             one.holder = in_all.holder.clone();
             one
         } else if let Some(rule) = candidate.rule.filter(|rule| in_all.bytes < rule.min_reclaim_bytes) {
-            let says = format!(
-                "rule {}: {} bytes are less than min_reclaim, {}",
-                rule.name, in_all.bytes, rule.min_reclaim_bytes
-            );
+            let (name, least) = (&rule.name, rule.min_reclaim_bytes);
+            let says = match log.log {
+                Log::Hedwig(_) => {
+                    format!("rule {name}: Hedwig's sizes are unknown, so min_reclaim is never met; remove it")
+                }
+                _ => format!("rule {name}: {} bytes are less than min_reclaim, {least}", in_all.bytes),
+            };
             Judged::from((Verdict::Keep, reason("rule", says)))
         } else if let Some(noticed) = notice(subscriber, candidate.rule, context.now_ms, || Consume {
             stale: names(&all),

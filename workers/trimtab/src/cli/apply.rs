@@ -82,6 +82,9 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         eprintln!("{}", super::over_a_limit(&why));
         return Ok(Exit::Stopped);
     }
+    if !context.json() && decisions.iter().any(|decision| table::purges_stream(decision.verdict, &decision.subject)) {
+        println!("{}\n", table::REMOTE_COPIES);
+    }
     let opened = Process::open_store(config, runtime::StoreAccess::Exclusive).await;
     let mut process = opened.context("cannot read the protections, so no action runs")?;
     process.exclusions = plan.scope.exclude;
@@ -147,7 +150,7 @@ async fn execute(
 ) -> anyhow::Result<Exit> {
     let carried = decisions.iter().map(|decision| async move { (decision, carry_out(executor, decision, out).await) });
     let mut carried = futures::stream::iter(carried).buffer_unordered(config.limits.acts_at_once.max(1));
-    let mut ended = Applied::default();
+    let mut ended = Applied { system: config.system, ..Applied::default() };
     while let Some((decision, result)) = carried.next().await {
         match result {
             Ok(outcome) => ended.note(context.json(), &outcome)?,
@@ -162,6 +165,7 @@ async fn execute(
 
 #[derive(Default)]
 struct Applied {
+    system: System,
     done: u64,
     pending: u64,
     skipped: u64,
@@ -188,7 +192,7 @@ impl Applied {
         let freed = match outcome.freed.as_slice() {
             [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
             [] => String::new(),
-            ids => format!(" freed {}, {}", show_ledgers(ids), show_bytes(outcome.freed_bytes)),
+            ids => format!(" freed {}, {}", show_ledgers(ids), table::ledger_size(outcome.freed_bytes, self.system)),
         };
         println!(
             "{:<8} {}{freed}{}{}",
@@ -202,8 +206,8 @@ impl Applied {
 
     fn exit(&self, json: bool) -> Exit {
         if !json {
-            let gone = table::gone(self.ledgers, self.bytes);
             let (done, pending, skipped, failed) = (self.done, self.pending, self.skipped, self.failed);
+            let gone = table::gone(self.ledgers, self.bytes, done + pending + failed > 0, self.system);
             println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {gone}");
         }
         match (self.done, self.pending + self.skipped + self.failed) {

@@ -11,7 +11,7 @@ use super::args::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowAr
 use super::table::{print, table};
 use super::{Context, Exit, Usage, roles};
 use crate::clock::timestamp;
-use crate::config::show_bytes;
+use crate::config::{System, show_bytes};
 use crate::journal::{self, Record, RecordKind};
 
 /// `audit`
@@ -90,11 +90,15 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
         }
         return Ok(Exit::Done);
     }
-    let mut rows = table(&["WHEN", "STATUS", "VERDICT", "LEDGERS", "BYTES", "TOPIC", "DECISION"], &[3, 4]);
+    let mut rows = table(&["WHEN", "STATUS", "VERDICT", "LEDGERS", "BYTES", "SUBJECT", "DECISION"], &[3, 4]);
     for ((_, id), act) in &acts {
         let decision = id.split_once(' ').map_or(id.as_str(), |(decision, _)| decision).to_owned();
         let when = timestamp(act.at_ms).strftime("%Y-%m-%d %H:%M:%SZ").to_string();
-        let (freed, bytes) = (act.freed.to_string(), show_bytes(act.bytes));
+        let (freed, bytes) = match System::of_subject(&act.subject) {
+            Some(System::Hedwig) => (act.freed.to_string(), "unknown".to_owned()),
+            Some(System::JetStream) => ("-".to_owned(), show_bytes(act.bytes)),
+            _ => (act.freed.to_string(), show_bytes(act.bytes)),
+        };
         rows.add_row([when, act.status.clone(), act.verdict.clone(), freed, bytes, act.subject.clone(), decision]);
     }
     print(&rows);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use trimtab_events::{Accounting, Plan, PlanDocument, PlanItem, ScanRef, show_ledgers};
+use trimtab_events::{Holder, PlanDocument, PlanItem, ScanRef, show_ledgers};
 use trimtab_targets::Inventory;
 use trimtab_targets::bookkeeper::{self, LedgerSnapshot};
 use trimtab_targets::hedwig::HedwigSnapshot;
@@ -19,7 +19,7 @@ use super::{Context, Exit, runtime};
 use crate::clock::{Clock, ago, timestamp};
 use crate::config::{FullConfig, System, show_bytes};
 use crate::evaluate::has_read_errors;
-use crate::plan::{Planned, Spool};
+use crate::plan::{Backlogs, Planned, Spool};
 
 /// `plan`
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {
@@ -59,7 +59,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
         .await;
     let fingerprint = process.fingerprint.clone();
     process.finish().await;
-    let (planned, mut notes) = result??;
+    let (planned, mut notes, backlogs) = result??;
     notes.nats_store = config.nats.url.is_some();
     if let Some(directory) = config.state_dir().ok().filter(|_| args.out.is_some() && !notes.nats_store) {
         notes.state_dir = Some(std::path::absolute(directory)?.display().to_string());
@@ -79,7 +79,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     if context.json() {
         spool.write_document(&head, &mut BufWriter::new(std::io::stdout().lock())).context(failed)?;
     } else {
-        print_plan(&head.plan, &planned, &accounting, &mut spool, &groups, &args, &config)?;
+        print_plan(&head, &planned, &backlogs, &mut spool, &groups, &args, &config)?;
     }
     Ok(if has_read_errors(&planned.report, &accounting) || (args.detailed_exitcode && planned.report.unknown > 0) {
         Exit::Partial
@@ -120,28 +120,33 @@ pub(crate) fn from_file(
 const LISTED: usize = 200;
 
 fn print_plan(
-    head: &Plan,
+    document: &PlanDocument,
     planned: &Planned,
-    accounting: &Accounting,
+    backlogs: &Backlogs,
     spool: &mut Spool,
     groups: &Groups,
     args: &PlanArgs,
     config: &FullConfig,
 ) -> anyhow::Result<()> {
+    let (head, system) = (&document.plan, config.system);
     if args.explain.is_some() {
-        explain(spool, head.now_ms, args.explain.as_deref() == Some(""))?;
+        explain(spool, head.now_ms, args.explain.as_deref() == Some(""), system)?;
     } else if !groups.is_empty() {
-        groups.print();
-    } else if planned.report.complete {
-        println!("Nothing to reclaim.");
-    } else {
+        groups.print(system);
+    } else if !planned.report.complete {
         println!("No action is proposed, but the scan is incomplete.");
+    } else if backlogs.subscribers.count + backlogs.streams.count > 0 {
+        println!("No action is proposed.");
+    } else {
+        println!("Nothing to reclaim.");
     }
     if args.explain.is_none() {
         groups.print_protected();
     }
-    table::print_accounting(accounting);
-    println!("\n{}", table::totals(&planned.report));
+    groups.print_purge_warning();
+    table::print_backlogs(backlogs, system);
+    document.notes.accounting.iter().for_each(|accounting| table::print_accounting(accounting, system));
+    println!("\n{}", table::totals(&planned.report, system));
     if let Some(survey) = &planned.report.survey {
         println!("\n{}", table::survey(survey, planned.report.proposed.acts));
     }
@@ -152,14 +157,15 @@ fn print_plan(
     match (&args.out, &args.snapshot) {
         (Some(file), _) => println!("Saved. Carry it out with: {}", super::apply::command_line(file, config)?),
         (None, Some(_)) => println!(
-            "Nothing was changed. Your own cluster: trimtab plan --from zk://HOST:2181   (reads metadata only; add --explain to see why topics are kept)"
+            "Nothing was changed. Your own cluster: trimtab plan --from {}zk://HOST:2181   (reads metadata only; add --explain to see why topics are kept)",
+            if system == System::Hedwig { "hedwig+" } else { "" }
         ),
         (None, None) => println!("Nothing was changed. Save it with -o FILE, carry it out with trimtab apply FILE."),
     }
     Ok(())
 }
 
-fn explain(spool: &mut Spool, now_ms: i64, cut: bool) -> anyhow::Result<()> {
+fn explain(spool: &mut Spool, now_ms: i64, cut: bool, system: System) -> anyhow::Result<()> {
     let count = spool.count();
     for (index, line) in spool.lines().context("reading the plan's temporary file")?.enumerate() {
         if cut && index == LISTED {
@@ -169,7 +175,11 @@ fn explain(spool: &mut Spool, now_ms: i64, cut: bool) -> anyhow::Result<()> {
         let item: PlanItem = serde_json::from_str(&line?)?;
         println!("{:<16} {}", item.verdict, item.subject);
         if !item.ledgers.is_empty() {
-            println!("                 ledgers {}, {}", show_ledgers(&item.ledgers), show_bytes(item.bytes));
+            println!(
+                "                 ledgers {}, {}",
+                show_ledgers(&item.ledgers),
+                table::ledger_size(item.bytes, system)
+            );
         }
         for reason in &item.reasons {
             println!("                 {}: {}", reason.rule, reason.says);
@@ -182,17 +192,23 @@ fn explain(spool: &mut Spool, now_ms: i64, cut: bool) -> anyhow::Result<()> {
             println!("                 next step: {next_step}");
         }
         if let Some(holder) = &item.holder {
-            println!(
-                "                 held by cursor {} at {}, {} since {} ({} ago)",
-                holder.cursor,
-                holder.position,
-                show_bytes(holder.bytes),
-                timestamp(holder.since_ms),
-                ago(now_ms - holder.since_ms)
-            );
+            println!("                 {}", describe_holder(holder, now_ms, system));
         }
     }
     Ok(())
+}
+
+fn describe_holder(holder: &Holder, now_ms: i64, system: System) -> String {
+    let (name, position, size) = (table::printable(&holder.cursor), holder.position, show_bytes(holder.bytes));
+    let held = match system {
+        System::JetStream => format!("consumer {name} at sequence {}, about {size}", position.entry),
+        System::Hedwig => format!("subscriber {name} at message {}, size unknown,", position.entry),
+        System::Pulsar | System::Bookkeeper => format!("cursor {name} at {position}, {size}"),
+    };
+    match holder.since_ms {
+        ..=0 => format!("held by {held} since an unknown time"),
+        since_ms => format!("held by {held} since {} ({} ago)", timestamp(since_ms), ago(now_ms - since_ms)),
+    }
 }
 
 /// `snapshot`

@@ -456,7 +456,8 @@ impl Process {
                 target: self.config.target().to_owned(),
                 checks: checks.clone(),
             };
-            self.tellers.spawn(crate::micro::serve(nats.client(), status, self.ended.clone()));
+            let policy = self.config.policy().ok().map(|policy| policy.hash().to_owned());
+            self.tellers.spawn(crate::micro::serve_with_policy(nats.client(), status, policy, self.ended.clone()));
         }
         // After the server listens: who is told that this runs may ask it at once.
         let systemd = crate::systemd::tell(self.stop.clone(), self.ended.clone());

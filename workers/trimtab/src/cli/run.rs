@@ -1,5 +1,9 @@
 //! `run`, `scan` and `confirm`.
 
+#[cfg(feature = "nats")]
+mod policy_check;
+mod wait;
+
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_bus::Role;
@@ -60,17 +64,19 @@ async fn look(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::
         let plan = session.planner.plan_with_notes(scan, scope, clock.now_ms(), false, &mut each);
         let result = session.process.while_store_answers(plan).await;
         session.process.finish().await;
-        let (planned, notes) = result??;
+        let (planned, notes, backlogs) = result??;
         super::print_warnings(&notes.warnings);
         planned.problems.iter().for_each(|problem| eprintln!("incomplete: {problem}"));
         let accounting = notes.accounting.unwrap_or_default();
         if context.json() {
             println!("{}", with_notes(&planned.report, &notes.warnings, Some(&accounting))?);
         } else {
-            groups.print();
+            groups.print(config.system);
             groups.print_protected();
-            table::print_accounting(&accounting);
-            println!("\n{}", table::totals(&planned.report));
+            groups.print_purge_warning();
+            table::print_backlogs(&backlogs, config.system);
+            table::print_accounting(&accounting, config.system);
+            println!("\n{}", table::totals(&planned.report, config.system));
             if let Some(survey) = &planned.report.survey {
                 println!("\n{}", table::survey(survey, planned.report.proposed.acts));
             }
@@ -156,8 +162,8 @@ async fn once(context: &Context, process: &Process, scope: Scope) -> anyhow::Res
                 println!("{}", with_notes(&result, &warnings, accounting)?);
             } else {
                 let evaluated_all = !gate.incomplete && accounting.is_some_and(|all| all.not_evaluated.is_empty());
-                println!("{}", table::tally(tally, &skipped, evaluated_all));
-                accounting.into_iter().for_each(table::print_accounting);
+                println!("{}", table::tally(tally, &skipped, evaluated_all, process.config.system));
+                accounting.into_iter().for_each(|all| table::print_accounting(all, process.config.system));
             }
             for problem in summary.iter().flat_map(|summary| &summary.problems) {
                 eprintln!("incomplete: {problem}");
@@ -211,25 +217,15 @@ pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Ex
     }
     let process = Process::open(config, runtime::instance()).await?;
     stop_on_signals(&process.stop);
-    let scan = process.triggers().scan(scope, Trigger::Cli).await?;
-    let exit = match args.wait {
-        false => {
-            println!(
-                "{}",
-                if context.json() { serde_json::json!({ "scan": scan }).to_string() } else { format!("scan {scan}") }
-            );
-            Exit::Done
-        }
-        true => match process.once().ended(scan).await? {
-            None => Exit::Partial,
-            Some(gate) => {
-                let warnings = process.scans.warnings(process.config.target(), scan).await?;
-                super::print_warnings(&warnings);
-                let summary = process.scans.summary(process.config.target(), scan).await?;
-                println!("{}", with_notes(&gate, &warnings, summary.as_ref().map(|summary| &summary.accounting))?);
-                if gate.closed().is_some() { Exit::Stopped } else { Exit::Done }
-            }
-        },
+    let exit = if args.wait {
+        wait::scan_and_wait(context, &process, scope).await?
+    } else {
+        let scan = process.triggers().scan(scope, Trigger::Cli).await?;
+        println!(
+            "{}",
+            if context.json() { serde_json::json!({ "scan": scan }).to_string() } else { format!("scan {scan}") }
+        );
+        Exit::Done
     };
     process.finish().await;
     Ok(exit)

@@ -1,17 +1,22 @@
 //! Tables and totals for a person.
 
 mod accounting;
+mod backlogs;
+mod rules;
+mod terms;
 
 use std::collections::BTreeMap;
 
 use comfy_table::{CellAlignment, Table, presets};
 use trimtab_events::names::Naming;
-use trimtab_events::{Kept, PlanItem, ScanReport, SurveyReport, Verdict};
+use trimtab_events::{Kept, PlanItem, Proposed, ScanReport, SurveyReport, Verdict};
 use trimtab_policy::not_evaluated;
 
 pub(crate) use accounting::print_accounting;
+pub(crate) use backlogs::print_backlogs;
+pub(crate) use terms::{REMOTE_COPIES, gone, ledger_size, purges_stream};
 
-use crate::config::show_bytes;
+use crate::config::{System, show_bytes};
 use crate::plan::{DISCARDS, group_of_item};
 use crate::scans::Tally;
 
@@ -39,6 +44,10 @@ pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
+fn size(bytes: u64) -> String {
+    show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
 /// What a plan has for one namespace.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
@@ -57,6 +66,7 @@ pub(crate) struct Groups {
     discards: Listing,
     /// The number of report-only items and the first of them, by reason code.
     reported: BTreeMap<String, (u64, String)>,
+    purges_stream: bool,
 }
 
 /// The first lines of a section, and the number of all of them.
@@ -96,6 +106,7 @@ impl Groups {
             let freed = if item.bytes > 0 { format!(" (frees {})", show_bytes(item.bytes)) } else { String::new() };
             self.discards.add(&format!("{}{freed}", item.subject), &reason.says);
         }
+        self.purges_stream |= purges_stream(item.verdict, &item.subject);
         let evaluated = not_evaluated(&item.reasons).is_none();
         if let Some(reason) = item.reasons.first().filter(|_| evaluated && item.verdict == Verdict::Report) {
             let first = || (0, printable(&format!("{}: {}", item.subject, reason.says)));
@@ -115,30 +126,39 @@ impl Groups {
     }
 
     /// Prints the namespaces that have something, the largest first.
-    pub(crate) fn print(&self) {
+    pub(crate) fn print(&self, system: System) {
         let mut rows: Vec<(&String, &Group)> = self.groups.iter().collect();
         rows.sort_by(|a, b| (b.1.bytes, b.1.held, a.0).cmp(&(a.1.bytes, a.1.held, b.0)));
-        let mut table = table(
-            &["NAMESPACE", "ACT", "BLOCKED", "REPORT", "LEDGERS", "RECLAIMABLE", "HELD BY CURSORS", "NOT EVALUATED"],
-            &[1, 2, 3, 4, 5, 6, 7],
-        );
+        let (first, amounts): (_, &[&str]) = match system {
+            System::JetStream => ("STREAM", &["RECLAIMABLE"]),
+            System::Hedwig => ("REGION", &["LEDGERS", "RECLAIMABLE"]),
+            System::Pulsar | System::Bookkeeper => ("NAMESPACE", &["LEDGERS", "RECLAIMABLE", "HELD BY CURSORS"]),
+        };
+        let header = [&[first, "ACT", "BLOCKED", "REPORT"], amounts, &["NOT EVALUATED"]].concat();
+        let mut table = table(&header, &Vec::from_iter(1..header.len()));
         for (name, group) in rows {
             let count = |of: &dyn Fn(Verdict) -> bool| -> u64 {
                 group.verdicts.iter().filter(|(verdict, _)| of(**verdict)).map(|(_, n)| *n).sum()
             };
-            table.add_row([
-                name.clone(),
-                count(&Verdict::acts).to_string(),
-                count(&|v| v == Verdict::Blocked).to_string(),
-                count(&|v| v == Verdict::Report).to_string(),
-                group.ledgers.to_string(),
-                show_bytes(group.bytes),
-                show_bytes(group.held),
-                group.not_evaluated.to_string(),
-            ]);
+            let is_unknown = group.bytes == 0 && (group.ledgers > 0 || group.not_evaluated > 0);
+            let known = if is_unknown { "unknown".to_owned() } else { show_bytes(group.bytes) };
+            let amounts = match system {
+                System::JetStream => vec![known],
+                System::Hedwig => vec![group.ledgers.to_string(), if is_unknown { known } else { "none".to_owned() }],
+                System::Pulsar | System::Bookkeeper => {
+                    vec![group.ledgers.to_string(), show_bytes(group.bytes), show_bytes(group.held)]
+                }
+            };
+            let counts = [count(&Verdict::acts), count(&|v| v == Verdict::Blocked), count(&|v| v == Verdict::Report)];
+            let cells = [printable(name)].into_iter().chain(counts.map(|count| count.to_string())).chain(amounts);
+            table.add_row(cells.chain([group.not_evaluated.to_string()]));
         }
         print(&table);
-        self.discards.print("Actions on subscribers discard");
+        self.discards.print(if system == System::JetStream {
+            "Actions discard"
+        } else {
+            "Actions on subscribers discard"
+        });
         for (code, (count, example)) in &self.reported {
             println!("\nReport only ({code}): {count}\n  Example: {example}");
         }
@@ -148,17 +168,24 @@ impl Groups {
         self.protected.print("Kept by a protection");
     }
 
+    pub(crate) fn print_purge_warning(&self) {
+        if self.purges_stream {
+            println!("\n{REMOTE_COPIES}");
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 }
 
 /// The totals of a scan or a plan.
-pub(crate) fn totals(report: &ScanReport) -> String {
+pub(crate) fn totals(report: &ScanReport, system: System) -> String {
+    let (logs, subscribers) = terms::nouns(system);
     let verdicts: Vec<String> = report.verdicts.iter().map(|(verdict, n)| format!("{n} {verdict}")).collect();
     let (seen, what) = match &report.survey {
         Some(survey) => (survey.lonely, "ledgers that nothing names"),
-        None => (report.topics, "topics"),
+        None => (report.topics, logs),
     };
     let mut text = format!("{seen} {what}");
     if !verdicts.is_empty() {
@@ -168,16 +195,19 @@ pub(crate) fn totals(report: &ScanReport) -> String {
     }
     if !report.subscribers.is_empty() {
         let judged: Vec<String> = report.subscribers.iter().map(|(verdict, n)| format!("{n} {verdict}")).collect();
-        text += &format!("\n{} subscribers: {}", report.subscribers.values().sum::<u64>(), judged.join(", "));
+        text += &format!("\n{} {subscribers}: {}", report.subscribers.values().sum::<u64>(), judged.join(", "));
     }
-    let proposed = report.proposed;
-    let bytes = i64::try_from(proposed.bytes).unwrap_or(i64::MAX);
-    let ledgers = if proposed.ledgers > 0 { format!("{} ledgers, ", proposed.ledgers) } else { String::new() };
-    text += &format!("\n{} acts would free {ledgers}{} (one replica)", proposed.acts, show_bytes(bytes));
+    text += &format!("\n{}", proposed(report.proposed, system));
     if report.unknown > 0 {
         text += &format!("\n{} resources were not evaluated and are kept", report.unknown);
     }
     text
+}
+
+/// The number of proposed actions and what they would free.
+pub(crate) fn proposed(proposed: Proposed, system: System) -> String {
+    let bytes = i64::try_from(proposed.bytes).unwrap_or(i64::MAX);
+    format!("{} acts would free {}", proposed.acts, terms::reclaimable(proposed.ledgers, bytes, system))
 }
 
 /// What a survey of all ledgers found: which are in use, why possible orphans are kept, and dangling references.
@@ -221,22 +251,15 @@ pub(crate) fn survey(survey: &SurveyReport, orphans: u64) -> String {
     text
 }
 
-/// What went.
-pub(crate) fn gone(ledgers: u64, bytes: i64) -> String {
-    match (ledgers, show_bytes(bytes)) {
-        (0, given_back) if bytes > 0 => format!("{given_back} given back (one replica)"),
-        (ledgers, bytes) => format!("{ledgers} ledgers are gone, {bytes} (one replica)"),
-    }
-}
-
 /// What came of a scan's decisions. `evaluated_all` is false if the scan may have missed actions.
-pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_all: bool) -> String {
+pub(crate) fn tally(tally: &Tally, skipped: &BTreeMap<String, u64>, evaluated_all: bool, system: System) -> String {
     let statuses: Vec<String> = tally.statuses.iter().map(|(status, n)| format!("{n} {status}")).collect();
     let none = if evaluated_all && tally.problems.is_empty() { "nothing was to be done" } else { "no action ran" };
     let statuses = if statuses.is_empty() { none.to_owned() } else { statuses.join(", ") };
-    let mut text = format!("{statuses}; {}", gone(tally.ledgers, tally.bytes));
+    let acted = tally.statuses.keys().any(|status| status != "skipped");
+    let mut text = format!("{statuses}; {}", gone(tally.ledgers, tally.bytes, acted, system));
     if tally.announced > 0 {
-        text += &format!("\n{} stale subscribers were announced", tally.announced);
+        text += &format!("\n{} stale {} were announced", tally.announced, terms::nouns(system).1);
     }
     if !skipped.is_empty() {
         let counts: Vec<String> = skipped.iter().map(|(code, count)| format!("{count} {code}")).collect();

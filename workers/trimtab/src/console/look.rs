@@ -159,7 +159,7 @@ impl Looker {
             spool.push(&item);
             self.items.fetch_add(1, Ordering::Relaxed);
         };
-        let (planned, notes) = planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
+        let (planned, notes, _) = planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
         notes.warnings.iter().for_each(|warning| warn!("{warning}"));
         let head = PlanDocument { notes, plan: planner.head(identity, self.scope.clone(), now_ms, &planned) };
         let file = self.folder.join(format!("plan-{}.json", scan.id));

@@ -41,9 +41,11 @@ pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u
     log.subscribers.iter().filter(|subscriber| subscriber.class == SubscriberClass::User).count() as u64
 }
 
-/// Adds a subscriber to a report. An announcement does nothing to the target, so it is none of the acts that are limited.
-pub(super) fn count_subscriber(report: &mut ScanReport, decision: &Decision) {
-    *report.subscribers.entry(decision.verdict.name().to_owned()).or_default() += 1;
+/// Adds a decision about a subscriber, or about its whole stream, to a report. A mark does not change the target, so it
+/// does not count towards the limits.
+pub(super) fn count_subscriber(report: &mut ScanReport, log: &SubscriberCandidate, decision: &Decision) {
+    let counts = if decision.subject == log.subject { &mut report.verdicts } else { &mut report.subscribers };
+    *counts.entry(decision.verdict.name().to_owned()).or_default() += 1;
     if decision.verdict.acts() && decision.verdict != Verdict::Mark {
         propose(report, decision);
     }

@@ -15,7 +15,10 @@ pub(super) fn describe(candidate: &Candidate, decision: &Decision) -> Option<Rea
     let loss = match decision.verdict {
         Verdict::Mark => format!("nothing yet; after the grace period, {amount}, plus any published until then"),
         Verdict::Consume => amount,
-        Verdict::DeleteSubscription => format!("the subscription, {amount} and all of its newer backlog"),
+        Verdict::DeleteSubscription => {
+            let noun = if matches!(log.log, Log::JetStream(_)) { "consumer" } else { "subscription" };
+            format!("the {noun}, {amount} and all of its newer backlog")
+        }
         Verdict::Purge => format!("up to {} {unit}", consume.messages),
         _ => return None,
     };

@@ -1,14 +1,15 @@
 //! Applies the rules to candidates. Signs what is to be carried out; what is not leaves no event.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::{BoxFuture, FutureExt};
-use tracing::{Span, info_span};
+use tracing::{Span, info_span, warn};
 use trimtab_bus::{Published, Role};
 use trimtab_events::{Body, Candidate, Event, Invalid, Page, Trace, Verdict};
 use trimtab_policy::{Context, Policy, act_on_any};
 use trimtab_targets::Class;
+use uuid::Uuid;
 
 use super::source;
 use crate::clock::{Clock, timestamp};
@@ -25,12 +26,28 @@ pub struct Decider {
     clock: Clock,
     source: String,
     metrics: Arc<Metrics>,
+    /// The last scan for which a dropped candidate was logged.
+    warned: Mutex<Option<Uuid>>,
 }
 
 impl Decider {
     /// A decider by this policy, signing with this key.
     pub fn new(policy: Policy, signer: Signer, clock: Clock, instance: &str, metrics: Arc<Metrics>) -> Decider {
-        Decider { policy, signer, desk: Desk::default(), clock, source: source("decider", instance), metrics }
+        let source = source("decider", instance);
+        Decider { policy, signer, desk: Desk::default(), clock, source, metrics, warned: Mutex::default() }
+    }
+
+    /// A scanner sends only candidates that get an action under its own policy. Logs once per scan.
+    fn warn_dropped(&self, scan: Uuid, subject: &str) {
+        if self.warned.lock().unwrap_or_else(PoisonError::into_inner).replace(scan) != Some(scan) {
+            warn!(
+                %scan,
+                subject,
+                policy = self.policy.hash(),
+                "the scanner proposed an action that this decider's rules do not give, so it will not run; check that both \
+                 have the same --config and that their clocks agree"
+            );
+        }
     }
 
     /// The actions for one candidate. An error stands for a decision that does not fit into an event.
@@ -78,7 +95,9 @@ impl Decider {
             let parent = traces.get(index).filter(|text| !text.is_empty()).cloned();
             telemetry::follow(&span, &Trace { parent, state: None });
             let decided = span.in_scope(|| self.decide(&context, &candidate, &mut verdicts));
-            if !decided.is_empty() {
+            if decided.is_empty() {
+                self.warn_dropped(scan.id, candidate.subject());
+            } else {
                 acts.extend(decided);
                 // It ends when its decisions are stored.
                 spans.push(span);

@@ -895,7 +895,10 @@ impl Worker for Scanner {
     fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             if event.target != self.parts.target {
-                let why = format!("this scanner reads {:?}, the event is for {:?}", self.parts.target, event.target);
+                let why = format!(
+                    "this scanner reads {:?}, the event is for {:?}; give `trimtab scan` the right --system, or the scanner's --config",
+                    self.parts.target, event.target
+                );
                 return Err(Failure::new(Class::Invalid, why));
             }
             match body {

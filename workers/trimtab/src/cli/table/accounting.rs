@@ -2,19 +2,16 @@
 
 use trimtab_events::Accounting;
 
-use super::printable;
-use crate::config::show_bytes;
+use super::{printable, size};
+use crate::config::System;
 
-fn size(bytes: u64) -> String {
-    show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
-pub(crate) fn print_accounting(all: &Accounting) {
+pub(crate) fn print_accounting(all: &Accounting, system: System) {
     // Scans of Hedwig and of unreferenced ledgers have no total size.
     if all.scanned_bytes > 0 || all.unmeasured_ledgers > 0 {
-        print_parts(all);
+        print_parts(all, system);
     }
-    if !all.holders.is_empty() {
+    // For JetStream, `holders` has only the consumers that block an action.
+    if !all.holders.is_empty() && system != System::JetStream {
         println!("\nHeld most by:");
         for (name, bytes) in all.largest_holders() {
             println!("  {:>10}  {}", size(bytes), printable(name));
@@ -29,14 +26,18 @@ pub(crate) fn print_accounting(all: &Accounting) {
     }
 }
 
-fn print_parts(all: &Accounting) {
+fn print_parts(all: &Accounting, system: System) {
     let overdue: Vec<_> = all.retained_past_retention.iter().map(|(code, n)| format!("{} {code}", size(*n))).collect();
     let overdue = if overdue.is_empty() { String::new() } else { format!(" (past retention: {})", overdue.join(", ")) };
     let unknown_size = all.not_evaluated_bytes == 0 && !all.not_evaluated.is_empty();
     println!("\nScanned {} (one replica):", size(all.scanned_bytes));
     println!("  {:>10}  reclaimable", size(all.reclaimable_bytes));
-    println!("  {:>10}  retained{overdue}", size(all.retained_bytes));
-    println!("  {:>10}  held by cursors", size(all.held_bytes));
+    if system == System::JetStream {
+        println!("  {:>10}  kept", size(all.retained_bytes.saturating_add(all.held_bytes)));
+    } else {
+        println!("  {:>10}  retained{overdue}", size(all.retained_bytes));
+        println!("  {:>10}  held by cursors", size(all.held_bytes));
+    }
     println!(
         "  {:>10}  not evaluated",
         if unknown_size { "unknown".to_owned() } else { size(all.not_evaluated_bytes) }

@@ -1,0 +1,56 @@
+//! `scan --wait`: requests a scan, waits for its end and prints the result.
+
+use std::io::IsTerminal;
+
+use trimtab_events::{Scope, Trigger};
+
+use super::with_notes;
+use crate::cli::process::Process;
+use crate::cli::{Context, Exit, print_warnings, table};
+use crate::config::System;
+use crate::scans::Gate;
+
+pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
+    let target = process.config.target();
+    #[cfg(feature = "nats")]
+    let check = match &process.wires.nats {
+        Some(nats) => super::policy_check::PolicyCheck::start(&nats.client()).await,
+        None => None,
+    };
+    let scan = process.triggers().scan(scope, Trigger::Cli).await?;
+    let Some(gate) = process.once().ended(scan).await? else { return Ok(Exit::Partial) };
+    let warnings = process.scans.warnings(target, scan).await?;
+    #[cfg(feature = "nats")]
+    let warnings = match check {
+        Some(check) => [warnings, check.warnings(target).await].concat(),
+        None => warnings,
+    };
+    print_warnings(&warnings);
+    let summary = process.scans.summary(target, scan).await?;
+    let json = with_notes(&gate, &warnings, summary.as_ref().map(|summary| &summary.accounting))?;
+    let text = describe(&gate, process.config.system);
+    if context.json() {
+        println!("{json}");
+    } else if std::io::stdout().is_terminal() {
+        println!("{text}");
+    } else {
+        // Release 0.1.0 printed JSON in text mode too, and programs may parse it.
+        println!("{json}");
+        eprintln!("{text}");
+    }
+    Ok(if gate.closed().is_some() { Exit::Stopped } else { Exit::Done })
+}
+
+fn describe(gate: &Gate, system: System) -> String {
+    let id = gate.scan.id;
+    let mut text = format!("Scan {id} has ended: {}.", table::proposed(gate.proposed, system));
+    if gate.incomplete {
+        text += "\nThe scan is incomplete; the scanner's log names what could not be read.";
+    }
+    if let Some(why) = gate.closed() {
+        text += &format!("\nNo action runs: {why}.\nTo approve the scan: trimtab confirm {id} --by NAME");
+    } else if gate.proposed.acts > 0 {
+        text += "\nThe executors run the actions next; `trimtab audit list` on their host shows the outcomes.";
+    }
+    text
+}

@@ -1,0 +1,70 @@
+//! Prints the largest backlogs and the rules that would reclaim them.
+
+use super::rules::{stale_rule, ttl_rule};
+use super::{print, printable, size, table};
+use crate::clock::ago;
+use crate::config::System;
+use crate::plan::{Backlog, Backlogs, Idle, Largest};
+
+pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
+    let Backlogs { subscribers, streams } = backlogs;
+    if subscribers.count > 0 {
+        let header = if system == System::JetStream {
+            println!("\nConsumers that hold messages (sizes are estimates and can overlap):");
+            ["STREAM", "CONSUMER", "MESSAGES", "SIZE", "IDLE FOR", "VERDICT"]
+        } else {
+            println!("\nSubscribers that hold messages in closed ledgers:");
+            ["TOPIC", "SUBSCRIBER", "MESSAGES", "SIZE", "UNCHANGED FOR", "VERDICT"]
+        };
+        print_list(subscribers, &header, true);
+    }
+    if streams.count > 0 {
+        println!("\nStreams that keep messages by their retention policy:");
+        print_list(streams, &["STREAM", "RETENTION", "MESSAGES", "SIZE", "VERDICT"], false);
+    }
+    let abandoned = subscribers.listed.iter().filter(|one| one.needs_rule && !matches!(one.idle, Idle::Connected));
+    if let Some(rule) = abandoned.filter_map(|one| stale_rule(&one.log, &one.holder, system)).next() {
+        println!("\nNothing is reclaimed without a rule. To discard the backlog of the largest holder that has none,");
+        println!("add this to the file that you give as --config:\n\n{rule}");
+        println!("Idle time counts from the first recorded scan, and 3 scans must agree.");
+        println!("Record scans with `trimtab plan --remember` or `trimtab run --every 6h`.");
+    }
+    if let Some(rule) = streams.listed.iter().filter(|one| one.needs_rule).find_map(|one| ttl_rule(&one.log)) {
+        println!("\nIf the largest stream without a rule does not need its old messages, set its max_age,");
+        print!("or add this to the file that you give as --config:\n\n{rule}");
+    }
+}
+
+fn print_list(list: &Largest, header: &[&str], with_idle: bool) {
+    let mut rows = table(header, &[2, 3]);
+    for one in &list.listed {
+        let name = one.log.split_once("://").map_or(one.log.as_str(), |(_, path)| path);
+        let size = one.bytes.map_or("unknown".to_owned(), size);
+        let cells = [printable(name), printable(&one.holder), one.messages.to_string(), size];
+        rows.add_row(cells.into_iter().chain(with_idle.then(|| idle(one.idle))).chain([verdict(one)]));
+    }
+    print(&rows);
+    let more = list.count - list.listed.len() as u64;
+    if more > 0 {
+        println!(" … and {more} more that hold no more than these; narrow the scope with --include");
+    }
+}
+
+fn idle(idle: Idle) -> String {
+    match idle {
+        Idle::Connected => "connected".to_owned(),
+        Idle::For(ms) => ago(ms),
+        Idle::AtLeast(ms) => format!("at least {}", ago(ms)),
+        Idle::AtMost(ms) => format!("unknown (created {} ago)", ago(ms)),
+        Idle::Unknown => "unknown".to_owned(),
+    }
+}
+
+fn verdict(backlog: &Backlog) -> String {
+    match &backlog.verdict {
+        _ if backlog.needs_rule => "keep (no rule)".to_owned(),
+        Some((verdict, code)) if verdict.name() != code => format!("{verdict} ({code})"),
+        Some((verdict, _)) => verdict.to_string(),
+        None => "keep".to_owned(),
+    }
+}

@@ -1,0 +1,39 @@
+//! Writes rules, as TOML, that select exactly one subscriber or stream.
+
+use trimtab_events::names::{Naming, Pattern};
+
+use crate::config::System;
+
+const UNGUARDED: &str =
+    "allow_unguarded = true  # the server does not check for active clients; see docs/jetstream.md\n";
+
+/// A rule that moves an idle subscriber. `None` if no pattern can express the name of its log.
+pub(super) fn stale_rule(log: &str, subscriber: &str, system: System) -> Option<String> {
+    let (log, subscriber) = (log_pattern(log)?, quote(&escape_glob(subscriber)));
+    let unguarded = if system == System::JetStream { UNGUARDED } else { "" };
+    Some(format!("[[rules]]\nmatch = [{log}]\nsubscription = [{subscriber}]\nstale_after = \"14d\"\n{unguarded}"))
+}
+
+/// A rule that purges the old messages of a stream.
+pub(super) fn ttl_rule(stream: &str) -> Option<String> {
+    Some(format!("[[rules]]\nmatch = [{}]\nttl = \"30d\"\noverride = true\n{UNGUARDED}", log_pattern(stream)?))
+}
+
+fn log_pattern(log: &str) -> Option<String> {
+    let glob = escape_glob(Naming::split(log).1);
+    Pattern::parse(&glob).is_ok_and(|pattern| pattern.path() == glob).then(|| quote(&glob))
+}
+
+fn escape_glob(name: &str) -> String {
+    name.chars().flat_map(|c| "*?[]{}\\".contains(c).then_some('\\').into_iter().chain([c])).collect()
+}
+
+/// A TOML string without raw control characters.
+fn quote(text: &str) -> String {
+    let escape = |c: char| match c {
+        '"' | '\\' => format!("\\{c}"),
+        _ if c.is_control() => format!("\\u{:04X}", u32::from(c)),
+        _ => c.to_string(),
+    };
+    format!("\"{}\"", text.chars().map(escape).collect::<String>())
+}
