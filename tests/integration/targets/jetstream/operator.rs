@@ -47,7 +47,7 @@ impl Operator {
         tokio::time::sleep(std::time::Duration::from_millis(2_100)).await;
         self.run(&["plan", "--remember", "-o", &self.file("plan.json")]).exits(0);
         let explained = self.run(&["plan", "--remember", "--explain", "--output", "json"]).exits(0).json();
-        Planned(explained["items"].as_array().unwrap().iter().map(|item| item["decision"].clone()).collect())
+        Planned(explained["items"].as_array().unwrap().clone())
     }
 
     pub(super) fn apply(&self) -> Ended {
@@ -60,7 +60,7 @@ impl Operator {
     }
 }
 
-/// The decisions of a plan.
+/// The items of a plan.
 pub(super) struct Planned(pub(super) Vec<Value>);
 
 impl Planned {

@@ -139,7 +139,11 @@ async fn a_filtered_purge_spares_consumers_of_other_subjects() {
 async fn buckets_and_streams_with_special_options_are_not_purged() {
     let ground = Ground::new().await;
     ground.stream("PLAIN\u{a0}\u{1b}", json!({ "retention": "limits", "subjects": ["plain.>"] })).await;
-    ground.publish("plain.a", 5).await;
+    for _ in 0..5 {
+        // For this name the server's acknowledgement is not valid JSON, so it is not parsed.
+        let request = async_nats::Request::new().timeout(Some(eventually::LIMIT));
+        ground.client.send_request("plain.a", request).await.unwrap();
+    }
     for bucket in ["KV_all", "OBJ_all"] {
         let sources = json!([{ "name": "PLAIN\u{a0}\u{1b}" }]);
         ground.stream(bucket, json!({ "retention": "limits", "subjects": [], "sources": sources })).await;

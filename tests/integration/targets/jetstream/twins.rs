@@ -238,7 +238,7 @@ async fn readers_that_are_not_stale_receive_the_same_messages_as_without_trimtab
     let applied = operator.apply();
     // Two purges of one stream pause the same consumers, and then one of them is skipped.
     assert!([0, 4].contains(&applied.code) && applied.out.contains(" 0 failed"), "{applied:?}");
-    let acts = planned.iter().filter(|decision| decision["consume"].is_object());
+    let acts = planned.iter().filter(|decision| decision["decision"].is_object());
     let released: BTreeSet<String> = acts.map(|decision| decision["subject"].as_str().unwrap().to_owned()).collect();
     assert!(released.iter().all(|subject| !subject.contains("=live")), "{released:?}");
 
