@@ -21,6 +21,7 @@ mod plan;
 mod recovery;
 mod scan;
 pub mod schema;
+pub mod secret;
 mod subscriber;
 mod survey;
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use trimtab_events::secret::SecretUrl;
+
 use crate::error::{Class, Result, TargetError};
 
 const DEFAULT_PORT: u16 = 2181;
@@ -31,7 +33,8 @@ impl StoreAddress {
     /// # Errors
     /// If it is malformed or not a ZooKeeper address.
     pub fn parse(text: &str) -> Result<StoreAddress> {
-        let invalid = |why: &str| TargetError::new(Class::Invalid, format!("reading the address {text:?}"), why);
+        let what = || format!("reading the address {:?}", SecretUrl::new(text));
+        let invalid = |why: &str| TargetError::new(Class::Invalid, what(), why);
         let rest = text.trim().trim_start_matches("metadata-store:");
         // In zk:2181, zk is the host.
         let is_port = |rest: &str| rest.split([',', ';', '/']).next().is_some_and(|port| port.parse::<u16>().is_ok());

@@ -30,7 +30,9 @@ pub struct TargetError {
 impl TargetError {
     /// An error of this class.
     pub fn new(class: Class, what: impl Into<String>, why: impl std::fmt::Display) -> TargetError {
-        TargetError { what: what.into(), why: why.to_string(), class }
+        // Errors are logged, traced and stored, and those of libraries can quote a URL.
+        let redact = |text: String| trimtab_events::secret::redact_urls(&text).into_owned();
+        TargetError { what: redact(what.into()), why: redact(why.to_string()), class }
     }
 
     /// What a caller should do.

@@ -18,6 +18,7 @@ use reqwest::{Method, StatusCode, Url};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::{Instrument, field, info_span};
+use trimtab_events::secret::SecretUrl;
 
 use self::reason::{chain, is_certificate_rejection, reason_of};
 use super::auth::{Credentials, redact};
@@ -70,7 +71,7 @@ impl Default for AdminOptions {
 impl std::fmt::Debug for AdminOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AdminOptions")
-            .field("urls", &self.urls)
+            .field("urls", &self.urls.iter().map(SecretUrl::new).collect::<Vec<_>>())
             .field("token", &self.token.is_some())
             .finish_non_exhaustive()
     }
@@ -141,7 +142,10 @@ impl Admin {
         let parse = |url: &String| {
             let parsed = Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
             parsed.ok_or_else(|| {
-                invalid(&format!("reading the broker address {url:?}"), "expected http(s)://host:port".into())
+                invalid(
+                    &format!("reading the broker address {:?}", SecretUrl::new(url)),
+                    "expected http(s)://host:port".into(),
+                )
             })
         };
         let urls: Vec<Url> = options.urls.iter().map(parse).collect::<Result<_>>()?;

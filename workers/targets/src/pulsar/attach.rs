@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 use tokio::sync::Mutex;
+use trimtab_events::secret::SecretUrl;
 
 use super::auth::{Credentials, plaintext_refusal};
 use super::wire::{BrokerAddress, Connection, ConnectionOptions, Login, Owner, ServerError, TlsOptions, WireError};
@@ -48,7 +49,7 @@ impl Default for BinaryOptions {
 impl std::fmt::Debug for BinaryOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BinaryOptions")
-            .field("urls", &self.urls)
+            .field("urls", &self.urls.iter().map(SecretUrl::new).collect::<Vec<_>>())
             .field("tls", &self.tls)
             .field("token", &self.token.is_some())
             .finish_non_exhaustive()
@@ -105,7 +106,8 @@ impl Binary {
     pub fn new(options: BinaryOptions) -> Result<Binary> {
         let invalid = |what: String, why: String| TargetError::new(Class::Invalid, what, why);
         let parse = |url: &String| {
-            BrokerAddress::parse(url).map_err(|why| invalid(format!("reading the broker address {url:?}"), why))
+            BrokerAddress::parse(url)
+                .map_err(|why| invalid(format!("reading the broker address {:?}", SecretUrl::new(url)), why))
         };
         let urls: Vec<BrokerAddress> = options.urls.iter().map(parse).collect::<Result<_>>()?;
         let mut configured: Vec<Host> = urls.iter().map(host_of).collect();

@@ -10,6 +10,7 @@ use oauth2::{
 use reqwest::{Client, StatusCode, Url};
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use trimtab_events::secret::SecretUrl;
 
 use super::{Secret, redact};
 use crate::error::{Class, Result, TargetError};
@@ -19,7 +20,7 @@ use crate::pulsar::wire::TlsOptions;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Settings of the OAuth2 client credentials flow.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct OAuth2Options {
     /// Pulsar's JSON key file, with `client_id` and `client_secret`.
@@ -32,6 +33,15 @@ pub struct OAuth2Options {
     pub scope: Option<String>,
     /// Certificates for connections to the issuer.
     pub certificates: TlsOptions,
+}
+
+impl std::fmt::Debug for OAuth2Options {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OAuth2Options")
+            .field("key", &self.key)
+            .field("issuer_url", &self.issuer_url.as_ref().map(SecretUrl::new))
+            .finish_non_exhaustive()
+    }
 }
 
 impl OAuth2Options {
