@@ -15,12 +15,16 @@
 //! `pull` gets, `packed` makes pages small, `letters` keeps what is given up, `results` reads what others take.
 
 mod answers;
+mod capacity;
 mod connect;
 mod letters;
 mod packed;
+mod provision;
 mod publish;
 mod pull;
 mod results;
+mod servers;
+mod settings;
 mod streams;
 
 use std::collections::HashMap;
@@ -42,18 +46,21 @@ use publish::{Flow, headers_of, store, subject_of};
 use pull::{Puller, Taken};
 use streams::stream_of;
 
+pub use capacity::Requirements;
 pub use connect::{Connection, Credentials, NatsOptions, Tls};
 pub(crate) use connect::{Link, chain, jitter};
 pub(crate) use letters::Stored;
 pub(crate) use publish::Attempt;
 pub use results::{Place, Results};
+pub(crate) use settings::max_bytes;
+pub use settings::{BusSizes, NatsSettings};
 pub use streams::Definition;
 pub(crate) use streams::ensure_stream;
 
 /// The bus over NATS JetStream.
 pub struct JetStream {
     link: Link,
-    options: NatsOptions,
+    settings: NatsSettings,
     flows: [Flow; 6],
     pullers: [OnceLock<Puller>; 4],
     /// Those of lanes, made when they are first asked for.
@@ -88,17 +95,25 @@ impl JetStream {
     /// # Errors
     /// [`BusError::Unavailable`] when no server answers, [`BusError::Refused`] when the servers or the set-up refuse.
     pub async fn connect(options: NatsOptions) -> Result<JetStream> {
-        let link = Link::connect(&options).await?;
+        JetStream::connect_with(options.into()).await
+    }
+
+    /// [`JetStream::connect`] with a domain, sizes or TLS-first.
+    ///
+    /// # Errors
+    /// As [`JetStream::connect`].
+    pub async fn connect_with(settings: NatsSettings) -> Result<JetStream> {
+        let link = Link::connect(&settings).await?;
         let bus = JetStream {
-            flows: std::array::from_fn(|_| Flow::new(options.window)),
+            flows: std::array::from_fn(|_| Flow::new(settings.options.window)),
             pullers: std::array::from_fn(|_| OnceLock::new()),
             laned: Mutex::default(),
             letters: Arc::new(Letters::new(&link)),
             closed: false.into(),
             link,
-            options,
+            settings,
         };
-        if bus.options.create {
+        if bus.settings.options.create {
             bus.setup().await?;
         }
         Ok(bus)
@@ -109,7 +124,7 @@ impl JetStream {
     /// # Errors
     /// [`BusError::Refused`] when one exists and is not as the options say, naming each difference.
     pub async fn setup(&self) -> Result<()> {
-        streams::setup(&self.link, &self.options).await
+        streams::setup(&self.link, &self.settings).await
     }
 
     /// What [`JetStream::setup`] and [`crate::KvStore::setup`] make, for somebody else to make it: streams first.
@@ -117,7 +132,15 @@ impl JetStream {
     /// # Errors
     /// [`BusError::Refused`] when the options are such that the servers would refuse it.
     pub fn definitions(options: &NatsOptions, buckets: &[&str]) -> Result<Vec<Definition>> {
-        streams::definitions(options, buckets)
+        JetStream::definitions_with(&options.clone().into(), buckets)
+    }
+
+    /// [`JetStream::definitions`] with the sizes of these settings.
+    ///
+    /// # Errors
+    /// As [`JetStream::definitions`].
+    pub fn definitions_with(settings: &NatsSettings, buckets: &[&str]) -> Result<Vec<Definition>> {
+        streams::definitions(settings, buckets)
     }
 
     /// Checks that all streams and consumers are there and keep the promises of this bus. Limits (sizes, ages, copies) may
@@ -126,7 +149,7 @@ impl JetStream {
     /// # Errors
     /// [`BusError::Refused`], naming each difference.
     pub async fn verify(&self) -> Result<()> {
-        streams::verify(&self.link, &self.options).await
+        streams::verify(&self.link, &self.settings).await
     }
 
     /// [`JetStream::verify`] for the consumer of one role, with the rights that its workers have anyway.
@@ -134,7 +157,7 @@ impl JetStream {
     /// # Errors
     /// [`BusError::Refused`], naming each difference.
     pub async fn verify_role(&self, role: Role) -> Result<()> {
-        streams::verify_role(&self.link, &self.options, role).await
+        streams::verify_role(&self.link, &self.settings, role).await
     }
 
     /// Moves to the dead letters what the server stopped delivering because nobody ever settled it. To be called now and
@@ -183,11 +206,12 @@ impl JetStream {
 
     /// The store over the same connection.
     pub fn store(&self) -> crate::KvStore {
-        crate::KvStore::over(self.link.clone(), self.options.replicas, self.options.create)
+        crate::KvStore::over(self.link.clone(), &self.settings)
     }
 
     fn puller(&self, role: Role) -> &Puller {
-        self.pullers[index(role)].get_or_init(|| Puller::new(&self.link, role, None, &self.options.bus, &self.letters))
+        self.pullers[index(role)]
+            .get_or_init(|| Puller::new(&self.link, role, None, &self.settings.options.bus, &self.letters))
     }
 
     async fn puller_of_lane(&self, role: Role, lane: &str) -> Result<Arc<Puller>> {
@@ -196,15 +220,15 @@ impl JetStream {
         if let Some(puller) = laned().get(&key) {
             return Ok(Arc::clone(puller));
         }
-        streams::ensure_lane(&self.link, &self.options.bus, role, lane).await?;
-        let make = || Arc::new(Puller::new(&self.link, role, Some(lane), &self.options.bus, &self.letters));
+        streams::ensure_lane(&self.link, &self.settings.options.bus, role, lane).await?;
+        let make = || Arc::new(Puller::new(&self.link, role, Some(lane), &self.settings.options.bus, &self.letters));
         Ok(Arc::clone(laned().entry(key).or_insert_with(make)))
     }
 
     /// `id`: what de-duplication knows it by, if not by its own.
     async fn publish(&self, event: &Event, id: Option<&str>) -> Result<Published> {
         let (role, subject, payload, headers) = message_of(event, id)?;
-        let (flow, patience) = (&self.flows[index(role)], self.options.bus.full_wait);
+        let (flow, patience) = (&self.flows[index(role)], self.settings.options.bus.full_wait);
         store(&self.link, flow, stream_of(role), &subject, headers, payload, patience).await
     }
 

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use crate::jetstream::{Attempt, Link, NatsOptions, Stored, ensure_stream, jitter};
+use crate::jetstream::{Attempt, Link, NatsOptions, NatsSettings, Stored, ensure_stream, jitter, max_bytes};
 use crate::{BusError, Document, Expect, Lease, Result, Store, names};
 
 /// How long a write is repeated that failed for a reason that passes.
@@ -32,7 +32,6 @@ const RELEASED_AGE: Duration = Duration::from_secs(1);
 const READS: usize = 32;
 /// Keys that one step of a listing keeps.
 const STEP: usize = 1_000;
-const BUCKET_BYTES: i64 = 512 * 1024 * 1024;
 /// Marks one write, so that it is recognised after an answer that was lost.
 const WRITE_ID: &str = "Trimtab-Write";
 const OPERATION: &str = "KV-Operation";
@@ -49,6 +48,7 @@ pub struct KvStore {
 struct Inner {
     link: Link,
     replicas: usize,
+    bucket_bytes: u64,
     create: bool,
     /// Buckets that were seen to exist.
     ready: Mutex<HashSet<String>>,
@@ -90,14 +90,14 @@ fn key_of(bucket: &str, subject: &str) -> Option<String> {
 }
 
 /// The stream behind a bucket.
-pub(crate) fn config(bucket: &str, replicas: usize) -> Config {
+pub(crate) fn config(bucket: &str, replicas: usize, bytes: u64) -> Config {
     Config {
         name: stream_of(bucket),
         subjects: vec![format!("$KV.tt_{bucket}.>")],
         retention: RetentionPolicy::Limits,
         discard: DiscardPolicy::New,
         max_messages: -1,
-        max_bytes: BUCKET_BYTES,
+        max_bytes: max_bytes(bytes),
         max_messages_per_subject: 1,
         storage: StorageType::File,
         num_replicas: replicas,
@@ -141,12 +141,25 @@ impl KvStore {
     /// # Errors
     /// As [`crate::JetStream::connect`].
     pub async fn connect(options: &NatsOptions) -> Result<KvStore> {
-        let link = Link::connect(options).await?;
-        Ok(KvStore::over(link, options.replicas, options.create))
+        KvStore::connect_with(&options.clone().into()).await
     }
 
-    pub(crate) fn over(link: Link, replicas: usize, create: bool) -> KvStore {
-        KvStore { inner: Arc::new(Inner { link, replicas, create, ready: Mutex::default() }) }
+    /// [`KvStore::connect`] with a domain, sizes or TLS-first.
+    ///
+    /// # Errors
+    /// As [`crate::JetStream::connect`].
+    pub async fn connect_with(settings: &NatsSettings) -> Result<KvStore> {
+        Ok(KvStore::over(Link::connect(settings).await?, settings))
+    }
+
+    pub(crate) fn over(link: Link, settings: &NatsSettings) -> KvStore {
+        let NatsOptions { replicas, create, .. } = settings.options;
+        let bucket_bytes = settings.sizes.bucket;
+        KvStore { inner: Arc::new(Inner { link, replicas, bucket_bytes, create, ready: Mutex::default() }) }
+    }
+
+    fn config(&self, bucket: &str) -> Config {
+        config(bucket, self.inner.replicas, self.inner.bucket_bytes)
     }
 
     /// Makes these buckets, and the one of leases: for the set-up of workers that may not create anything themselves.
@@ -170,7 +183,7 @@ impl KvStore {
             names::bucket(bucket)?;
         }
         for bucket in buckets.iter().chain([&LEASES]) {
-            ensure_stream(&self.inner.link, &config(bucket, self.inner.replicas), create, false).await?;
+            ensure_stream(&self.inner.link, &self.config(bucket), create, false).await?;
         }
         Ok(())
     }
@@ -184,7 +197,7 @@ impl KvStore {
         if !self.inner.create || self.ready().contains(bucket) {
             return Ok(());
         }
-        ensure_stream(&self.inner.link, &config(bucket, self.inner.replicas), true, false).await?;
+        ensure_stream(&self.inner.link, &self.config(bucket), true, false).await?;
         self.ready().insert(bucket.to_owned());
         Ok(())
     }
@@ -218,7 +231,7 @@ impl KvStore {
         if let Some(expected) = expected {
             headers.insert(async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, expected.to_string());
         }
-        let subject = subject_of(bucket, key);
+        let subject = self.inner.link.write_subject(subject_of(bucket, key));
         let deadline = Instant::now() + PATIENCE;
         let mut delay = Duration::from_millis(50);
         let mut unsure = false;

@@ -25,7 +25,10 @@ use trimtab_events::Event;
 
 pub use in_process::InProcess;
 #[cfg(feature = "nats")]
-pub use jetstream::{Connection, Credentials, Definition, Glance, JetStream, NatsOptions, Place, Results, Tls};
+pub use jetstream::{
+    BusSizes, Connection, Credentials, Definition, Glance, JetStream, NatsOptions, NatsSettings, Place, Requirements,
+    Results, Tls,
+};
 #[cfg(feature = "nats")]
 pub use kv::KvStore;
 #[cfg(any(test, feature = "conformance"))]
@@ -142,6 +145,16 @@ pub enum BusError {
     /// The bus was closed.
     #[error("the bus is closed")]
     Closed,
+}
+
+/// How the reason starts when a server is refused for its version. [`BusError`] is exhaustive, so it has no variant for that.
+const TOO_OLD: &str = "the server has version";
+
+impl BusError {
+    /// Whether a connection was refused because of the server's version.
+    pub fn is_server_too_old(&self) -> bool {
+        matches!(self, BusError::Refused { why, .. } if why.starts_with(TOO_OLD))
+    }
 }
 
 /// Result with a [`BusError`].

@@ -14,8 +14,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use trimtab_events::secret::SecretUrl;
 
 use super::answers::Answers;
+use super::{NatsSettings, servers};
 use crate::{BusError, BusOptions, Result};
 
 /// How long a request to the servers may take.
@@ -24,6 +26,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_PATIENCE: Duration = Duration::from_secs(15);
 /// Refusals that are remembered, to explain the time-outs they cause.
 const REFUSALS: usize = 64;
+/// The client's error when a server closes the connection without a greeting, as one with `handshake_first` does.
+const NO_GREETING: &str = "expected INFO, got nothing";
+const LOGIN_ADVICE: &str = "check user, password or key. A login is given as user:password@ or token@ in the address, \
+                            with --creds, --nkey or --context, or in the configuration";
 
 /// Who we are to the servers. Secrets are never shown.
 #[derive(Clone, Default)]
@@ -72,9 +78,10 @@ pub struct Tls {
 }
 
 /// How to reach NATS and what the streams are like.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct NatsOptions {
-    /// Addresses, `nats://host:4222`. More are learnt from the servers.
+    /// Addresses, `nats://host:4222`. More are learnt from the servers. Credentials in them are used if `credentials`
+    /// has none.
     pub servers: Vec<String>,
     /// Who we are.
     pub credentials: Credentials,
@@ -102,6 +109,30 @@ pub struct NatsOptions {
     pub dead_age: Duration,
     /// Publishes under way at once, for each queue.
     pub window: usize,
+}
+
+impl fmt::Debug for NatsOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NatsOptions")
+            .field("servers", &self.url())
+            .field("credentials", &self.credentials)
+            .field("tls", &self.tls)
+            .field("name", &self.name)
+            .field("replicas", &self.replicas)
+            .field("bus", &self.bus)
+            .field("create", &self.create)
+            .finish_non_exhaustive()
+    }
+}
+
+impl NatsOptions {
+    fn url(&self) -> SecretUrl {
+        SecretUrl::new(self.servers.join(","))
+    }
+
+    fn connecting(&self) -> String {
+        format!("connect to NATS at {}", self.url())
+    }
 }
 
 impl Default for NatsOptions {
@@ -153,7 +184,7 @@ impl Health {
                     }
                 }
             }
-            async_nats::Event::Closed => tracing::debug!("the connection to NATS is closed"),
+            ClientEvent::Closed | ClientEvent::Draining => tracing::debug!(%event, "the connection to NATS ends"),
             other => tracing::warn!(event = %other, "the connection to NATS changed"),
         }
     }
@@ -175,6 +206,8 @@ pub(crate) struct Link {
     pub(crate) context: jetstream::Context,
     pub(crate) health: Arc<Health>,
     pub(super) answers: Arc<Answers>,
+    /// `$JS.<domain>.API`, if the bus is in a domain.
+    domain_prefix: Option<Arc<str>>,
 }
 
 /// A request that says nothing: some of the interface refuses `null`.
@@ -190,15 +223,50 @@ pub struct Connection {
     /// The client.
     pub client: Client,
     health: Arc<Health>,
+    tls_first: bool,
 }
 
 impl Connection {
     /// Connects. Of the options those about streams are not looked at.
     ///
     /// # Errors
-    /// When no server can be reached, or it does not let us in.
+    /// When no server can be reached, the login fails, or the server is older than the bus needs (2.11).
     pub async fn open(options: &NatsOptions) -> Result<Connection> {
-        let what = format!("connect to NATS at {}", options.servers.join(", "));
+        Connection::open_bus(&options.clone().into()).await
+    }
+
+    /// Connects to servers whose streams are scanned.
+    ///
+    /// # Errors
+    /// When no server can be reached, the login fails, or the server is older than 2.10.
+    pub async fn open_target(settings: &NatsSettings) -> Result<Connection> {
+        Connection::open_at_least(settings, 10, "trimtab").await
+    }
+
+    async fn open_bus(settings: &NatsSettings) -> Result<Connection> {
+        // Leases need per-message TTLs, and publishes need an expected sequence on another subject. An older server
+        // would ignore both headers.
+        Connection::open_at_least(settings, 11, "the bus").await
+    }
+
+    async fn open_at_least(settings: &NatsSettings, minor: i64, needed_by: &str) -> Result<Connection> {
+        let options = &settings.options;
+        let wants_tls = options.tls.required || options.servers.iter().any(|url| url.trim().starts_with("tls://"));
+        let connection = match Connection::attempt(options, settings.tls_first).await {
+            Err(BusError::Unavailable { why, .. }) if why.contains(NO_GREETING) && wants_tls && !settings.tls_first => {
+                tracing::info!("no greeting from NATS; retrying with TLS first (set tls_first to skip this wait)");
+                Connection::attempt(options, true).await
+            }
+            other => other,
+        }?;
+        servers::require_version(&connection.client, minor, needed_by)
+            .map_err(|why| BusError::Refused { what: options.connecting(), why })?;
+        Ok(connection)
+    }
+
+    async fn attempt(options: &NatsOptions, tls_first: bool) -> Result<Connection> {
+        let what = options.connecting();
+        let addresses = servers::parse(&options.url()).map_err(|why| BusError::Refused { what: what.clone(), why })?;
         let health = Arc::new(Health::new());
         let noted = Arc::clone(&health);
         let connect = with_credentials(options, &what)
@@ -213,32 +281,21 @@ impl Connection {
             // Subjects are made of checked names only, see `names::role_of`.
             .skip_subject_validation(true)
             .subscription_capacity(65_536)
-            .max_reconnects(options.brief.then_some(options.servers.len()))
+            .max_reconnects(options.brief.then_some(addresses.len()))
             .name(&options.name);
         let connect = with_tls(connect, options, &what)?;
+        let connect = if tls_first { connect.tls_first() } else { connect };
         let connect = match &options.inbox_prefix {
             Some(prefix) => connect.custom_inbox_prefix(prefix),
             None => connect,
         };
-        let addresses: Vec<async_nats::ServerAddr> = options
-            .servers
-            .iter()
-            .map(|address| {
-                address.parse().map_err(|e| BusError::Refused {
-                    what: what.clone(),
-                    why: format!("{address:?} is not an address: {e}; write nats://host:4222 or tls://host:4222"),
-                })
-            })
-            .collect::<Result<_>>()?;
-        let client = connect.connect(addresses).await.map_err(|e| connect_error(what.clone(), &e))?;
-        // Times to live of leases, and the check of a key whatever the verdict, came with 2.11. An older server would take
-        // the headers for somebody else's and promise nothing.
-        if !client.is_server_compatible(2, 11, 0) {
-            let version = client.server_info().version;
-            let why = format!("the server has version {version}, at least 2.11 is needed");
-            return Err(BusError::Refused { what, why });
-        }
-        Ok(Connection { client, health })
+        let client = connect.connect(addresses).await.map_err(|e| connect_error(what, &e, tls_first))?;
+        Ok(Connection { client, health, tls_first })
+    }
+
+    /// Whether the TLS handshake came before the server's greeting, as configured or detected.
+    pub fn is_tls_first(&self) -> bool {
+        self.tls_first
     }
 
     /// Why the servers refused to pass something on to this subject since then, if they did. They tell it apart from the request, which
@@ -249,13 +306,30 @@ impl Connection {
 }
 
 impl Link {
-    pub(crate) async fn connect(options: &NatsOptions) -> Result<Link> {
-        let Connection { client, health } = Connection::open(options).await?;
-        let context = jetstream::context::ContextBuilder::new().timeout(REQUEST_TIMEOUT).build(client.clone());
+    pub(crate) async fn connect(settings: &NatsSettings) -> Result<Link> {
+        let Connection { client, health, .. } = Connection::open_bus(settings).await?;
+        let domain_prefix: Option<Arc<str>> = settings.domain.as_ref().map(|name| format!("$JS.{name}.API").into());
+        let context = jetstream::context::ContextBuilder::new()
+            .timeout(REQUEST_TIMEOUT)
+            .api_prefix(domain_prefix.as_deref().unwrap_or("$JS.API"))
+            .build(client.clone());
         let answers = Answers::start(&client, REQUEST_TIMEOUT).await;
         let what = "subscribe to the answers of the servers".to_owned();
         let answers = answers.map_err(|e| BusError::Refused { what, why: chain(&e) })?;
-        Ok(Link { client, context, health, answers: Arc::new(answers) })
+        Ok(Link { client, context, health, answers: Arc::new(answers), domain_prefix })
+    }
+
+    /// The full subject of a JetStream API call.
+    pub(crate) fn api_subject(&self, call: &str) -> String {
+        format!("{}.{call}", self.domain_prefix.as_deref().unwrap_or("$JS.API"))
+    }
+
+    /// The subject for writing a key. Leaf nodes do not forward `$KV.>` to another domain.
+    pub(crate) fn write_subject(&self, key_subject: String) -> String {
+        match &self.domain_prefix {
+            Some(prefix) => format!("{prefix}.{key_subject}"),
+            None => key_subject,
+        }
     }
 
     /// Asks the JetStream interface. Repeats what fails for a reason that passes.
@@ -283,14 +357,17 @@ impl Link {
     }
 
     fn request_error(&self, what: &str, subject: &str, started: Instant, error: &RequestError) -> Result<String> {
+        // A server of the domain removes the domain from the subject before it checks permissions.
+        let subjects = [self.api_subject(subject), format!("$JS.API.{subject}")];
         match error.kind() {
-            RequestErrorKind::TimedOut => match self.health.refusal(&format!("$js.api.{subject}"), started) {
+            RequestErrorKind::TimedOut => match subjects.iter().find_map(|sent| self.health.refusal(sent, started)) {
                 Some(why) => Err(BusError::Refused { what: what.to_owned(), why }),
                 None => Ok(format!("no answer within {REQUEST_TIMEOUT:?}")),
             },
-            RequestErrorKind::NoResponders => {
-                Ok("nobody answers: is JetStream enabled on the server, for this account?".to_owned())
-            }
+            RequestErrorKind::NoResponders => Ok(format!(
+                "no server answers {}; check that JetStream is enabled for this account, and check nats.domain",
+                subjects[0]
+            )),
             _ => Ok(chain(error)),
         }
     }
@@ -302,7 +379,13 @@ async fn with_credentials(options: &NatsOptions, what: &str) -> Result<async_nat
         what: what.to_owned(),
         why: format!("cannot use the credentials in {}: {e}", path.display()),
     };
-    Ok(match &options.credentials {
+    let credentials = match &options.credentials {
+        Credentials::None => {
+            Credentials::from_url(&options.url()).map_err(|why| BusError::Refused { what: what.to_owned(), why })?
+        }
+        given => given.clone(),
+    };
+    Ok(match &credentials {
         Credentials::None => connect,
         Credentials::UserPassword { user, password } => connect.user_and_password(user.clone(), password.clone()),
         Credentials::Token(token) => connect.token(token.clone()),
@@ -341,15 +424,23 @@ fn with_tls(
     Ok(connect.require_tls(tls.required))
 }
 
-fn connect_error(what: String, error: &async_nats::ConnectError) -> BusError {
+fn connect_error(what: String, error: &async_nats::ConnectError, tls_first: bool) -> BusError {
     use async_nats::ConnectErrorKind as Kind;
     let why = chain(error);
     match error.kind() {
         Kind::Authentication | Kind::AuthorizationViolation => {
-            BusError::Refused { what, why: format!("{why}; check user, password or key") }
+            BusError::Refused { what, why: format!("{why}; {LOGIN_ADVICE}") }
         }
         Kind::Tls => BusError::Refused { what, why: format!("{why}; check the certificates on both sides") },
         Kind::ServerParse => BusError::Refused { what, why },
+        _ if why.contains(NO_GREETING) && !tls_first => {
+            let why = format!("{why}; if the server has handshake_first, give --tlsfirst or set tls_first");
+            BusError::Unavailable { what, why }
+        }
+        _ if why.contains("invalid peer certificate") => {
+            let why = format!("{why}; check the host name, and give the server's CA with --tlsca or ca_file");
+            BusError::Unavailable { what, why }
+        }
         _ => BusError::Unavailable { what, why },
     }
 }
@@ -392,6 +483,7 @@ mod tests {
     fn secrets_are_not_shown() {
         let options = NatsOptions {
             credentials: Credentials::UserPassword { user: "u".into(), password: "hunter2".into() },
+            servers: vec!["nats://u:hunter2@host".into()],
             ..NatsOptions::default()
         };
         assert!(!format!("{options:?}").contains("hunter2"));

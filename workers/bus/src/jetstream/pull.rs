@@ -349,7 +349,7 @@ impl Asker {
             }
         }
         let request = format!(r#"{{"batch":{missing},"expires":{}}}"#, PULL_EXPIRES.as_nanos());
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", stream_of(self.role), self.consumer);
+        let subject = self.link.api_subject(&format!("CONSUMER.MSG.NEXT.{}.{}", stream_of(self.role), self.consumer));
         match self.link.client.publish_with_reply(subject, inbox.to_owned(), request.into()).await {
             Ok(()) => {
                 self.asked += missing;

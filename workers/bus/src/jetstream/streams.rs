@@ -10,6 +10,7 @@ use async_nats::jetstream::stream::{Compression, Config, DiscardPolicy, Info, Re
 use trimtab_events::MAX_EVENT_BYTES;
 
 use super::connect::{ApiError, Empty, Link, NatsOptions};
+use super::{NatsSettings, capacity, max_bytes};
 use crate::{BusError, BusOptions, Result, Role, kv};
 
 /// Deliveries beyond `max_deliver` before the server stops by itself. Up to then whoever gets the event next gives it up
@@ -52,7 +53,8 @@ pub(super) fn lane_consumer(role: Role, lane: &str) -> String {
 }
 
 /// Every stream, as it must be.
-pub(super) fn streams(options: &NatsOptions) -> Vec<Config> {
+pub(super) fn streams(settings: &NatsSettings) -> Vec<Config> {
+    let NatsSettings { options, sizes, .. } = settings;
     let bus = &options.bus;
     let queue = |role: Role, subjects: &str, bytes: i64| Config {
         name: stream_of(role).to_owned(),
@@ -97,7 +99,11 @@ pub(super) fn streams(options: &NatsOptions) -> Vec<Config> {
         .map(|role| format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{}.{}", stream_of(role), role.name()))
         .to_vec();
     vec![
-        queue(Role::Scanner, "trimtab.req.*", queue_bytes.min(64 * MIB)),
+        Config {
+            // Every queued request must be deliverable: those that wait for a scan must not block its shards.
+            max_messages: limit_scan_requests(settings, i64::try_from(bus.queue_events.max(1)).unwrap_or(i64::MAX)),
+            ..queue(Role::Scanner, "trimtab.req.*", queue_bytes.min(64 * MIB))
+        },
         queue(Role::Decider, "trimtab.cand.*.*.*", queue_bytes),
         Config {
             // At most one outstanding act per resource, without a time window; see also `publish::keyed_headers`.
@@ -107,10 +113,15 @@ pub(super) fn streams(options: &NatsOptions) -> Vec<Config> {
         },
         Config {
             max_message_size: MAX_MESSAGE_BYTES,
-            ..kept(stream_of(Role::Audit), vec!["trimtab.res.*.*".to_owned()], 1024 * MIB, options.results_age)
+            ..kept(
+                stream_of(Role::Audit),
+                vec!["trimtab.res.*.*".to_owned()],
+                max_bytes(sizes.results),
+                options.results_age,
+            )
         },
-        kept(DEAD, vec!["trimtab.dlq.*.*".to_owned()], 256 * MIB, options.dead_age),
-        kept(ADVISORIES, advisories, 16 * MIB, options.dead_age),
+        kept(DEAD, vec!["trimtab.dlq.*.*".to_owned()], max_bytes(sizes.dead_letters), options.dead_age),
+        kept(ADVISORIES, advisories, max_bytes(sizes.dead_letters / 16), options.dead_age),
         Config {
             // A segment that is wanted already is not wanted twice.
             max_messages_per_subject: 1,
@@ -121,11 +132,28 @@ pub(super) fn streams(options: &NatsOptions) -> Vec<Config> {
     ]
 }
 
+fn limit_scan_requests(settings: &NatsSettings, requests: i64) -> i64 {
+    let most = settings.sizes.max_scan_requests.and_then(|most| i64::try_from(most.max(1)).ok());
+    most.map_or(requests, |most| most.min(requests))
+}
+
+/// Every stream, followed by those of these buckets and of the lease bucket.
+pub(super) fn with_buckets(settings: &NatsSettings, buckets: &[&str]) -> Vec<Config> {
+    let buckets = buckets.iter().chain([&kv::LEASES]);
+    let buckets = buckets.map(|bucket| kv::config(bucket, settings.options.replicas, settings.sizes.bucket));
+    streams(settings).into_iter().chain(buckets).collect()
+}
+
 /// Every consumer with the stream it reads, as it must be.
-pub(super) fn consumers(options: &NatsOptions) -> Vec<(&'static str, pull::Config)> {
-    let bus = &options.bus;
-    let mut all: Vec<_> =
-        Role::ALL.iter().map(|role| (stream_of(*role), durable_of_role(*role, role.name().to_owned(), bus))).collect();
+pub(super) fn consumers(settings: &NatsSettings) -> Vec<(&'static str, pull::Config)> {
+    let of_role = |role: Role| {
+        let mut consumer = durable_of_role(role, role.name().to_owned(), &settings.options.bus);
+        if role == Role::Scanner {
+            consumer.max_ack_pending = limit_scan_requests(settings, consumer.max_ack_pending);
+        }
+        (stream_of(role), consumer)
+    };
+    let mut all = Vec::from(Role::ALL.map(of_role));
     all.push((ADVISORIES, durable(JANITOR.to_owned(), Duration::from_secs(60), -1, 100)));
     all
 }
@@ -142,18 +170,17 @@ pub struct Definition {
 }
 
 /// Everything that must be there, streams first.
-pub(super) fn definitions(options: &NatsOptions, buckets: &[&str]) -> Result<Vec<Definition>> {
-    check(options)?;
+pub(super) fn definitions(settings: &NatsSettings, buckets: &[&str]) -> Result<Vec<Definition>> {
+    check(&settings.options)?;
     let json = |what: &str, config: serde_json::Result<serde_json::Value>| {
         config.map_err(|e| BusError::Refused { what: format!("describe {what}"), why: e.to_string() })
     };
-    let buckets = buckets.iter().chain([&kv::LEASES]).map(|bucket| kv::config(bucket, options.replicas));
     let mut all = Vec::new();
-    for stream in streams(options).into_iter().chain(buckets) {
+    for stream in with_buckets(settings, buckets) {
         let config = json(&stream.name, serde_json::to_value(&stream))?;
         all.push(Definition { stream: stream.name, consumer: None, config });
     }
-    for (stream, consumer) in consumers(options) {
+    for (stream, consumer) in consumers(settings) {
         let config = json(stream, serde_json::to_value(consumer.clone().into_consumer_config()))?;
         all.push(Definition { stream: stream.to_owned(), consumer: consumer.durable_name, config });
     }
@@ -292,8 +319,23 @@ fn refused(what: String, error: &ApiError) -> BusError {
     BusError::Refused { what, why: error.to_string() }
 }
 
-async fn look(link: &Link, name: &str) -> Result<std::result::Result<Info, ApiError>> {
+pub(super) async fn look(link: &Link, name: &str) -> Result<std::result::Result<Info, ApiError>> {
     link.api::<Info>(&format!("look at stream {name}"), &format!("STREAM.INFO.{name}"), &Empty {}).await
+}
+
+pub(super) fn is_absent(error: &ApiError) -> bool {
+    error.error_code().0 == STREAM_ABSENT
+}
+
+/// The streams of `wanted` that do not exist.
+pub(super) async fn missing(link: &Link, wanted: &[Config]) -> Result<Vec<Config>> {
+    let mut missing = Vec::new();
+    for stream in wanted {
+        if look(link, &stream.name).await?.is_err_and(|error| is_absent(&error)) {
+            missing.push(stream.clone());
+        }
+    }
+    Ok(missing)
 }
 
 /// Makes sure that a stream is there and as wanted.
@@ -301,7 +343,7 @@ pub(crate) async fn ensure_stream(link: &Link, wanted: &Config, create: bool, st
     let name = &wanted.name;
     let info = match look(link, name).await? {
         Ok(info) => info,
-        Err(error) if error.error_code().0 == STREAM_ABSENT && create => {
+        Err(error) if is_absent(&error) && create => {
             let what = format!("create stream {name}");
             match link.api::<Info>(&what, &format!("STREAM.CREATE.{name}"), wanted).await? {
                 Ok(info) => info,
@@ -309,8 +351,9 @@ pub(crate) async fn ensure_stream(link: &Link, wanted: &Config, create: bool, st
                 Err(error) => look(link, name).await?.map_err(|_| refused(what, &error))?,
             }
         }
-        Err(error) if error.error_code().0 == STREAM_ABSENT => {
-            let why = "it does not exist; run once with the right to create it (create = true), or make it yourself";
+        Err(error) if is_absent(&error) => {
+            let why =
+                "it does not exist; run `trimtab nats setup`, or a worker with create = true, or create it yourself";
             return Err(BusError::Refused { what: format!("use stream {name}"), why: why.to_owned() });
         }
         Err(error) => return Err(refused(format!("look at stream {name}"), &error)),
@@ -347,31 +390,37 @@ async fn ensure_consumer(link: &Link, stream: &str, wanted: &pull::Config, creat
 }
 
 /// Creates what is missing; any difference of what is there is an error.
-pub(super) async fn setup(link: &Link, options: &NatsOptions) -> Result<()> {
-    check(options)?;
-    each(link, options, true, true).await
+pub(super) async fn setup(link: &Link, settings: &NatsSettings) -> Result<()> {
+    check(&settings.options)?;
+    capacity::check(link, settings, &streams(settings)).await?;
+    create(link, settings).await
+}
+
+/// [`setup`] without its checks of the options and the account.
+pub(super) async fn create(link: &Link, settings: &NatsSettings) -> Result<()> {
+    each(link, settings, true, true).await
 }
 
 /// Looks only; differences that break a promise are an error, others are logged.
-pub(super) async fn verify(link: &Link, options: &NatsOptions) -> Result<()> {
-    check(options)?;
-    each(link, options, false, false).await
+pub(super) async fn verify(link: &Link, settings: &NatsSettings) -> Result<()> {
+    check(&settings.options)?;
+    each(link, settings, false, false).await
 }
 
-async fn each(link: &Link, options: &NatsOptions, create: bool, strict: bool) -> Result<()> {
-    for stream in streams(options) {
+async fn each(link: &Link, settings: &NatsSettings, create: bool, strict: bool) -> Result<()> {
+    for stream in streams(settings) {
         ensure_stream(link, &stream, create, strict).await?;
     }
-    for (stream, consumer) in consumers(options) {
+    for (stream, consumer) in consumers(settings) {
         ensure_consumer(link, stream, &consumer, create, strict).await?;
     }
     Ok(())
 }
 
 /// Looks at one role's consumer only, with the rights that a worker of this role has anyway.
-pub(super) async fn verify_role(link: &Link, options: &NatsOptions, role: Role) -> Result<()> {
-    check(options)?;
-    for (stream, consumer) in consumers(options) {
+pub(super) async fn verify_role(link: &Link, settings: &NatsSettings, role: Role) -> Result<()> {
+    check(&settings.options)?;
+    for (stream, consumer) in consumers(settings) {
         if stream == stream_of(role) {
             ensure_consumer(link, stream, &consumer, false, false).await?;
         }
@@ -380,7 +429,7 @@ pub(super) async fn verify_role(link: &Link, options: &NatsOptions, role: Role) 
 }
 
 /// Options that the servers would refuse or take for "no limit".
-fn check(options: &NatsOptions) -> Result<()> {
+pub(super) fn check(options: &NatsOptions) -> Result<()> {
     let refuse = |why: &str| Err(BusError::Refused { what: "set up the streams".to_owned(), why: why.to_owned() });
     if ![1, 3, 5].contains(&options.replicas) {
         return refuse("replicas must be 1, 3 or 5");
@@ -401,7 +450,7 @@ mod tests {
 
     #[test]
     fn every_stream_has_limits() {
-        for stream in streams(&NatsOptions::default()) {
+        for stream in streams(&NatsSettings::default()) {
             assert!(stream.max_bytes > 0 && stream.max_age > Duration::ZERO, "{}", stream.name);
             assert!(stream.duplicate_window <= stream.max_age, "{}", stream.name);
             assert!(!stream.allow_direct, "{}: reads would be answered to any subject", stream.name);
@@ -411,7 +460,7 @@ mod tests {
 
     #[test]
     fn differences_are_named() {
-        let wanted = streams(&NatsOptions::default()).remove(2);
+        let wanted = streams(&NatsSettings::default()).remove(2);
         let same = Differences::of_stream(&wanted, &wanted);
         assert!(same.judge("stream", true, "").is_ok());
         let is = Config { discard: DiscardPolicy::Old, max_messages: 7, ..wanted.clone() };

@@ -1,0 +1,64 @@
+//! Creates the whole bus, including its buckets, or nothing.
+
+use async_nats::jetstream::stream::Config;
+use serde::de::IgnoredAny;
+
+use super::capacity::{self, ADVICE, Requirements};
+use super::connect::{Empty, Link};
+use super::{JetStream, streams};
+use crate::{BusError, Result};
+
+impl JetStream {
+    /// What the streams, the consumers, these buckets and the lease bucket need from the account.
+    pub fn requirements(&self, buckets: &[&str]) -> Requirements {
+        Requirements::of(&self.settings, &streams::with_buckets(&self.settings, buckets))
+    }
+
+    /// Creates the missing streams, consumers and buckets after checking the account's limits.
+    ///
+    /// The servers' own limits are not visible to an account. If they refuse, the new streams are deleted again.
+    ///
+    /// # Errors
+    /// [`BusError::Refused`] if the bus does not fit, or if an existing stream differs from the settings.
+    pub async fn provision(&self, buckets: &[&str]) -> Result<()> {
+        let (link, settings) = (&self.link, &self.settings);
+        streams::check(&settings.options)?;
+        let missing = capacity::check(link, settings, &streams::with_buckets(settings, buckets)).await?;
+        let created = async {
+            streams::create(link, settings).await?;
+            self.store().setup(buckets).await
+        };
+        match created.await {
+            Err(BusError::Refused { what, mut why }) if !missing.is_empty() => {
+                if what.starts_with("create ") {
+                    why += &format!(". The bus needs {}; {ADVICE}", self.requirements(buckets));
+                }
+                why += &match delete_empty(link, &missing).await.as_slice() {
+                    [] => ". No new stream was left behind".to_owned(),
+                    left => format!(". These new streams could not be deleted again: {}", left.join(", ")),
+                };
+                Err(BusError::Refused { what, why })
+            }
+            other => other,
+        }
+    }
+}
+
+/// Deletes the streams that hold no message, and returns the names of those that may remain.
+async fn delete_empty<'a>(link: &Link, created: &'a [Config]) -> Vec<&'a str> {
+    let mut left = Vec::new();
+    for Config { name, .. } in created {
+        let gone = match streams::look(link, name).await {
+            Ok(Ok(info)) if info.state.messages == 0 => {
+                let (what, subject) = (format!("delete stream {name}"), format!("STREAM.DELETE.{name}"));
+                matches!(link.api::<IgnoredAny>(&what, &subject, &Empty {}).await, Ok(Ok(_)))
+            }
+            Ok(Err(error)) => streams::is_absent(&error),
+            _ => false,
+        };
+        if !gone {
+            left.push(name.as_str());
+        }
+    }
+    left
+}
