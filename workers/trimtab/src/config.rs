@@ -1,9 +1,13 @@
 //! What an operator sets: one TOML file, `TRIMTAB_…` variables over it, flags over both. Unknown keys are errors.
 
 mod auth_params;
+mod bus_sizes;
 pub(crate) mod client_conf;
 mod full;
+pub(crate) mod nats_access;
+pub(crate) mod nats_context;
 mod oauth2;
+mod redaction;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -93,7 +97,7 @@ impl Default for FollowConfig {
 }
 
 /// Who is told what will be acted on.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NotifyConfig {
     /// Address that each notice is posted to, as JSON.
@@ -182,7 +186,7 @@ impl Default for BookkeeperConfig {
 }
 
 /// A region of Hedwig.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HedwigConfig {
     /// Name of the target in events, records and rules.
@@ -305,7 +309,7 @@ impl From<RunMode> for Mode {
 }
 
 /// The Pulsar cluster.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PulsarConfig {
     /// Name of the target in events, records and rules.
@@ -397,7 +401,7 @@ impl Default for PulsarConfig {
 }
 
 /// The accounts of NATS JetStream.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct JetStreamConfig {
     /// Name of the target in events, records and rules.
@@ -576,7 +580,7 @@ pub struct ProtectText {
 }
 
 /// The bus over NATS.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NatsConfig {
     /// Addresses, `nats://host:port`; or `spawn` to start a server for this process alone.
@@ -685,7 +689,7 @@ impl ConsoleConfig {
 }
 
 /// Traces.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TelemetryConfig {
     /// Base address of an OTLP receiver over HTTP, `http://host:4318`. `OTEL_EXPORTER_OTLP_ENDPOINT` is understood too.
@@ -849,8 +853,8 @@ impl Config {
 
 /// The TOML parser quotes the offending line, where a no-break space pasted from a web page is invisible.
 fn explain_syntax_error(error: &config::ConfigError) -> ConfigError {
-    let mut message = error.to_string();
-    if message.contains('\u{a0}') {
+    let mut message = redaction::redact_parse_error(&error.to_string());
+    if error.to_string().contains('\u{a0}') {
         message.push_str("; the line contains a no-break space (U+00A0), replace it with a plain space");
     }
     ConfigError(message)

@@ -6,6 +6,8 @@
 
 #[macro_use]
 mod mutant;
+#[macro_use]
+mod terminal;
 
 pub mod activity;
 pub mod apply;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use trimtab_events::Notice;
+use trimtab_events::secret::{Secret, SecretUrl};
 use trimtab_targets::Class;
 
 use crate::worker::Failure;
@@ -13,8 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// A webhook.
 pub struct Notify {
     client: reqwest::Client,
-    url: reqwest::Url,
-    token: Option<String>,
+    url: SecretUrl,
+    token: Option<Secret>,
 }
 
 impl Notify {
@@ -23,7 +24,9 @@ impl Notify {
     /// # Errors
     /// When the address is not one.
     pub fn new(url: &str, token: Option<String>) -> Result<Notify, String> {
-        let url = reqwest::Url::parse(url).map_err(|e| format!("notify.webhook {url:?} is not an address: {e}"))?;
+        let (url, token) = (SecretUrl::webhook(url), token.map(Secret::new));
+        reqwest::Url::parse(url.expose())
+            .map_err(|e| format!("notify.webhook {url:?} is not an address: {e}; write https://host/path"))?;
         // A redirect would send the token elsewhere.
         let client = reqwest::Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none()).build();
         Ok(Notify { client: client.map_err(|e| format!("notify.webhook: {e}"))?, url, token })
@@ -34,9 +37,9 @@ impl Notify {
     /// # Errors
     /// When it was not taken.
     pub async fn send(&self, notice: &Notice) -> Result<(), Failure> {
-        let mut request = self.client.post(self.url.clone()).json(notice);
+        let mut request = self.client.post(self.url.expose()).json(notice);
         if let Some(token) = &self.token {
-            request = request.bearer_auth(token);
+            request = request.bearer_auth(token.expose());
         }
         let failed = |why: String| {
             Failure::new(Class::Transient, format!("telling {} about {}: {why}", self.url, notice.subject))

@@ -11,12 +11,15 @@ use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
+use tracing_subscriber::filter::{FilterExt as _, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 use trimtab_events::Trace;
+use trimtab_events::secret::SecretUrl;
 
 use crate::config::TelemetryConfig;
+use crate::terminal::LogWriter;
 
 /// Keeps telemetry going; flushes it when dropped.
 pub struct Telemetry {
@@ -55,8 +58,10 @@ pub fn start(role: &str, config: &TelemetryConfig) -> Result<Telemetry, Telemetr
 
     let filter =
         EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,trimtab=info,opentelemetry=warn"));
+    // At trace level the NATS client logs its CONNECT message, which holds the password or token.
+    let filter = filter.and(filter_fn(|metadata| metadata.fields().field("connect_info").is_none()));
     let plain = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let text = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let text = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(|| LogWriter);
     let text = if plain { text.with_target(false).boxed() } else { text.json().boxed() };
     // Spans are made at debug and info; what is logged does not decide what is traced.
     let spans = EnvFilter::new("off,trimtab=debug");
@@ -66,10 +71,16 @@ pub fn start(role: &str, config: &TelemetryConfig) -> Result<Telemetry, Telemetr
 }
 
 /// Where telemetry is sent, if anywhere: the base address of an OTLP receiver.
-fn endpoint(config: &TelemetryConfig) -> Option<String> {
+fn endpoint(config: &TelemetryConfig) -> Option<SecretUrl> {
     let endpoint = config.otlp_endpoint.clone().or_else(|| std::env::var("OTEL_EXPORTER_OTLP_ENDPOINT").ok());
     let endpoint = endpoint.filter(|_| std::env::var("OTEL_SDK_DISABLED").as_deref() != Ok("true"))?;
-    Some(endpoint.trim_end_matches('/').to_owned())
+    Some(SecretUrl::new(endpoint.trim_end_matches('/')))
+}
+
+/// The exporter's errors quote the endpoint.
+#[cfg(feature = "otlp")]
+fn exporter_error(error: &dyn std::fmt::Display, endpoint: &SecretUrl) -> String {
+    error.to_string().replace(endpoint.expose(), &endpoint.to_string())
 }
 
 /// Has metrics sent where traces are sent, every minute (`OTEL_METRIC_EXPORT_INTERVAL`), unless `OTEL_METRICS_EXPORTER` is another one.
@@ -84,9 +95,9 @@ fn pushed(builder: MeterProviderBuilder, config: &TelemetryConfig) -> Result<Met
         use opentelemetry_otlp::WithExportConfig;
         let exporter = opentelemetry_otlp::MetricExporter::builder()
             .with_http()
-            .with_endpoint(format!("{endpoint}/v1/metrics"))
+            .with_endpoint(format!("{}/v1/metrics", endpoint.expose()))
             .build()
-            .map_err(|e| e.to_string())?;
+            .map_err(|e| exporter_error(&e, &endpoint))?;
         Ok(builder.with_periodic_exporter(exporter))
     }
 }
@@ -102,9 +113,9 @@ fn tracer(config: &TelemetryConfig, resource: Resource) -> Result<SdkTracerProvi
         use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor};
         let exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_http()
-            .with_endpoint(format!("{endpoint}/v1/traces"))
+            .with_endpoint(format!("{}/v1/traces", endpoint.expose()))
             .build()
-            .map_err(|e| e.to_string())?;
+            .map_err(|e| exporter_error(&e, &endpoint))?;
         // The default queue of 2,048 drops spans in bursts of a few thousand.
         let mut batch = BatchConfigBuilder::default();
         if std::env::var_os("OTEL_BSP_MAX_QUEUE_SIZE").is_none() {

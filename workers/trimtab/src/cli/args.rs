@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, CommandFactory, Parser, Subcommand, ValueEnum};
 use trimtab_events::Scope;
+use trimtab_events::secret::redact_urls;
 
 use super::Usage;
 use super::broker_conf;
+use super::nats_args::{self, NatsConnectionArgs};
 use super::recover::RecoverArgs;
 use super::recovery::RecoveryArgs;
 use crate::config::{FullConfig, RunMode, System, client_conf};
@@ -51,7 +53,7 @@ pub enum Output {
 #[derive(Debug, ClapArgs)]
 pub struct Global {
     /// Configuration file (TOML)
-    #[arg(long, global = true, env = "TRIMTAB_CONFIG", value_name = "FILE")]
+    #[arg(long, global = true, env = "TRIMTAB_CONFIG", hide_env_values = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// How results are printed
     #[arg(long, global = true, value_enum, default_value_t)]
@@ -66,6 +68,9 @@ pub struct Global {
     /// Pulsar's client.conf: defaults for the broker addresses, credentials and TLS files
     #[arg(long, global = true, value_name = "FILE")]
     pub client_conf: Option<PathBuf>,
+    /// How to connect to NATS.
+    #[command(flatten)]
+    nats_connection: NatsConnectionArgs,
 }
 
 impl Global {
@@ -79,6 +84,12 @@ impl Global {
             client_conf::apply(&mut config, file)?;
         }
         config.check_credentials()?;
+        config.load_nats_contexts()?;
+        config.nats_flags = self.nats_connection.load()?;
+        // The link is shown to everyone who reads the audit log or the console.
+        if let Some(link) = &mut config.telemetry.trace_link {
+            *link = redact_urls(link).replacen("://***@", "://", 1);
+        }
         if let Some(dir) = &self.state_dir {
             config.state_dir = Some(dir.clone());
         }
@@ -201,10 +212,10 @@ pub struct SourceArgs {
     /// Web address of a broker or proxy, http(s)://host:port, with an optional path prefix; may be repeated
     #[arg(long, value_name = "URL")]
     pub admin: Vec<String>,
-    /// File with the token for brokers; a new token takes effect without a restart
+    /// File with the token for Pulsar brokers (a new token takes effect without a restart) or for a JetStream target
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// PEM certificate authorities for https to brokers
+    /// PEM certificate authorities for https to Pulsar brokers, or for TLS to a JetStream target
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Further host:port that brokers may redirect to; may be repeated
@@ -229,7 +240,13 @@ impl SourceArgs {
                 }
                 config.pulsar.metadata = Some(from.to_owned());
             }
-            None => {}
+            None => nats_args::default_target(config),
+        }
+        config.nats_flags.has_target = true;
+        if config.system == System::JetStream {
+            let flags = &mut config.nats_flags.access;
+            set(&mut flags.login.token_file, &self.token_file);
+            set(&mut flags.ca_file, &self.ca_file);
         }
         match (self.kind, config.system) {
             (Some(Kind::Orphan), System::Pulsar) => config.system = System::Bookkeeper,
@@ -812,14 +829,14 @@ pub struct NatsArgs {
 /// What `nats` can do.
 #[derive(Debug, Clone, Subcommand)]
 pub enum NatsCommand {
-    /// Make the streams, consumers and buckets that do not exist
+    /// Check the account's limits, then create the missing streams, consumers and buckets
     Setup {
         /// Make nothing, and ask no server: write the definitions into this folder, for `nats stream add --config` and `nats consumer add
         /// --config`, and print those commands
         #[arg(long, value_name = "DIR")]
         print: Option<PathBuf>,
     },
-    /// Check them
+    /// Check the streams, consumers and buckets
     Check,
     /// Move to the dead letters what the servers stopped delivering because nobody ever settled it
     Bury {

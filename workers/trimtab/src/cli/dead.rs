@@ -10,6 +10,7 @@ use crate::clock::timestamp;
 /// `dead`
 pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
+    super::nats_args::default_bus(&mut config);
     args.bus.apply(&mut config);
     if config.nats.url.is_none() {
         let why = "give --nats URL: what is given up inside one process is in its log, and ends with it";

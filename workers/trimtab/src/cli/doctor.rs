@@ -1,18 +1,21 @@
 //! `doctor`: whether everything that is configured is there, lets us in, and keeps our time, and what to do if not. Reads, and changes
 //! nothing but that the state folder is made: the one file that it writes there it takes away again.
 
+use std::fmt::Write as _;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use trimtab_bus::BusError;
+use trimtab_events::secret::SecretUrl;
 use trimtab_targets::pulsar::auth::Secret;
 use trimtab_targets::{Finding, Grade};
 
 use super::args::DoctorArgs;
 use super::{Context, Exit, runtime};
 use crate::config::{Config, FullConfig, RunMode, System, show_bytes};
-use crate::journal;
 use crate::sign::{Signer, Trusted};
+use crate::{journal, terminal};
 
 /// Less room than this is soon full.
 const LITTLE_ROOM: u64 = 1 << 30;
@@ -42,12 +45,14 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
         sections.push(Section { name: "targets".to_owned(), found: vec![found] });
     }
     if let Some(url) = config.nats.url.as_deref().filter(|url| *url != "spawn") {
-        sections.push(Section { name: format!("bus at {url}"), found: bus(&config).await });
+        sections.push(Section { name: format!("bus at {}", SecretUrl::new(url)), found: bus(&config).await });
     }
     let worst = sections.iter().flat_map(|section| &section.found).map(|found| found.grade).max();
+    let mut report = String::new();
     for section in &sections {
-        tell(context, section)?;
+        render(context, section, &mut report)?;
     }
+    std::io::stdout().write_all(terminal::sanitize(&report).as_bytes())?;
     Ok(if worst == Some(Grade::Bad) { Exit::Failed } else { Exit::Done })
 }
 
@@ -63,8 +68,7 @@ fn configured(config: &FullConfig) -> Vec<System> {
     addresses.into_iter().filter(|(_, address)| address.is_some()).map(|(system, _)| system).collect()
 }
 
-fn tell(context: &Context, section: &Section) -> anyhow::Result<()> {
-    let mut out = std::io::stdout().lock();
+fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Result<()> {
     if context.json() {
         for found in &section.found {
             let mut line = serde_json::to_value(found)?;
@@ -98,6 +102,8 @@ async fn target(config: &FullConfig, system: System) -> Vec<Finding> {
         Ok(live) => live,
         Err(e) => {
             let advice = "nothing can be planned before this works: check the address, the network and the credentials";
+            let upgrade = "upgrade the servers: plans need nats-server 2.10 or newer, and actions need 2.11";
+            let advice = if is_server_too_old(&e) { upgrade } else { advice };
             return vec![Finding::bad("connection", format!("{e:#}"), advice)];
         }
     };
@@ -112,6 +118,10 @@ async fn target(config: &FullConfig, system: System) -> Vec<Finding> {
     found
 }
 
+fn is_server_too_old(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<BusError>().is_some_and(BusError::is_server_too_old)
+}
+
 #[cfg(feature = "nats")]
 async fn bus(config: &FullConfig) -> Vec<Finding> {
     let mut config = config.clone();
@@ -121,6 +131,8 @@ async fn bus(config: &FullConfig) -> Vec<Finding> {
         Err(e) => {
             let advice =
                 "see whether the server is up, the address is right and the credentials are those of this role";
+            let upgrade = "upgrade to nats-server 2.11 or newer, or remove --nats and nats.url to run without a bus";
+            let advice = if is_server_too_old(&e) { upgrade } else { advice };
             return vec![Finding::bad("connection", format!("{e:#}"), advice)];
         }
     };
@@ -237,6 +249,11 @@ fn secrets(config: &FullConfig) -> Vec<(&'static str, &Path)> {
         ("hedwig.zk_sasl_file", &config.hedwig.zk_sasl_file),
         ("hedwig.zk_key_file", &config.hedwig.zk_key_file),
         ("nats.password_file", &config.nats.password_file),
+        ("nats.token_file", &config.bus_keys.token_file),
+        ("jetstream.token_file", &config.target_keys.token_file),
+        ("--creds", &config.nats_flags.access.login.creds_file),
+        ("--nkey", &config.nats_flags.access.login.nkey_file),
+        ("--tlskey", &config.nats_flags.access.key_file),
         ("nats.nkey_file", &config.nats.nkey_file),
         ("nats.creds_file", &config.nats.creds_file),
         ("nats.key_file", &config.nats.key_file),
@@ -329,6 +346,7 @@ mod tests {
         (nats.password_file, nats.nkey_file, nats.creds_file, nats.key_file) = (some(), some(), some(), some());
         (config.jetstream.key_file, config.keys.seed_file) = (some(), some());
         (config.http.token_file, config.notify.token_file) = (some(), some());
+        (config.bus_keys.token_file, config.target_keys.token_file) = (some(), some());
         assert_eq!(secrets(&config).len(), configured);
         config.oauth2.get_or_insert_default().key = Some(Secret::File("/oauth2.json".into()));
         assert!(secrets(&config).contains(&("pulsar.oauth2.credentials_file", Path::new("/oauth2.json"))));

@@ -5,6 +5,7 @@ use std::io::{BufRead, IsTerminal as _, Write as _};
 use std::path::Path;
 
 use anyhow::Context as _;
+use trimtab_events::secret::SecretUrl;
 use trimtab_targets::Connection;
 
 use super::args::InitArgs;
@@ -91,7 +92,9 @@ fn web(text: &str) -> Result<(), String> {
     let fits = |url: reqwest::Url| matches!(url.scheme(), "http" | "https") && url.host_str().is_some();
     match reqwest::Url::parse(text).is_ok_and(fits) {
         true => Ok(()),
-        false => Err(format!("{text:?} is not an address; expected http://host:port or https://host:port")),
+        false => {
+            Err(format!("{:?} is not an address; expected http://host:port or https://host:port", SecretUrl::new(text)))
+        }
     }
 }
 
@@ -99,7 +102,9 @@ fn nats(text: &str) -> Result<(), String> {
     let fits = |url: &str| ["nats://", "tls://"].iter().any(|scheme| url.trim().starts_with(scheme));
     match text.split(',').all(fits) {
         true => Ok(()),
-        false => Err(format!("{text:?} is not an address; expected nats://host:port or tls://host:port")),
+        false => {
+            Err(format!("{:?} is not an address; expected nats://host:port or tls://host:port", SecretUrl::new(text)))
+        }
     }
 }
 

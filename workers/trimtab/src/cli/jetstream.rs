@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use futures::future::FutureExt;
-use trimtab_bus::{Connection, NatsOptions, Tls};
+use trimtab_bus::Connection;
+use trimtab_events::secret::SecretUrl;
 use trimtab_targets::jetstream::{Account, AgesOut, Dial, JetStreamAct, JetStreamInventory, Times, Wire};
 use trimtab_targets::{Inventory, Pace};
 
 use super::Usage;
-use super::runtime::nats::Login;
-use super::runtime::{Live, instance};
+use super::runtime::{Live, instance, nats_login};
 use crate::config::{FullConfig, JetStreamAccount};
 
 /// Connects to all configured accounts.
 pub(super) async fn live(config: &FullConfig) -> anyhow::Result<Live> {
     let url = config.jetstream.url.as_deref().ok_or_else(|| {
         Usage(
-            "no servers are known: give --from nats://host:port, or set jetstream.url in the configuration".to_owned(),
+            "no servers are known: give --from nats://host:port or --context NAME, or set jetstream.url in the configuration".to_owned(),
         )
     })?;
     let pace = Arc::new(Pace::new(config.limits.metadata_rate).map_err(|e| Usage(e.to_string()))?);
@@ -25,16 +25,18 @@ pub(super) async fn live(config: &FullConfig) -> anyhow::Result<Live> {
     let configured = if config.jetstream.accounts.is_empty() { &nobody } else { config.jetstream.accounts.as_slice() };
     let mut accounts = Vec::new();
     for account in configured {
-        let options = options(config, url, account)?;
-        let shared = Connection::open(&options).await?;
-        let brief = NatsOptions { brief: true, ..options };
+        let mut settings = nats_login::target(config, url, account)?;
+        settings.options.name = format!("trimtab-{}", instance());
+        let shared = Connection::open_target(&settings).await?;
+        let domain = settings.domain.clone();
+        let mut brief = settings;
+        (brief.options.brief, brief.tls_first) = (true, shared.is_tls_first());
         let dial: Dial = Arc::new(move || {
             let brief = brief.clone();
-            async move { Connection::open(&brief).await.map(wire).map_err(|e| e.to_string()) }.boxed()
+            async move { Connection::open_target(&brief).await.map(wire).map_err(|e| e.to_string()) }.boxed()
         });
-        let domain = config.jetstream.domain.as_deref();
-        let opened = Account::open(wire(shared), dial, account.name.clone(), domain).await;
-        accounts.push(opened.with_context(|| format!("reaching an account at {url}"))?);
+        let opened = Account::open(wire(shared), dial, account.name.clone(), domain.as_deref()).await;
+        accounts.push(opened.with_context(|| format!("reaching an account at {}", SecretUrl::new(url)))?);
     }
     let inventory = JetStreamInventory::new(accounts, pace.clone()).map_err(|e| Usage(e.to_string()))?;
     let (policy, target) = (config.policy()?.with_aliases(inventory.aliases()), config.target().to_owned());
@@ -48,27 +50,4 @@ pub(super) async fn live(config: &FullConfig) -> anyhow::Result<Live> {
 fn wire(connection: Connection) -> Wire {
     let client = connection.client.clone();
     Wire { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) }
-}
-
-fn options(config: &FullConfig, url: &str, account: &JetStreamAccount) -> anyhow::Result<NatsOptions> {
-    let jetstream = &config.jetstream;
-    let login = Login {
-        user: account.user.as_deref(),
-        password_file: account.password_file.as_deref(),
-        nkey_file: account.nkey_file.as_deref(),
-        creds_file: account.creds_file.as_deref(),
-    };
-    Ok(NatsOptions {
-        servers: url.split(',').map(|url| url.trim().to_owned()).collect(),
-        credentials: login.credentials("jetstream.accounts")?,
-        tls: Tls {
-            ca: jetstream.ca_file.clone(),
-            cert: jetstream.cert_file.clone(),
-            key: jetstream.key_file.clone(),
-            required: jetstream.ca_file.is_some() || jetstream.cert_file.is_some(),
-        },
-        inbox_prefix: account.inbox_prefix.clone(),
-        name: format!("trimtab-{}", instance()),
-        ..NatsOptions::default()
-    })
 }

@@ -99,21 +99,24 @@ const BUCKETS: [&str; 8] = [
 /// `nats`
 pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
+    super::nats_args::default_bus(&mut config);
     args.bus.apply(&mut config);
     #[cfg(feature = "nats")]
     if let NatsCommand::Setup { print: Some(folder) } = &args.command {
         return write_definitions(&config, folder);
     }
     if config.nats.url.is_none() {
-        anyhow::bail!(Usage("give --nats URL".to_owned()));
+        anyhow::bail!(Usage("give --nats URL or --context NAME, or set nats.url".to_owned()));
     }
-    config.nats.create = matches!(args.command, NatsCommand::Setup { .. });
+    config.nats.create = false;
     let wires = runtime::wires(&config, &runtime::instance()).await?;
     #[cfg(feature = "nats")]
     if let Some(nats) = &wires.nats {
         match args.command {
             NatsCommand::Setup { .. } => {
-                nats.store().setup(&BUCKETS).await?;
+                println!("The bus needs {}.", nats.requirements(&BUCKETS));
+                nats.provision(&BUCKETS).await?;
+                warn_of_single_replica(&config, nats);
                 println!("The streams, consumers and buckets are there.");
             }
             NatsCommand::Check => {
@@ -141,11 +144,25 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
     Ok(Exit::Done)
 }
 
+#[cfg(feature = "nats")]
+fn warn_of_single_replica(config: &FullConfig, nats: &trimtab_bus::JetStream) {
+    let server = nats.client().server_info();
+    // A single leaf node reports its own name as that of a cluster.
+    let Some(cluster) = server.cluster.filter(|cluster| *cluster != server.server_name) else { return };
+    if config.nats.replicas == 1 && !config.is_explicit("nats.replicas") {
+        eprintln!(
+            "warning: the bus has 1 replica on cluster {cluster}, so the loss of one server can lose protections; set \
+             nats.replicas = 3 and run `nats stream edit NAME --replicas 3` for each TT_ and KV_tt_ stream, or set \
+             nats.replicas = 1 to accept this"
+        );
+    }
+}
+
 /// Writes what must be there for somebody who may make it, and prints how.
 #[cfg(feature = "nats")]
 fn write_definitions(config: &FullConfig, folder: &Path) -> anyhow::Result<Exit> {
     std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-    for definition in trimtab_bus::JetStream::definitions(&runtime::nats_options(config)?, &BUCKETS)? {
+    for definition in trimtab_bus::JetStream::definitions_with(&runtime::definition_settings(config), &BUCKETS)? {
         let trimtab_bus::Definition { stream, consumer, config } = definition;
         let (file, command) = match &consumer {
             None => (format!("{stream}.json"), format!("nats stream add {stream}")),

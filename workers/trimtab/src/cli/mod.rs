@@ -15,6 +15,8 @@ mod init;
 #[cfg(feature = "nats")]
 mod jetstream;
 mod misc;
+mod nats_args;
+mod parse;
 mod plan;
 mod planning;
 mod process;
@@ -31,7 +33,6 @@ mod undo;
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use trimtab_bus::Role;
 
 use crate::telemetry;
@@ -93,7 +94,7 @@ pub(crate) struct Usage(pub(crate) String);
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
-    let args = Args::parse();
+    let args = parse::parse();
     // The first client of any kind needs it; it fails only when somebody did it before.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Started outside the runtime: the exporter has a blocking client of its own.

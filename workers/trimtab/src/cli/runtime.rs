@@ -3,6 +3,10 @@
 mod brokers;
 mod ledgers;
 mod metadata;
+#[cfg(feature = "nats")]
+mod nats;
+#[cfg(feature = "nats")]
+pub(super) mod nats_login;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,6 +16,7 @@ use futures::future::{BoxFuture, FutureExt};
 use tracing::warn;
 use trimtab_bus::{Bus, BusOptions, InProcess, SqliteStore, Store};
 use trimtab_events::LedgerCandidate;
+use trimtab_events::secret::SecretUrl;
 use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubOptions, Hubs, Trust};
 use trimtab_targets::pulsar::{
     ActOptions, Admin, AskBrokers, Binary, PulsarAct, PulsarInventory, ToldCursor, TopicName, TopicPolicies,
@@ -20,6 +25,8 @@ use trimtab_targets::{Act, Class, Inventory, Pace, TargetError};
 
 pub(crate) use self::ledgers::{ledger_inventory, ledger_options};
 pub(crate) use self::metadata::settings;
+#[cfg(feature = "nats")]
+pub(crate) use self::nats::definition_settings;
 use super::Usage;
 use crate::clock::Clock;
 use crate::config::{FullConfig, System};
@@ -262,12 +269,7 @@ pub(crate) fn describe_store(config: &FullConfig) -> anyhow::Result<String> {
 
 /// Removes `user:password@` from each URL of a comma-separated list.
 pub(crate) fn without_credentials(urls: &str) -> String {
-    let strip = |url: &str| match (url.split_once("://"), url.rsplit_once('@')) {
-        (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
-        (None, Some((_, host))) => host.to_owned(),
-        (_, None) => url.to_owned(),
-    };
-    urls.split(',').map(strip).collect::<Vec<_>>().join(",")
+    SecretUrl::new(urls).without_credentials()
 }
 
 /// Opens the configured bus and store for exclusive use.
@@ -295,112 +297,7 @@ pub(crate) async fn store_only(config: &FullConfig, instance: &str, access: Stor
     return nats::store_only(config, url, instance, access).await;
     #[cfg(not(feature = "nats"))]
     {
-        let _ = instance;
+        let (_, url) = (instance, SecretUrl::new(url));
         anyhow::bail!(Usage(format!("this build cannot reach {url}; build it with the feature nats")));
-    }
-}
-
-#[cfg(feature = "nats")]
-pub(crate) use nats::definition_options as nats_options;
-
-#[cfg(feature = "nats")]
-pub(super) mod nats {
-    //! The bus over NATS.
-
-    use std::path::Path;
-
-    use trimtab_bus::{Credentials, InProcess, JetStream, KvStore, NatsOptions, Tls};
-
-    use super::super::spawn::{Spawned, running_url};
-    use super::{Arc, FullConfig, StoreAccess, Usage, Wires, bus_options};
-    use crate::config::secret;
-
-    /// The address to connect to, and the server if this process had to start one.
-    async fn resolve(config: &FullConfig, url: &str, access: StoreAccess) -> anyhow::Result<(String, Option<Spawned>)> {
-        if url != "spawn" {
-            return Ok((url.to_owned(), None));
-        }
-        let folder = config.state_dir()?.join("nats");
-        if access != StoreAccess::Exclusive
-            && let Some(url) = running_url(&folder)
-        {
-            return Ok((url, None));
-        }
-        let server = Spawned::start(&folder).await?;
-        Ok((server.url().to_owned(), Some(server)))
-    }
-
-    pub(super) async fn store_only(
-        config: &FullConfig,
-        url: &str,
-        instance: &str,
-        access: StoreAccess,
-    ) -> anyhow::Result<Wires> {
-        let (url, server) = resolve(config, url, access).await?;
-        let store = Arc::new(KvStore::connect(&options(config, &url, instance)?).await?);
-        Ok(Wires { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
-    }
-
-    pub(super) async fn wires(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Wires> {
-        let (url, server) = resolve(config, url, StoreAccess::Exclusive).await?;
-        let nats = Arc::new(JetStream::connect(options(config, &url, instance)?).await?);
-        Ok(Wires { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
-    }
-
-    /// What streams are to be like, where no server is asked.
-    pub(crate) fn definition_options(config: &FullConfig) -> anyhow::Result<NatsOptions> {
-        options(config, "", "")
-    }
-
-    /// The ways to say who we are, of which one is used.
-    pub(in crate::cli) struct Login<'a> {
-        pub(in crate::cli) user: Option<&'a str>,
-        pub(in crate::cli) password_file: Option<&'a Path>,
-        pub(in crate::cli) nkey_file: Option<&'a Path>,
-        pub(in crate::cli) creds_file: Option<&'a Path>,
-    }
-
-    impl Login<'_> {
-        /// What they come to; `key` is where they are in the configuration.
-        pub(in crate::cli) fn credentials(&self, key: &str) -> anyhow::Result<Credentials> {
-            Ok(match (self.user, self.password_file, self.nkey_file, self.creds_file) {
-                (Some(user), Some(file), None, None) => {
-                    Credentials::UserPassword { user: user.to_owned(), password: secret(file)? }
-                }
-                (None, None, Some(file), None) => Credentials::NkeySeedFile(file.to_owned()),
-                (None, None, None, Some(file)) => Credentials::CredsFile(file.to_owned()),
-                (None, None, None, None) => Credentials::None,
-                _ => anyhow::bail!(Usage(format!(
-                    "give one of {key}.user with {key}.password_file, {key}.nkey_file, {key}.creds_file"
-                ))),
-            })
-        }
-    }
-
-    fn options(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<NatsOptions> {
-        let nats = &config.nats;
-        let login = Login {
-            user: nats.user.as_deref(),
-            password_file: nats.password_file.as_deref(),
-            nkey_file: nats.nkey_file.as_deref(),
-            creds_file: nats.creds_file.as_deref(),
-        };
-        let credentials = login.credentials("nats")?;
-        Ok(NatsOptions {
-            servers: url.split(',').map(|url| url.trim().to_owned()).collect(),
-            credentials,
-            tls: Tls {
-                ca: nats.ca_file.clone(),
-                cert: nats.cert_file.clone(),
-                key: nats.key_file.clone(),
-                required: nats.ca_file.is_some() || nats.cert_file.is_some(),
-            },
-            inbox_prefix: nats.inbox_prefix.clone(),
-            name: format!("trimtab-{instance}"),
-            replicas: nats.replicas,
-            bus: bus_options(config),
-            create: nats.create,
-            ..NatsOptions::default()
-        })
     }
 }

@@ -11,10 +11,13 @@ use serde::de::DeserializeOwned;
 use trimtab_recovery::Properties;
 use trimtab_targets::pulsar::auth::Secret;
 
+use super::bus_sizes::BusLimits;
+use super::nats_access::{NatsFlags, NatsKeys, check_domain};
+use super::redaction::{redact, redact_parse_error};
 use super::{Config, ConfigError, OAuth2Config, explain_syntax_error, is_top_level};
 
 /// The configuration that commands use.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct FullConfig {
     pub(crate) released: Config,
     /// `pulsar.configuration_metadata`
@@ -27,6 +30,14 @@ pub(crate) struct FullConfig {
     pub(crate) oauth2: Option<OAuth2Config>,
     /// A token written into `client.conf`.
     pub(crate) inline_token: Option<Secret>,
+    /// Further keys of `[nats]`.
+    pub(crate) bus_keys: NatsKeys,
+    /// `nats.domain`
+    pub(crate) bus_domain: Option<String>,
+    pub(crate) bus_limits: BusLimits,
+    /// Further keys of `[jetstream]`.
+    pub(crate) target_keys: NatsKeys,
+    pub(crate) nats_flags: NatsFlags,
     explicit: BTreeSet<String>,
 }
 
@@ -64,13 +75,16 @@ impl FullConfig {
             .collect();
         let environment = environment.source(Some(own.into_iter().collect()));
         let built = sources.add_source(environment).build().map_err(|e| explain_syntax_error(&e))?;
-        let mut config = FullConfig::from_sources(built).map_err(|e| ConfigError(e.to_string()))?;
+        let mut config =
+            FullConfig::from_sources(built).map_err(|e| ConfigError(redact_parse_error(&e.to_string())))?;
         let Config { keys, pulsar, .. } = &mut config.released;
         // An empty variable is a list with nothing in it, not with one empty name.
         for list in [&mut keys.trusted_deciders, &mut keys.trusted_executors, &mut pulsar.admin, &mut pulsar.service] {
             list.retain(|entry| !entry.is_empty());
         }
         config.check()?;
+        config.bus_limits.check()?;
+        config.bus_domain.as_deref().map(check_domain).transpose()?;
         Ok(config)
     }
 
@@ -89,9 +103,24 @@ impl FullConfig {
             exclusive_bookkeeper: take(&mut root, "bookkeeper", "exclusive")?.unwrap_or(false),
             oauth2: take(&mut root, "pulsar", "oauth2")?,
             inline_token: None,
+            bus_keys: take_nats_keys(&mut root, "nats")?,
+            bus_domain: take(&mut root, "nats", "domain")?,
+            bus_limits: BusLimits::new(
+                take(&mut root, "nats", "profile")?.unwrap_or_default(),
+                take(&mut root, "nats", "sizes")?.unwrap_or_default(),
+                take(&mut root, "nats", "max_ack_pending")?,
+            ),
+            target_keys: take_nats_keys(&mut root, "jetstream")?,
+            nats_flags: NatsFlags::default(),
             released: Value::from(root).try_deserialize()?,
             explicit,
         })
+    }
+
+    /// Reads the contexts that `nats.context` and `jetstream.context` name.
+    pub(crate) fn load_nats_contexts(&mut self) -> Result<(), ConfigError> {
+        self.bus_keys.load_context(&mut self.released.nats.url)?;
+        self.target_keys.load_context(&mut self.released.jetstream.url)
     }
 
     /// Whether the file or the environment sets a key, such as `pulsar.metadata`.
@@ -113,7 +142,7 @@ impl FullConfig {
         Err(ConfigError(why.to_owned()))
     }
 
-    /// Every key with its value.
+    /// Every key with its value, without secrets.
     pub(crate) fn to_json(&self) -> serde_json::Result<serde_json::Value> {
         let mut json = serde_json::to_value(&self.released)?;
         json["pulsar"]["configuration_metadata"] = self.configuration_metadata.clone().into();
@@ -123,8 +152,33 @@ impl FullConfig {
         if let Some(token) = &self.inline_token {
             json["pulsar"]["token_file"] = token.to_string().into();
         }
+        for (section, keys) in [("nats", &self.bus_keys), ("jetstream", &self.target_keys)] {
+            json[section]["token_file"] = serde_json::to_value(&keys.token_file)?;
+            json[section]["tls_first"] = keys.tls_first.into();
+            json[section]["context"] = keys.context_name.clone().into();
+        }
+        json["nats"]["domain"] = self.bus_domain.clone().into();
+        json["nats"]["profile"] = serde_json::to_value(self.bus_limits.profile)?;
+        json["nats"]["sizes"] = serde_json::to_value(self.bus_limits.sizes)?;
+        json["nats"]["max_ack_pending"] = self.bus_limits.max_ack_pending.into();
+        redact(&mut json);
         Ok(json)
     }
+}
+
+impl std::fmt::Debug for FullConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "FullConfig {}", self.to_json().unwrap_or_default())
+    }
+}
+
+fn take_nats_keys(root: &mut Map<String, Value>, section: &str) -> Result<NatsKeys, config::ConfigError> {
+    Ok(NatsKeys {
+        token_file: take(root, section, "token_file")?,
+        tls_first: take(root, section, "tls_first")?.unwrap_or(false),
+        context_name: take(root, section, "context")?,
+        context: None,
+    })
 }
 
 /// Reads a `broker.conf` or `client.conf`.

@@ -1,0 +1,77 @@
+//! The flags for connecting to NATS, named as in the `nats` CLI.
+
+use std::path::PathBuf;
+
+use crate::config::nats_access::{Access, Login, NatsFlags};
+use crate::config::{ConfigError, FullConfig, System, nats_context};
+
+const HEADING: &str = "NATS connection (to a JetStream target, otherwise to the bus)";
+
+/// How to connect to NATS.
+#[derive(Debug, clap::Args)]
+pub(super) struct NatsConnectionArgs {
+    /// A context of the nats CLI, by name or as a .json file
+    #[arg(long, global = true, value_name = "NAME", help_heading = HEADING)]
+    context: Option<String>,
+    /// Credentials file with a user JWT and its seed
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    creds: Option<PathBuf>,
+    /// File with the seed of an nkey
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    nkey: Option<PathBuf>,
+    /// PEM certificate authorities
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    tlsca: Option<PathBuf>,
+    /// PEM client certificate
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    tlscert: Option<PathBuf>,
+    /// PEM key of the client certificate
+    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    tlskey: Option<PathBuf>,
+    /// Start with the TLS handshake, for servers with handshake_first
+    #[arg(long, global = true, help_heading = HEADING)]
+    tlsfirst: bool,
+    /// JetStream domain
+    #[arg(long, global = true, value_name = "DOMAIN", help_heading = HEADING)]
+    js_domain: Option<String>,
+}
+
+impl NatsConnectionArgs {
+    pub(super) fn load(&self) -> Result<NatsFlags, ConfigError> {
+        let access = Access {
+            choices: "--creds, --nkey, --token-file".to_owned(),
+            login: Login { creds_file: self.creds.clone(), nkey_file: self.nkey.clone(), ..Login::default() },
+            ca_file: self.tlsca.clone(),
+            cert_file: self.tlscert.clone(),
+            key_file: self.tlskey.clone(),
+            tls_first: self.tlsfirst,
+            domain: self.js_domain.clone(),
+            ..Access::default()
+        };
+        let context = self.context.as_deref().map(nats_context::load).transpose()?;
+        Ok(NatsFlags { access, context, has_target: false })
+    }
+}
+
+/// Takes the target's address from `--context` or `NATS_URL`, for a command without `--from`.
+pub(super) fn default_target(config: &mut FullConfig) {
+    let other_target = config.is_explicit("system") || config.pulsar.metadata.is_some();
+    match config.nats_flags.context.as_ref().and_then(Access::address) {
+        Some(url) if config.system == System::JetStream || !other_target => {
+            config.system = System::JetStream;
+            config.jetstream.url = Some(url);
+        }
+        _ if config.system == System::JetStream && config.jetstream.url.is_none() => {
+            config.jetstream.url = Access::from_environment().address();
+        }
+        _ => {}
+    }
+}
+
+/// Takes the bus's address from `--context`. Only for commands that cannot work without a bus: any other command
+/// would silently switch to another store of protections.
+pub(super) fn default_bus(config: &mut FullConfig) {
+    if let Some(url) = config.nats_flags.context.as_ref().and_then(Access::address) {
+        config.nats.url = Some(url);
+    }
+}

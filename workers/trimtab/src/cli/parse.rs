@@ -1,0 +1,27 @@
+//! Parses the command line without echoing secrets or control characters in usage errors.
+
+use clap::Parser;
+use trimtab_events::secret::SecretUrl;
+
+use super::{Args, Exit};
+use crate::terminal;
+
+/// The arguments. Prints help or an error and exits if there is no command to run.
+pub(super) fn parse() -> Args {
+    Args::try_parse().unwrap_or_else(|error| {
+        let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+        let message = error.to_string();
+        let values = words.iter().map(|word| match word.split_once('=') {
+            Some((flag, value)) if flag.starts_with('-') => value,
+            _ => word,
+        });
+        let redacted =
+            values.fold(message.clone(), |text, value| text.replace(value, &SecretUrl::new(value).to_string()));
+        let has_controls = words.iter().any(|word| word.contains(char::is_control));
+        if !error.use_stderr() || (terminal::sanitize(&redacted) == message && !has_controls) {
+            error.exit();
+        }
+        eprint!("{redacted}");
+        std::process::exit(Exit::Usage as i32)
+    })
+}

@@ -1,0 +1,67 @@
+//! The bus over NATS.
+
+use std::sync::Arc;
+
+use trimtab_bus::{InProcess, JetStream, KvStore, NatsSettings};
+
+use super::{StoreAccess, Wires, bus_options, nats_login};
+use crate::cli::spawn::{Spawned, running_url};
+use crate::config::FullConfig;
+
+/// The address to connect to, and the server if this process had to start one.
+async fn resolve(config: &FullConfig, url: &str, access: StoreAccess) -> anyhow::Result<(String, Option<Spawned>)> {
+    if url != "spawn" {
+        return Ok((url.to_owned(), None));
+    }
+    let folder = config.state_dir()?.join("nats");
+    if access != StoreAccess::Exclusive
+        && let Some(url) = running_url(&folder)
+    {
+        return Ok((url, None));
+    }
+    let server = Spawned::start(&folder).await?;
+    Ok((server.url().to_owned(), Some(server)))
+}
+
+pub(super) async fn store_only(
+    config: &FullConfig,
+    url: &str,
+    instance: &str,
+    access: StoreAccess,
+) -> anyhow::Result<Wires> {
+    let (url, server) = resolve(config, url, access).await?;
+    let store = Arc::new(KvStore::connect_with(&settings(config, &url, instance)?).await?);
+    Ok(Wires { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
+}
+
+pub(super) async fn wires(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Wires> {
+    let (url, server) = resolve(config, url, StoreAccess::Exclusive).await?;
+    let nats = Arc::new(JetStream::connect_with(settings(config, &url, instance)?).await?);
+    Ok(Wires { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
+}
+
+/// The settings that define the streams, without those of a connection.
+pub(crate) fn definition_settings(config: &FullConfig) -> NatsSettings {
+    with_streams(NatsSettings::default(), config)
+}
+
+fn settings(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<NatsSettings> {
+    let mut settings =
+        if config.has_shared_store() { nats_login::bus(config, url) } else { nats_login::spawned_bus(config, url) }?;
+    settings.options.name = format!("trimtab-{instance}");
+    Ok(with_streams(settings, config))
+}
+
+fn with_streams(mut settings: NatsSettings, config: &FullConfig) -> NatsSettings {
+    let (limits, NatsSettings { options, sizes, .. }) = (&config.bus_limits, &mut settings);
+    options.replicas = config.nats.replicas;
+    options.create = config.nats.create;
+    options.bus = bus_options(config);
+    options.bus.queue_bytes = limits.sizes.queue.unwrap_or(options.bus.queue_bytes);
+    options.bus.max_outstanding = options.bus.max_outstanding.min(limits.max_ack_pending.unwrap_or(u64::MAX));
+    sizes.max_scan_requests = limits.max_ack_pending;
+    sizes.results = limits.sizes.results.unwrap_or(sizes.results);
+    sizes.dead_letters = limits.sizes.dead_letters.unwrap_or(sizes.dead_letters);
+    sizes.bucket = limits.sizes.bucket.unwrap_or(sizes.bucket);
+    settings
+}

@@ -1,0 +1,155 @@
+//! Combines flags, configuration, contexts and the environment into the settings of one NATS connection.
+
+use std::path::PathBuf;
+
+use trimtab_bus::{Credentials, NatsOptions, NatsSettings, Tls};
+use trimtab_events::secret::{Secret, SecretUrl};
+
+use crate::cli::Usage;
+use crate::config::nats_access::{Access, Login, NatsKeys, check_domain};
+use crate::config::{FullConfig, JetStreamAccount, System, secret};
+
+/// The connection to one account of the target.
+pub(in crate::cli) fn target(
+    config: &FullConfig,
+    url: &str,
+    account: &JetStreamAccount,
+) -> anyhow::Result<NatsSettings> {
+    let (section, keys) = (&config.jetstream, &config.target_keys);
+    let configured = Access {
+        choices: "jetstream.accounts.user with jetstream.accounts.password_file, jetstream.accounts.nkey_file, \
+                  jetstream.accounts.creds_file, jetstream.token_file"
+            .to_owned(),
+        url: None,
+        login: Login {
+            user: account.user.clone(),
+            password_file: account.password_file.clone(),
+            token_file: keys.token_file.clone(),
+            nkey_file: account.nkey_file.clone(),
+            creds_file: account.creds_file.clone(),
+            ..Login::default()
+        },
+        ca_file: section.ca_file.clone(),
+        cert_file: section.cert_file.clone(),
+        key_file: section.key_file.clone(),
+        tls_first: keys.tls_first,
+        domain: section.domain.clone(),
+        inbox_prefix: account.inbox_prefix.clone(),
+    };
+    let (flags, mut environment) = (command_line(config, url), Access::from_environment());
+    if section.accounts.len() > 1 {
+        if flags.iter().any(has_login) {
+            let why =
+                "the command line gives one login, but jetstream.accounts lists several accounts; remove one of them";
+            anyhow::bail!(Usage(why.to_owned()));
+        }
+        environment.login = Login::default();
+    }
+    combine(url, flags.into_iter().chain(stored(configured, url, keys)).chain([environment]).collect())
+}
+
+/// The connection to the bus.
+pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings> {
+    let configured =
+        Access { tls_first: config.bus_keys.tls_first, domain: config.bus_domain.clone(), ..bus_section(config) };
+    let stored = stored(configured, url, &config.bus_keys);
+    let (flags, environment) = (command_line(config, url), [Access::from_environment()]);
+    if !(config.nats_flags.has_target && config.system == System::JetStream) {
+        return combine(url, flags.into_iter().chain(stored).chain(environment).collect());
+    }
+    // The flags and variables are the target's. They are not sent to other servers, and do not override `[nats]`.
+    let servers = |url: &str| SecretUrl::new(url).without_credentials();
+    if config.jetstream.url.as_deref().map(servers) != Some(servers(url)) {
+        return combine(url, stored);
+    }
+    combine(url, stored.into_iter().chain(flags).chain(environment).collect())
+}
+
+/// The connection to a server that trimtab started itself, which no flag, context or variable is meant for.
+pub(super) fn spawned_bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings> {
+    combine(url, vec![bus_section(config)])
+}
+
+fn bus_section(config: &FullConfig) -> Access {
+    let section = &config.nats;
+    Access {
+        choices: "nats.user with nats.password_file, nats.nkey_file, nats.creds_file, nats.token_file".to_owned(),
+        login: Login {
+            user: section.user.clone(),
+            password_file: section.password_file.clone(),
+            token_file: config.bus_keys.token_file.clone(),
+            nkey_file: section.nkey_file.clone(),
+            creds_file: section.creds_file.clone(),
+            ..Login::default()
+        },
+        ca_file: section.ca_file.clone(),
+        cert_file: section.cert_file.clone(),
+        key_file: section.key_file.clone(),
+        inbox_prefix: section.inbox_prefix.clone(),
+        ..Access::default()
+    }
+}
+
+/// The flags, then `--context`. Credentials in the address override those of a context.
+fn command_line(config: &FullConfig, url: &str) -> Vec<Access> {
+    let flags = &config.nats_flags;
+    let context = flags.context.iter().flat_map(|context| [in_address(url), context.clone()]);
+    [flags.access.clone()].into_iter().chain(context).collect()
+}
+
+/// The section's keys, then the address, then the section's context.
+fn stored(section: Access, url: &str, keys: &NatsKeys) -> Vec<Access> {
+    [section, in_address(url)].into_iter().chain(keys.context.clone()).collect()
+}
+
+fn in_address(url: &str) -> Access {
+    let login = match SecretUrl::new(url).logins().into_iter().next() {
+        Some((user, password @ Some(_))) => {
+            Login { user: Some(user.expose().to_owned()), password, ..Login::default() }
+        }
+        Some((token, None)) => Login { token: Some(token), ..Login::default() },
+        None => Login::default(),
+    };
+    Access { login, ..Access::default() }
+}
+
+fn has_login(source: &Access) -> bool {
+    source.login != Login::default()
+}
+
+/// Takes each setting from the first source that has it. A login and a certificate with its key are taken as a whole.
+fn combine(url: &str, sources: Vec<Access>) -> anyhow::Result<NatsSettings> {
+    let url = SecretUrl::new(url);
+    Credentials::from_url(&url).map_err(Usage)?;
+    let identity = sources.iter().find(|source| source.cert_file.is_some() || source.key_file.is_some());
+    let (cert, key) = identity.map(|source| (source.cert_file.clone(), source.key_file.clone())).unwrap_or_default();
+    let ca = sources.iter().find_map(|source| source.ca_file.clone());
+    let tls_first = sources.iter().any(|source| source.tls_first);
+    let mut settings = NatsSettings::from(NatsOptions {
+        servers: url.without_credentials().split(',').map(|url| url.trim().to_owned()).collect(),
+        credentials: sources.iter().find(|source| has_login(source)).map(credentials).transpose()?.unwrap_or_default(),
+        tls: Tls { required: ca.is_some() || cert.is_some() || tls_first, ca, cert, key },
+        inbox_prefix: sources.iter().find_map(|source| source.inbox_prefix.clone()),
+        ..NatsOptions::default()
+    });
+    settings.tls_first = tls_first;
+    settings.domain = sources.into_iter().find_map(|source| source.domain);
+    settings.domain.as_deref().map(check_domain).transpose()?;
+    Ok(settings)
+}
+
+fn credentials(source: &Access) -> anyhow::Result<Credentials> {
+    let login = source.login.clone();
+    let read = |inline: Option<Secret>, file: Option<PathBuf>| match inline {
+        Some(value) => Ok(Some(value.expose().to_owned())),
+        None => file.as_deref().map(secret).transpose(),
+    };
+    let (password, token) = (read(login.password, login.password_file)?, read(login.token, login.token_file)?);
+    Ok(match (login.user, password, token, login.nkey_file, login.creds_file) {
+        (Some(user), Some(password), None, None, None) => Credentials::UserPassword { user, password },
+        (None, None, Some(token), None, None) => Credentials::Token(token),
+        (None, None, None, Some(file), None) => Credentials::NkeySeedFile(file),
+        (None, None, None, None, Some(file)) => Credentials::CredsFile(file),
+        _ => anyhow::bail!(Usage(format!("give one of {}", source.choices))),
+    })
+}

@@ -1,0 +1,123 @@
+//! Reads a context of the `nats` CLI.
+
+use std::path::PathBuf;
+
+use serde_json::{Map, Value};
+use trimtab_events::secret::{Secret, SecretUrl};
+
+use super::ConfigError;
+use super::nats_access::{Access, Login};
+
+/// Ignoring one of these would connect as another user, by another route or to another account's streams.
+const UNSUPPORTED: [&str; 6] =
+    ["nsc", "user_jwt", "user_seed", "socks_proxy", "jetstream_api_prefix", "windows_cert_store"];
+
+/// Loads a context by its name, or from a path that ends in `.json`.
+pub(crate) fn load(name: &str) -> Result<Access, ConfigError> {
+    let invalid = |why: String| ConfigError(format!("NATS context {name:?}: {why}"));
+    let path = locate(name).map_err(invalid)?;
+    let file = path.display();
+    let text = std::fs::read(&path).map_err(|e| invalid(format!("cannot read {file}: {e}; see `nats context ls`")))?;
+    // The parser's own message can quote a secret.
+    let fields = serde_json::from_slice(&text)
+        .map_err(|e| invalid(format!("{file} line {}: expected a JSON object; see `nats context edit`", e.line())))?;
+    Fields(fields).access(name).map_err(invalid)
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn locate(name: &str) -> Result<PathBuf, String> {
+    if name.ends_with(".json") {
+        return Ok(name.into());
+    }
+    if name.is_empty() || name.contains('/') {
+        return Err("give a name from `nats context ls`, or the path of a .json file".to_owned());
+    }
+    let root = variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| format!("{home}/.config")));
+    let root = root.ok_or("neither XDG_CONFIG_HOME nor HOME is set; give the path of the context's .json file")?;
+    Ok(format!("{root}/nats/context/{name}.json").into())
+}
+
+/// Expands a leading `~`, `$NAME` and `${NAME}`.
+fn expand(path: &str) -> Result<PathBuf, String> {
+    let path = path.strip_prefix('~').map_or_else(|| path.to_owned(), |rest| format!("${{HOME}}{rest}"));
+    let mut parts = path.split('$');
+    let mut expanded = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (name, rest) = part.strip_prefix('{').and_then(|part| part.split_once('}')).unwrap_or_else(|| {
+            part.split_at(part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len()))
+        });
+        expanded += &variable(name).ok_or_else(|| format!("a path uses ${name}, which is not set; set it"))?;
+        expanded += rest;
+    }
+    Ok(expanded.into())
+}
+
+struct Fields(Map<String, Value>);
+
+impl Fields {
+    fn access(&self, name: &str) -> Result<Access, String> {
+        for key in UNSUPPORTED {
+            if self.text(key)?.is_some() {
+                return Err(format!(
+                    "{key} is not supported; use a context without it, or give the login with --creds"
+                ));
+            }
+        }
+        let user = self.text("user")?.map(str::to_owned);
+        let password = self.secret("password")?.or_else(|| Some(Secret::new("")));
+        Ok(Access {
+            choices: format!("user, token, nkey and creds in the NATS context {name:?}"),
+            url: self.text("url")?.map(SecretUrl::new),
+            login: Login {
+                password: password.filter(|_| user.is_some()),
+                user,
+                token: self.secret("token")?,
+                nkey_file: self.path("nkey")?,
+                creds_file: self.path("creds")?,
+                ..Login::default()
+            },
+            ca_file: self.path("ca")?,
+            cert_file: self.path("cert")?,
+            key_file: self.path("key")?,
+            tls_first: self.0.get("tls_first") == Some(&Value::Bool(true)),
+            domain: self.text("jetstream_domain")?.map(str::to_owned),
+            inbox_prefix: self.text("inbox_prefix")?.map(str::to_owned),
+        })
+    }
+
+    /// The CLI writes an unset field as an empty string.
+    fn text(&self, key: &str) -> Result<Option<&str>, String> {
+        match self.0.get(key) {
+            None | Some(Value::Null) => Ok(None),
+            Some(Value::String(text)) if ["op://", "nsc://", "data:"].iter().any(|start| text.starts_with(start)) => {
+                Err(format!("{key} is an op://, nsc:// or data: reference, which is not supported; store it in a file"))
+            }
+            Some(Value::String(text)) => Ok(Some(text.as_str()).filter(|text| !text.is_empty())),
+            Some(_) => Err(format!("{key} is not a string; see `nats context edit`")),
+        }
+    }
+
+    fn path(&self, key: &str) -> Result<Option<PathBuf>, String> {
+        match self.text(key)? {
+            Some(text) if text.starts_with("env://") => {
+                Err(format!("{key} is an env:// reference, which is not supported here; store it in a file"))
+            }
+            text => text.map(|text| expand(text.strip_prefix("file://").unwrap_or(text))).transpose(),
+        }
+    }
+
+    fn secret(&self, key: &str) -> Result<Option<Secret>, String> {
+        let Some(text) = self.text(key)? else { return Ok(None) };
+        let value = match text.split_once("://") {
+            Some(("env", name)) => {
+                variable(name).ok_or_else(|| format!("{key} uses ${name}, which is not set; set it"))?
+            }
+            Some(("file", path)) => super::secret(&expand(path)?).map_err(|e| format!("{key}: {}", e.0))?,
+            _ => text.to_owned(),
+        };
+        Ok(Some(Secret::new(value)))
+    }
+}
