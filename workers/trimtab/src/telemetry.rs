@@ -77,10 +77,24 @@ fn endpoint(config: &TelemetryConfig) -> Option<SecretUrl> {
     Some(SecretUrl::new(endpoint.trim_end_matches('/')))
 }
 
-/// The exporter's errors quote the endpoint.
+/// Points an exporter at the endpoint of one signal. Credentials in the address become a header, because the HTTP client
+/// would log them and not send them.
 #[cfg(feature = "otlp")]
-fn exporter_error(error: &dyn std::fmt::Display, endpoint: &SecretUrl) -> String {
-    error.to_string().replace(endpoint.expose(), &endpoint.to_string())
+fn with_target<B>(builder: B, endpoint: &SecretUrl, signal: &str) -> Result<B, String>
+where
+    B: opentelemetry_otlp::WithExportConfig + opentelemetry_otlp::WithHttpConfig,
+{
+    use base64::Engine as _;
+    let url = reqwest::Url::parse(endpoint.expose())
+        .map_err(|e| format!("the OTLP endpoint {endpoint:?} is not an address: {e}; write http://host:4318"))?;
+    let has_login = !url.username().is_empty() || url.password().is_some();
+    let Some((user, password)) = endpoint.logins().pop().filter(|_| has_login) else {
+        return Ok(builder.with_endpoint(format!("{}/v1/{signal}", endpoint.expose())));
+    };
+    let login = format!("{}:{}", user.expose(), password.as_ref().map_or("", |password| password.expose()));
+    let basic = format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(login));
+    let builder = builder.with_headers([("authorization".to_owned(), basic)].into());
+    Ok(builder.with_endpoint(format!("{}/v1/{signal}", endpoint.without_credentials())))
 }
 
 /// Has metrics sent where traces are sent, every minute (`OTEL_METRIC_EXPORT_INTERVAL`), unless `OTEL_METRICS_EXPORTER` is another one.
@@ -92,12 +106,8 @@ fn pushed(builder: MeterProviderBuilder, config: &TelemetryConfig) -> Result<Met
     return Err(format!("this build cannot export metrics to {endpoint}; build it with the feature otlp"));
     #[cfg(feature = "otlp")]
     {
-        use opentelemetry_otlp::WithExportConfig;
-        let exporter = opentelemetry_otlp::MetricExporter::builder()
-            .with_http()
-            .with_endpoint(format!("{}/v1/metrics", endpoint.expose()))
-            .build()
-            .map_err(|e| exporter_error(&e, &endpoint))?;
+        let http = opentelemetry_otlp::MetricExporter::builder().with_http();
+        let exporter = with_target(http, &endpoint, "metrics")?.build().map_err(|e| e.to_string())?;
         Ok(builder.with_periodic_exporter(exporter))
     }
 }
@@ -109,13 +119,9 @@ fn tracer(config: &TelemetryConfig, resource: Resource) -> Result<SdkTracerProvi
     return Err(format!("this build cannot export traces to {endpoint}; build it with the feature otlp"));
     #[cfg(feature = "otlp")]
     {
-        use opentelemetry_otlp::WithExportConfig;
         use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor};
-        let exporter = opentelemetry_otlp::SpanExporter::builder()
-            .with_http()
-            .with_endpoint(format!("{}/v1/traces", endpoint.expose()))
-            .build()
-            .map_err(|e| exporter_error(&e, &endpoint))?;
+        let http = opentelemetry_otlp::SpanExporter::builder().with_http();
+        let exporter = with_target(http, &endpoint, "traces")?.build().map_err(|e| e.to_string())?;
         // The default queue of 2,048 drops spans in bursts of a few thousand.
         let mut batch = BatchConfigBuilder::default();
         if std::env::var_os("OTEL_BSP_MAX_QUEUE_SIZE").is_none() {

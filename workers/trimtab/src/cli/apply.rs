@@ -117,7 +117,7 @@ pub(super) fn command_line(file: &Path, config: &FullConfig) -> anyhow::Result<S
         for value in given.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy()) {
             words.push(format!("--{name}"));
             if option.get_action().takes_values() {
-                words.push(if value.contains("://") {
+                words.push(if name == "nats" || value.contains("://") {
                     runtime::without_credentials(&value)
                 } else {
                     value.into_owned()
