@@ -38,6 +38,7 @@ pub struct Receiver {
 
 #[derive(Debug, Default)]
 struct Kept {
+    received: Vec<u8>,
     spans: Vec<Span>,
     metrics: BTreeMap<String, f64>,
 }
@@ -75,6 +76,11 @@ impl Receiver {
         format!("http://{}", self.address)
     }
 
+    /// The bytes of all requests so far.
+    pub fn received(&self) -> Vec<u8> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).received.clone()
+    }
+
     /// All spans so far.
     pub fn spans(&self) -> Vec<Span> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).spans.clone()
@@ -100,6 +106,7 @@ fn take(stream: &TcpStream, kept: &Mutex<Kept>, other: Option<&str>) -> Result<b
         if reader.read_line(&mut line)? == 0 {
             return Ok(false);
         }
+        kept.lock().unwrap_or_else(PoisonError::into_inner).received.extend(line.as_bytes());
         metrics |= line.starts_with("POST /v1/metrics ");
         if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse()?;
@@ -110,6 +117,7 @@ fn take(stream: &TcpStream, kept: &Mutex<Kept>, other: Option<&str>) -> Result<b
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
+    kept.lock().unwrap_or_else(PoisonError::into_inner).received.extend(&body);
     if metrics {
         let sent = metrics_of(&ExportMetricsServiceRequest::decode(body.as_slice())?);
         kept.lock().unwrap_or_else(PoisonError::into_inner).metrics.extend(sent);

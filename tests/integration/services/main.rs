@@ -4,6 +4,7 @@ mod accounting;
 mod bus;
 mod call_order;
 mod compose;
+mod connections;
 mod console;
 mod faults;
 mod metrics;
