@@ -37,7 +37,8 @@ fn assert_files_clean(directory: &Path) -> usize {
 #[ignore = "needs nats-server"]
 fn no_secret_reaches_output_logs_traces_plans_or_state() {
     let (home, nats) = (Home::new(), server(PASSWORD_LOGIN));
-    let (webhook, traces, closed) = (Webhook::start(1).unwrap(), Receiver::start().unwrap(), Port::take().unwrap());
+    let (webhook, traces, closed) =
+        (Webhook::start(usize::MAX).unwrap(), Receiver::start().unwrap(), Port::take().unwrap());
     seed(&nats.url(), ConnectOptions::with_user_and_password("app".into(), "planted/p@ss".into()));
     let (url, nowhere) = (with_userinfo(&nats.url(), USERINFO), format!("u:planted@{}", closed.address()));
     let (hook, otlp) = (with_userinfo(&webhook.url(), "u:planted"), with_userinfo(&traces.url(), "u:planted"));
@@ -73,7 +74,7 @@ fn no_secret_reaches_output_logs_traces_plans_or_state() {
     let mut run = Killed(
         command.stdout(std::process::Stdio::null()).stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap(),
     );
-    eventually!("a notice after a failed attempt", webhook.taken(), |taken| !taken.is_empty());
+    eventually!("a refused notice", webhook.refused(), |refused| !refused.is_empty());
     let exported = || String::from_utf8_lossy(&traces.received()).contains("answered 503");
     eventually!("the trace of a failed attempt", exported(), |found| *found);
     run.0.kill().unwrap();
@@ -87,7 +88,7 @@ fn no_secret_reaches_output_logs_traces_plans_or_state() {
     let saved = check(0, &format!("plan --from {url} --nats {no_scheme} -o written/plan.json"));
     assert_contains(&saved, &["trimtab apply"]);
     check(0, "audit list");
-    check(0, &format!("audit show {}", webhook.taken()[0]["subject"].as_str().unwrap()));
+    check(0, &format!("audit show {}", webhook.refused()[0]["subject"].as_str().unwrap()));
     assert_clean("traces", &traces.received());
     assert_contains(&String::from_utf8_lossy(&traces.received()), &["authorization: Basic dTpwbGFudGVk"]);
     assert!(assert_files_clean(&home.0.path().join("written")) >= 3);

@@ -37,6 +37,9 @@ fn doctor_uses_client_conf_and_a_proxy_prefix() {
     doctor(&["--token-file", &token], &[], 0, "expected behind a proxy");
     assert_eq!(server.state().calls.last().unwrap(), "from-flag");
 
+    let with_password = format!("http://admin:token-1@{}", closed.address());
+    doctor(&["--admin", &with_password], &[("RUST_LOG", "trace")], 1, "broker http://***@");
+
     server.state().calls.clear();
     let service = format!("pulsar+ssl://{}", closed.address());
     doctor(&[], &[("TRIMTAB_PULSAR__SERVICE", &service)], 1, "the token is not sent");
