@@ -69,6 +69,10 @@ fn no_secret_reaches_output_logs_traces_plans_or_state() {
 
     let log = home.0.path().join("written/run.log");
     std::fs::create_dir_all(log.parent().unwrap()).unwrap();
+    let no_scheme = url.replace("nats://", "");
+    let saved = check(0, &format!("plan --from {url} --nats {no_scheme} -o written/plan.json"));
+    assert_contains(&saved, &["trimtab apply"]);
+
     let mut command =
         home.command("run --apply --every 1s --config all.toml", &[VERBOSE, ("OTEL_BSP_SCHEDULE_DELAY", "100")]);
     let mut run = Killed(
@@ -84,9 +88,6 @@ fn no_secret_reaches_output_logs_traces_plans_or_state() {
         &[&with_userinfo(&webhook.url(), "***").replace("told", "***")],
     );
 
-    let no_scheme = url.replace("nats://", "");
-    let saved = check(0, &format!("plan --from {url} --nats {no_scheme} -o written/plan.json"));
-    assert_contains(&saved, &["trimtab apply"]);
     check(0, "audit list");
     check(0, &format!("audit show {}", webhook.refused()[0]["subject"].as_str().unwrap()));
     assert_clean("traces", &traces.received());

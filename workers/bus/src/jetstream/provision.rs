@@ -31,7 +31,7 @@ impl JetStream {
         match created.await {
             Err(BusError::Refused { what, mut why }) if !missing.is_empty() => {
                 if what.starts_with("create ") {
-                    why += &format!(". The bus needs {}; {ADVICE}", self.requirements(buckets));
+                    why += &format!(". The bus needs {}; if that does not fit, {ADVICE}", self.requirements(buckets));
                 }
                 why += &match delete_empty(link, &missing).await.as_slice() {
                     [] => ". No new stream was left behind".to_owned(),

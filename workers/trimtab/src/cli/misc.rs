@@ -12,9 +12,10 @@ use tracing::warn;
 use trimtab_events::names::{Naming, Pattern, partitioned_topic_of};
 use trimtab_events::{Scope, schema};
 
+#[cfg(feature = "nats")]
+use super::args::NatsCommand;
 use super::args::{
-    CompletionsArgs, ConfigArgs, ConfigCommand, HealthArgs, KeysArgs, KeysCommand, ManArgs, NatsArgs, NatsCommand,
-    SchemasArgs,
+    CompletionsArgs, ConfigArgs, ConfigCommand, HealthArgs, KeysArgs, KeysCommand, ManArgs, NatsArgs, SchemasArgs,
 };
 use super::{Context, Exit, Usage, command, init, runtime};
 use crate::clock::Clock;

@@ -20,6 +20,7 @@ pub(crate) struct Login {
 
 /// What one source specifies about a connection.
 #[derive(Debug, Clone, Default)]
+#[cfg_attr(not(feature = "nats"), expect(dead_code, reason = "a build without NATS still accepts its settings"))]
 pub(crate) struct Access {
     /// The logins that this source accepts, for the error about an invalid combination.
     pub(crate) choices: String,
