@@ -22,6 +22,7 @@ mod plan;
 mod recovery;
 mod scan;
 pub mod schema;
+pub mod secret;
 pub mod subjects;
 mod subscriber;
 mod survey;
