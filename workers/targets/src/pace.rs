@@ -116,6 +116,14 @@ impl Pace {
 
     /// Waits until one more operation may start, and counts it.
     pub async fn one(&self) {
+        self.several(1).await;
+    }
+
+    /// Waits until `count` operations that are sent together may start, and counts them.
+    ///
+    /// They share one place in the queue. With a place for each, all waiters would collect their first operations and then
+    /// send in a burst above the limit.
+    pub(crate) async fn several(&self, count: usize) {
         let free = {
             let present = self.present();
             matches!(present.limit, Limit::None) && present.until.is_none()
@@ -123,13 +131,15 @@ impl Pace {
         if !free {
             let _waiter = Waiter::new(&self.waiting);
             let _turn = self.turn.lock().await;
-            // Looked up in each round: the limit may change while we wait.
-            while let Some(wait) = self.wait() {
-                // In slices: a limit that was almost nothing may be raised while we wait for its next operation.
-                tokio::time::sleep(wait.min(SLICE)).await;
+            for _ in 0..count {
+                // Looked up in each round: the limit may change while we wait.
+                while let Some(wait) = self.wait() {
+                    // In slices: a limit that was almost nothing may be raised while we wait for its next operation.
+                    tokio::time::sleep(wait.min(SLICE)).await;
+                }
             }
         }
-        self.made.fetch_add(1, Ordering::Relaxed);
+        self.made.fetch_add(count as u64, Ordering::Relaxed);
     }
 
     /// How long to wait before looking again; none when an operation may start, which it then does.
@@ -368,6 +378,16 @@ fn limiter(per_second: f64) -> Result<Limiter, PaceError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_batch_is_sent_before_the_next_waiter_takes_an_operation() {
+        let pace = Pace::new(19.0).unwrap();
+        let made_at_start = async || {
+            pace.several(2).await;
+            pace.made()
+        };
+        assert_eq!(futures::future::join_all((0..4).map(|_| made_at_start())).await, [2, 4, 6, 8]);
+    }
 
     #[tokio::test]
     async fn no_limit_only_counts() {

@@ -316,11 +316,25 @@ impl Zk {
     where
         F: Future<Output = std::result::Result<T, zk::Error>>,
     {
+        self.requests(1, what, path, call).await
+    }
+
+    /// Runs a call that sends `count` requests.
+    async fn requests<T, F>(
+        &self,
+        count: usize,
+        what: &'static str,
+        path: &str,
+        call: impl Fn(zk::Client) -> F,
+    ) -> Result<Option<T>>
+    where
+        F: Future<Output = std::result::Result<T, zk::Error>>,
+    {
         let error = |class, why: String| Err(TargetError::new(class, format!("{what} {path} in ZooKeeper"), why));
         let mut expired = 0;
         let answer = loop {
             let client = self.session(self.next.fetch_add(1, Ordering::Relaxed)).await?;
-            self.pace.one().await;
+            self.pace.several(count).await;
             match tokio::time::timeout(self.options.request_timeout, call(client)).await {
                 // An outage ends every session at once, and the next request may meet any of them. Reading again is safe.
                 Ok(Err(zk::Error::SessionExpired)) if expired < self.sessions.len() => expired += 1,
@@ -347,12 +361,11 @@ impl Zk {
     /// A node's value as of now: what the leader has, whichever server we are connected to. Two requests, for the places where an
     /// old value would be worse than none.
     pub(crate) async fn get_synced(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
-        let got = self.request("reading", path, |client| async move {
+        let got = self.requests(2, "reading", path, |client| async move {
             // Requests of one session are answered in order.
             client.sync(path).await?;
             client.get_data(path).await
         });
-        self.pace.one().await;
         Ok(got.await?.map(|(value, stat)| (value, self.noted(&stat))))
     }
 

@@ -83,9 +83,7 @@ impl Zk {
             };
             added.map_err(|e| error(Class::Invalid, format!("{}: {e}", write.path())))?;
         }
-        for _ in writes {
-            self.pace().one().await;
-        }
+        self.pace().several(writes.len()).await;
         match tokio::time::timeout(self.options.request_timeout, transaction.commit()).await {
             Ok(Ok(_)) => Ok(Answer::Done),
             Ok(Err(zk::MultiWriteError::OperationFailed { index, source })) => {

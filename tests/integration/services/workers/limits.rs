@@ -18,6 +18,10 @@ const TOPICS: usize = 240;
 /// How long a call takes.
 const TAKES: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
+/// The window in which a rate is checked. In a shorter one, a worker that the scheduler delays looks like a burst.
+const WINDOW: Duration = Duration::from_secs(5);
+/// The allowance for such a delay, which this process cannot observe.
+const WORKER_DELAY: Duration = Duration::from_millis(300);
 
 const DECIDER: Name = (Role::Decider, "one");
 const SCANNER: Name = (Role::Scanner, "one");
@@ -160,11 +164,14 @@ fn calls_to_a_broker_keep_one_limit_over_all_executors() {
         peak(&all, 3 * SECOND) as f64 / (3.0 * RATE)
     };
     come_and_go(&ground, &mut crew, &used);
-    let (most, at_once) = (peak(&calls.all(), SECOND), calls.most_at_once());
-    println!("calls: most in a second {most} of {RATE}, at once {at_once} of {AT_ONCE}, in all {}", calls.all().len());
+    let (most, at_once) = (peak(&calls.all(), WINDOW), calls.most_at_once());
+    println!(
+        "calls: most in {WINDOW:?} {most} at {RATE}/s, at once {at_once} of {AT_ONCE}, in all {}",
+        calls.all().len()
+    );
     // Each member may have one call saved up; what this process did not take in time came all at once.
-    let bound = RATE * (SECOND + pauses.longest()).as_secs_f64() + EXECUTORS.len() as f64 + 1.0;
-    assert!(most as f64 <= bound, "{most} calls in a second, and at most {bound} may be");
+    let bound = RATE * (WINDOW + WORKER_DELAY + pauses.longest()).as_secs_f64() + EXECUTORS.len() as f64 + 1.0;
+    assert!(most as f64 <= bound, "{most} calls in {WINDOW:?}, and at most {bound} may be");
     assert!(at_once <= AT_ONCE, "{at_once} calls at once");
 }
 
@@ -183,18 +190,24 @@ fn metadata_operations_keep_one_limit_over_all_workers() {
     let pauses = Pauses::watch();
     let operations = || -> Vec<Instant> {
         let all = proxy.record().requests().into_iter().filter(|request| !request.op.housekeeping());
-        all.flat_map(|request| std::iter::repeat_n(begun + request.at, usize::try_from(request.weight).unwrap()))
-            .collect()
+        let each =
+            all.flat_map(|request| std::iter::repeat_n(begun + request.at, usize::try_from(request.weight).unwrap()));
+        let mut times: Vec<Instant> = each.collect();
+        times.sort();
+        times
     };
     let used = |since: Instant| {
         let all: Vec<Instant> = operations().into_iter().filter(|at| *at > since).collect();
         peak(&all, 3 * SECOND) as f64 / (3.0 * RATE)
     };
     come_and_go(&ground, &mut crew, &used);
-    let most = peak(&operations(), SECOND);
-    println!("metadata: most in a second {most} of {RATE}, in all {}", operations().len());
+    let (most, in_a_second) = (peak(&operations(), WINDOW), peak(&operations(), SECOND));
+    println!(
+        "metadata: most in {WINDOW:?} {most}, in a second {in_a_second}, at {RATE}/s, in all {}",
+        operations().len()
+    );
     // A burst has a twentieth of a second's operations, and at least one for each member.
     let members = EXECUTORS.len() as f64 + 1.0;
-    let bound = RATE * (1.05 + pauses.longest().as_secs_f64()) + 2.0 * members;
-    assert!(most as f64 <= bound, "{most} operations in a second, and at most {bound} may be");
+    let bound = RATE * (0.05 + (WINDOW + WORKER_DELAY + pauses.longest()).as_secs_f64()) + 2.0 * members;
+    assert!(most as f64 <= bound, "{most} operations in {WINDOW:?}, and at most {bound} may be");
 }

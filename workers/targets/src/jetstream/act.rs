@@ -221,9 +221,7 @@ impl JetStreamAct {
         }
         let turn = self.turn(case.log).lock().await;
         // What the last look and the call cost is waited for before them, not between them.
-        for _ in 0..parties.len() + 2 {
-            hands.pace.one().await;
-        }
+        hands.pace.several(parties.len() + 2).await;
         let (before, filter) = match self.last_look(hands, parties, case).await? {
             Ok(checked) => checked,
             Err(why) => {
