@@ -19,7 +19,7 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
     let commands: [&[&str]; 4] = [&["plan"], &["plan", "--explain"], &["run"], &["apply", &cli.path("plan.json")]];
     let outputs = commands.map(|args| text(&cli, args).exits(0).out);
     for out in &outputs {
-        assert_eq!(out.matches("leaf nodes").count(), 1, "{out}");
+        assert_eq!(out.matches("This plan purges streams. Mirrors and sources").count(), 1, "{out}");
         assert!(out.contains("trimtab protect"), "{out}");
         assert_lacks(out, &["topic", "ledger", "cursor", "subscriber", "namespace"]);
     }

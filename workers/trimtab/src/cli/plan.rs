@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use trimtab_events::{Holder, PlanDocument, PlanItem, ScanRef, show_ledgers};
+use trimtab_events::{Holder, ImpliedReader, PlanDocument, PlanItem, ScanRef, show_ledgers};
 use trimtab_targets::Inventory;
 use trimtab_targets::bookkeeper::{self, LedgerSnapshot};
 use trimtab_targets::hedwig::HedwigSnapshot;
@@ -201,6 +201,7 @@ fn explain(spool: &mut Spool, now_ms: i64, cut: bool, system: System) -> anyhow:
 fn describe_holder(holder: &Holder, now_ms: i64, system: System) -> String {
     let (name, position, size) = (table::printable(&holder.cursor), holder.position, show_bytes(holder.bytes));
     let held = match system {
+        System::JetStream if ImpliedReader::parse(&name).is_some() => return format!("held by {name}, about {size}"),
         System::JetStream => format!("consumer {name} at sequence {}, about {size}", position.entry),
         System::Hedwig => format!("subscriber {name} at message {}, size unknown,", position.entry),
         System::Pulsar | System::Bookkeeper => format!("cursor {name} at {position}, {size}"),

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use trimtab_events::{
-    Decision, HedwigTopic, JetStreamStream, Log, StreamOwner, StreamRetention, Subscriber, SubscriberCandidate,
-    SubscriberClass, Verdict,
+    Decision, HedwigTopic, ImpliedReader, JetStreamStream, Log, StreamOwner, StreamRetention, Subscriber,
+    SubscriberCandidate, SubscriberClass, Verdict,
 };
 use trimtab_policy::{Context, Policy};
 
@@ -138,7 +138,14 @@ type Held = (u64, Option<u64>, Idle);
 fn held_by_consumer(stream: &JetStreamStream, index: usize, subscriber: &Subscriber, now_ms: i64) -> Option<Held> {
     let consumer = stream.consumers.get(index)?.present()?;
     let messages = consumer.pending.saturating_add(consumer.ack_pending).min(stream.messages);
-    if stream.owner != StreamOwner::User || stream.retention != StreamRetention::Interest || messages == 0 {
+    // An implied reader only prevents trimtab's actions. The server holds no message for a copy or an option.
+    let holds_nothing =
+        ImpliedReader::parse(&subscriber.name).is_some_and(|one| !matches!(one, ImpliedReader::DeadLetters(_)));
+    if stream.owner != StreamOwner::User
+        || stream.retention != StreamRetention::Interest
+        || messages == 0
+        || holds_nothing
+    {
         return None;
     }
     let bytes = u128::from(messages) * u128::from(stream.bytes) / u128::from(stream.messages);
@@ -146,6 +153,7 @@ fn held_by_consumer(stream: &JetStreamStream, index: usize, subscriber: &Subscri
     let created_ms = consumer.created_ns / 1_000_000;
     // The server forgets the last activity when it restarts.
     let idle = match (consumer.last_active_ms, subscriber.history.filter(|history| history.sightings > 1)) {
+        _ if ImpliedReader::parse(&subscriber.name).is_some() => Idle::Unknown,
         _ if consumer.waiting > 0 || consumer.push_bound => Idle::Connected,
         (Some(active_ms), _) => Idle::For(age(active_ms)),
         _ if consumer.delivered == 0 => Idle::For(age(created_ms)),
