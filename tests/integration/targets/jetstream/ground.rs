@@ -79,11 +79,12 @@ pub(crate) async fn account_with(
         inbox_prefix: user.map(|user| format!("_INBOX_{user}")),
         ..trimtab_bus::NatsOptions::default()
     };
-    let shared = trimtab_bus::Connection::open(&options).await.unwrap();
-    let brief = trimtab_bus::NatsOptions { brief: true, ..options };
+    let shared = trimtab_bus::Connection::open_target(&options.clone().into()).await.unwrap();
+    let brief = trimtab_bus::NatsSettings::from(trimtab_bus::NatsOptions { brief: true, ..options });
     let dial: Dial = Arc::new(move || {
         let (brief, on_dial) = (brief.clone(), on_dial.clone());
-        async move { trimtab_bus::Connection::open(&brief).await.map(on_dial).map_err(|e| e.to_string()) }.boxed()
+        async move { trimtab_bus::Connection::open_target(&brief).await.map(on_dial).map_err(|e| e.to_string()) }
+            .boxed()
     });
     Account::open(wire(shared), dial, name.map(str::to_owned), None).await
 }
