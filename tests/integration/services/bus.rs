@@ -467,7 +467,7 @@ async fn nats_missing_permissions_are_named() {
     got.settle.done().await.expect("settled");
     let refused = audit.publish(&event(Role::Executor, "a", "x")).await;
     let Err(BusError::Refused { why, .. }) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("permissions violation") && why.contains("give this user"), "{why}");
+    assert!(why.contains("Permissions Violation") && why.contains("give this user"), "{why}");
     let refused = audit.verify_role(Role::Executor).await;
     assert!(matches!(refused, Err(BusError::Refused { .. })), "{refused:?}");
 }

@@ -86,7 +86,9 @@ fn each_kind_of_consumer_that_is_left_alone_has_its_reason() {
         ("skip", "protected", "servers'", |log| inner(log).owner = StreamOwner::System),
         ("skip", "protected", "trimtab's own", |log| inner(log).owner = StreamOwner::Trimtab),
         ("skip", "protected", "system itself", |log| log.subscribers[1].class = SubscriberClass::System),
-        ("skip", "work-queue", "waits for whoever comes", |log| inner(log).retention = StreamRetention::WorkQueue),
+        ("skip", "work-queue", "until a consumer acknowledges it", |log| {
+            inner(log).retention = StreamRetention::WorkQueue
+        }),
         ("skip", "unknown", "of a kind that is not known", |log| inner(log).retention = StreamRetention::Unknown),
         ("nothing", "limits", "hold nothing", |log| inner(log).retention = StreamRetention::Limits),
         ("nothing", "sealed", "sealed", |log| inner(log).sealed = true),

@@ -57,3 +57,18 @@ fn unusable_context_is_refused_with_its_cause() {
         assert!(!error.contains("planted"), "{error}");
     }
 }
+
+#[test]
+#[ignore = "needs nats-server"]
+fn context_of_another_server_is_not_used_for_the_bus() {
+    let (home, bus, target) =
+        (Home::new(), server("authorization { token: bus }"), trimtab_tests::ports::Port::take().unwrap());
+    home.write("token", "bus");
+    home.write("bus.toml", format!("[nats]\nurl = '{}'\ntoken_file = 'token'\nprofile = 'small'", bus.url()));
+    let other = json!({ "url": format!("nats://{}", target.address()), "token": "bus", "jetstream_domain": "other" });
+    home.write("other.json", other.to_string());
+    home.run(0, "protect jetstream://$G/ORDERS --by ops --config bus.toml --context other.json", &[]);
+    assert_contains(&home.run(0, "protect --list --config bus.toml", &[]), &["ORDERS"]);
+    // The context's token would be accepted if it were sent.
+    home.run(1, &format!("protect --list --nats {} --context other.json", bus.url()), &[]);
+}

@@ -27,7 +27,11 @@ fn assert_files_clean(directory: &Path) -> usize {
         if path.is_dir() {
             return assert_files_clean(path);
         }
-        assert_clean(&path.display().to_string(), &std::fs::read(path).unwrap());
+        match std::fs::read(path) {
+            // A running server replaces its files.
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return 0,
+            content => assert_clean(&path.display().to_string(), &content.unwrap()),
+        }
         1
     };
     std::fs::read_dir(directory).unwrap().map(|entry| search(&entry.unwrap().path())).sum()
@@ -122,6 +126,14 @@ fn errors_about_bad_input_do_not_quote_secrets() {
         check(2, &format!("run --http={userinfo}@{host}"), &[]);
         check(2, "config check", &[("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{userinfo} x@{host}:x"))]);
     }
+    let seed = nkeys::KeyPair::new_user().seed().unwrap();
+    for (variable, value) in
+        [("NATS_NKEY", seed.clone()), ("NATS_CREDS", format!("-----BEGIN USER NKEY SEED-----\n{seed}"))]
+    {
+        let error = home.run(2, &format!("plan --from nats://{host}"), &[(variable, &value)]);
+        assert!(error.contains("in place of a file name") && !error.contains(&seed), "{error}");
+    }
+    check(0, "config check", &[("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{host}/?key=planted"))]);
     check(0, "plan --help", &[("TRIMTAB_CONFIG", PLANTED), ("NATS_PASSWORD", PLANTED)]);
     for text in [
         "notify.webhook = \"https://host/planted",

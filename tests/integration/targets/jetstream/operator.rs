@@ -47,7 +47,14 @@ impl Operator {
         tokio::time::sleep(std::time::Duration::from_millis(2_100)).await;
         self.run(&["plan", "--remember", "-o", &self.file("plan.json")]).exits(0);
         let explained = self.run(&["plan", "--remember", "--explain", "--output", "json"]).exits(0).json();
-        Planned(explained["items"].as_array().unwrap().clone())
+        let mut items: Vec<Value> =
+            serde_json::from_str::<Value>(&std::fs::read_to_string(self.file("plan.json")).unwrap()).unwrap()["items"]
+                .as_array()
+                .unwrap()
+                .clone();
+        // The saved plan has only the actions. Its verdicts come first, because a later scan can differ.
+        items.extend(explained["items"].as_array().unwrap().iter().filter(|item| item["decision"].is_null()).cloned());
+        Planned(items)
     }
 
     pub(super) fn apply(&self) -> Ended {

@@ -54,14 +54,14 @@ pub(crate) async fn a_permission_that_is_missing_is_named_and_nothing_is_half_do
     let blind = inventory(vec![account(&url, Some("A"), Some("blind")).await.unwrap()]);
     let begun = Instant::now();
     let refused = blind.shards(&trimtab_events::Scope::default()).await.unwrap_err();
-    assert!(refused.class() == Class::Refused && refused.to_string().contains("$js.api.stream.names"), "{refused}");
+    assert!(refused.class() == Class::Refused && refused.to_string().contains("$JS.API.STREAM.NAMES\""), "{refused}");
     // 6 s is the product's request timeout. A refusal takes milliseconds.
     assert!(begun.elapsed() < Duration::from_secs(6), "a refusal is not waited for: {:?}", begun.elapsed());
 
     for (who, lacks, action) in [
-        ("scans", "consumer.pause.p.old", Action::Reclaim),
-        ("holds", "consumer.reset.p.old", Action::Reclaim),
-        ("moves", "consumer.delete.p.old", Action::Delete),
+        ("scans", "CONSUMER.PAUSE.P.old\"", Action::Reclaim),
+        ("holds", "CONSUMER.RESET.P.old\"", Action::Reclaim),
+        ("moves", "CONSUMER.DELETE.P.old\"", Action::Delete),
     ] {
         let inventory = inventory(vec![account(&url, Some("A"), Some(who)).await.unwrap()]);
         let (decision, seen) = decided(&ground, action).await;

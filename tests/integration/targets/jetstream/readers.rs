@@ -110,6 +110,29 @@ async fn messages_past_max_deliver_survive_every_action() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
+async fn messages_past_max_deliver_survive_a_restart_and_a_removed_limit() {
+    let mut ground = Ground::new().await;
+    for stream in ["RESTARTED", "UNLIMITED"] {
+        ground.stream(stream, json!({ "retention": "limits" })).await;
+        ground.consumer(stream, "payments", json!({ "max_deliver": 2 })).await;
+        ground.publish(&format!("{}.a", stream.to_lowercase()), 6).await;
+        ground.reject(stream, "payments", 5, 2).await;
+        assert_eq!(ground.drain(stream, "payments", 1).await, [6]);
+        if stream == "RESTARTED" {
+            tokio::task::block_in_place(|| ground.rig.stop(0).and_then(|()| ground.rig.start(0))).unwrap();
+            ground.client = super::ground::client(&ground.rig, None).await;
+        }
+    }
+    ground.consumer("UNLIMITED", "payments", json!({ "max_deliver": -1 })).await;
+    let operator = Operator::new(&ground, &[rule("*", TTL)]);
+    let planned = operator.plan().await;
+    for stream in ["RESTARTED", "UNLIMITED"] {
+        planned.has(stream, "keep", "(max_deliver) of \"payments\"");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
 async fn a_filtered_purge_spares_consumers_of_other_subjects() {
     let ground = Ground::new().await;
     let live =

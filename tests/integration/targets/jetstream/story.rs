@@ -156,7 +156,7 @@ pub(crate) async fn an_abandoned_consumer_is_found_announced_moved_and_put_back(
     // Taken back: it gets what is left of what it had not taken.
     let id = record["decision"].as_str().unwrap();
     let undone = run(folder.path(), &operator.place(&["undo", id, "--by", "anna"])).exits(0);
-    assert!(undone.out.contains("53 sequences behind its place are gone for good"), "{undone:?}");
+    assert!(undone.out.contains("53 sequences after the consumer's old position cannot be restored"), "{undone:?}");
     let _ = run(folder.path(), &["audit", "verify"]).exits(0);
     let shown = run(folder.path(), &["audit", "show", gone]).exits(0).out;
     assert!(["intent", "evidence", "outcome", "undo"].iter().all(|kind| shown.contains(kind)), "{shown}");

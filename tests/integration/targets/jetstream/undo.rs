@@ -45,7 +45,7 @@ pub(crate) async fn a_consumer_gets_back_what_is_still_there() {
         assert_eq!(ground.held(&stream).await.0, 50, "{stream}");
         let effect = taken_back(&ground, &undo).await;
         assert_eq!(effect.skipped, None, "{stream}");
-        assert!(effect.notes.iter().any(|note| note.contains("gone for good")), "{stream}: {effect:?}");
+        assert!(effect.notes.iter().any(|note| note.contains("cannot be restored")), "{stream}: {effect:?}");
         let after = ground.info(&stream, "old").await;
         assert_eq!(without_notes(&after["config"]), without_notes(&before["config"]), "{stream}");
         assert!(before["ack_floor"]["stream_seq"].as_u64() < Some(50), "{stream}");
@@ -110,5 +110,5 @@ pub(crate) async fn nothing_is_taken_back_from_who_went_on_or_is_there_again() {
     ground.publish("XP.a", 20).await;
     let (_, undo) = acted(&ground, "XP", &[], Action::Reclaim).await;
     let refused = ground.acting(QUICK).undo(&undo, &Taken::default(), &permit()).await.unwrap_err();
-    assert!(refused.to_string().contains("gone for good"), "{refused}");
+    assert!(refused.to_string().contains("cannot be restored"), "{refused}");
 }

@@ -175,10 +175,15 @@ impl Health {
                 self.connections.send_modify(|count| *count += 1);
             }
             ClientEvent::ServerError(error) => {
-                tracing::error!(%error, "NATS refuses something");
+                // An action listens for a consumer's clients where it may, and works without that permission.
+                if error.to_string().contains("for Subscription to \"$JS.") {
+                    tracing::debug!(%error, "NATS refuses an optional subscription");
+                } else {
+                    tracing::error!(%error, "NATS refuses something");
+                }
                 if let ServerError::Other(text) = error {
                     let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
-                    refusals.push_back((Instant::now(), text.to_lowercase()));
+                    refusals.push_back((Instant::now(), text.clone()));
                     if refusals.len() > REFUSALS {
                         refusals.pop_front();
                     }
@@ -194,7 +199,7 @@ impl Health {
     pub(crate) fn refusal(&self, subject: &str, since: Instant) -> Option<String> {
         let subject = format!("\"{}\"", subject.to_lowercase());
         let refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = refusals.iter().rev().find(|(at, text)| *at >= since && text.contains(&subject));
+        let found = refusals.iter().rev().find(|(at, text)| *at >= since && text.to_lowercase().contains(&subject));
         found.map(|(_, text)| format!("{text}; give this user the permission, or use the user of another role"))
     }
 }
@@ -436,6 +441,14 @@ fn connect_error(what: String, error: &async_nats::ConnectError, tls_first: bool
         _ if why.contains(NO_GREETING) && !tls_first => {
             let why = format!("{why}; if the server has handshake_first, give --tlsfirst or set tls_first");
             BusError::Unavailable { what, why }
+        }
+        _ if why.contains("CertificateRequired") => {
+            let why =
+                format!("{why}; give a client certificate with --tlscert and --tlskey, or cert_file and key_file");
+            BusError::Unavailable { what, why }
+        }
+        _ if why.contains("InvalidContentType") => {
+            BusError::Unavailable { what, why: format!("{why}; if the server has no TLS, remove the TLS settings") }
         }
         _ if why.contains("invalid peer certificate") => {
             let why = format!("{why}; check the host name, and give the server's CA with --tlsca or ca_file");

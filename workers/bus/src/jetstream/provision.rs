@@ -29,10 +29,8 @@ impl JetStream {
             self.store().setup(buckets).await
         };
         match created.await {
-            Err(BusError::Refused { what, mut why }) if !missing.is_empty() => {
-                if what.starts_with("create ") {
-                    why += &format!(". The bus needs {}; if that does not fit, {ADVICE}", self.requirements(buckets));
-                }
+            Err(BusError::Refused { what, mut why }) if !missing.is_empty() && what.starts_with("create ") => {
+                why += &format!(". The bus needs {}; if that does not fit, {ADVICE}", self.requirements(buckets));
                 why += &match delete_empty(link, &missing).await.as_slice() {
                     [] => ". No new stream was left behind".to_owned(),
                     left => format!(". These new streams could not be deleted again: {}", left.join(", ")),
@@ -47,8 +45,10 @@ impl JetStream {
 /// Deletes the streams that hold no message, and returns the names of those that may remain.
 async fn delete_empty<'a>(link: &Link, created: &'a [Config]) -> Vec<&'a str> {
     let mut left = Vec::new();
-    for Config { name, .. } in created {
+    for Config { name, max_bytes, .. } in created {
         let gone = match streams::look(link, name).await {
+            // Another process created this one meanwhile.
+            Ok(Ok(info)) if info.config.max_bytes != *max_bytes => true,
             Ok(Ok(info)) if info.state.messages == 0 => {
                 let (what, subject) = (format!("delete stream {name}"), format!("STREAM.DELETE.{name}"));
                 matches!(link.api::<IgnoredAny>(&what, &subject, &Empty {}).await, Ok(Ok(_)))

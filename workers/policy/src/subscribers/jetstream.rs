@@ -72,7 +72,8 @@ fn whole(log: &SubscriberCandidate, stream: &JetStreamStream) -> Option<Ruled> {
     match stream.retention {
         StreamRetention::Interest | StreamRetention::Limits => {}
         StreamRetention::WorkQueue => {
-            let says = "a work queue: what nobody takes waits for whoever comes, and moving a consumer would leave it without a reader";
+            let says =
+                "a work queue keeps each message until a consumer acknowledges it, so moving a consumer frees nothing";
             return skip("work-queue", says);
         }
         StreamRetention::Unknown => {
@@ -393,16 +394,16 @@ impl<'a> Case<'a> {
     /// What is done about one of those that let go together.
     fn act(&self, idle: &Idle<'a>, prospect: &Prospect, moved: &[&Idle<'a>]) -> Judged {
         let (verdict, how) = match idle.means {
-            Means::Reset => (Verdict::Consume, "its servers move it"),
-            Means::Delete => (Verdict::DeleteSubscription, "its servers delete it"),
+            Means::Reset => (Verdict::Consume, "the consumer is reset"),
+            Means::Delete => (Verdict::DeleteSubscription, "the consumer is deleted"),
             Means::Purge => (
                 Verdict::Purge,
-                "its servers cannot move it (where it began, or their version), so they purge the stream",
+                "the consumer's deliver_policy or the server's version allows no reset, so the stream is purged",
             ),
         };
         let mut one = Judged::from((verdict, idle.why.clone()));
         one.bytes = self.stream.estimate_bytes(prospect.share);
-        let says = format!("{how}; up to sequence {} about {} messages go", prospect.to, prospect.share);
+        let says = format!("{how}; this frees about {1} messages up to sequence {0}", prospect.to, prospect.share);
         one.reasons.push(reason("estimate", says));
         if let (Means::Purge, [filter]) = (idle.means, self.affected_subjects(idle)) {
             one.reasons.push(reason("filter", format!("only the subject {filter:?} is purged")));

@@ -91,14 +91,19 @@ fn purge(
     match stream.retention {
         StreamRetention::Interest | StreamRetention::Limits => {}
         StreamRetention::WorkQueue => {
-            return skip("work-queue", "a work queue: what nobody takes waits for whoever comes");
+            return skip("work-queue", "a work queue keeps each message until a consumer acknowledges it");
         }
         StreamRetention::Unknown => {
             return skip(UNKNOWN, "what keeps its messages is of a kind that is not known: kept");
         }
     }
-    if stream.mirror || stream.sealed || stream.deny_purge {
-        return skip("not-purged", "a copy of another stream, or nobody may purge it");
+    let unpurgeable = [
+        (stream.mirror, "the stream is a mirror"),
+        (stream.sealed, "the stream is sealed"),
+        (stream.deny_purge, "the stream has deny_purge"),
+    ];
+    if let Some((_, why)) = unpurgeable.into_iter().find(|(applies, _)| *applies) {
+        return skip("not-purged", why);
     }
     if stream.messages == 0 {
         return Err((Verdict::Nothing, reason("ttl", "it is empty")));

@@ -387,6 +387,9 @@ impl Calls<'_> {
         };
         let why = match error.kind() {
             RequestErrorKind::TimedOut => format!("no answer within {} s", TIMEOUT.as_secs()),
+            RequestErrorKind::NoResponders if self.prefix != "$JS.API" => {
+                "no server answers; check the JetStream domain (--js-domain, jetstream.domain) and the leaf node's connection".to_owned()
+            }
             RequestErrorKind::NoResponders => {
                 "nobody answers: is JetStream enabled on the servers, for this account?".to_owned()
             }

@@ -40,8 +40,12 @@ impl Consumer {
     /// subject also makes the server forget them. So the entry needs all messages on the consumer's subjects.
     fn dead_letters(&self, stream: &JetStreamStream) -> Option<Listed> {
         let state = self.listed.1.present()?;
-        // With one delivery, the server does not count a message as redelivered.
-        let possible = self.max_deliver == 1 || (self.max_deliver > 1 && self.redelivered > 0);
+        // The server does not count them with a single delivery. Before 2.14, it also forgets them at a restart or leader
+        // change: an interest stream then drops them, and a limits stream keeps them.
+        let uncounted = self.max_deliver == 1 || (!stream.can_reset && stream.retention == StreamRetention::Limits);
+        // They also remain after `max_deliver` is removed from the consumer.
+        let possible =
+            (self.max_deliver > 0 && (uncounted || self.redelivered > 0)) || self.redelivered > state.ack_pending;
         let stored_and_delivered = state.delivered.saturating_sub(stream.first.saturating_sub(1));
         let entry =
             JetStreamConsumer { delivered: state.delivered, ack_pending: self.redelivered, ..state_of(stream, 0, 0) };

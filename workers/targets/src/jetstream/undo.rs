@@ -32,7 +32,7 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
     match verdict {
         Verdict::Consume | Verdict::DeleteSubscription => {}
         Verdict::Mark => return Err(undo.impossible()),
-        _ => return Err(failed(Class::Invalid, "what was purged is gone for good")),
+        _ => return Err(failed(Class::Invalid, "purged messages cannot be restored")),
     }
     let name =
         StreamName::of_subject(&consume.log).ok_or_else(|| failed(Class::Invalid, "it is not a stream's name"))?;
@@ -49,9 +49,12 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
     }
     let mut effect = Effect::default();
     effect.notes.push(match stream.first.checked_sub(was.floor + 1) {
-        None | Some(0) => "nothing that it had not taken has gone by its place in the stream".to_owned(),
+        None | Some(0) => "the stream still starts at or before the consumer's old position".to_owned(),
         Some(gone) => {
-            format!("the stream begins at {} by now: {gone} sequences behind its place are gone for good", stream.first)
+            format!(
+                "the stream now starts at {}; {gone} sequences after the consumer's old position cannot be restored",
+                stream.first
+            )
         }
     });
     match verdict {

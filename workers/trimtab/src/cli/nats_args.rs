@@ -49,13 +49,14 @@ impl NatsConnectionArgs {
             ..Access::default()
         };
         let context = self.context.as_deref().map(nats_context::load).transpose()?;
-        Ok(NatsFlags { access, context, has_target: false })
+        Ok(NatsFlags { access, context, has_target: false, bus_only: false })
     }
 }
 
 /// Takes the target's address from `--context` or `NATS_URL`, for a command without `--from`.
 pub(super) fn default_target(config: &mut FullConfig) {
-    let other_target = config.is_explicit("system") || config.pulsar.metadata.is_some();
+    let other_target =
+        config.is_explicit("system") || config.pulsar.metadata.is_some() || config.hedwig.metadata.is_some();
     match config.nats_flags.context.as_ref().and_then(Access::address) {
         Some(url) if config.system == System::JetStream || !other_target => {
             config.system = System::JetStream;
@@ -71,6 +72,7 @@ pub(super) fn default_target(config: &mut FullConfig) {
 /// Takes the bus's address from `--context`. Only for commands that cannot work without a bus: any other command
 /// would silently switch to another store of protections.
 pub(super) fn default_bus(config: &mut FullConfig) {
+    config.nats_flags.bus_only = true;
     if let Some(url) = config.nats_flags.context.as_ref().and_then(Access::address) {
         config.nats.url = Some(url);
     }

@@ -80,6 +80,9 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         for note in &effect.notes {
             println!("  {note}");
         }
+        if effect.skipped.is_none() && undo.decision.consume.is_some() {
+            println!("While the subscriber stays idle, its rule applies again. Use `trimtab protect` to keep it.");
+        }
     }
     Ok(if effect.skipped.is_some() { Exit::Partial } else { Exit::Done })
 }

@@ -97,6 +97,8 @@ pub(crate) struct NatsFlags {
     pub(crate) context: Option<Access>,
     /// Whether the command connects to a target, and not only to the bus.
     pub(crate) has_target: bool,
+    /// Whether the command only administers the bus, so that no flag can be meant for a target.
+    pub(crate) bus_only: bool,
 }
 
 /// A domain becomes one token of a subject.

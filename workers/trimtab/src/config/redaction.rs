@@ -32,6 +32,9 @@ fn redact_under(key: &str, value: &mut Value) {
         Value::Object(table) => table.iter_mut().for_each(|(key, value)| redact_under(key, value)),
         Value::Array(list) => list.iter_mut().for_each(|value| redact_under(key, value)),
         Value::String(text) if key == "webhook" => *text = SecretUrl::webhook(&*text).to_string(),
+        Value::String(text) if key == "otlp_endpoint" && text.contains('?') => {
+            *text = SecretUrl::webhook(&*text).to_string()
+        }
         Value::String(text) if ADDRESS_KEYS.contains(&key) => *text = SecretUrl::new(&*text).to_string(),
         _ => {}
     }

@@ -1,8 +1,8 @@
 //! The totals of a scan or plan, which the safety limits are checked against.
 
 use trimtab_events::{
-    Decision, LastLedger, LedgerCandidate, LedgerInfo, Log, OrphanCandidate, ScanReport, StreamOwner,
-    SubscriberCandidate, SubscriberClass, SurveyReport, Verdict,
+    Decision, ImpliedReader, LastLedger, LedgerCandidate, LedgerInfo, Log, OrphanCandidate, ScanReport, StreamOwner,
+    SubscriberCandidate, SubscriberClass, SurveyReport, Verdict, split_subscriber,
 };
 
 /// Adds a topic to a report.
@@ -44,6 +44,10 @@ pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u
 /// Adds a decision about a subscriber, or about its whole stream, to a report. A mark does not change the target, so it
 /// does not count towards the limits.
 pub(super) fn count_subscriber(report: &mut ScanReport, log: &SubscriberCandidate, decision: &Decision) {
+    let is_implied = |(_, name): (&str, String)| ImpliedReader::parse(&name).is_some();
+    if matches!(log.log, Log::JetStream(_)) && split_subscriber(&decision.subject).is_some_and(is_implied) {
+        return;
+    }
     let counts = if decision.subject == log.subject { &mut report.verdicts } else { &mut report.subscribers };
     *counts.entry(decision.verdict.name().to_owned()).or_default() += 1;
     if decision.verdict.acts() && decision.verdict != Verdict::Mark {

@@ -49,17 +49,29 @@ pub(in crate::cli) fn target(
 }
 
 /// The connection to the bus.
+///
+/// The account and the domain select the store of protections. `protect` and `apply` must find the same one, so flags that
+/// may be meant for the target never override `[nats]`.
 pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings> {
     let configured =
         Access { tls_first: config.bus_keys.tls_first, domain: config.bus_domain.clone(), ..bus_section(config) };
     let stored = stored(configured, url, &config.bus_keys);
-    let (flags, environment) = (command_line(config, url), [Access::from_environment()]);
-    if !(config.nats_flags.has_target && config.system == System::JetStream) {
-        return combine(url, flags.into_iter().chain(stored).chain(environment).collect());
+    let (given, environment) = (&config.nats_flags, [Access::from_environment()]);
+    if given.bus_only {
+        return combine(url, command_line(config, url).into_iter().chain(stored).chain(environment).collect());
     }
-    // The flags and variables are the target's. They are not sent to other servers, and do not override `[nats]`.
-    let servers = |url: &str| SecretUrl::new(url).without_credentials();
-    if config.jetstream.url.as_deref().map(servers) != Some(servers(url)) {
+    let is_bus = |other: &str| SecretUrl::new(other).without_credentials() == SecretUrl::new(url).without_credentials();
+    let context = given.context.iter().filter(|context| context.address().is_none_or(|address| is_bus(&address)));
+    let flags: Vec<Access> = [&given.access].into_iter().chain(context).cloned().collect();
+    let has_domain = |sources: &[Access]| sources.iter().any(|source| source.domain.is_some());
+    let jetstream = config.system == System::JetStream;
+    if jetstream && has_domain(&flags) && !has_domain(&stored) {
+        let why = "the JetStream domain of --js-domain or --context could be the target's or the bus's, and the bus stores the \
+                   protections; set nats.domain to the bus's domain, or use jetstream.domain instead of the flag";
+        anyhow::bail!(Usage(why.to_owned()));
+    }
+    if jetstream && given.has_target && !config.jetstream.url.as_deref().is_some_and(is_bus) {
+        // The flags and variables are the target's, and are not sent to another server.
         return combine(url, stored);
     }
     combine(url, stored.into_iter().chain(flags).chain(environment).collect())
@@ -121,6 +133,7 @@ fn has_login(source: &Access) -> bool {
 fn combine(url: &str, sources: Vec<Access>) -> anyhow::Result<NatsSettings> {
     let url = SecretUrl::new(url);
     Credentials::from_url(&url).map_err(Usage)?;
+    sources.iter().try_for_each(refuse_inline_secrets)?;
     let identity = sources.iter().find(|source| source.cert_file.is_some() || source.key_file.is_some());
     let (cert, key) = identity.map(|source| (source.cert_file.clone(), source.key_file.clone())).unwrap_or_default();
     let ca = sources.iter().find_map(|source| source.ca_file.clone());
@@ -136,6 +149,20 @@ fn combine(url: &str, sources: Vec<Access>) -> anyhow::Result<NatsSettings> {
     settings.domain = sources.into_iter().find_map(|source| source.domain);
     settings.domain.as_deref().map(check_domain).transpose()?;
     Ok(settings)
+}
+
+/// An error about a missing file names the path, so a secret in place of a path is refused first.
+fn refuse_inline_secrets(source: &Access) -> anyhow::Result<()> {
+    let Login { nkey_file, creds_file, token_file, .. } = &source.login;
+    let is_seed = |text: &str| nkeys::KeyPair::from_seed(text.trim()).is_ok();
+    let is_secret =
+        |text: &str| is_seed(text) || text.contains('\n') || text.contains("-----BEGIN") || text.starts_with("eyJ");
+    let mut paths = [nkey_file, creds_file, token_file, &source.key_file].into_iter().flatten();
+    if paths.any(|path| is_secret(&path.to_string_lossy()) && !path.exists()) {
+        let why = "a NATS seed, key or credential was given in place of a file name; save it in a file and give that file's path";
+        anyhow::bail!(Usage(why.to_owned()));
+    }
+    Ok(())
 }
 
 fn credentials(source: &Access) -> anyhow::Result<Credentials> {

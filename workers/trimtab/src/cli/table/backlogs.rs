@@ -6,6 +6,8 @@ use crate::clock::ago;
 use crate::config::System;
 use crate::plan::{Backlog, Backlogs, Idle, Largest};
 
+const RECENT_MS: i64 = 60_000;
+
 pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
     let Backlogs { subscribers, streams } = backlogs;
     if subscribers.count > 0 {
@@ -22,11 +24,15 @@ pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
         println!("\nStreams that keep messages by their retention policy:");
         print_list(streams, &["STREAM", "RETENTION", "MESSAGES", "SIZE", "VERDICT"], false);
     }
-    let abandoned = subscribers.listed.iter().filter(|one| one.needs_rule && !matches!(one.idle, Idle::Connected));
-    if let Some(rule) = abandoned.filter_map(|one| stale_rule(&one.log, &one.holder, system)).next() {
-        println!("\nNothing is reclaimed without a rule. To discard the backlog of the largest holder that has none,");
+    let mut unruled: Vec<&Backlog> =
+        subscribers.listed.iter().filter(|one| one.needs_rule && !matches!(one.idle, Idle::Connected)).collect();
+    // A client that fetches from time to time is not connected, but is probably in use.
+    unruled.sort_by_key(|one| matches!(one.idle, Idle::For(..RECENT_MS)));
+    if let Some(rule) = unruled.into_iter().find_map(|one| stale_rule(&one.log, &one.holder, system)) {
+        println!("\nTo discard the backlog of the largest idle holder without a rule once it is stale,");
         println!("add this to the file that you give as --config:\n\n{rule}");
-        println!("Idle time counts from the first recorded scan, and 3 scans must agree.");
+        println!("Idle time counts from the first recorded scan, and 3 scans must agree. The holder is then marked,");
+        println!("and the action follows after `grace` (default 24 h).");
         println!("Record scans with `trimtab plan --remember` or `trimtab run --every 6h`.");
     }
     if let Some(rule) = streams.listed.iter().filter(|one| one.needs_rule).find_map(|one| ttl_rule(&one.log)) {
