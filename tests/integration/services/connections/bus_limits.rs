@@ -90,6 +90,7 @@ fn invalid_bus_settings_are_named() {
         ("sizes.queue = '1 XB'", "nats.sizes"),
         ("sizes.buckets = '8MiB'", "buckets"),
         ("profile = 'tiny'", "nats.profile"),
+        ("profile = 'SMALL'", "give \"standard\" or \"small\""),
         ("max_ack_pending = 10", "nats.max_ack_pending"),
         ("domain = 'a.b'", "domain \"a.b\""),
     ] {

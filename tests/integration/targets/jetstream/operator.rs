@@ -42,10 +42,10 @@ impl Operator {
 
     /// Saves a plan in which all existing messages are expired and all idle consumers are stale.
     pub(super) async fn plan(&self) -> Planned {
-        self.run(&["plan", "--remember"]).exits(0);
+        let _ = self.run(&["plan", "--remember"]).exits(0);
         // Elapsed time is the input: the age of the messages and the idle time.
         tokio::time::sleep(std::time::Duration::from_millis(2_100)).await;
-        self.run(&["plan", "--remember", "-o", &self.file("plan.json")]).exits(0);
+        let _ = self.run(&["plan", "--remember", "-o", &self.file("plan.json")]).exits(0);
         let explained = self.run(&["plan", "--remember", "--explain", "--output", "json"]).exits(0).json();
         let mut items: Vec<Value> =
             serde_json::from_str::<Value>(&std::fs::read_to_string(self.file("plan.json")).unwrap()).unwrap()["items"]

@@ -20,6 +20,6 @@ async fn a_plan_reports_what_an_old_server_holds_and_has_no_action() {
     let planned = operator.plan().await;
     planned.has("HELD?subscription=stale", "report", "need nats-server 2.11");
     planned.has("AGED", "report", "need nats-server 2.11");
-    operator.run(&["run", "--apply"]).exits(0);
+    let _ = operator.run(&["run", "--apply"]).exits(0);
     assert_eq!((ground.held("HELD").await.0, ground.held("AGED").await.0), (20, 20));
 }

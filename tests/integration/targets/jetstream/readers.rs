@@ -40,7 +40,7 @@ async fn no_action_overtakes_a_lagging_source() {
     let planned = operator.plan().await;
     planned.has("AGED?subscription=source.OFAGED", "keep", "is not known to have copied");
     planned.has("COPIED", "purge", "on leaf nodes cannot be seen");
-    operator.apply().exits(0);
+    let _ = operator.apply().exits(0);
 
     assert_eq!((ground.held("COPIED").await.0, ground.held("MIRROR").await.0), (0, 20));
     for (stream, count) in lagging {
@@ -59,7 +59,7 @@ async fn a_source_that_appears_after_the_plan_stops_the_purge() {
     operator.plan().await.has("AGED", "purge", "no known reader");
     ground.stream("LATE", full_source("AGED")).await;
     ground.await_messages("LATE", 10).await;
-    operator.apply().exits(4);
+    let _ = operator.apply().exits(4);
     assert_eq!(ground.held("AGED").await.0, 30);
 }
 
@@ -100,7 +100,7 @@ async fn messages_past_max_deliver_survive_every_action() {
     planned.has("WIDE?subscription=stale", "blocked", "action = \"delete\"");
     planned.has("AGED", "keep", "(max_deliver) of \"payments\"");
     planned.has("OWN?subscription=stale", "report", "reached max_deliver");
-    operator.apply().exits(0);
+    let _ = operator.apply().exits(0);
 
     assert_eq!(ground.stored("OTHER", 26).await, [1, 2, 3, 4, 5]);
     for stream in ["ONCE", "WIDE", "AGED", "OWN"] {
@@ -149,7 +149,7 @@ async fn a_filtered_purge_spares_consumers_of_other_subjects() {
     ground.drain("TWO", "live", 20).await;
     let operator = Operator::new(&ground, &[rule("*", STALE)]);
     operator.plan().await;
-    operator.apply().exits(0);
+    let _ = operator.apply().exits(0);
 
     assert_eq!(ground.stored("ONE", 43).await, [21, 22, 23]);
     assert_eq!(ground.owed("ONE", "live", 3).await, [21, 22, 23]);
@@ -188,7 +188,7 @@ async fn buckets_and_streams_with_special_options_are_not_purged() {
     let planned =
         eventually!(async "a purge", operator.plan().await.0, |all| all.iter().any(|one| one["verdict"] == "purge"));
     let planned = super::operator::Planned(planned);
-    operator.apply().exits(0);
+    let _ = operator.apply().exits(0);
 
     assert_eq!(ground.held("PLAIN\u{a0}\u{1b}").await.0, 0);
     for (stream, retention, option) in options {
@@ -213,7 +213,7 @@ async fn a_purge_in_steps_approaches_the_size_and_never_goes_below_it() {
     }
     let operator = Operator::new(&ground, &[rule("*", &format!("{TTL}size = \"20KiB\"\n"))]);
     operator.plan().await.has("SKEWED", "purge", "measured steps");
-    operator.apply().exits(0);
+    let _ = operator.apply().exits(0);
     let (_, bytes, _) = ground.held("SKEWED").await;
     assert!((SIZE..SIZE + LARGEST).contains(&bytes), "{bytes}");
 }
@@ -231,9 +231,9 @@ async fn undo_restores_a_deleted_consumer_at_its_position() {
     ground.drain("S", "stale", 4).await;
     let operator = Operator::new(&ground, &[rule("*", &format!("{STALE}action = \"delete\"\n"))]);
     operator.plan().await;
-    operator.apply().exits(0);
+    let _ = operator.apply().exits(0);
     assert!(ground.info("S", "stale").await["error"].is_object());
     let id = operator.audit()[0]["decision"].as_str().unwrap().to_owned();
-    operator.run(&["undo", &id, "--by", "operator"]).exits(0);
+    let _ = operator.run(&["undo", &id, "--by", "operator"]).exits(0);
     assert_eq!(ground.owed("S", "stale", 6).await, [5, 6, 7, 8, 9, 10]);
 }

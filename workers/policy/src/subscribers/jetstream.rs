@@ -31,10 +31,10 @@ pub(super) fn judge(
     let mut judged: Vec<Option<Judged>> = log.subscribers.iter().map(|_| None).collect();
     let mut found = Vec::new();
     let readers = Readers::of(log, stream);
-    for index in 0..stream.consumers.len() {
+    for (index, verdict) in judged.iter_mut().enumerate() {
         match one(log, index, stream, &readers, settings, context) {
             Ok(idle) => found.push(idle),
-            Err(ruled) => judged[index] = Some(ruled.into()),
+            Err(ruled) => *verdict = Some(ruled.into()),
         }
     }
     found.sort_by_key(|idle| (idle.consumer.floor, idle.index));

@@ -13,12 +13,25 @@ const MIN_ACK_PENDING: u64 = 256;
 
 /// A set of default sizes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case", try_from = "String")]
 pub(crate) enum Profile {
     #[default]
     Standard,
     /// Fits an account with 256 MiB and a `max_ack_pending` of 1,000.
     Small,
+}
+
+// The configuration library's own error does not list the choices.
+impl TryFrom<String> for Profile {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Profile, String> {
+        match text.as_str() {
+            "standard" => Ok(Profile::Standard),
+            "small" => Ok(Profile::Small),
+            _ => Err(format!("{text:?} is not a profile; give \"standard\" or \"small\"")),
+        }
+    }
 }
 
 /// `[nats.sizes]`, in bytes per replica. The bus has the defaults for the sizes that are not set.

@@ -29,7 +29,7 @@ fn variable(name: &str) -> Option<String> {
 }
 
 fn locate(name: &str) -> Result<PathBuf, String> {
-    if name.ends_with(".json") {
+    if name.to_ascii_lowercase().ends_with(".json") {
         return Ok(name.into());
     }
     if name.is_empty() || name.contains('/') {

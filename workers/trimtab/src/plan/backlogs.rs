@@ -148,7 +148,7 @@ fn held_by_consumer(stream: &JetStreamStream, index: usize, subscriber: &Subscri
     {
         return None;
     }
-    let bytes = u128::from(messages) * u128::from(stream.bytes) / u128::from(stream.messages);
+    let bytes = stream.estimate_bytes(messages);
     let age = |since_ms: i64| now_ms.saturating_sub(since_ms);
     let created_ms = consumer.created_ns / 1_000_000;
     // The server forgets the last activity when it restarts.
