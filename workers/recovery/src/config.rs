@@ -296,7 +296,9 @@ impl Settings {
             return None;
         }
         let value = |key, broker_key| self.topic_value(topic, key, broker_key);
-        let policy = value("cleanup.policy", "log.cleanup.policy").unwrap_or("delete");
+        // Kafka's defaults apply only if the broker's properties are known not to change them.
+        let default = |text: &'static str| self.properties.entries().next().map(|_| text);
+        let policy = value("cleanup.policy", "log.cleanup.policy").or(default("delete"))?;
         if policy.contains("${") {
             return None;
         } else if !policy.contains("delete") {
@@ -306,12 +308,11 @@ impl Settings {
             (value("retention.ms", "log.retention.ms"), 1),
             (self.properties.get("log.retention.minutes"), 60_000),
             (self.properties.get("log.retention.hours"), 3_600_000),
-            // Kafka's default applies only if the broker's properties are known not to change it.
-            (self.properties.entries().next().map(|_| "1"), WEEK_MS),
+            (default("1"), WEEK_MS),
         ];
         let (time, unit) = times.into_iter().find_map(|(text, unit)| Some((text?, unit)))?;
         let ms = time.trim().parse::<i64>().ok()?.saturating_mul(unit);
-        let bytes: i64 = value("retention.bytes", "log.retention.bytes").unwrap_or("-1").trim().parse().ok()?;
+        let bytes: i64 = value("retention.bytes", "log.retention.bytes").or(default("-1"))?.trim().parse().ok()?;
         Some(Retention { ms: (ms >= 0).then_some(ms), bytes: u64::try_from(bytes).ok() })
     }
 }
@@ -356,6 +357,18 @@ mod tests {
         assert!(properties.positive("key").is_err());
         let _ = Properties::parse("\\");
         let _ = Properties::parse("=\n:\n \\");
+    }
+
+    #[test]
+    fn retention_is_unknown_without_the_brokers_defaults() {
+        let retention_ms = |properties: &str| {
+            let mut settings = Settings::new(Properties::parse(properties));
+            settings.cluster = Some(ClusterSettings::with_topic_setting("t", "retention.ms", "5"));
+            settings.retention("t").map(|retention| retention.ms)
+        };
+        assert_eq!(retention_ms(""), None);
+        assert_eq!(retention_ms("node.id=1"), Some(Some(5)));
+        assert_eq!(retention_ms("log.cleanup.policy=compact"), Some(None));
     }
 
     #[test]

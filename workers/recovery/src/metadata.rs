@@ -33,6 +33,12 @@ pub(crate) struct ClusterSettings {
 }
 
 impl ClusterSettings {
+    #[cfg(test)]
+    pub(crate) fn with_topic_setting(topic: &str, key: &str, value: &str) -> ClusterSettings {
+        let settings = [((TOPIC_RESOURCE, topic.to_owned()), [(key.to_owned(), value.to_owned())].into())].into();
+        ClusterSettings { settings, topics: [([0; 16], topic.to_owned())].into(), ..ClusterSettings::default() }
+    }
+
     /// The setting of a topic.
     pub(crate) fn topic(&self, topic: &str, key: &str) -> Option<&str> {
         self.get(TOPIC_RESOURCE, topic, key)

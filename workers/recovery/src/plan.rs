@@ -265,12 +265,15 @@ impl PartitionPlan {
 
     /// The log start of a tiered partition lies in remote storage, so the local segments cannot replace a lost one.
     fn check_log_start(&self, input: &PlanInput<'_>) -> Result<()> {
+        if self.folder.kind == FolderKind::Delete || !input.log_dir.unreadable.contains(&LOG_STARTS) {
+            return Ok(());
+        }
         let may_be_tiered = match input.all_settings.tiering(&self.folder.topic) {
             Tiering::Enabled => true,
             Tiering::Unknown => self.segments.first().is_some_and(|segment| segment.base > 0),
             Tiering::Off | Tiering::DeclaredOff => false,
         };
-        if !may_be_tiered || self.folder.kind == FolderKind::Delete || !input.log_dir.unreadable.contains(&LOG_STARTS) {
+        if !may_be_tiered {
             return Ok(());
         }
         Err(Error::refused(
