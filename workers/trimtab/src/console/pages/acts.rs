@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::{Answer, Here, bytes, count, escaped, hearing_note, story_of, tag, when};
+use super::{Answer, Here, bytes, count, escaped, hearing_note, resource_size, story_of, tag, when};
 use crate::console::access::Who;
 use crate::console::api::ActsQuery;
 use crate::console::views::{ActView, ApprovedView, PAGE};
@@ -77,7 +77,7 @@ pub(in crate::console) fn act_row(act: &ActView) -> Markup {
             td data-label="Status" { (tag(&act.status)) }
             td data-label="What" { (act.verdict) }
             td class="n" data-label="Freed" {
-                @if act.status == "under way" { span class="quiet" { (bytes(act.predicted_bytes)) " to go" } } @else { (bytes(act.bytes)) }
+                @if act.status == "under way" { span class="quiet" { (resource_size(&act.subject, act.predicted_bytes)) " to go" } } @else { (resource_size(&act.subject, act.bytes)) }
             }
             td class="name" data-label="On" {
                 a href=(story_of(&act.subject)) { (act.subject) }

@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 
-use super::{Answer, Here, Nothing, bytes, count, tag, when};
+use super::{Answer, Here, Nothing, bytes, count, resource_size, tag, when};
 use crate::console::Refusal;
 use crate::console::access::{Grade, Who};
 use crate::console::approve::{Obstacles, totals};
@@ -117,7 +117,7 @@ fn names(title: &str, items: &[Item], all: u64, list: &str) -> Markup {
                             tr {
                                 td class="name" data-label="Name" { a href=(format!("/plan/item/{}", item.id)) { (item.subject) } }
                                 td data-label="What" { (tag(&item.verdict)) }
-                                td class="n" data-label="Frees" { (bytes(item.bytes)) }
+                                td class="n" data-label="Frees" { (resource_size(&item.subject, item.bytes)) }
                                 td data-label="Why" { (item.says) }
                             }
                         }

@@ -5,7 +5,7 @@ use axum::extract::{Path, State};
 use maud::html;
 
 use super::plan::list_at;
-use super::{Answer, Here, bytes, protect_form, reasons, story_of, tag, when};
+use super::{Answer, Here, protect_form, reasons, resource_size, story_of, tag, when};
 use crate::clock::ago;
 use crate::console::Refusal;
 use crate::console::access::{Grade, Who};
@@ -27,7 +27,7 @@ pub(in crate::console) async fn item(
         @if let Some(by) = &found.protected_by { p class="note good" { (by) " asked to leave it alone; executors do." } }
         section class="card" {
             div class="row spread" {
-                h2 { (tag(&found.item.verdict)) " " @if found.item.acts { "frees " (bytes(found.item.bytes)) } }
+                h2 { (tag(&found.item.verdict)) " " @if found.item.acts { "frees " (resource_size(&found.item.subject, found.item.bytes)) } }
                 a class="button" href=(story_of(&found.item.subject)) { "Its story" }
             }
             dl class="facts" {
@@ -37,7 +37,7 @@ pub(in crate::console) async fn item(
                     dd { (full.ledgers.iter().take(200).map(i64::to_string).collect::<Vec<_>>().join(", ")) @if full.ledgers.len() > 200 { " …" } }
                 }
                 @if let Some(holder) = &full.holder {
-                    dt { "Held by" } dd { "cursor " strong { (holder.cursor) } " at " (holder.position) ": " (bytes(holder.bytes)) ", since " (when(holder.since_ms)) " (" (ago(now_ms - holder.since_ms)) " ago)" }
+                    dt { "Held by" } dd { "cursor " strong { (holder.cursor) } " at " (holder.position) ": " (resource_size(&found.item.subject, holder.bytes)) ", since " (when(holder.since_ms)) " (" (ago(now_ms - holder.since_ms)) " ago)" }
                 }
                 @if let Some(decision) = &full.decision {
                     dt { "Not before" } dd { (when(decision.not_before_ms)) }

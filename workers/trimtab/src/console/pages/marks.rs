@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use maud::html;
 
-use super::{Answer, Here, Just, bytes, protect_form, story_of, when};
+use super::{Answer, Here, Just, protect_form, resource_size, story_of, when};
 use crate::clock::ago;
 use crate::console::access::{Grade, Who};
 
@@ -33,7 +33,7 @@ pub(in crate::console) async fn marks(
                                         (when(at)) br; @if at > now { "in " (ago(at - now)) } @else { "over" }
                                     } @else { "not told in this record" }
                                 }
-                                td class="n" data-label="Frees" { (bytes(mark.bytes)) }
+                                td class="n" data-label="Frees" { (resource_size(&mark.subject, mark.bytes)) }
                                 td data-label="Leave it alone" {
                                     @if let Some(by) = &mark.protected_by { "left alone: " (by) } @else { (protect_form(&console, &who, &mark.subject)) }
                                 }

@@ -26,7 +26,7 @@ use super::hear::Hearing;
 use super::views::LookingView;
 use super::{Console, Refusal};
 use crate::clock::timestamp;
-use crate::config::show_bytes;
+use crate::config::{System, show_bytes};
 use crate::journal::hex;
 
 pub(super) use acts::{act_row, acts, approved_card, row_id};
@@ -183,6 +183,11 @@ pub(super) fn refused(console: &Console, who: Option<&Who>, refusal: &Refusal) -
 
 fn bytes(n: i64) -> String {
     show_bytes(n)
+}
+
+/// A size that belongs to this resource. Hedwig's metadata has no sizes.
+fn resource_size(subject: &str, n: i64) -> String {
+    if System::of_subject(subject) == Some(System::Hedwig) { "unknown size".to_owned() } else { bytes(n) }
 }
 
 fn unsigned(n: u64) -> String {

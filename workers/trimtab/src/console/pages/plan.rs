@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
 
-use super::{Answer, Here, bytes, count, escaped, looking, tag};
+use super::{Answer, Here, bytes, count, escaped, looking, resource_size, tag};
 use crate::console::access::{Grade, Who};
 use crate::console::api::ListQuery;
 use crate::console::views::ItemView;
@@ -147,7 +147,7 @@ fn item_row(item: &ItemView, acting: bool) -> Markup {
             }
             td data-label="What" { (tag(&item.verdict)) }
             td class="n" data-label="Frees" {
-                @if item.acts { (bytes(item.bytes)) @if item.ledgers > 0 { " in " (item.ledgers) } } @else { "–" }
+                @if item.acts { (resource_size(&item.subject, item.bytes)) @if item.ledgers > 0 { " in " (item.ledgers) } } @else { "–" }
             }
             td class="n" data-label="Held" { @if item.held_bytes > 0 { (bytes(item.held_bytes)) } @else { "–" } }
             td data-label="Why" { @if !item.reason.is_empty() { strong { (item.reason) } ": " } (item.says) }
