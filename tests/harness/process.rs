@@ -229,11 +229,16 @@ pub fn tail(path: &Path, lines: usize) -> String {
         return format!("no log at {}", path.display());
     };
     let mut last = VecDeque::with_capacity(lines + 1);
+    // A server's shutdown messages can push the cause out of the last lines.
+    let mut earlier_error = None;
     for line in BufReader::new(file).split(b'\n').map_while(Result::ok) {
         last.push_back(String::from_utf8_lossy(&line).into_owned());
         if last.len() > lines {
-            last.pop_front();
+            earlier_error = last.pop_front().filter(|line| line.contains(" ERROR ")).or(earlier_error);
         }
+    }
+    if let Some(error) = earlier_error {
+        last.push_front(format!("{error}\n[…]"));
     }
     format!("end of {}:\n{}", path.display(), Vec::from(last).join("\n"))
 }

@@ -392,6 +392,22 @@ impl PulsarRig {
         Ok(())
     }
 
+    /// Kills a broker and starts it again once its ZooKeeper session has expired.
+    ///
+    /// A broker that starts earlier takes over the old session's locks, and can exit if that session expires meanwhile.
+    pub fn crash_and_restart_broker(&mut self, part: Part) -> Result<()> {
+        let web = if part == Part::Broker { self.web() } else { self.web2() };
+        let registration = format!("/loadbalance/brokers/{}", web.trim_start_matches("http://"));
+        let zk = self.zk();
+        let registered = || four_letters(&zk, "dump").map(|ephemerals| ephemerals.contains(&registration));
+        if !registered()? {
+            bail!("ZooKeeper has no {registration}");
+        }
+        self.kill9(part)?;
+        self.process(Part::ZooKeeper)?.wait_until(Duration::from_secs(120), || matches!(registered(), Ok(false)))?;
+        self.start(part)
+    }
+
     /// Stops a part in good order and starts it again.
     pub fn restart(&mut self, part: Part) -> Result<()> {
         self.stop(part)?;

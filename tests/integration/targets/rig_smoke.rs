@@ -47,8 +47,7 @@ pub(crate) fn two_brokers_ask_for_tokens_and_speak_tls(rig: &mut PulsarRig) {
     rig.process(Part::Bookie).unwrap().thaw().unwrap();
     client.run("join").unwrap();
     step(&mut clock, "bookie frozen and thawed");
-    rig.kill9(Part::Broker2).unwrap();
-    rig.start(Part::Broker2).unwrap();
+    rig.crash_and_restart_broker(Part::Broker2).unwrap();
     step(&mut clock, "second broker killed and started");
 }
 
@@ -88,8 +87,7 @@ pub(crate) fn a_cluster_survives_a_killed_broker(rig: &mut PulsarRig) {
     step(&mut clock, "45 messages written, 12 read");
 
     let before = rig.zk_last_zxid().unwrap();
-    rig.kill9(Part::Broker).unwrap();
-    rig.start(Part::Broker).unwrap();
+    rig.crash_and_restart_broker(Part::Broker).unwrap();
     step(&mut clock, "broker killed and started again");
     assert!(rig.zk_last_zxid().unwrap() > before);
 
