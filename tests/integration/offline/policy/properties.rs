@@ -240,8 +240,11 @@ proptest! {
     fn a_stricter_rule_takes_no_more(topic in candidates(), asked in asked(), more in 1_i64..(40 * 86_400)) {
         let ttl_only = Asked { ttl_s: asked.ttl_s, overrides: asked.overrides, ..Asked::default() };
         let by = |value: Option<i64>| Some(value.unwrap_or(0) + more);
+        // A longer retention also lengthens the TTL. The smaller expiry can then fit a size that refused the larger one.
+        let has_ttl = asked.ttl_s.is_some() || topic.policies.present().is_some_and(|p| p.ttl_s.value > 0);
+        let aged = Asked { retention_bytes: asked.retention_bytes.filter(|_| !has_ttl), ..asked.clone() };
         let changes = [
-            (rule(&asked), rule(&Asked { retention_s: by(asked.retention_s), ..asked.clone() })),
+            (rule(&aged), rule(&Asked { retention_s: by(aged.retention_s), ..aged.clone() })),
             (rule(&asked), rule(&Asked { retention_bytes: by(asked.retention_bytes), ..asked.clone() })),
             (rule(&asked), rule(&Asked { min_reclaim_bytes: asked.min_reclaim_bytes + more, ..asked.clone() })),
             (rule(&asked), rule(&Asked { report: true, ..asked.clone() })),
