@@ -14,8 +14,7 @@ use super::ground::{Ground, Stage, Trims};
 
 /// A namespace of a thousand, and another.
 const TOPICS: usize = 1_240;
-const FIRST: Name = (Role::Scanner, "first");
-const KILLED: Name = (Role::Scanner, "killed");
+const STARTED: [Name; 2] = [(Role::Scanner, "a"), (Role::Scanner, "b")];
 const SECOND: Name = (Role::Scanner, "second");
 const EXECUTORS: [Name; 2] = [(Role::Executor, "a"), (Role::Executor, "b")];
 
@@ -39,6 +38,17 @@ impl Documents {
     }
 }
 
+async fn lease_holders(url: &str) -> Vec<String> {
+    let context = async_nats::jetstream::new(async_nats::connect(url).await.unwrap());
+    let leases = context.get_stream_no_info("KV_tt_lease").await.unwrap();
+    let (mut holders, mut next) = (Vec::new(), 1);
+    while let Ok(lease) = leases.get_first_raw_message_by_subject(">", next).await {
+        holders.push(String::from_utf8_lossy(&lease.payload).into_owned());
+        next = lease.sequence + 1;
+    }
+    holders
+}
+
 fn fence(document: &Option<(Value, u64)>) -> u64 {
     document.as_ref().and_then(|(value, _)| value["scan"]["fence"].as_u64()).unwrap_or(0)
 }
@@ -56,7 +66,7 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     let settings = Settings { env: &[], ..settings(&nats.url(), &from, &broker, &config) };
     let mut crew = Crew::new(&ground.state("crew"), settings);
     let documents = Documents::of(&nats);
-    for scanner in [FIRST, KILLED] {
+    for scanner in STARTED {
         crew.start(scanner);
         crew.runs(scanner, 1);
     }
@@ -67,8 +77,15 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     let read =
         || proxy.record().requests().iter().filter(|r| r.paths.iter().any(|path| path.starts_with(&inside))).count();
     eventually!("the second shard is being read", read(), |reads| *reads > 20);
-    crew.worker(FIRST).freeze().unwrap();
-    crew.worker(KILLED).kill9().unwrap();
+    for scanner in STARTED {
+        crew.worker(scanner).freeze().unwrap();
+    }
+    // One scanner can have taken both shards. The one that wakes up later must have a shard to lose.
+    let holders = documents.runtime.block_on(lease_holders(&nats.url()));
+    let [a, b] = STARTED;
+    let (paused, killed) = if holders.iter().any(|holder| holder == a.1) { (a, b) } else { (b, a) };
+    assert!(holders.iter().any(|holder| holder == paused.1), "{holders:?}");
+    crew.worker(killed).kill9().unwrap();
     let leader = documents.get("leader/pulsar");
     assert_eq!(leader.as_ref().map(|(leader, _)| leader["ended"].clone()), Some(false.into()), "{leader:?}");
     assert_eq!(documents.get(&format!("gate/{scan}")), None, "it ended before it was paused");
@@ -84,15 +101,15 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     let proposed = documents.get(&gate).unwrap().0["proposed"]["acts"].as_u64();
     assert_eq!(proposed, Some(TOPICS as u64 / 8 * 6));
     assert!(fence(&documents.get(&gate)) > fence(&leader));
-    // Executors are in the middle of what it led to. Now the first wakes up, in the middle of what it was at.
+    // Executors are in the middle of what it led to. Now the paused scanner wakes up, in the middle of what it was at.
     eventually!("an action has finished", crew.acts("outcome", &EXECUTORS).len(), |count| *count > 0);
     eventually!("the leader has ended", documents.get("leader/pulsar").unwrap().0, |leader| leader["ended"] == true);
     eventually!("the progress is deleted", documents.get(&format!("progress/{scan}")), |progress| progress.is_none());
     let before = [documents.get(&gate), documents.get("leader/pulsar")];
     assert!(still_due(&ground, TOPICS) > 0, "everything was done before it woke up");
-    crew.worker(FIRST).thaw().unwrap();
+    crew.worker(paused).thaw().unwrap();
     // By the lease of the shard that it reads, or by the scan's end: which it meets first is chance.
-    eventually!("the scanner notices that it lost its shard", crew.log(FIRST), |log| log.contains("was lost")
+    eventually!("the scanner notices that it lost its shard", crew.log(paused), |log| log.contains("was lost")
         || log.contains("does not count"));
     eventually!("no topic is due", still_due(&ground, TOPICS), |due| *due == 0, within = 2 * LIMIT);
     assert_eq!([documents.get(&gate), documents.get("leader/pulsar")], before);
@@ -101,7 +118,7 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     // Whichever of the two takes it: a later scan finds nothing that was missed, and both still work.
     let again = crew.scan_and_wait();
     assert_eq!((again["proposed"]["acts"].as_u64(), again["incomplete"].as_bool()), (Some(0), Some(false)), "{again}");
-    for worker in [FIRST, SECOND, EXECUTORS[0], EXECUTORS[1]] {
+    for worker in [paused, SECOND, EXECUTORS[0], EXECUTORS[1]] {
         assert!(crew.worker(worker).stop().unwrap().success(), "{worker:?}");
     }
     crew.acted_once(&EXECUTORS);
