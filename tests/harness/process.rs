@@ -198,6 +198,10 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // The log is in a temporary directory, so a failed test has to print it.
+        if std::thread::panicking() {
+            eprintln!("{}", self.tail());
+        }
         // Nothing in a rig is worth waiting for once the rig goes.
         if let Err(e) = self.kill9() {
             eprintln!("rig: {} could not be killed: {e:#}", self.name);
