@@ -1,8 +1,11 @@
 //! Runs `plan` and `apply` against a server, and prepares the consumers that several tests need.
 
+use std::sync::{Arc, Mutex};
+
 use futures::StreamExt;
 use serde_json::{Value, json};
 use trimtab_tests::eventually;
+use trimtab_tests::proxy::Proxy;
 use trimtab_tests::trimtab::{Ended, run};
 
 use super::ground::{Ground, api};
@@ -28,6 +31,23 @@ impl Operator {
         let settings = "[caps]\nmax_share = 1.0\n[jetstream]\nprobe = \"2s\"\n";
         std::fs::write(folder.path().join("rules.toml"), format!("{settings}{}", rules.concat())).unwrap();
         Operator { folder, url: ground.rig.url() }
+    }
+
+    /// Connects through a proxy that calls `change` before the first consumer listing that follows an intent.
+    pub(super) fn interrupt_last_check(&mut self, change: impl FnOnce() + Send + 'static) -> Proxy {
+        let (audit, change) = (self.folder.path().join("audit"), Arc::new(Mutex::new(Some(change))));
+        let tap = move |bytes: &[u8]| {
+            let mut logs = std::fs::read_dir(&audit).into_iter().flatten().flatten();
+            if String::from_utf8_lossy(bytes).contains(".CONSUMER.LIST.")
+                && logs.any(|log| std::fs::read_to_string(log.path()).is_ok_and(|text| text.contains("\"intent\"")))
+                && let Some(change) = change.lock().unwrap().take()
+            {
+                change();
+            }
+        };
+        let proxy = Proxy::start(self.url.strip_prefix("nats://").unwrap(), move || tap.clone()).unwrap();
+        self.url = format!("nats://{}", proxy.address());
+        proxy
     }
 
     fn file(&self, name: &str) -> String {

@@ -1,5 +1,7 @@
 //! Each kind of reader keeps its messages, and the rest is reclaimed. The extended tier also runs these on nats-server 2.11 and 2.14.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 use trimtab_tests::eventually;
 
@@ -61,6 +63,27 @@ async fn a_source_that_appears_after_the_plan_stops_the_purge() {
     ground.await_messages("LATE", 10).await;
     let _ = operator.apply().exits(4);
     assert_eq!(ground.held("AGED").await.0, 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn a_stream_recreated_while_its_readers_are_listed_is_not_purged() {
+    let ground = Arc::new(Ground::new().await);
+    ground.stream("AGED", json!({ "retention": "limits" })).await;
+    ground.publish("aged.a", 30).await;
+    let mut operator = Operator::new(&ground, &[rule("AGED", TTL)]);
+    let (server, runtime) = (ground.clone(), tokio::runtime::Handle::current());
+    let _proxy = operator.interrupt_last_check(move || {
+        runtime.block_on(async {
+            server.api("STREAM.DELETE.AGED", Value::Null).await;
+            server.stream("AGED", json!({ "retention": "limits" })).await;
+            server.publish("aged.a", 35).await;
+        });
+    });
+    operator.plan().await.has("AGED", "purge", "no known reader");
+    let applied = operator.apply();
+    assert_eq!(ground.held("AGED").await.0, 35, "{applied:?}");
+    let _ = applied.exits(4);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -272,13 +272,23 @@ impl JetStreamAct {
         Ok(())
     }
 
-    /// The last look: the stream as it is and the filter of a purge, if nothing forbids the call. The stream is read first, and the consumer itself last.
+    /// The last check before the call. Returns the current stream and the filter of a purge, or why the action is skipped.
+    ///
+    /// Listing the readers can take long, so the stream is read after them. The consumer itself is read last.
     async fn last_look(
         &self,
         hands: &Hands<'_>,
         parties: &mut [Party],
         case: &Case<'_>,
     ) -> Result<std::result::Result<(JetStreamStream, Option<String>), Skipped>> {
+        let mut filter = None;
+        if case.decision.verdict == Verdict::Purge {
+            let released: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
+            match purge::check_readers(hands, &released, case.to).await? {
+                Ok(safe) => filter = safe,
+                Err(why) => return Ok(Err(skipped("changed", why, false))),
+            }
+        }
         let stream = hands.stream_info().await?;
         if stream.created_ns != case.created_ns {
             return Ok(Err(skipped("changed", "the stream was deleted and made anew", false)));
@@ -290,14 +300,6 @@ impl JetStreamAct {
         }
         if case.decision.bytes_to_keep().is_some_and(|bytes| stream.last_removable(bytes) <= stands) {
             return Ok(Err(skipped("changed", "the stream has shrunk to the size that its rule keeps", false)));
-        }
-        let mut filter = None;
-        if case.decision.verdict == Verdict::Purge {
-            let released: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
-            match purge::check_readers(hands, &released, case.to).await? {
-                Ok(safe) => filter = safe,
-                Err(why) => return Ok(Err(skipped("changed", why, false))),
-            }
         }
         if case.since.elapsed() > self.times.within {
             let says = format!("it took longer than {} s to get this far", self.times.within.as_secs());

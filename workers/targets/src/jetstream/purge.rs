@@ -57,7 +57,6 @@ pub(super) async fn in_steps(
         } else if started.elapsed() > STEPS_FOR {
             break format!("one action purges for at most {} s, and the next scan continues", STEPS_FOR.as_secs());
         }
-        hands.pace.one().await;
         hands.purge(next + 1, None).await?;
         purged = next;
         if checked.elapsed() > RECHECK_EVERY {
@@ -66,7 +65,8 @@ pub(super) async fn in_steps(
             }
             checked = Instant::now();
         }
-        hands.pace.one().await;
+        // The second permit is for the next purge, so that nothing waits between this check and that call.
+        hands.pace.several(2).await;
         stream = hands.stream_info().await?;
         if stream.created_ns != before.created_ns {
             break "the stream was recreated".to_owned();
