@@ -1,6 +1,7 @@
 //! NATS servers with JetStream on loopback: one node, or a cluster of three.
 
 use std::fs;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -139,11 +140,20 @@ impl NatsRig {
         Ok(())
     }
 
-    /// The first node's own file system, as this process reaches it.
-    pub fn disk(&self) -> Option<PathBuf> {
-        let store = self.store(0);
-        let inside = store.strip_prefix("/").ok()?;
-        Some(PathBuf::from(format!("/proc/{}/root", self.disk.as_ref()?.pid())).join(inside))
+    /// Fills the first node's own file system to the last byte. Returns the file whose removal frees the space again.
+    pub fn fill_disk(&self) -> Result<PathBuf> {
+        let owner = self.disk.as_ref().context("the server has no disk of its own; use Builder::disk")?.pid();
+        let path = Path::new(&format!("/proc/{owner}/root")).join(self.store(0).strip_prefix("/")?).join("filler");
+        let mut file = fs::File::create(&path)?;
+        let mut size = 1 << 20;
+        while size > 0 {
+            match file.write(&vec![0; size]) {
+                Ok(_) => {}
+                Err(e) if e.kind() == ErrorKind::StorageFull => size /= 2,
+                Err(e) => return Err(e).with_context(|| format!("filling {}", path.display())),
+            }
+        }
+        Ok(path)
     }
 
     fn config(&self, index: usize, builder: &Builder) -> String {

@@ -622,3 +622,42 @@ async fn nats_leases_outlive_the_server() {
     let third = store.acquire("scan/y", "c", ttl).await.expect("works").expect("free");
     assert!(third.fence > second.fence, "{} after {}", third.fence, second.fence);
 }
+
+/// If a write fails on a full disk, the restarted server rebuilds the bucket. A released lease comes back without its timer.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn nats_lease_that_the_server_fails_to_expire_is_taken_over() {
+    let mut nats = Nats(nats::NatsRig::builder().sync_interval("2m").disk(16).start().expect("nats-server"));
+    let store = nats.bus(quick()).await.store();
+    let (ttl, other_ttl) = (Duration::from_secs(4), Duration::from_secs(8));
+    let mut first = store.acquire("scan/x", "a", ttl).await.expect("works").expect("free");
+    store.acquire("shard/x", "a", other_ttl).await.expect("works").expect("free");
+    store.release(first.clone()).await.expect("released");
+    // The release marker expires, and the server saves its timers when it stops.
+    sleep(Duration::from_secs(3)).await;
+    nats.0.restart(0).expect("restarted");
+    // The other lease expires while the disk is full.
+    let filler = nats.0.fill_disk().expect("filled");
+    sleep(other_ttl).await;
+    std::fs::remove_file(filler).expect("removed");
+    nats.0.restart(0).expect("restarted");
+
+    let acquire = async || store.acquire("scan/x", "b", ttl).await.ok().flatten();
+    let second = eventually!(async "the lease is free", acquire().await, |lease| lease.is_some(), within = ttl * 10);
+    assert!(second.unwrap().fence > first.fence);
+    let renewed = store.renew(&mut first, "a").await;
+    assert!(matches!(renewed, Err(BusError::Conflict { .. })), "{renewed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs nats-server"]
+async fn nats_lease_lasts_for_the_ttl_of_its_holder() {
+    let nats = start_nats("");
+    let store = nats.bus(quick()).await.store();
+    let mut lease = store.acquire("scan/x", "a", Duration::from_secs(600)).await.expect("works").expect("free");
+    for _ in 0..5 {
+        assert_eq!(store.acquire("scan/x", "b", Duration::from_secs(1)).await.expect("works"), None);
+        sleep(Duration::from_secs(1)).await;
+    }
+    store.renew(&mut lease, "a").await.expect("still held");
+}

@@ -6,6 +6,8 @@
 //! A key's `/` becomes the separator `.` of subjects, so that a listing by prefix is answered by the server, and its `.`
 //! becomes `=`, which no key of ours has: `a/b.c` is `a.b=c` in `nats kv ls`.
 
+mod expiry;
+
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,6 +19,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
+use self::expiry::ObservedLeases;
 use crate::jetstream::{Attempt, Link, NatsOptions, NatsSettings, Stored, ensure_stream, jitter, max_bytes};
 use crate::{BusError, Document, Expect, Lease, Result, Store, names};
 
@@ -52,6 +55,7 @@ struct Inner {
     create: bool,
     /// Buckets that were seen to exist.
     ready: Mutex<HashSet<String>>,
+    leases: ObservedLeases,
 }
 
 /// What became of a write.
@@ -155,7 +159,8 @@ impl KvStore {
     pub(crate) fn over(link: Link, settings: &NatsSettings) -> KvStore {
         let NatsOptions { replicas, create, .. } = settings.options;
         let bucket_bytes = settings.sizes.bucket;
-        KvStore { inner: Arc::new(Inner { link, replicas, bucket_bytes, create, ready: Mutex::default() }) }
+        let (ready, leases) = Default::default();
+        KvStore { inner: Arc::new(Inner { link, replicas, bucket_bytes, create, ready, leases }) }
     }
 
     fn config(&self, bucket: &str) -> Config {
@@ -259,7 +264,18 @@ impl KvStore {
         }
     }
 
-    /// Writes where no document is: no message, or the mark of a deletion. None when there is a document.
+    /// Whether this is a lease that the server should have removed by now.
+    fn is_expired_lease(&self, bucket: &str, key: &str, found: &Stored) -> bool {
+        let seconds = found.header(TTL).and_then(|ttl| ttl.strip_suffix('s')?.parse().ok());
+        let Some(ttl) = seconds.filter(|_| bucket == LEASES).map(Duration::from_secs) else { return false };
+        let expired = self.inner.leases.observe_expired(key, found.sequence, ttl);
+        if expired {
+            tracing::warn!(lease = key, ttl_s = ttl.as_secs(), "NATS did not expire the lease; taking it over");
+        }
+        expired
+    }
+
+    /// Writes a key that is absent, deleted or an expired lease. Returns `None` if the key exists.
     async fn create(&self, bucket: &str, key: &str, headers: HeaderMap, value: Bytes) -> Result<Option<u64>> {
         let mut expected = 0;
         for _ in 0..RACES {
@@ -270,7 +286,7 @@ impl KvStore {
             }
             expected = match self.last(bucket, key).await? {
                 None => 0,
-                Some(found) if is_mark(&found) => found.sequence,
+                Some(found) if is_mark(&found) || self.is_expired_lease(bucket, key, &found) => found.sequence,
                 Some(_) => return Ok(None),
             };
         }
@@ -427,6 +443,9 @@ impl Store for KvStore {
         Box::pin(async move {
             names::lease(name, holder)?;
             let granted = self.create(LEASES, name, lasting(ttl), Bytes::copy_from_slice(holder.as_bytes())).await?;
+            if granted.is_some() {
+                self.inner.leases.forget(name);
+            }
             Ok(granted.map(|fence| Lease { name: name.to_owned(), fence, revision: fence, ttl }))
         })
     }

@@ -1,0 +1,54 @@
+//! Detects leases that the server has failed to expire.
+//!
+//! After a failed write on a full disk, nats-server can restore a lease without its timer. That lease would block its scan
+//! forever. Clocks may differ between machines, so this module only measures how long a lease has stayed unchanged.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The additional time that the server gets to expire a lease itself.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// For each lease that another process holds: its revision, and when this process first read that revision.
+#[derive(Default)]
+pub(super) struct ObservedLeases(Mutex<HashMap<String, (u64, Instant)>>);
+
+impl ObservedLeases {
+    /// Records that a lease was read at `revision`. Returns whether it has gone without renewal for longer than `ttl`.
+    pub(super) fn observe_expired(&self, name: &str, revision: u64, ttl: Duration) -> bool {
+        let mut leases = self.lock();
+        match leases.get(name) {
+            Some((known, since)) if *known == revision => since.elapsed() > ttl.saturating_add(GRACE),
+            _ => {
+                leases.insert(name.to_owned(), (revision, Instant::now()));
+                false
+            }
+        }
+    }
+
+    pub(super) fn forget(&self, name: &str) {
+        self.lock().remove(name);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, (u64, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lease_expires_only_if_its_revision_stays_the_same() {
+        let (leases, ttl) = (ObservedLeases::default(), Duration::from_secs(30));
+        for revision in 1..=3 {
+            assert!(!leases.observe_expired("renewed", revision, ttl));
+            assert_eq!(leases.observe_expired("abandoned", 7, ttl), revision == 3);
+            tokio::time::advance(ttl).await;
+        }
+    }
+}
