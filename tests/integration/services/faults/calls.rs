@@ -35,6 +35,8 @@ struct Nth {
     wrong: Option<Wrong>,
     calls: AtomicUsize,
     pid: Arc<AtomicI32>,
+    /// Once this is true, requests have no effect. The lock is held while a request is handled.
+    closed: Arc<Mutex<bool>>,
 }
 
 impl Nth {
@@ -60,6 +62,10 @@ impl Nth {
 
 impl Respond for Nth {
     fn respond(&self, request: &Request) -> ResponseTemplate {
+        let closed = self.closed.lock().unwrap();
+        if *closed {
+            return ResponseTemplate::new(503);
+        }
         let number = self.calls.fetch_add(1, Ordering::SeqCst);
         let because = serde_json::json!({ "reason": "the test says so" });
         match self.wrong.filter(|_| number == self.number) {
@@ -124,11 +130,14 @@ fn trial(ground: &Ground, config: &str, group: usize, number: usize, wrong: Opti
 
     let broker = stage.bare();
     let pid = Arc::new(AtomicI32::new(0));
-    let nth = Nth { trims: Trims::of(ground), number, wrong, calls: AtomicUsize::new(0), pid: pid.clone() };
+    let (calls, closed) = (AtomicUsize::new(0), Arc::new(Mutex::new(false)));
+    let nth = Nth { trims: Trims::of(ground), number, wrong, calls, pid: pid.clone(), closed: closed.clone() };
     broker.on_anything(nth);
     let running = start(&broker.url());
     pid.store(i32::try_from(running.pid()).unwrap(), Ordering::SeqCst);
     let first = running.wait();
+    // A killed process can leave requests in the socket. They must not trim a topic after `left` is computed.
+    *closed.lock().unwrap() = true;
     let calls = broker.requests();
     assert!(trims(&calls).values().all(|count| *count == 1), "a topic was trimmed twice: {calls:?}");
     let left: Vec<usize> = topics.iter().copied().filter(|n| ground.ids(*n).len() == LEDGERS).collect();
@@ -143,7 +152,8 @@ fn trial(ground: &Ground, config: &str, group: usize, number: usize, wrong: Opti
     }
 
     let good = stage.bare();
-    let nth = Nth { trims: Trims::of(ground), number: 0, wrong: None, calls: AtomicUsize::new(0), pid };
+    let (calls, closed) = Default::default();
+    let nth = Nth { trims: Trims::of(ground), number: 0, wrong: None, calls, pid, closed };
     good.on_anything(nth);
     let second = start(&good.url()).wait();
     assert_eq!(second.code, 0, "{second:?}");
