@@ -65,7 +65,8 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
     let config = folder.path().join("trimtab.toml");
     std::fs::write(&config, RULES).unwrap();
     let (from, config, address) = (rig.url(), config.display().to_string(), port.address());
-    let args = ["run", "--apply", "--every", "1s", "--from", &from, "--config", &config, "--http", &address];
+    // The counts below are exact only if the first scan's actions finish before the next scan proposes them again.
+    let args = ["run", "--apply", "--every", "30s", "--from", &from, "--config", &config, "--http", &address];
     let (endpoint, often) = (otlp.url(), ("OTEL_METRIC_EXPORT_INTERVAL", "500"));
     let mut process = start("run", folder.path(), &args, &[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint), often]).unwrap();
     let page = || once("GET", &format!("http://{address}/metrics"), None, None, PATIENCE).unwrap().ok().unwrap().body;
