@@ -152,8 +152,8 @@ fn trial(ground: &Ground, config: &str, group: usize, number: usize, wrong: Opti
     }
 
     let good = stage.bare();
-    let (calls, closed) = Default::default();
-    let nth = Nth { trims: Trims::of(ground), number: 0, wrong: None, calls, pid, closed };
+    let closed = Arc::default();
+    let nth = Nth { trims: Trims::of(ground), number: 0, wrong: None, calls: AtomicUsize::new(0), pid, closed };
     good.on_anything(nth);
     let second = start(&good.url()).wait();
     assert_eq!(second.code, 0, "{second:?}");
