@@ -12,7 +12,8 @@ macro_rules! mutant {
 
 /// Always `false`: this build has no mutation switches.
 #[cfg(not(mutation_switches))]
-#[cfg_attr(feature = "mutants", doc(hidden), macro_export)]
+#[doc(hidden)]
+#[macro_export]
 macro_rules! mutant {
     ($name:ident) => {
         false

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use trimtab_events::secret::SecretUrl;
 
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 const DEFAULT_PORT: u16 = 2181;
 const DEFAULT_LEDGERS_ROOT: &str = "/ledgers";

@@ -5,8 +5,8 @@ mod store;
 use serde::Deserialize;
 
 pub use self::store::MetadataStore;
-use crate::error::{Class, Result, TargetError};
 use crate::zk::{Stat, Zk};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// The node that records a migration to another store.
 pub(crate) const MIGRATION: &str = "/pulsar/migration-coordinator/migration";

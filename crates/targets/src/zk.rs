@@ -12,7 +12,7 @@ use zookeeper_client as zk;
 
 use crate::Pace;
 use crate::address::StoreAddress;
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Where ZooKeeper is, and how to get in.
 #[derive(Clone)]

@@ -2,8 +2,8 @@
 
 use zookeeper_client as zk;
 
-use crate::error::{Class, Result, TargetError};
 use crate::zk::Zk;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Who may do what with a node, as ZooKeeper has it: permission bits (1 read, 2 write, 4 create, 8 delete, 16 administer), scheme, id.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

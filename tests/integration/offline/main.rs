@@ -8,6 +8,7 @@ mod fixture;
 mod fuzz;
 mod layering;
 mod policy;
+mod released_api;
 mod schemas;
 mod snapshots;
 mod subscribers;

@@ -19,7 +19,7 @@ fn json(path: &Path) -> Value {
 fn the_documents_are_those_of_the_types() {
     let update = std::env::var_os("TRIMTAB_UPDATE_SCHEMAS").is_some();
     let mut expected: Vec<String> = Vec::new();
-    let console = ("console.openapi.json".to_owned(), trimtab::console::openapi());
+    let console = ("console.openapi.json".to_owned(), trimtab_console::openapi());
     for (name, document) in schema::all().into_iter().chain([console]) {
         let path = schemas().join(&name);
         let text = format!("{}\n", serde_json::to_string_pretty(&document).unwrap());

@@ -1,7 +1,7 @@
 //! Generates protections, and tracks what they cover without using the product's name matching.
 
-use trimtab::activity::Activity;
 use trimtab_events::{Protection, subscriber_subject};
+use trimtab_state::activity::Activity;
 
 use crate::cluster::MINUTE;
 use crate::process::TARGET;

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
-use trimtab::activity::Activity;
-use trimtab::journal::{self, RecordKind};
 use trimtab_bus::{Bus, Role};
 use trimtab_events::{Loaded, subscriber_subject};
+use trimtab_runtime::journal::{self, RecordKind};
+use trimtab_state::activity::Activity;
 
 use crate::cluster::{due, filled};
 use crate::hubs::{CONSUME_INTERVAL, Member};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trimtab::scans::Scans;
-use trimtab::sign::Signer;
 use trimtab_bus::{Bus, BusOptions, InProcess};
 use trimtab_events::{Body, Event, Evidence, Loaded, Partition, Trace, key_of};
+use trimtab_runtime::sign::Signer;
+use trimtab_state::scans::Scans;
 
 use crate::cluster::{DAY, End, MINUTE, subject};
 use crate::process::TARGET;
@@ -359,7 +359,7 @@ fn forge(state: &mut State) -> Option<Event> {
         decision.subject = state.rng.choice(&names).cloned()?;
     }
     let key = format!("{}/{}", decision.id, decision.scan.id);
-    let at = trimtab::clock::timestamp(state.now_ms());
+    let at = trimtab_runtime::clock::timestamp(state.now_ms());
     let id = decision.id.to_string();
     let mut forged = Event::new(id, &event.source, &event.target, at, Trace::default(), decision).ok()?;
     match state.rng.u8(0..3) {

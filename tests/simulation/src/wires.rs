@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use tokio::time::sleep;
-use trimtab::journal::Disk;
 use trimtab_bus::{
     Bus, BusError, DeadLetter, Delivery, Document, Expect, InProcess, Lease, MemoryStore, Published, Role, Settle,
     Store,
 };
 use trimtab_events::{Announced, Body, Event, Mark, ScanReport, Status, split_subscriber};
+use trimtab_runtime::journal::Disk;
 
 use crate::invariant::Invariant;
 use crate::target::SHARDS;
@@ -63,7 +63,7 @@ impl SimBus {
                 Way::Later(_) => " late",
                 Way::Straight => "",
             };
-            let kind = trimtab::worker::short(&event.kind);
+            let kind = trimtab_runtime::worker::short(&event.kind);
             state.say(&self.0.name, format_args!("publishes {kind} {} {}{how}", event.id, event.subject));
             if Role::of(event) == Some(Role::Audit) {
                 reported(&mut state, &self.0.name, event);
@@ -162,7 +162,7 @@ pub(crate) async fn again(world: &World, event: &Event) {
 impl Bus for SimBus {
     fn publish<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, Result<Published>> {
         async move {
-            let label = format!("publish {}", trimtab::worker::short(&event.kind));
+            let label = format!("publish {}", trimtab_runtime::worker::short(&event.kind));
             self.0.call(&label, self.send(event), failed(&label)).await
         }
         .boxed()

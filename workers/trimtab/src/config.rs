@@ -21,13 +21,12 @@ use trimtab_targets::bookkeeper::Others;
 
 pub(crate) use self::full::{FullConfig, read_properties};
 use self::oauth2::OAuth2Config;
-use crate::sightings::KEPT;
-use crate::values::{field, parse_size};
-
-/// Why a configuration cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[error("the configuration cannot be used: {0}")]
-pub struct ConfigError(pub String);
+pub use trimtab_console::config::ConsoleConfig;
+pub use trimtab_runtime::config::{ConfigError, System, TelemetryConfig, secret};
+pub use trimtab_runtime::values::show_bytes;
+use trimtab_runtime::values::{field, parse_size};
+pub use trimtab_state::caps::Caps;
+use trimtab_state::sightings::KEPT;
 
 /// Everything.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -104,42 +103,6 @@ pub struct NotifyConfig {
     pub webhook: Option<String>,
     /// File with a token that is sent along as a bearer.
     pub token_file: Option<PathBuf>,
-}
-
-/// A system that can be worked on.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum System {
-    /// Pulsar.
-    #[default]
-    Pulsar,
-    /// Hedwig.
-    Hedwig,
-    /// The ledgers of the Pulsar cluster: those that nothing names.
-    Bookkeeper,
-    /// NATS JetStream.
-    #[serde(rename = "jetstream")]
-    JetStream,
-}
-
-impl System {
-    pub(crate) fn naming(self) -> Naming {
-        match self {
-            System::Pulsar | System::Bookkeeper => Naming::Pulsar,
-            System::Hedwig => Naming::Hedwig,
-            System::JetStream => Naming::JetStream,
-        }
-    }
-
-    /// The one that a canonical name is of.
-    pub fn of_subject(subject: &str) -> Option<System> {
-        match Naming::split(subject.trim()).0? {
-            Naming::Pulsar => Some(System::Pulsar),
-            Naming::Hedwig => Some(System::Hedwig),
-            Naming::JetStream => Some(System::JetStream),
-            _ => None,
-        }
-    }
 }
 
 /// The ledgers of the Pulsar cluster. Where its metadata is, and the root of the ledgers in it, is in [`PulsarConfig`].
@@ -495,32 +458,6 @@ impl Default for Limits {
     }
 }
 
-/// Limits on what one scan may have carried out. Crossing one stops the executors before the first act.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Caps {
-    /// Acts.
-    pub max_acts: u64,
-    /// Bytes freed, one replica.
-    #[serde(deserialize_with = "field::bytes")]
-    pub max_bytes: u64,
-    /// Share of the topics, and of the bytes, that were seen: 0 to 1. Does not apply to a scan of one topic.
-    pub max_share: f64,
-    /// How much fewer topics than in the last scan of the same scope may be seen: 0 to 1.
-    pub max_shrink: f64,
-    /// How far the target's clock may be from ours: ahead, as its newest node tells; behind, as a subscriber's node tells that was
-    /// written since the last scan saw it.
-    #[serde(with = "field::duration")]
-    pub max_clock_skew: Duration,
-}
-
-impl Default for Caps {
-    fn default() -> Self {
-        let max_clock_skew = Duration::from_secs(300);
-        Caps { max_acts: 1_000, max_bytes: 1 << 40, max_share: 0.5, max_shrink: 0.2, max_clock_skew }
-    }
-}
-
 /// A rule as it is written.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -574,7 +511,7 @@ pub struct RuleText {
 pub struct ProtectText {
     /// Who asked.
     pub by: String,
-    /// When the protection ends; see [`crate::values::parse_until`].
+    /// When the protection ends; see [`trimtab_runtime::values::parse_until`].
     #[serde(default, deserialize_with = "field::until")]
     pub until: Option<jiff::Timestamp>,
 }
@@ -662,42 +599,6 @@ impl HttpConfig {
     }
 }
 
-/// The console, on the HTTP server's address.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct ConsoleConfig {
-    /// File with who may log in, one a line: name, role (`viewer` or `operator`), and `sha256:` with the hash of their token, as
-    /// `trimtab console token` prints it.
-    pub tokens_file: Option<PathBuf>,
-    /// Header in which a reverse proxy says who asks. It is believed only from `trusted_proxies`.
-    pub identity_header: Option<String>,
-    /// Addresses (`10.0.0.7`, `10.0.0.0/24`) of proxies whose `identity_header` is believed.
-    pub trusted_proxies: Vec<String>,
-    /// Names in that header that may act. Everybody else may look.
-    pub operators: Vec<String>,
-    /// Names under which the console may be called, besides IP addresses and localhost.
-    pub hosts: Vec<String>,
-    /// People reach it by https, through a proxy: cookies are sent back over https only.
-    pub behind_tls: bool,
-}
-
-impl ConsoleConfig {
-    /// Whether people have to say who they are.
-    pub fn asks_who(&self) -> bool {
-        self.tokens_file.is_some() || self.identity_header.is_some()
-    }
-}
-
-/// Traces.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct TelemetryConfig {
-    /// Base address of an OTLP receiver over HTTP, `http://host:4318`. `OTEL_EXPORTER_OTLP_ENDPOINT` is understood too.
-    pub otlp_endpoint: Option<String>,
-    /// Where a trace can be looked at; `{trace_id}` is replaced.
-    pub trace_link: Option<String>,
-}
-
 impl Config {
     /// Reads a file, if one is given, and the environment over it.
     ///
@@ -760,9 +661,9 @@ impl Config {
                 format!("http.listen is {listen}, which others can reach: set http.token_file, or listen on 127.0.0.1");
             return Err(ConfigError(why));
         }
-        crate::console::Access::check(&self.console).map_err(ConfigError)?;
+        trimtab_console::Access::check(&self.console).map_err(ConfigError)?;
         if let Some(webhook) = &self.notify.webhook {
-            crate::notify::Notify::new(webhook, None).map_err(ConfigError)?;
+            trimtab_audit::notify::Notify::new(webhook, None).map_err(ConfigError)?;
         }
         self.policy().map(|_| ())
     }
@@ -907,26 +808,6 @@ impl RuleText {
 /// When it is none.
 pub fn parse_bytes(text: &str) -> Result<i64, String> {
     parse_size(text)
-}
-
-/// An amount of bytes for a person.
-pub fn show_bytes(bytes: i64) -> String {
-    let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let (mut value, mut unit) = (bytes as f64, 0);
-    while value >= 1024.0 && unit + 1 < units.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", units[unit]) }
-}
-
-/// A secret from a file, without the line end.
-///
-/// # Errors
-/// When the file cannot be read.
-pub fn secret(path: &Path) -> Result<String, ConfigError> {
-    let text = std::fs::read_to_string(path);
-    text.map(|text| text.trim_end().to_owned())
-        .map_err(|e| ConfigError(format!("{} cannot be read: {e}", path.display())))
 }
 
 #[cfg(test)]

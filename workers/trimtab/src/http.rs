@@ -2,7 +2,7 @@
 //!
 //! `GET /livez`, `/readyz` (`?verbose`), `/metrics`; `POST /v1/scans` (a scope, or an Alertmanager notification) and
 //! `POST /v1/trims` (one topic, PIP-219's TrimLedger), both through the same scanner, decider and executor as everything else;
-//! `POST /v1/protections` (leave something alone). Everything else is the [`console`](crate::console), where there is one.
+//! `POST /v1/protections` (leave something alone). Everything else is the [`console`](trimtab_console), where there is one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use tokio_util::sync::CancellationToken;
 use trimtab_events::{Protection, Scope, Trigger};
 use trimtab_targets::Class;
 
-use crate::console::{self, Console, bearer, same};
-use crate::openmetrics;
-use crate::telemetry::Telemetry;
-use crate::triggers::{Triggers, scopes_of};
-use crate::wishes::Wishes;
-use crate::worker::Failure;
+use trimtab_console::{Console, bearer, same};
+use trimtab_runtime::openmetrics;
+use trimtab_runtime::telemetry::Telemetry;
+use trimtab_runtime::worker::Failure;
+use trimtab_scanner::triggers::{Triggers, scopes_of};
+use trimtab_state::protections::Wishes;
 
 /// One thing that must work for this process to take work; its name, and how to find out.
 #[derive(Clone)]
@@ -91,7 +91,7 @@ pub fn routes(served: Served) -> Router {
     let console = served.console.clone();
     let router = router.layer(axum::extract::DefaultBodyLimit::max(MAX_BODY)).with_state(served);
     match console {
-        Some(console) => router.merge(console::routes(console)),
+        Some(console) => router.merge(trimtab_console::routes(console)),
         None => router,
     }
 }
@@ -219,7 +219,7 @@ async fn protections(State(wishes): State<Wishes>, body: Bytes) -> Response {
             return problem(StatusCode::BAD_REQUEST, &why);
         }
     };
-    let until_ms = match asked.until.as_deref().map(crate::values::parse_until).transpose() {
+    let until_ms = match asked.until.as_deref().map(trimtab_runtime::values::parse_until).transpose() {
         Ok(until_ms) => until_ms,
         Err(why) => return problem(StatusCode::BAD_REQUEST, &format!("until: {why}")),
     };

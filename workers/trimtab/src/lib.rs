@@ -1,45 +1,20 @@
-//! Gives back the storage that log and ledger based messaging systems never reclaim by themselves.
+//! Reclaims storage that messaging systems do not reclaim themselves.
 //!
-//! This crate wires the parts together: the [`worker`] loop that every role runs in, the roles in [`workers`], configuration,
-//! telemetry, the [`journal`], and the command line in [`cli`]. It decides nothing: rules are in `trimtab-policy`, what a
-//! system can do is in `trimtab-targets`.
+//! This crate is the `trimtab` program. It reads the [`config`]uration, connects the workers to a target and a bus, and
+//! provides the command line ([`cli`]) and the [`http`] server. Each worker is a crate of its own.
 
-#[macro_use]
-mod mutant;
 #[macro_use]
 mod terminal;
 
-pub mod activity;
-pub mod apply;
 pub mod cli;
-pub mod clock;
-mod cluster;
+mod compat;
 pub mod config;
-pub mod console;
-mod due;
-mod evaluate;
-pub mod follow;
 pub mod http;
-pub mod journal;
-pub mod metrics;
 #[cfg(feature = "nats")]
 pub mod micro;
-pub mod notify;
-pub mod once;
-pub mod openmetrics;
-pub mod plan;
-pub mod recovery;
-pub mod retry;
-pub mod scans;
-pub mod share;
-mod sightings;
-pub mod sign;
+#[cfg(feature = "nats")]
+mod scan_requests;
 mod systemd;
-pub mod telemetry;
-mod timers;
-pub mod triggers;
-pub mod values;
 mod watched;
-pub mod wishes;
-pub mod worker;
-pub mod workers;
+
+pub use compat::*;

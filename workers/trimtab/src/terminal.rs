@@ -1,80 +1,22 @@
-//! Makes text safe to print. Names and messages come from servers and from other users, and a terminal would
-//! interpret the control characters in them.
+//! Print macros that escape control characters.
 //!
-//! The print macros here replace those of the standard library throughout this crate. Line breaks and tabs pass, so
+//! They replace those of the standard library throughout this crate. Line breaks and tabs pass, so
 //! text that must stay on one line also goes through `cli::table::printable`.
-
-use std::borrow::Cow;
-use std::fmt::Write as _;
-use std::io;
-
-use trimtab_events::secret::redact_urls;
 
 macro_rules! println {
     () => { ::std::println!() };
-    ($($arg:tt)*) => { ::std::println!("{}", $crate::terminal::escape(&format!($($arg)*))) };
+    ($($arg:tt)*) => { ::std::println!("{}", trimtab_runtime::terminal::escape(&format!($($arg)*))) };
 }
 
 macro_rules! print {
-    ($($arg:tt)*) => { ::std::print!("{}", $crate::terminal::escape(&format!($($arg)*))) };
+    ($($arg:tt)*) => { ::std::print!("{}", trimtab_runtime::terminal::escape(&format!($($arg)*))) };
 }
 
 macro_rules! eprintln {
     () => { ::std::eprintln!() };
-    ($($arg:tt)*) => { ::std::eprintln!("{}", $crate::terminal::sanitize(&format!($($arg)*))) };
+    ($($arg:tt)*) => { ::std::eprintln!("{}", trimtab_runtime::terminal::sanitize(&format!($($arg)*))) };
 }
 
 macro_rules! eprint {
-    ($($arg:tt)*) => { ::std::eprint!("{}", $crate::terminal::sanitize(&format!($($arg)*))) };
-}
-
-/// Escapes control characters in JSON's notation, so that a JSON document keeps its value.
-pub(crate) fn escape(text: &str) -> Cow<'_, str> {
-    let is_unsafe = |c: char| c.is_control() && c != '\n' && c != '\t';
-    if !text.contains(is_unsafe) {
-        return Cow::Borrowed(text);
-    }
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if is_unsafe(c) {
-            // Writing to a string cannot fail.
-            let _ = write!(escaped, "\\u{:04x}", u32::from(c));
-        } else {
-            escaped.push(c);
-        }
-    }
-    Cow::Owned(escaped)
-}
-
-/// Escapes control characters and masks the credentials in URLs.
-pub(crate) fn sanitize(text: &str) -> String {
-    escape(&redact_urls(text)).into_owned()
-}
-
-/// Standard error for log records, each of which arrives in one write.
-pub(crate) struct LogWriter;
-
-impl io::Write for LogWriter {
-    fn write(&mut self, record: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(sanitize(&String::from_utf8_lossy(record)).as_bytes())?;
-        Ok(record.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escaped_json_keeps_its_value() {
-        let value = serde_json::json!({ "name": "a\u{1b}[2J\u{9b}\u{7f}\\\u{85}ä" });
-        let text = format!("{value:#}");
-        let escaped = escape(&text);
-        assert!(!escaped.contains(|c: char| c.is_control() && c != '\n'), "{escaped:?}");
-        assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), value);
-    }
+    ($($arg:tt)*) => { ::std::eprint!("{}", trimtab_runtime::terminal::sanitize(&format!($($arg)*))) };
 }

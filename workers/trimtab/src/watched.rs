@@ -8,8 +8,8 @@ use tokio::time::MissedTickBehavior;
 use trimtab_bus::{Bus, Role};
 
 use crate::http::{Check, judge};
-use crate::metrics;
-use crate::scans::Scans;
+use trimtab_runtime::metrics;
+use trimtab_state::scans::Scans;
 
 /// How often it is looked at.
 const EVERY: Duration = Duration::from_secs(15);
@@ -52,3 +52,6 @@ impl Watched {
         }
     }
 }
+
+#[cfg(test)]
+mod export_tests;

@@ -11,12 +11,12 @@ use trimtab_events::{Candidate, Decision, OrphanCandidate, Verdict};
 use super::guards::{conditions, confirm_unreferenced, first_changed};
 use super::inventory::{LedgerInventory, now_ms};
 use super::topology::owner_for_unguarded_deletion;
-use crate::error::{Class, Result, TargetError};
-use crate::finding::{Finding, ZK_RIGHTS};
 use crate::pulsar::cluster_identity;
 use crate::zk::Zk;
 use crate::zk_writes::{Access, Answer, DELETE, Write};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
+use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Finding, ZK_RIGHTS};
 
 /// Deletes ledgers that nothing names.
 pub struct LedgerAct {

@@ -13,9 +13,9 @@ use super::inventory::LedgerInventory;
 use super::snapshot::{POLICIES, needed};
 use super::topology::Topology;
 use crate::Inventory;
-use crate::error::{Class, Result, TargetError};
 use crate::snapshot::{Lines, Sink, SnapshotTotals, node, to_file};
 use crate::stores::Stores;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Whose nodes tell the time.
 const CLOCK: &str = "/loadbalance/brokers";

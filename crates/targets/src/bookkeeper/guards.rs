@@ -4,10 +4,10 @@ use trimtab_events::{Evidence, Guard};
 
 use super::referrers::topic;
 use super::tree::{Tree, again};
-use crate::error::Result;
 use crate::pulsar::metadata::{cursor_references, topic_references};
 use crate::zk::Zk;
 use crate::zk_writes::{Access, Write};
+use trimtab_target_api::Result;
 
 /// The conditions of a deletion, or `None` if a guard is unknown. Creating and deleting a node proves that it is absent.
 pub(super) async fn conditions<'a>(

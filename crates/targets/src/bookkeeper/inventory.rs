@@ -15,19 +15,18 @@ use super::referrers::Others;
 use super::scan::{Surveyed, survey_with};
 use super::snapshot::survey_snapshot_with;
 use super::topology::Topology;
-use crate::error::{Class, Result, TargetError};
-use crate::filter::FilterMatches;
-use crate::finding::{Finding, ZK_RIGHTS};
 use crate::pulsar::{ScopeFilter, TopicName, cluster_identity};
 use crate::snapshot::{Batches, Header, header, items};
 use crate::stores::Stores;
 use crate::zk::Zk;
 use crate::{Inventory, Item, ReadsOf};
+use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Finding, ZK_RIGHTS};
 
 /// Items handed over at once between the thread that has the survey and the consumer.
 const BATCH: usize = 64;
-/// The only shard: what names a ledger may be anywhere.
-pub const ALL_LEDGERS: &str = "ledgers";
+pub use trimtab_target_api::ALL_LEDGERS;
 
 /// Where ledgers are, and where what names them is.
 #[derive(Debug, Clone)]

@@ -8,8 +8,8 @@ use trimtab_events::Unread;
 
 use super::survey::Survey;
 use super::tree::Tree;
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::{ledger_id, ledger_path};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Ids from here on are kept in the long form.
 const LONG_FROM: i64 = i32::MAX as i64;

@@ -9,9 +9,9 @@ use super::scan::{ids_handed_out, layout};
 use super::survey::{Survey, owned_by, shard_of};
 use super::topology::Topology;
 use super::tree::{Tree, again};
-use crate::error::Result;
 use crate::pulsar::TopicName;
 use crate::pulsar::names::encode;
+use trimtab_target_api::Result;
 
 /// Reads a ledger and everything of its would-be owner. `None` when there is no such ledger. What only a scan of everything can tell
 /// (the highest id that is named, missing ledgers, sightings) is not known.

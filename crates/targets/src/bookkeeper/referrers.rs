@@ -14,8 +14,8 @@ use trimtab_events::{Evidence, NamespaceState, ReferenceKind};
 use super::references::{hedwig_ranges, log_allocation, log_segment};
 use super::survey::Survey;
 use super::tree::{Named, Tree, Valued, again};
-use crate::error::Result;
 use crate::stores::{MIGRATION, check_migration_flag};
+use trimtab_target_api::Result;
 
 /// Rounds over the children of one node.
 const ROUNDS: u32 = 5;

@@ -8,7 +8,7 @@ use super::referrers::{self, Others};
 use super::survey::Survey;
 use super::topology::Topology;
 use super::tree::{Tree, again};
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Ledgers taken from the survey at once.
 const PAGE: usize = 1000;

@@ -18,9 +18,9 @@ use super::referrers::{Others, namespace_state, other_references};
 use super::scan::Surveyed;
 use super::survey::Survey;
 use super::topology::{CLUSTERS, GLOBAL_CLUSTER, Topology, other_tree_sign, registered_clusters_sign};
-use crate::error::Result;
 use crate::stores::{MIGRATION, check_migration_flag};
 use crate::zk::Stat;
+use trimtab_target_api::Result;
 
 use crate::snapshot::{Line, Lines, header, invalid, parse_line};
 

@@ -20,9 +20,9 @@ use super::metadata::{LedgerMetadata, full_metadata};
 use super::references;
 use super::timeline::{Order, Timeline};
 use super::topology::Topology;
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::metadata::{cursor_references, topic_references};
 use crate::zk::Stat;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Examples kept of each finding.
 const EXAMPLES: usize = 100;

@@ -2,9 +2,9 @@
 
 use futures::future::{BoxFuture, FutureExt};
 
-use crate::error::{Class, Result};
 use crate::stores::{MIGRATION, Stores, check_migration_flag};
 use crate::zk::{Stat, Zk};
+use trimtab_target_api::{Class, Result};
 
 /// A node's value with its stat.
 pub type Valued = (Vec<u8>, Stat);

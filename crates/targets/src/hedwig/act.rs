@@ -14,8 +14,8 @@ use super::client::{AttachError, Attached, Ending, First, Hubs};
 use super::inventory::{HedwigInventory, Ownership, Release};
 use super::topic::{Ledgers, Settings, TopicSubscriber, signed};
 use super::znodes::{HubAddress, MessageId, Subscription};
-use crate::error::{Class, Result, TargetError};
 use crate::{Calls, Pace, Permit};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Times and rates of acts.
 #[derive(Debug, Clone)]

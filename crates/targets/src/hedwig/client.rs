@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use super::tls::{self, Trust};
 use super::wire::{self, About, Event, Garbled, Incoming, MAX_FRAME, Status};
 use super::znodes::{HubAddress, MessageId};
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Redirects that are followed. One is normal, two happen while a topic moves.
 const MAX_REDIRECTS: usize = 3;

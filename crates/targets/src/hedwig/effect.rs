@@ -4,9 +4,9 @@ use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Consume, Decision, Log, Position, Verdict};
 
 use super::act::{HedwigAct, Move, Outcome, Visit};
-use crate::error::{Class, Result, TargetError};
-use crate::finding::{Finding, ZK_RIGHTS};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
+use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Finding, ZK_RIGHTS};
 
 impl HedwigAct {
     async fn decided(&self, decision: &Decision, seen: &Candidate, permit: &Permit) -> Result<Effect> {

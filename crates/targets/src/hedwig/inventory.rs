@@ -12,11 +12,11 @@ use trimtab_events::{Candidate, Evidence, Scope, split_subscriber};
 use super::scope::TopicFilter;
 use super::topic::{self, PARTS, Settings, Topic, TopicSubscriber};
 use super::znodes::{self, HubAddress, ZK_MANAGER};
-use crate::error::{Class, Result, TargetError};
-use crate::filter::FilterMatches;
-use crate::finding::{Finding, ZK_RIGHTS};
 use crate::zk::Zk;
 use crate::{Inventory, Item, ReadsOf};
+use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Finding, ZK_RIGHTS};
 
 /// Requests for the subscribers of one topic that are in flight at once.
 const SUBSCRIBER_WINDOW: usize = 16;

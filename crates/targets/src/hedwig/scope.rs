@@ -4,8 +4,8 @@ use trimtab_events::Scope;
 use trimtab_events::names::Naming;
 
 use super::topic::Settings;
-use crate::error::{Class, Result, TargetError};
-use crate::filter::{FilterMatches, NameFilter};
+use trimtab_target_api::filter::{FilterMatches, NameFilter};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Validates a scope for a region.
 ///

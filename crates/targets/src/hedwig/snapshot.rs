@@ -15,10 +15,10 @@ use trimtab_events::{Candidate, Evidence, Scope, split_subscriber};
 use super::scope::TopicFilter;
 use super::topic::{self, PARTS, Settings, Topic};
 use super::znodes::{self, ZK_MANAGER};
-use crate::error::{Class, Result, TargetError};
-use crate::filter::FilterMatches;
 use crate::snapshot::{Batches, Header, Lines, Node, header, invalid, items, parse_line};
 use crate::{Inventory, Item, ReadsOf};
+use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Items handed over at once between the reading thread and the consumer.
 const BATCH: usize = 256;

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Which hubs are believed to be hubs.
 #[derive(Clone, PartialEq, Eq)]

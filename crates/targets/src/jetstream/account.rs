@@ -17,8 +17,8 @@ use super::copies::{CopyIndex, Freshness};
 use super::names::is_token;
 use super::readers::{self, Consumer};
 use super::wire::{self, Ages, ConsumerInfo, Described, Found, Head, ListPage, NamesPage, StreamInfo};
-use crate::error::{Class, Result, TargetError};
-use crate::pace::Pace;
+use trimtab_target_api::Pace;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// How long one request may take. The servers themselves wait 4 s for each other when they make a list.
 const TIMEOUT: Duration = Duration::from_secs(6);

@@ -30,8 +30,8 @@ use super::inventory::JetStreamInventory;
 use super::names::StreamName;
 use super::purge;
 use super::wire::ConsumerInfo;
-use crate::error::{Class, Result, TargetError};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Times of an act.
 #[derive(Debug, Clone, Copy)]

@@ -14,8 +14,8 @@ use trimtab_events::{ImpliedReader, JetStreamStream};
 
 use super::account::{Account, asking, checked, parsed};
 use super::wire::{Found, ServerVersion};
-use crate::error::{Class, Result, TargetError};
-use crate::pace::Pace;
+use trimtab_target_api::Pace;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// How long a scan reuses the list of an account's streams. An action always reads it again.
 const SCAN_CACHE: Duration = Duration::from_secs(30);

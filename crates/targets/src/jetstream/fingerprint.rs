@@ -6,8 +6,8 @@ use futures::future::join_all;
 
 use super::account::Account;
 use super::names::StreamName;
-use crate::error::Result;
-use crate::pace::Pace;
+use trimtab_target_api::Pace;
+use trimtab_target_api::Result;
 
 /// Streams sampled per account. The deployment is recognised while any one of them exists.
 const SAMPLED: usize = 8;

@@ -15,8 +15,8 @@ use super::account::{Account, Calls, Listed, Wire, checked};
 use super::copies::Freshness;
 use super::names::StreamName;
 use super::wire::{self, ConsumerInfo, Described};
-use crate::error::{Class, Result, TargetError};
-use crate::pace::Pace;
+use trimtab_target_api::Pace;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// A stream, and a connection of our own to it.
 pub(super) struct Hands<'a> {

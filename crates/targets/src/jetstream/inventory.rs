@@ -12,11 +12,11 @@ use super::copies::Freshness;
 use super::fingerprint;
 use super::names::StreamName;
 use super::scope::ScopeFilter;
-use crate::error::{Class, Result, TargetError};
-use crate::filter::FilterMatches;
-use crate::finding::Finding;
-use crate::pace::Pace;
 use crate::{Inventory, Item, ReadsOf, Shard};
+use trimtab_target_api::Finding;
+use trimtab_target_api::Pace;
+use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Says of a stream, by its canonical name, at which age its messages may go, seconds; none where no rule says so.
 pub type AgesOut = Arc<dyn Fn(&str) -> Option<i64> + Send + Sync>;

@@ -6,7 +6,7 @@ use trimtab_events::subjects::overlap;
 use trimtab_events::{ImpliedReader, JetStreamStream};
 
 use super::hands::Hands;
-use crate::error::Result;
+use trimtab_target_api::Result;
 
 /// How long one action purges in steps. The next scan continues.
 const STEPS_FOR: Duration = Duration::from_secs(20);

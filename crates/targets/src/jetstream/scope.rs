@@ -4,8 +4,8 @@ use trimtab_events::Scope;
 use trimtab_events::names::Naming;
 
 use super::names::StreamName;
-use crate::error::{Class, Result, TargetError};
-use crate::filter::{FilterMatches, NameFilter};
+use trimtab_target_api::filter::{FilterMatches, NameFilter};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Says what is wrong with a scope, before anybody scans it.
 ///

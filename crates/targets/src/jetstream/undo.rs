@@ -7,8 +7,8 @@ use trimtab_events::{Consume, Decision, JetStreamStream, Log, SubscriberCandidat
 use super::act::JetStreamAct;
 use super::hands::Hands;
 use super::names::StreamName;
-use crate::error::{Class, Result, TargetError};
 use crate::{Effect, Skipped, Undo};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// How a consumer was, from the record.
 struct Was {

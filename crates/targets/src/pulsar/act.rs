@@ -21,9 +21,9 @@ use super::subscriptions::{
     Subscriptions, Trim,
 };
 use super::visit;
-use crate::error::{Class, Result, TargetError};
-use crate::finding::Finding;
 use crate::{Act, Confirmation, Effect, Inventory, LoadGuard, Permit, Record, Skipped, Undo};
+use trimtab_target_api::Finding;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Times of an act.
 #[derive(Debug, Clone)]

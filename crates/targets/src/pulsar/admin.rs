@@ -25,8 +25,8 @@ use super::auth::{Credentials, redact};
 use super::examine::Greeting;
 use super::recent::Recent;
 use super::wire::TlsOptions;
-use crate::error::{Class, Result, TargetError};
 use crate::{Calls, CallsTo};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// How brokers are reached.
 #[derive(Clone)]

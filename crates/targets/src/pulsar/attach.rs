@@ -10,7 +10,7 @@ use trimtab_events::secret::SecretUrl;
 
 use super::auth::{Credentials, plaintext_refusal};
 use super::wire::{BrokerAddress, Connection, ConnectionOptions, Login, Owner, ServerError, TlsOptions, WireError};
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// How brokers are reached over the binary protocol.
 #[derive(Clone)]

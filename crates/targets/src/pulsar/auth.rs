@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use self::issuer::Issuer;
 pub use self::issuer::OAuth2Options;
 use self::token_cache::TokenCache;
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// A secret, or the file that contains it. `Debug` and `Display` never show the secret.
 #[derive(Clone, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use trimtab_events::Retention;
 use super::PulsarInventory;
 use super::assemble::Settings;
 use crate::address::{BOOKKEEPER_STORE_KEY, CONFIGURATION_STORE_KEYS, LOCAL_STORE_KEYS, StoreAddress};
-use crate::finding::Finding;
 use crate::stores::Stores;
+use trimtab_target_api::Finding;
 
 /// The answer to `brokers/configuration/runtime`. It contains credentials, so only a summary may be recorded.
 pub(crate) struct BrokerSettings {

@@ -9,9 +9,9 @@ use futures::future::{BoxFuture, FutureExt, select_all};
 use zookeeper_client as zk;
 
 use super::names::{self, TopicName};
-use crate::error::{Class, Result, TargetError};
 use crate::stores::{MIGRATION, Stores};
 use crate::{Change, Changes};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Topics, namespace policies, stored topic policies and the migration flag.
 const ROOTS: [&str; 5] =

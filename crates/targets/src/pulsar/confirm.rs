@@ -17,8 +17,8 @@ use super::names::TopicName;
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use super::preload::Prepared;
 use super::replication::Replication;
-use crate::error::{Class, Result, TargetError};
 use crate::{Confirmation, LoadGuard, Record, Skipped};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// A loaded topic's ledger list can change between two reads.
 const LIST_COMPARISONS: usize = 3;
@@ -101,7 +101,9 @@ impl PulsarAct {
             Err(Stop::Refused(rule, says)) => check.result.refusal = Some(Skipped { rule, says, alive: false }),
             Err(Stop::Failed(error)) => return Err(error),
         }
-        Ok(Confirmation { answers: json!(check.answers), ..check.result })
+        let mut confirmation = check.result;
+        confirmation.answers = json!(check.answers);
+        Ok(confirmation)
     }
 
     /// The checks of a confirmation that make it safe to load a topic, for an undo or a clean-up after a crash.

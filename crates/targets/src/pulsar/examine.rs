@@ -8,8 +8,8 @@ use futures::future::join_all;
 
 use super::act::PulsarAct;
 use super::broker_settings::differences;
-use crate::error::{Class, Result, TargetError};
-use crate::finding::{Finding, ZK_RIGHTS, clock};
+use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Finding, ZK_RIGHTS, clock};
 
 /// Brokers that are asked. What one says of its settings the others mostly say too.
 const ASKED: usize = 20;

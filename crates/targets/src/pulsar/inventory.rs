@@ -24,12 +24,12 @@ use super::policies::TopicLevel;
 use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
 use crate::bookkeeper::{Layout, layout_of};
-use crate::error::{Class, Result, TargetError};
-use crate::filter::FilterMatches;
-use crate::finding::Finding;
 use crate::stores::Stores;
 use crate::zk::{Stat, Zk};
 use crate::{Changes, Inventory, Item, Reads, ReadsOf};
+use trimtab_target_api::Finding;
+use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Requests for the cursors of one topic that are in flight at once.
 const CURSOR_WINDOW: usize = 16;

@@ -15,8 +15,8 @@ use super::change_events::Contents;
 use super::names::TopicName;
 use super::system_bundles::{SystemBundles, preload_refusal, shield_one};
 use super::visit;
-use crate::error::{Class, Result, TargetError};
 use crate::{Inventory, LoadGuard, Record};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Preloading counts as finished after this time without a newly loaded topic.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
-use crate::error::Result;
+use trimtab_target_api::Result;
 
 const VALID_FOR: Duration = Duration::from_secs(5);
 

@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::broker_settings::BrokerSettings;
 use super::names::{SYSTEM, TopicName};
 use super::policies;
-use crate::error::{Class, Result, TargetError};
 use crate::stores::Stores;
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Exists once a broker has run a transaction coordinator.
 const TRANSACTION_LOG: &str = "/managed-ledgers/pulsar/system/persistent/__transaction_log_0";

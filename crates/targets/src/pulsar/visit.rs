@@ -12,7 +12,7 @@ use super::admin::topics::Connected;
 use super::inventory::PulsarInventory;
 use super::metadata::managed_ledger_info;
 use super::names::TopicName;
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// How long an unload waits for the broker to store acknowledgements.
 const CURSOR_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,8 +6,8 @@ use std::path::Path;
 use memchr::memmem::Finder;
 
 use super::{Lines, parse_line};
-use crate::error::Result;
 use crate::stores::is_within;
+use trimtab_target_api::Result;
 
 /// The systems found in a snapshot. A dump of a shared ZooKeeper can contain several.
 #[derive(Debug, Default)]

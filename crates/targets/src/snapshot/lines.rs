@@ -10,8 +10,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use base64::Engine;
 use serde::Deserialize;
 
-use crate::error::{Class, Result, TargetError};
 use crate::zk::Stat;
+use trimtab_target_api::{Class, Result, TargetError};
 
 pub(crate) fn invalid(path: &Path, why: impl std::fmt::Display) -> TargetError {
     TargetError::new(Class::Invalid, format!("reading snapshot {}", path.display()), why)

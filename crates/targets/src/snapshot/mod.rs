@@ -16,7 +16,7 @@ pub(crate) use self::lines::{Line, Lines, Node, header, invalid, parse_line};
 pub use self::out::SnapshotTotals;
 pub(crate) use self::out::{Sink, node, to_file};
 use crate::Item;
-use crate::error::Result;
+use trimtab_target_api::Result;
 
 /// Takes items in batches; false when no more are wanted.
 pub(crate) type Batches<'a> = &'a mut dyn FnMut(Vec<Item>) -> bool;

@@ -7,7 +7,7 @@ use std::path::Path;
 use base64::Engine;
 use serde_json::json;
 
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// What was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use futures::future::{BoxFuture, FutureExt};
 
 use crate::bookkeeper::{Tree, Valued};
-use crate::error::Result;
 use crate::zk::{Stat, Zk};
+use trimtab_target_api::Result;
 
 /// A metadata store. Reading is required; a capability that is missing makes its results unknown.
 pub trait MetadataStore: Tree {

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
-use trimtab::clock::Clock;
-use trimtab::share::{Paced, Share};
 use trimtab_bus::{JetStream, NatsOptions};
 use trimtab_events::Scope;
+use trimtab_runtime::clock::Clock;
+use trimtab_state::quota::{Paced, Share};
 use trimtab_targets::pulsar::{PulsarInventory, Settings};
 use trimtab_targets::{Connection, Inventory, Pace, Reads, Zk, ZkOptions};
 use trimtab_tests::nats::NatsRig;

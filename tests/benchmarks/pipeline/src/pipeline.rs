@@ -13,18 +13,18 @@ use anyhow::{Context, Result, ensure};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt};
 use tokio_util::sync::CancellationToken;
-use trimtab::clock::Clock;
-use trimtab::journal::{Entry, Journal, RecordKind};
-use trimtab::metrics::Metrics;
-use trimtab::sign::{Signer, Trusted};
-use trimtab::worker::{self, Failure, LoopOptions, Out, Worker};
-use trimtab::workers::Decider;
 use trimtab_bus::{Bus, BusOptions, JetStream, NatsOptions, Role};
+use trimtab_decider::Decider;
 use trimtab_events::{
     Body, Cursor, CursorKind, Event, Evidence, LastLedger, LedgerCandidate, LedgerInfo, LedgerPage, Level, Loaded,
     Partition, Policies, Position, Retention, ScanRef, Seen, Setting, TopicClass, Trace,
 };
 use trimtab_policy::{Policy, PolicyConfig};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{Entry, Journal, RecordKind};
+use trimtab_runtime::metrics::Metrics;
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
 use trimtab_targets::Class;
 use trimtab_tests::cache;
 use trimtab_tests::nats::NatsRig;

@@ -52,7 +52,7 @@ async fn plain(servers: &str) -> Result<(u64, u64, Duration)> {
 fn plan(servers: &str, now_ms: i64, state: &std::path::Path) -> Result<Took> {
     let mut command = Command::new(measure::trimtab()?);
     command.args(["plan", "--metadata-rate", "0", "--from", &format!("zk://{servers}")]);
-    command.args(["--now", &trimtab::clock::timestamp(now_ms).to_string()]).arg("--state-dir").arg(state);
+    command.args(["--now", &trimtab_runtime::clock::timestamp(now_ms).to_string()]).arg("--state-dir").arg(state);
     measure::run(command.stdout(Stdio::null()), &[0])
 }
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
-use trimtab::sign::Signer;
 use trimtab_bus::{Bus, JetStream, NatsOptions};
+use trimtab_runtime::sign::Signer;
 use trimtab_tests::cache;
 use trimtab_tests::nats::NatsRig;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
-use trimtab::activity::Activity;
 use trimtab_bus::{SqliteStore, Store};
 use trimtab_events::{CursorKind, Evidence, Log, Position, Protection, ScanRef, SubscriberCandidate, Verdict};
 use trimtab_policy::{Context, Policy, PolicyConfig, decide_subscribers};
+use trimtab_state::activity::Activity;
 
 use super::make::*;
 

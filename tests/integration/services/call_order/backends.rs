@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::Value;
-use trimtab::journal::Disk;
 use trimtab_bus::{
     Bus, BusError, DeadLetter, Delivery, Document, Expect, InProcess, Lease, MemoryStore, Published, Role, Settle,
     Store,
 };
 use trimtab_events::Event;
+use trimtab_runtime::journal::Disk;
 use trimtab_targets::{Class, Record, TargetError};
 
 use super::recorder::Recorder;
@@ -81,7 +81,7 @@ impl Store for Recording<MemoryStore> {
 
 impl Bus for Recording<InProcess> {
     fn publish<'a>(&'a self, event: &'a Event) -> Reply<'a, Published> {
-        let label = format!("publish {}", trimtab::worker::short(&event.kind));
+        let label = format!("publish {}", trimtab_runtime::worker::short(&event.kind));
         record(&self.calls, label, move || self.inner.publish(event))
     }
 

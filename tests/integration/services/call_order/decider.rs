@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use trimtab::clock::Clock;
-use trimtab::sign::Signer;
-use trimtab::workers::Decider;
 use trimtab_bus::{Bus, Role};
+use trimtab_decider::Decider;
 use trimtab_events::{Candidate, MAX_EVENT_BYTES, Page};
 use trimtab_policy::{Policy, PolicyConfig};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::sign::Signer;
 
 use super::candidates::NOW;
 use super::fixture::{Fixture, SCAN, decide, topic};

@@ -1,8 +1,8 @@
 //! The executor's steps, guards and handling of redelivered decisions.
 
-use trimtab::scans::Gate;
 use trimtab_events::{Decision, Status, Trigger};
 use trimtab_policy::PolicyConfig;
+use trimtab_state::scans::Gate;
 use trimtab_targets::Mode;
 
 use super::candidates::NOW;

@@ -1,9 +1,9 @@
 //! Notices for Pulsar and Hedwig subscribers: what `marked` reports, and when a scan sends `cleared`.
 
-use trimtab::activity::Activity;
 use trimtab_bus::Role;
 use trimtab_events::{Body, Candidate, CursorKind, Evidence, Log, Partition, Status, SubscriberCandidate, Verdict};
 use trimtab_policy::{PolicyConfig, Trust};
+use trimtab_state::activity::Activity;
 
 use super::candidates::{self, DAY, NOW, subscriber};
 use super::fixture::{Fixture, decide, subscriber_policy};

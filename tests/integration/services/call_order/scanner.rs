@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use trimtab::scans::{Progress, Whole};
 use trimtab_bus::{Expect, Role, Store};
 use trimtab_events::{Event, Trigger, key_of};
+use trimtab_state::scans::{Progress, Whole};
 use uuid::Uuid;
 
 use super::fixture::{Fixture, SCAN, assert_deferred, open_gate};

@@ -1,8 +1,8 @@
 //! Races on the shared scan documents: a second writer runs between the first writer's read and write.
 
 use trimtab::config::Caps;
-use trimtab::scans::{Budget, Leader, Merged, Part, Progress};
 use trimtab_events::{ScanRef, ScanReport, Scope, Trigger};
+use trimtab_state::scans::{Budget, Leader, Merged, Part, Progress};
 
 use super::candidates::NOW;
 use super::fixture::{Fixture, SCAN, open_gate};

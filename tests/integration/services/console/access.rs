@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use trimtab::config::{Caps, ConsoleConfig};
-use trimtab::console::{Grade, Hands, new_token};
+use trimtab_console::{Grade, Hands, new_token};
 
 use super::ground::Ground;
 

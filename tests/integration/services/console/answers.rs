@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use trimtab::journal::{Entry, RecordKind};
+use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_tests::browser::PAGES;
 
 use super::ground::Ground;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use serde_json::json;
 use trimtab::config::{Caps, ConsoleConfig};
-use trimtab::console::Hands;
-use trimtab::journal::{Entry, RecordKind};
-use trimtab::scans::{Gate, Leader};
-use trimtab::sign::{Signer, Trusted};
-use trimtab::worker::Out;
 use trimtab_bus::{Bus, InProcess, Role};
+use trimtab_console::Hands;
 use trimtab_events::{Body, Decision, Proposed, ScanRef};
+use trimtab_runtime::journal::{Entry, RecordKind};
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::worker::Out;
+use trimtab_state::scans::{Gate, Leader};
 use uuid::Uuid;
 
 use super::ground::{Ground, NOW_MS};

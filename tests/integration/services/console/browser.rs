@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use serde_json::json;
 use trimtab::config::{Caps, ConsoleConfig};
-use trimtab::console::{Grade, Hands, new_token};
-use trimtab::journal::{Entry, RecordKind};
-use trimtab::scans::Leader;
+use trimtab_console::{Grade, Hands, new_token};
 use trimtab_events::{Proposed, ScanRef};
+use trimtab_runtime::journal::{Entry, RecordKind};
+use trimtab_state::scans::Leader;
 use trimtab_tests::browser::{Driver, Look, Session, axe};
 use trimtab_tests::eventually;
 use uuid::Uuid;
@@ -66,7 +66,7 @@ async fn furnished() -> Ground {
     ground.scans.lead("pulsar", &Leader { scan, ended: true, at_ms: NOW_MS }).await.unwrap();
     let stopped = Some("51.0 % of the bytes seen would be acted on, more than max_share (50.0 %)".to_owned());
     let proposed = Proposed { acts: 78, ledgers: 241, bytes: 6_498_040 };
-    let gate = trimtab::scans::Gate { scan, proposed, stopped, confirmed_by: None, incomplete: false };
+    let gate = trimtab_state::scans::Gate { scan, proposed, stopped, confirmed_by: None, incomplete: false };
     ground.scans.approve(&gate).await.unwrap();
     ground.bus.publish_bytes(trimtab_bus::Role::Scanner, b"{".to_vec()).await.unwrap();
     let taken = trimtab_bus::Bus::take(&*ground.bus, trimtab_bus::Role::Scanner).await.unwrap();

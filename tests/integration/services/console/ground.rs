@@ -7,17 +7,17 @@ use reqwest::header::{HeaderMap, HeaderName};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use trimtab::activity::Activity;
-use trimtab::clock::Clock;
 use trimtab::config::{Caps, Config, ConsoleConfig};
-use trimtab::console::{Access, Console, ConsoleParts, Hands};
 use trimtab::http::{Served, listen, serve};
-use trimtab::journal::{self, Journal, Record, RecordKind};
-use trimtab::plan::Planner;
-use trimtab::recovery::Place;
-use trimtab::scans::Scans;
 use trimtab_bus::{BusOptions, InProcess, SqliteStore};
+use trimtab_console::{Access, Console, ConsoleParts, Hands};
 use trimtab_events::Scope;
+use trimtab_recovery_worker::Place;
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{self, Journal, Record, RecordKind};
+use trimtab_scanner::plan::Planner;
+use trimtab_state::activity::Activity;
+use trimtab_state::scans::Scans;
 use trimtab_targets::pulsar::snapshot::Snapshot;
 use trimtab_targets::pulsar::{Settings, topic_policies_file};
 use trimtab_tests::eventually;
@@ -135,7 +135,7 @@ impl Ground {
             tasks: tasks.clone(),
         };
         let console = Console::start(parts).unwrap();
-        let registry = trimtab::telemetry::start("test", &Config::default().telemetry);
+        let registry = trimtab_runtime::telemetry::start("test", &Config::default().telemetry);
         let registry = registry.map(|telemetry| telemetry.registry()).unwrap_or_default();
         let served =
             Served { registry, checks: Vec::new(), triggers: None, wishes: None, token: None, console: Some(console) };

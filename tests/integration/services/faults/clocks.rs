@@ -2,7 +2,7 @@
 //! that of the cluster is right. Brokers go by their own clock, so nothing goes that is not due; and once the clock is right again,
 //! the rest is done.
 
-use trimtab::once::{Judgement, Ran};
+use trimtab_scanner::once::{Judgement, Ran};
 use trimtab_simulation::cluster::DAY;
 
 use super::inside::{DUE, Ground, all_due, clean_runs, each, in_order, lost, only_what_is_due, quiet};

@@ -9,10 +9,10 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
-use trimtab::clock::Clock;
 use trimtab::config::Caps;
 use trimtab_bus::{Expect, Store};
 use trimtab_events::{Candidate, Scope, key_of};
+use trimtab_runtime::clock::Clock;
 use trimtab_simulation::cluster::{Cluster, DAY, End, subject};
 use trimtab_targets::{Change, Changes, Class, Inventory, Item, ReadsOf, TargetError};
 

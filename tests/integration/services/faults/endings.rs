@@ -8,12 +8,12 @@ use futures::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use trimtab::clock::Clock;
-use trimtab::metrics::Metrics;
-use trimtab::triggers::Triggers;
-use trimtab::worker::{Failure, LoopOptions, Out, Worker, run};
 use trimtab_bus::{Bus, BusOptions, InProcess, Role};
 use trimtab_events::{Body, Event, Scope, Trigger};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::metrics::Metrics;
+use trimtab_runtime::worker::{Failure, LoopOptions, Out, Worker, run};
+use trimtab_scanner::triggers::Triggers;
 
 /// Begins, says so, and never ends.
 struct Hangs(Arc<Notify>);

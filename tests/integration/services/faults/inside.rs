@@ -12,22 +12,27 @@ use futures::stream::{self, StreamExt};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use trimtab::activity::Activity;
-use trimtab::clock::Clock;
 use trimtab::config::Caps;
-use trimtab::journal::{self, Journal, RecordKind};
-use trimtab::metrics::Metrics;
-use trimtab::once::{Judgement, Once, Ran};
-use trimtab::plan::Planning;
-use trimtab::scans::Scans;
-use trimtab::sign::{Signer, Trusted};
-use trimtab::triggers::Triggers;
-use trimtab::worker::{self, Failure, LoopOptions, Out, Worker};
-use trimtab::workers::{Audit, Decider, Executor, ExecutorParts, Scanner, ScannerParts};
+use trimtab_audit::Audit;
 use trimtab_bus::{Bus, BusOptions, InProcess, SqliteStore, Store};
+use trimtab_decider::Decider;
 use trimtab_events::{Decision, Event, Outcome, PlanItem, ScanRef, Scope, Trace};
+use trimtab_executor::Executor;
+use trimtab_executor::ExecutorParts;
 use trimtab_policy::{Policy, PolicyConfig};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{self, Journal, RecordKind};
+use trimtab_runtime::metrics::Metrics;
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
+use trimtab_scanner::Scanner;
+use trimtab_scanner::ScannerParts;
+use trimtab_scanner::once::{Judgement, Once, Ran};
+use trimtab_scanner::plan::Planning;
+use trimtab_scanner::triggers::Triggers;
 use trimtab_simulation::cluster::MINUTE;
+use trimtab_state::activity::Activity;
+use trimtab_state::scans::Scans;
 use trimtab_targets::Mode as Acting;
 
 use super::model::{Client, Cluster, SHORT};
@@ -320,7 +325,7 @@ impl<'a> Process<'a> {
 
     /// What an executor with this clock does about a decision that the bus hands it.
     pub(crate) async fn handed(&self, decision: &Decision, clock: Clock) -> Result<(), Failure> {
-        let (id, at) = (decision.id.to_string(), trimtab::clock::timestamp(now_ms()));
+        let (id, at) = (decision.id.to_string(), trimtab_runtime::clock::timestamp(now_ms()));
         let mut event = Event::new(id, "/trimtab/decider/one", TARGET, at, Trace::default(), decision.clone()).unwrap();
         self.ground.key("decider").sign(&mut event).unwrap();
         let body = event.body().unwrap();
@@ -328,7 +333,9 @@ impl<'a> Process<'a> {
     }
 
     /// What `plan` does.
-    pub(crate) async fn plan(&self) -> Result<(Vec<PlanItem>, trimtab::plan::Planned), trimtab_targets::TargetError> {
+    pub(crate) async fn plan(
+        &self,
+    ) -> Result<(Vec<PlanItem>, trimtab_scanner::plan::Planned), trimtab_targets::TargetError> {
         let policy = policy();
         let planning = Planning {
             sightings: None,

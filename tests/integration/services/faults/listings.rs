@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use trimtab::plan::{Planned, Planning};
 use trimtab_events::{PlanItem, ScanRef, Scope, Verdict};
 use trimtab_policy::{Policy, PolicyConfig};
+use trimtab_scanner::plan::{Planned, Planning};
 use trimtab_targets::pulsar::{PulsarInventory, Settings};
 
 use trimtab_targets::{Connection, Inventory, Pace, TargetError, Zk, ZkOptions};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use trimtab::clock::Clock;
-use trimtab::journal::{Entry, Journal, RecordKind};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{begin, binary, run};
 

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
-use trimtab::clock::Clock;
-use trimtab::journal::{self, RecordKind};
 use trimtab_events::{Candidate, Decision, Loaded, Scope, Verdict};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{self, RecordKind};
 use trimtab_simulation::cluster::{self as model, DAY, End};
 use trimtab_targets::{Act, Class, Effect, Inventory, Item, Permit, ReadsOf, Record, TargetError};
 

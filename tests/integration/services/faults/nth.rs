@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use trimtab::clock::Clock;
-use trimtab::journal::RecordKind;
-use trimtab::once::{Judgement, Ran};
 use trimtab_events::{Decision, PlanItem, Status};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::RecordKind;
+use trimtab_scanner::once::{Judgement, Ran};
 
 use super::inside::{AT_ONCE, DUE, Ground, all_due, clean_runs, each, in_order, lost, now_ms, only_what_is_due, quiet};
 use super::points::{Mode, Point, Points};

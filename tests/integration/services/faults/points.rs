@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
-use trimtab::journal::Disk;
 use trimtab_bus::{Bus, BusError, DeadLetter, Delivery, Document, Expect, Lease, Published, Role, Settle, Store};
 use trimtab_events::Event;
+use trimtab_runtime::journal::Disk;
 
 /// How a call goes wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -194,7 +194,7 @@ impl FaultyBus {
 
 impl Bus for FaultyBus {
     fn publish<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, Result<Published, BusError>> {
-        let label = format!("bus.publish.{}", trimtab::worker::short(&event.kind));
+        let label = format!("bus.publish.{}", trimtab_runtime::worker::short(&event.kind));
         Box::pin(self.call(label, self.bus.publish(event)))
     }
 

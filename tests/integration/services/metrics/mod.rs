@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use trimtab::metrics::{ALL, Declared, Kind, Values, table};
+use trimtab_runtime::metrics::{ALL, Declared, Kind, Values, table};
 
 mod served;
 

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use reqwest::redirect::Policy;
 use serde_json::{Value, json};
-use trimtab::sign::Signer;
 use trimtab_events::Event;
+use trimtab_runtime::sign::Signer;
 use trimtab_tests::browser::PAGES;
 use trimtab_tests::eventually;
 use trimtab_tests::http::percent_encoded;

@@ -1,7 +1,7 @@
 //! Webhooks are on the console's address, and no way around what it asks of people.
 
 use serde_json::json;
-use trimtab::console::{Grade, new_token};
+use trimtab_console::{Grade, new_token};
 use trimtab_tests::http::request;
 use trimtab_tests::ports::Port;
 use trimtab_tests::trimtab::{begin, start};

@@ -1,7 +1,7 @@
 //! Without a rule, `plan` lists the largest holders and prints rules that work when they are pasted.
 
 use serde_json::Value;
-use trimtab::clock::Clock;
+use trimtab_runtime::clock::Clock;
 
 use super::{HEDWIG, HEDWIG_NOW_MS, HEDWIG_SNAPSHOT, assert_lacks, days_after, rows, text};
 use crate::protections::cli::{Cli, Store, actions, subject};

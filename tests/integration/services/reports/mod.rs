@@ -20,7 +20,7 @@ fn text(cli: &Cli, args: &[&str]) -> Ended {
 }
 
 fn days_after(start_ms: i64, days: i64) -> String {
-    trimtab::clock::timestamp(start_ms + days * 86_400_000).to_string()
+    trimtab_runtime::clock::timestamp(start_ms + days * 86_400_000).to_string()
 }
 
 /// The table rows that start with `prefix`, with single spaces between the cells.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio_util::sync::CancellationToken;
-use trimtab::clock::Clock;
-use trimtab::metrics::Metrics;
-use trimtab::triggers::Triggers;
-use trimtab::worker::{self, Failure, LoopOptions, Out, Worker};
 use trimtab_bus::{Bus, BusOptions, InProcess, Role};
 use trimtab_events::{Body, Event, Scope, Trigger};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::metrics::Metrics;
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
+use trimtab_scanner::triggers::Triggers;
 use trimtab_targets::Class;
 
 const DEFERRALS: u64 = 20;

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::Value;
-use trimtab::clock::Clock;
-use trimtab::journal::{Entry, Journal, RecordKind};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_tests::eventually;
 use trimtab_tests::jaeger::{Jaeger, Told};
 use trimtab_tests::java::JavaClient;

@@ -12,13 +12,13 @@ use super::args::ApplyArgs;
 use super::process::Process;
 use super::table::{self};
 use super::{Context, Exit, Usage, runtime};
-use crate::apply::carry_out;
-use crate::clock::{Clock, timestamp};
 use crate::config::{FullConfig, RunMode, System, show_bytes};
-use crate::plan::exceeded_limit;
-use crate::sign::{Signer, Trusted};
-use crate::worker::Out;
-use crate::workers::Executor;
+use trimtab_executor::Executor;
+use trimtab_executor::apply::carry_out;
+use trimtab_runtime::clock::{Clock, timestamp};
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::worker::Out;
+use trimtab_scanner::plan::exceeded_limit;
 
 fn load(file: &Path) -> anyhow::Result<PlanDocument> {
     let text = std::fs::read(file).with_context(|| format!("reading the plan {}", file.display()))?;

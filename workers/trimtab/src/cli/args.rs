@@ -14,7 +14,7 @@ use super::nats_args::{self, NatsConnectionArgs};
 use super::recover::RecoverArgs;
 use super::recovery::RecoveryArgs;
 use crate::config::{FullConfig, RunMode, System, client_conf};
-use crate::values::{parse_duration, parse_moment, parse_size, parse_until};
+use trimtab_runtime::values::{parse_duration, parse_moment, parse_size, parse_until};
 
 /// Gives back the storage that log and ledger based messaging systems never reclaim by themselves.
 #[derive(Debug, Parser)]

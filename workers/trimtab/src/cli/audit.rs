@@ -10,9 +10,9 @@ use trimtab_events::names::Naming;
 use super::args::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
 use super::table::{print, table};
 use super::{Context, Exit, Usage, roles};
-use crate::clock::timestamp;
 use crate::config::{System, show_bytes};
-use crate::journal::{self, Record, RecordKind};
+use trimtab_runtime::clock::timestamp;
+use trimtab_runtime::journal::{self, Record, RecordKind};
 
 /// `audit`
 pub(crate) async fn audit(context: &Context, args: AuditArgs) -> anyhow::Result<Exit> {

@@ -11,8 +11,8 @@ use super::args::{ConsoleArgs, ConsoleCommand};
 use super::process::{Process, Source, Told, stop_on_signals};
 use super::{Context, Exit, Usage, plan, roles, runtime};
 use crate::config::{FullConfig, RunMode};
-use crate::console::{Grade, Hands, new_token};
-use crate::sign::{Signer, Trusted};
+use trimtab_console::{Grade, Hands, new_token};
+use trimtab_runtime::sign::{Signer, Trusted};
 
 /// Where it listens unless told otherwise.
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8222);
@@ -86,7 +86,7 @@ pub(crate) async fn serve(
 async fn own_executor(
     process: &Process,
     live: &runtime::Live,
-    journal: Arc<crate::journal::Journal>,
+    journal: Arc<trimtab_runtime::journal::Journal>,
 ) -> anyhow::Result<Hands> {
     let config = &process.config;
     let signer = Signer::ephemeral();
@@ -121,7 +121,7 @@ fn hands(process: &Process, alone: bool) -> anyhow::Result<Hands> {
 fn hear(
     process: &Process,
     nats: &Arc<trimtab_bus::JetStream>,
-    console: &Arc<crate::console::Console>,
+    console: &Arc<trimtab_console::Console>,
 ) -> anyhow::Result<()> {
     let keys = &process.config.keys.trusted_executors;
     if keys.is_empty() {

@@ -5,7 +5,7 @@ use trimtab_events::Event;
 
 use super::args::{DeadArgs, DeadCommand};
 use super::{Context, Exit, Usage, runtime, table};
-use crate::clock::timestamp;
+use trimtab_runtime::clock::timestamp;
 
 /// `dead`
 pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exit> {

@@ -14,8 +14,9 @@ use trimtab_targets::{Finding, Grade};
 use super::args::DoctorArgs;
 use super::{Context, Exit, runtime};
 use crate::config::{Config, FullConfig, RunMode, System, show_bytes};
-use crate::sign::{Signer, Trusted};
-use crate::{journal, terminal};
+use trimtab_runtime::journal;
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::terminal;
 
 /// Less room than this is soon full.
 const LITTLE_ROOM: u64 = 1 << 30;

@@ -77,7 +77,7 @@ impl Asker<'_> {
 }
 
 fn duration(text: &str) -> Result<(), String> {
-    crate::values::parse_duration(text).map(drop)
+    trimtab_runtime::values::parse_duration(text).map(drop)
 }
 
 fn file(text: &str) -> Result<(), String> {

@@ -18,10 +18,10 @@ use super::args::{
     CompletionsArgs, ConfigArgs, ConfigCommand, HealthArgs, KeysArgs, KeysCommand, ManArgs, NatsArgs, SchemasArgs,
 };
 use super::{Context, Exit, Usage, command, init, runtime};
-use crate::clock::Clock;
 #[cfg(feature = "nats")]
 use crate::config::FullConfig;
-use crate::sign::Signer;
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::sign::Signer;
 
 /// `config`
 pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exit> {
@@ -87,14 +87,14 @@ pub(crate) fn keys(args: &KeysArgs) -> anyhow::Result<Exit> {
 /// Buckets that workers share.
 #[cfg(feature = "nats")]
 const BUCKETS: [&str; 8] = [
-    crate::scans::BUCKET,
-    crate::share::BUCKET,
-    crate::sightings::BUCKET,
-    crate::activity::PAGES,
-    crate::activity::MARKS,
-    crate::activity::OWN,
-    crate::activity::PROTECTED,
-    crate::recovery::BUCKET,
+    trimtab_state::scans::BUCKET,
+    trimtab_state::quota::BUCKET,
+    trimtab_state::sightings::BUCKET,
+    trimtab_state::activity::PAGES,
+    trimtab_state::activity::MARKS,
+    trimtab_state::activity::OWN,
+    trimtab_state::activity::PROTECTED,
+    trimtab_recovery_worker::BUCKET,
 ];
 
 /// `nats`
@@ -180,7 +180,7 @@ fn write_definitions(config: &FullConfig, folder: &Path) -> anyhow::Result<Exit>
 /// `schemas`
 pub(crate) fn schemas(args: &SchemasArgs) -> anyhow::Result<Exit> {
     std::fs::create_dir_all(&args.dir).with_context(|| format!("making {}", args.dir.display()))?;
-    let console = ("console.openapi.json".to_owned(), crate::console::openapi());
+    let console = ("console.openapi.json".to_owned(), trimtab_console::openapi());
     for (name, document) in schema::all().into_iter().chain([console]) {
         let path = args.dir.join(name);
         let text = serde_json::to_string_pretty(&document)? + "\n";

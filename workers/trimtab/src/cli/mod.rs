@@ -35,7 +35,7 @@ use std::process::ExitCode;
 
 use trimtab_bus::Role;
 
-use crate::telemetry;
+use trimtab_runtime::telemetry;
 
 pub use args::{Args, Command, command};
 

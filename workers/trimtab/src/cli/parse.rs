@@ -4,7 +4,7 @@ use clap::Parser;
 use trimtab_events::secret::SecretUrl;
 
 use super::{Args, Exit};
-use crate::terminal;
+use trimtab_runtime::terminal;
 
 /// The arguments. Prints help or an error and exits if there is no command to run.
 pub(super) fn parse() -> Args {

@@ -16,10 +16,10 @@ use super::args::{PlanArgs, SnapshotArgs};
 use super::planning::PlanSession;
 use super::table::{self, Groups};
 use super::{Context, Exit, runtime};
-use crate::clock::{Clock, ago, timestamp};
 use crate::config::{FullConfig, System, show_bytes};
-use crate::evaluate::has_read_errors;
-use crate::plan::{Backlogs, Planned, Spool};
+use trimtab_runtime::clock::{Clock, ago, timestamp};
+use trimtab_scanner::has_read_errors;
+use trimtab_scanner::plan::{Backlogs, Planned, Spool};
 
 /// `plan`
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {

@@ -8,7 +8,7 @@ use trimtab_targets::Inventory;
 use super::process::Process;
 use super::runtime::{Live, StoreAccess};
 use crate::config::FullConfig;
-use crate::plan::Planner;
+use trimtab_scanner::plan::Planner;
 
 /// A planner and the process that keeps its store and rate limits open.
 pub(super) struct PlanSession {

@@ -17,27 +17,32 @@ use trimtab_targets::Inventory;
 use super::Usage;
 use super::credentials_check::CredentialsCheck;
 use super::runtime::{self, Live, StoreAccess, Wires};
-use crate::activity::Activity;
-use crate::clock::Clock;
-use crate::cluster;
 use crate::config::{ConfigError, FullConfig, RunMode, System, secret};
-use crate::console::{Access, Console, ConsoleParts, Hands};
-use crate::follow::{FollowState, Follower, FollowerParts};
 use crate::http::{self, Check, Served};
-use crate::journal::Journal;
-use crate::metrics::Metrics;
-use crate::notify::Notify;
-use crate::once::Once;
-use crate::plan::Planner;
-use crate::recovery::{FOLDER, Place};
-use crate::scans::Scans;
-use crate::share::{Limited, Paced, Share, Sharing};
-use crate::sign::{Signer, Trusted};
-use crate::triggers::Triggers;
 use crate::watched::Watched;
-use crate::wishes::Wishes;
-use crate::worker::{self, LoopOptions, Out};
-use crate::workers::{Audit, Decider, Executor, ExecutorParts, Scanner, ScannerParts};
+use trimtab_audit::Audit;
+use trimtab_audit::notify::Notify;
+use trimtab_console::{Access, Console, ConsoleParts, Hands};
+use trimtab_decider::Decider;
+use trimtab_executor::Executor;
+use trimtab_executor::ExecutorParts;
+use trimtab_recovery_worker::{FOLDER, Place};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::Journal;
+use trimtab_runtime::metrics::Metrics;
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::worker::{self, LoopOptions, Out};
+use trimtab_scanner::Scanner;
+use trimtab_scanner::ScannerParts;
+use trimtab_scanner::follow::{FollowState, Follower, FollowerParts};
+use trimtab_scanner::once::Once;
+use trimtab_scanner::plan::Planner;
+use trimtab_scanner::triggers::Triggers;
+use trimtab_state::activity::Activity;
+use trimtab_state::cluster;
+use trimtab_state::protections::Wishes;
+use trimtab_state::quota::{Limited, Paced, Share, Sharing};
+use trimtab_state::scans::Scans;
 
 /// Pages that a decider works on at once. Most of its time it waits for the bus.
 const PAGES_AT_ONCE: usize = 16;
@@ -437,7 +442,7 @@ impl Process {
         console: Option<Arc<Console>>,
     ) -> anyhow::Result<()> {
         let checks = self.checks(&told);
-        crate::metrics::BUILD.level().set(1.0, &[env!("CARGO_PKG_VERSION"), told.name]);
+        trimtab_runtime::metrics::BUILD.level().set(1.0, &[env!("CARGO_PKG_VERSION"), told.name]);
         let watched = Watched {
             bus: self.wires.bus.clone(),
             // Who does everything takes from every queue.

@@ -8,8 +8,8 @@ use super::process::Process;
 use super::runtime::{self, StoreAccess};
 use super::table::{print, printable, table};
 use super::{Context, Exit};
-use crate::clock::timestamp;
-use crate::wishes::Wishes;
+use trimtab_runtime::clock::timestamp;
+use trimtab_state::protections::Wishes;
 
 /// `protect`
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {

@@ -23,13 +23,15 @@ use trimtab_recovery::{
 use self::output::{Display, print_report};
 use super::runtime::{self, Wires};
 use super::{Context as CommandContext, Usage, roles};
-use crate::clock::{Clock, timestamp};
 use crate::http::{self, Served};
-use crate::metrics::RecoveryMetrics;
-use crate::recovery::{FOLDER, LogDirLane, OverBus, OverOptions, Place, Run, Segments, Teller, outcomes, this_host};
-use crate::sign::{Signer, Trusted};
-use crate::values::{Unit, parse_count, parse_duration, parse_moment};
-use crate::workers::source;
+use trimtab_recovery_worker::{
+    FOLDER, LogDirLane, OverBus, OverOptions, Place, Run, Segments, Teller, outcomes, this_host,
+};
+use trimtab_runtime::clock::{Clock, timestamp};
+use trimtab_runtime::metrics::RecoveryMetrics;
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::values::{Unit, parse_count, parse_duration, parse_moment};
+use trimtab_runtime::worker::source;
 
 /// How long reaching NATS may take before the log dirs are recovered without.
 const REACH_BUS: Duration = Duration::from_secs(15);
@@ -139,7 +141,7 @@ pub(crate) async fn run(context: &CommandContext, args: RecoverArgs) -> Result<u
     let stop = Stop::at(limit.map(|limit| Instant::now() + limit));
     stop_on_signals(&stop);
     let metrics = Arc::new(RecoveryMetrics::new());
-    crate::metrics::BUILD.level().set(1.0, &[env!("CARGO_PKG_VERSION"), "recover"]);
+    trimtab_runtime::metrics::BUILD.level().set(1.0, &[env!("CARGO_PKG_VERSION"), "recover"]);
     let ended = CancellationToken::new();
     let _ended = ended.clone().drop_guard();
     if let Some(address) = args.http {

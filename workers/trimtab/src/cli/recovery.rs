@@ -12,8 +12,9 @@ use trimtab_recovery::Properties;
 use super::process::{Process, Told, stop_on_signals};
 use super::recover::SharedArgs;
 use super::{Context, Exit, Usage, roles, runtime};
-use crate::metrics::RecoveryMetrics;
-use crate::workers::{RecoveryParts, RecoveryWorker};
+use trimtab_recovery_worker::RecoveryParts;
+use trimtab_recovery_worker::RecoveryWorker;
+use trimtab_runtime::metrics::RecoveryMetrics;
 
 /// Verify segments of Kafka log dirs for `trimtab recover`, over NATS. Reads the log dirs only.
 #[derive(Args, Debug)]

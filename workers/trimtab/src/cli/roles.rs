@@ -6,7 +6,7 @@ use super::args::RoleArgs;
 use super::process::{Process, Told, stop_on_signals};
 use super::{Context, Exit, Usage, runtime};
 use crate::config::{FullConfig, RunMode};
-use crate::sign::{Signer, Trusted};
+use trimtab_runtime::sign::{Signer, Trusted};
 
 pub(super) fn signer(config: &FullConfig, role: &str) -> anyhow::Result<Signer> {
     let file = config.keys.seed_file.as_deref().ok_or_else(|| {
@@ -73,7 +73,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
             process.tasks.spawn(async move { timer.timer(every, Default::default(), scans, stop).await });
             #[cfg(feature = "nats")]
             if let Some(nats) = &process.wires.nats {
-                process.tasks.spawn(crate::triggers::answer_requests(
+                process.tasks.spawn(crate::scan_requests::answer_requests(
                     nats.client(),
                     process.triggers(),
                     process.stop.clone(),

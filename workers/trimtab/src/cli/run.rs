@@ -16,13 +16,13 @@ use super::process::{Process, Source, Told, stop_on_signals};
 use super::runtime::{self};
 use super::table::{self, Groups};
 use super::{Context, Exit, Usage};
-use crate::clock::Clock;
 use crate::config::{FullConfig, RunMode};
-use crate::console::Hands;
-use crate::evaluate::has_read_errors;
-use crate::journal::{Entry, RecordKind};
-use crate::once::{Judgement, Ran};
-use crate::sign::{Signer, Trusted};
+use trimtab_console::Hands;
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{Entry, RecordKind};
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_scanner::has_read_errors;
+use trimtab_scanner::once::{Judgement, Ran};
 
 /// `run`
 pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit> {
@@ -127,7 +127,7 @@ async fn act(context: &Context, config: FullConfig, scope: Scope) -> anyhow::Res
         _ => {
             #[cfg(feature = "nats")]
             if let Some(nats) = &process.wires.nats {
-                process.tasks.spawn(crate::triggers::answer_requests(
+                process.tasks.spawn(crate::scan_requests::answer_requests(
                     nats.client(),
                     process.triggers(),
                     process.stop.clone(),

@@ -28,12 +28,12 @@ pub(crate) use self::metadata::settings;
 #[cfg(feature = "nats")]
 pub(crate) use self::nats::definition_settings;
 use super::Usage;
-use crate::clock::Clock;
 use crate::config::{FullConfig, System};
-use crate::journal::{Entry, Journal, RecordKind};
-use crate::share::{Limited, Paced};
-use crate::timers;
-use crate::triggers::ScopeCheck;
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{Entry, Journal, RecordKind};
+use trimtab_runtime::timers;
+use trimtab_scanner::triggers::ScopeCheck;
+use trimtab_state::quota::{Limited, Paced};
 
 /// A live target, whatever system it is.
 pub(crate) struct Live {

@@ -17,8 +17,8 @@ pub(crate) use backlogs::print_backlogs;
 pub(crate) use terms::{REMOTE_COPIES, gone, ledger_size, purges_stream};
 
 use crate::config::{System, show_bytes};
-use crate::plan::{DISCARDS, group_of_item};
-use crate::scans::Tally;
+use trimtab_scanner::plan::{DISCARDS, group_of_item};
+use trimtab_state::scans::Tally;
 
 /// A table without frames.
 pub(crate) fn table(header: &[&str], right: &[usize]) -> Table {

@@ -13,9 +13,9 @@ use super::args::UndoArgs;
 use super::planning::PlanSession;
 use super::runtime::Live;
 use super::{Context, Exit, Usage, audit, runtime};
-use crate::clock::Clock;
 use crate::config::{FullConfig, System};
-use crate::journal::{self, Entry, Journal, RecordKind};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
 
 /// `undo`
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::ConfigError;
-use crate::values::field;
+use trimtab_runtime::values::field;
 
 const MIB: u64 = 1024 * 1024;
 /// Holds two events of the largest size, or three documents.

@@ -13,8 +13,9 @@ use trimtab_targets::pulsar::auth::Secret;
 
 use super::bus_sizes::BusLimits;
 use super::nats_access::{NatsFlags, NatsKeys, check_domain};
-use super::redaction::{redact, redact_parse_error};
+use super::redaction::redact_parse_error;
 use super::{Config, ConfigError, OAuth2Config, explain_syntax_error, is_top_level};
+use trimtab_runtime::config::redact;
 
 /// The configuration that commands use.
 #[derive(Clone, Default)]

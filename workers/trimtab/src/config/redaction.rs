@@ -5,40 +5,11 @@
 
 use std::fmt;
 
-use serde_json::Value;
 use trimtab_events::secret::SecretUrl;
 
-use super::{HedwigConfig, JetStreamConfig, NatsConfig, NotifyConfig, PulsarConfig, TelemetryConfig};
+use trimtab_runtime::config::redact;
 
-const ADDRESS_KEYS: [&str; 9] = [
-    "url",
-    "metadata",
-    "configuration_metadata",
-    "bookkeeper_metadata",
-    "admin",
-    "service",
-    "issuer_url",
-    "otlp_endpoint",
-    "trace_link",
-];
-
-/// Masks the secrets in a serialised configuration or section.
-pub(super) fn redact(value: &mut Value) {
-    redact_under("", value);
-}
-
-fn redact_under(key: &str, value: &mut Value) {
-    match value {
-        Value::Object(table) => table.iter_mut().for_each(|(key, value)| redact_under(key, value)),
-        Value::Array(list) => list.iter_mut().for_each(|value| redact_under(key, value)),
-        Value::String(text) if key == "webhook" => *text = SecretUrl::webhook(&*text).to_string(),
-        Value::String(text) if key == "otlp_endpoint" && text.contains('?') => {
-            *text = SecretUrl::webhook(&*text).to_string()
-        }
-        Value::String(text) if ADDRESS_KEYS.contains(&key) => *text = SecretUrl::new(&*text).to_string(),
-        _ => {}
-    }
-}
+use super::{HedwigConfig, JetStreamConfig, NatsConfig, NotifyConfig, PulsarConfig};
 
 macro_rules! redacted_debug {
     ($($section:ident),*) => {$(
@@ -52,7 +23,7 @@ macro_rules! redacted_debug {
     )*};
 }
 
-redacted_debug!(HedwigConfig, JetStreamConfig, NatsConfig, NotifyConfig, PulsarConfig, TelemetryConfig);
+redacted_debug!(HedwigConfig, JetStreamConfig, NatsConfig, NotifyConfig, PulsarConfig);
 
 /// Hides the addresses in a parser's message. Their key is unknown here, so each is treated as a webhook's.
 pub(super) fn redact_parse_error(message: &str) -> String {

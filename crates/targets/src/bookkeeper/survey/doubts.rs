@@ -6,8 +6,8 @@ use trimtab_events::{Evidence, LedgerContent, LedgerStage, OrphanCandidate, Owne
 use super::{Survey, failed, judged, shard_of};
 use crate::bookkeeper::marks::Owned;
 use crate::bookkeeper::topology::owner_for_unguarded_deletion;
-use crate::error::Result;
 use crate::pulsar::names::SegmentName;
+use trimtab_target_api::Result;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 /// A younger ledger may be about to be listed.

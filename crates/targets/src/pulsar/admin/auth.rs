@@ -9,8 +9,8 @@ use reqwest::{Method, StatusCode, Url};
 
 use super::reason::reason_of;
 use super::{Admin, Answer, Answered, Unanswered, endpoint};
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::auth::plaintext_refusal;
+use trimtab_target_api::{Class, Result, TargetError};
 
 pub(super) const VERSION: &str = "brokers/version";
 

@@ -8,11 +8,11 @@ use trimtab_events::Retention;
 
 use super::auth::VERSION;
 use super::{Admin, Answer};
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::broker_settings::BrokerSettings;
 use crate::pulsar::examine::parse_release;
 use crate::pulsar::names::{TopicName, percent};
 use crate::pulsar::policies::TopicPolicies;
+use trimtab_target_api::{Class, Result, TargetError};
 
 impl Answer {
     /// The web address of the broker or proxy that answered.

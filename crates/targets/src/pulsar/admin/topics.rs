@@ -7,9 +7,9 @@ use serde::Deserialize;
 use trimtab_events::{Position, Told};
 
 use super::Admin;
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::metadata::Hole;
 use crate::pulsar::names::{TopicName, decode, encode, percent};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// What a topic's statistics say of who is connected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

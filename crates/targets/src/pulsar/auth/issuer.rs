@@ -13,9 +13,9 @@ use serde_json::{Map, Value};
 use trimtab_events::secret::SecretUrl;
 
 use super::{Secret, redact};
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::admin::reason::{chain, one_line};
 use crate::pulsar::wire::TlsOptions;
+use trimtab_target_api::{Class, Result, TargetError};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::issuer::Issuer;
-use crate::error::{Result, TargetError};
+use trimtab_target_api::{Result, TargetError};
 
 /// The pause after a failed request, and between two requests caused by rejected tokens.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

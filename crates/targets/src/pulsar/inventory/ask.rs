@@ -10,12 +10,12 @@ use trimtab_events::{
 };
 
 use super::{Open, PulsarInventory, found};
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::assemble::remove_dedup_cursor;
 use crate::pulsar::policies::{self, TopicLevel, TopicPolicies};
 use crate::pulsar::system_bundles::{SystemBundles, preload_refusal, shield_one};
 use crate::pulsar::{Admin, ToldCursor, TopicName};
 use crate::{Item, Reads, ReadsOf};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Topics whose policies are requested concurrently.
 const WINDOW: usize = 16;

@@ -1,8 +1,8 @@
 //! The metadata checks of `doctor`.
 
 use super::PulsarInventory;
-use crate::finding::{Finding, ZK_RIGHTS};
 use crate::pulsar::assemble::NO_LEDGERS;
+use trimtab_target_api::{Finding, ZK_RIGHTS};
 
 impl PulsarInventory {
     pub(super) async fn examined(&self) -> Vec<Finding> {

@@ -6,12 +6,12 @@ use tokio::sync::{Mutex, OnceCell};
 use trimtab_events::{Evidence, LedgerCandidate, Partition};
 
 use super::PulsarInventory;
-use crate::error::{Result, TargetError};
 use crate::pulsar::assemble::Namespace;
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
 use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{self, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
+use trimtab_target_api::{Result, TargetError};
 
 /// A namespace while it is scanned.
 pub(super) struct Open {

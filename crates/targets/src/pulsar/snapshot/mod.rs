@@ -18,10 +18,10 @@ pub use self::write::write;
 use super::assemble::Settings;
 use super::names::TopicName;
 use super::scope::ScopeFilter;
-use crate::error::Result;
-use crate::filter::FilterMatches;
 use crate::snapshot::{Header, Lines, Node, header, items};
 use crate::{Inventory, Item, ReadsOf};
+use trimtab_target_api::Result;
+use trimtab_target_api::filter::FilterMatches;
 
 /// Items handed over at once between the reading thread and the consumer.
 const BATCH: usize = 256;

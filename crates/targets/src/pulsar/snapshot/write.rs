@@ -7,12 +7,12 @@ use serde_json::json;
 use trimtab_events::Scope;
 
 use crate::Inventory;
-use crate::error::{Class, Result, TargetError};
 use crate::pulsar::inventory::PulsarInventory;
 use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{SegmentName, TopicName};
 use crate::pulsar::scope::ScopeFilter;
 use crate::snapshot::{Sink, SnapshotTotals, node, to_file};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// Writes everything that planning needs of a scope to a file. The file is complete, or the call fails; it is written under
 /// another name and renamed at the end.

@@ -8,11 +8,11 @@ use trimtab_events::{CursorKind, LastLedger, LedgerInfo, Position, TopicClass};
 
 use super::outcome::{Acted, Online, Skip, Standing, Step, Steps, Subscriber};
 use super::{CREATED_BY, Subscriptions, same_place};
-use crate::error::{Class, TargetError};
 use crate::pulsar::attach::wire_error;
 use crate::pulsar::backlog::{Place, Row};
 use crate::pulsar::inventory::CursorNode;
 use crate::pulsar::wire::{Attach, Attachment, Disturbance, ServerError, WireError};
+use trimtab_target_api::{Class, TargetError};
 
 /// What the names of our consumers begin with.
 const OURS: &str = "trimtab:";

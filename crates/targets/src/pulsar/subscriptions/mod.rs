@@ -41,7 +41,7 @@ use super::metadata::Hole;
 use super::visit;
 use super::wire::{LastMessage, WireError};
 use crate::Permit;
-use crate::error::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Result, TargetError};
 
 /// The property by which a subscription is known that an attach has created. Its value is the attach's own.
 pub const CREATED_BY: &str = "trimtab.attach";

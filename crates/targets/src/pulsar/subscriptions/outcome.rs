@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Position, Seen};
 
-use crate::error::Result;
 use crate::pulsar::metadata::Hole;
 use crate::pulsar::{ConnectedConsumer, CursorNode, TopicName};
+use trimtab_target_api::Result;
 
 /// One subscription of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::with_notes;
 use crate::cli::process::Process;
 use crate::cli::{Context, Exit, print_warnings, table};
 use crate::config::System;
-use crate::scans::Gate;
+use trimtab_state::scans::Gate;
 
 pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
     let target = process.config.target();

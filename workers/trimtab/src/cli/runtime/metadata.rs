@@ -12,7 +12,7 @@ use trimtab_targets::{Connection, Pace, Tls, Zk, ZkOptions};
 
 use crate::cli::Usage;
 use crate::config::{FullConfig, ZkAccess, secret};
-use crate::timers;
+use trimtab_runtime::timers;
 
 /// The rate limiter that all stores of a target share.
 pub(super) fn rate_limiter(config: &FullConfig) -> anyhow::Result<Arc<Pace>> {

@@ -2,9 +2,9 @@
 
 use super::rules::{stale_rule, ttl_rule};
 use super::{print, printable, size, table};
-use crate::clock::ago;
 use crate::config::System;
-use crate::plan::{Backlog, Backlogs, Idle, Largest};
+use trimtab_runtime::clock::ago;
+use trimtab_scanner::plan::{Backlog, Backlogs, Idle, Largest};
 
 const RECENT_MS: i64 = 60_000;
 

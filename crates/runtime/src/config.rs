@@ -1,0 +1,108 @@
+//! Configuration types that several crates share.
+
+use std::fmt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use trimtab_events::names::Naming;
+use trimtab_events::secret::SecretUrl;
+
+/// Why a configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("the configuration cannot be used: {0}")]
+pub struct ConfigError(pub String);
+
+/// A system that can be worked on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum System {
+    /// Pulsar.
+    #[default]
+    Pulsar,
+    /// Hedwig.
+    Hedwig,
+    /// The ledgers of the Pulsar cluster: those that nothing names.
+    Bookkeeper,
+    /// NATS JetStream.
+    #[serde(rename = "jetstream")]
+    JetStream,
+}
+
+impl System {
+    pub fn naming(self) -> Naming {
+        match self {
+            System::Pulsar | System::Bookkeeper => Naming::Pulsar,
+            System::Hedwig => Naming::Hedwig,
+            System::JetStream => Naming::JetStream,
+        }
+    }
+
+    /// The one that a canonical name is of.
+    pub fn of_subject(subject: &str) -> Option<System> {
+        match Naming::split(subject.trim()).0? {
+            Naming::Pulsar => Some(System::Pulsar),
+            Naming::Hedwig => Some(System::Hedwig),
+            Naming::JetStream => Some(System::JetStream),
+            _ => None,
+        }
+    }
+}
+
+/// Traces.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct TelemetryConfig {
+    /// Base address of an OTLP receiver over HTTP, `http://host:4318`. `OTEL_EXPORTER_OTLP_ENDPOINT` is understood too.
+    pub otlp_endpoint: Option<String>,
+    /// Where a trace can be looked at; `{trace_id}` is replaced.
+    pub trace_link: Option<String>,
+}
+
+impl fmt::Debug for TelemetryConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut value = serde_json::to_value(self).unwrap_or_default();
+        redact(&mut value);
+        write!(f, "TelemetryConfig {value}")
+    }
+}
+
+const ADDRESS_KEYS: [&str; 9] = [
+    "url",
+    "metadata",
+    "configuration_metadata",
+    "bookkeeper_metadata",
+    "admin",
+    "service",
+    "issuer_url",
+    "otlp_endpoint",
+    "trace_link",
+];
+
+/// Masks the secrets in a serialised configuration or section.
+pub fn redact(value: &mut Value) {
+    redact_under("", value);
+}
+
+fn redact_under(key: &str, value: &mut Value) {
+    match value {
+        Value::Object(table) => table.iter_mut().for_each(|(key, value)| redact_under(key, value)),
+        Value::Array(list) => list.iter_mut().for_each(|value| redact_under(key, value)),
+        Value::String(text) if key == "webhook" => *text = SecretUrl::webhook(&*text).to_string(),
+        Value::String(text) if key == "otlp_endpoint" && text.contains('?') => {
+            *text = SecretUrl::webhook(&*text).to_string()
+        }
+        Value::String(text) if ADDRESS_KEYS.contains(&key) => *text = SecretUrl::new(&*text).to_string(),
+        _ => {}
+    }
+}
+
+/// A secret from a file, without the line end.
+///
+/// # Errors
+/// When the file cannot be read.
+pub fn secret(path: &Path) -> Result<String, ConfigError> {
+    let text = std::fs::read_to_string(path);
+    text.map(|text| text.trim_end().to_owned())
+        .map_err(|e| ConfigError(format!("{} cannot be read: {e}", path.display())))
+}

@@ -1,0 +1,14 @@
+//! What every worker runs on: the event loop, retries, signatures, the audit log, metrics and tracing.
+
+pub mod clock;
+pub mod config;
+pub mod journal;
+pub mod metrics;
+pub mod openmetrics;
+pub mod retry;
+pub mod sign;
+pub mod telemetry;
+pub mod terminal;
+pub mod timers;
+pub mod values;
+pub mod worker;

@@ -1,0 +1,72 @@
+//! Serde adapters that apply the value parsers to configuration fields.
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+use super::{Unit, parse_count, parse_duration, parse_end, parse_size};
+
+pub mod duration {
+    pub use humantime_serde::serialize;
+
+    use super::{Deserialize, Deserializer, Error, parse_duration};
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<std::time::Duration, D::Error> {
+        parse_duration(&String::deserialize(from)?).map_err(Error::custom)
+    }
+}
+
+pub mod optional_duration {
+    pub use humantime_serde::serialize;
+
+    use super::{Deserializer, optional, parse_duration};
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<std::time::Duration>, D::Error> {
+        optional(from, parse_duration)
+    }
+}
+
+pub fn until<'de, D: Deserializer<'de>>(from: D) -> Result<Option<jiff::Timestamp>, D::Error> {
+    optional(from, parse_end)
+}
+
+pub fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    number_or(from, |text| parse_size(text).map(i64::unsigned_abs))
+}
+
+pub fn mebibytes<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+    number_or(from, |text| parse_count(text, Unit::Mebibytes))
+}
+
+pub fn milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+    number_or(from, |text| parse_count(text, Unit::Milliseconds))
+}
+
+pub fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+    number_or(from, |text| parse_count(text, Unit::Seconds))
+}
+
+pub fn minutes<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+    number_or(from, |text| parse_count(text, Unit::Minutes))
+}
+
+type Parser<T> = fn(&str) -> Result<T, String>;
+
+fn optional<'de, D: Deserializer<'de>, T>(from: D, parse: Parser<T>) -> Result<Option<T>, D::Error> {
+    Option::<String>::deserialize(from)?.map(|text| parse(&text).map_err(Error::custom)).transpose()
+}
+
+/// Accepts whatever any other integer key accepts, such as `1e9` or `"42"`, and passes the rest to `parse`.
+fn number_or<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D, parse: Parser<T>) -> Result<T, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Written<T> {
+        Number(T),
+        Other(config::Value),
+    }
+    match Written::deserialize(from)? {
+        Written::Number(number) => Ok(number),
+        Written::Other(value) => {
+            T::deserialize(value.clone()).or_else(|_| parse(&value.to_string()).map_err(Error::custom))
+        }
+    }
+}

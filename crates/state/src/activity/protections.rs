@@ -1,0 +1,100 @@
+//! Reads and writes the protections of the store.
+
+use trimtab_bus::Expect;
+use trimtab_events::{Protection, SubscriberCandidate};
+use trimtab_policy::StoredProtections;
+
+use super::{Activity, PROTECTED, bug};
+use trimtab_runtime::worker::Failure;
+
+/// The target names of a command that runs without a configuration.
+const DEFAULT_TARGETS: [&str; 3] = ["pulsar", "hedwig", "jetstream"];
+
+/// A protection and the target that it was written for.
+pub struct Stored {
+    pub target: String,
+    pub protection: Protection,
+}
+
+impl Stored {
+    pub(crate) fn has_default_target(&self) -> bool {
+        DEFAULT_TARGETS.contains(&self.target.as_str())
+    }
+
+    /// A forgotten `--config` must not disable a protection, so it applies unless it is clearly for another target.
+    /// Without a scheme, `protect` may have guessed the system, and with it the target.
+    fn applies_to(&self, target: &str) -> bool {
+        self.target == target
+            || self.has_default_target()
+            || DEFAULT_TARGETS.contains(&target)
+            || !self.protection.subject.contains("://")
+    }
+}
+
+/// Gives each subscriber the protection that lasts longest.
+pub(super) fn attach(protections: &StoredProtections, log: &mut SubscriberCandidate) {
+    for subscriber in &mut log.subscribers {
+        subscriber.protected = protections.longest(&log.subject, Some(&subscriber.name)).cloned();
+    }
+}
+
+impl Activity {
+    pub(crate) fn target(&self) -> &str {
+        &self.target
+    }
+
+    pub(crate) fn for_target(&self, target: &str) -> Activity {
+        Activity::new(self.store.clone(), target)
+    }
+
+    /// The protections of all targets in the store.
+    pub async fn all_protections(&self) -> Result<Vec<Stored>, Failure> {
+        let stored = |(key, protection): (String, Protection)| Stored {
+            target: key.split('/').next().unwrap_or_default().to_owned(),
+            protection,
+        };
+        Ok(self.list(PROTECTED, "").await?.into_iter().map(stored).collect())
+    }
+
+    /// The protections that apply to this target, including expired ones.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub async fn protections(&self) -> Result<Vec<Protection>, Failure> {
+        // Without a leader, an outdated NATS replica answers a listing. Reading a key needs the leader.
+        self.store.get(PROTECTED, &self.key("")).await?;
+        let all = self.all_protections().await?.into_iter();
+        Ok(all.filter(|one| one.applies_to(&self.target)).map(|one| one.protection).collect())
+    }
+
+    pub async fn load_protections(&self) -> Result<StoredProtections, Failure> {
+        StoredProtections::new(self.protections().await?).map_err(bug)
+    }
+
+    /// Stores a protection, replacing any with exactly the same subject.
+    ///
+    /// # Errors
+    /// If the store cannot be written.
+    pub async fn protect(&self, protection: &Protection) -> Result<(), Failure> {
+        self.put(PROTECTED, &self.key(&protection.subject), protection, Expect::Anything).await
+    }
+
+    /// Removes the protection with exactly this subject. Returns whether it existed.
+    ///
+    /// # Errors
+    /// If the store cannot be written.
+    pub async fn unprotect(&self, subject: &str) -> Result<bool, Failure> {
+        let key = self.key(subject);
+        let existed = self.store.get(PROTECTED, &key).await?.is_some();
+        self.store.delete(PROTECTED, &key, Expect::Anything).await?;
+        Ok(existed)
+    }
+
+    /// An unexpired stored protection that covers a resource.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub async fn protects(&self, subject: &str, now_ms: i64) -> Result<Option<Protection>, Failure> {
+        Ok(self.load_protections().await?.find(subject, now_ms).cloned())
+    }
+}

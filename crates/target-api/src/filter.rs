@@ -1,0 +1,66 @@
+//! The `include` and `exclude` lists of a scope, for every target.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use globset::{GlobBuilder, GlobMatcher};
+use trimtab_events::Scope;
+use trimtab_events::names::{Naming, Pattern, PatternSet};
+
+/// The inclusions and exclusions that have matched a resource of one inventory.
+#[derive(Debug, Clone, Default)]
+pub struct FilterMatches(Arc<Mutex<BTreeSet<String>>>);
+
+impl FilterMatches {
+    fn insert(&self, text: &str) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned());
+    }
+
+    pub fn of(&self, scope: &Scope) -> Vec<String> {
+        let matched = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        scope.include.iter().chain(&scope.exclude).filter(|text| matched.contains(*text)).cloned().collect()
+    }
+}
+
+/// An exclusion covers everything below its name. An inclusion selects data for deletion, so it must match a full path.
+#[derive(Debug, Clone)]
+pub struct NameFilter {
+    include: Vec<GlobMatcher>,
+    exclude: PatternSet<()>,
+    pub matches: FilterMatches,
+}
+
+impl NameFilter {
+    pub fn new(scope: &Scope) -> Result<NameFilter, String> {
+        let mut include = Vec::new();
+        for text in &scope.include {
+            let glob = GlobBuilder::new(text).literal_separator(true).build();
+            include.push(glob.map_err(|e| format!("glob {text:?} is not valid: {e}"))?.compile_matcher());
+            Pattern::parse(text).map_err(|e| e.to_string())?;
+        }
+        let exclude: Result<_, _> =
+            scope.exclude.iter().map(|text| Pattern::parse(text).map(|one| (one, ()))).collect();
+        let exclude = PatternSet::new(exclude.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
+        Ok(NameFilter { include, exclude, matches: FilterMatches::default() })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.include.is_empty() && self.exclude.entries().is_empty()
+    }
+
+    /// Whether a topic or stream is read. The policy enforces exclusions of single subscriptions and ledgers.
+    pub fn admits(&self, subject: &str) -> bool {
+        let mut admitted = self.include.is_empty();
+        for glob in self.include.iter().filter(|glob| glob.is_match(Naming::split(subject).1)) {
+            self.matches.insert(glob.glob().glob());
+            admitted = true;
+        }
+        for (pattern, ()) in self.exclude.matching(subject, &[]) {
+            if pattern.subscription().is_none() {
+                self.matches.insert(pattern.text());
+                admitted = false;
+            }
+        }
+        admitted
+    }
+}

@@ -1,0 +1,184 @@
+//! Evaluates one shard: adds history and protections to each candidate, decides, checks and counts.
+//!
+//! Plans and scanners both use this module, so they reach the same decisions and totals.
+
+mod counts;
+mod history;
+
+use trimtab_events::{
+    Accounting, Candidate, Decision, LedgerCandidate, Reason, ScanRef, ScanReport, Scope, TopicClass, Verdict,
+};
+use trimtab_policy::rules::exclude::UNKNOWN;
+use trimtab_policy::{
+    Context, Coverage, Policy, StoredProtections, account, check_any, decide_any, decide_orphan, needs, not_evaluated,
+    report_needs,
+};
+use trimtab_target_api::{Class, Inventory, Item, Reads};
+
+pub(crate) use history::History;
+
+use trimtab_runtime::worker::Failure;
+use trimtab_state::activity::{Cleared, Watch};
+use trimtab_state::sightings::Sightings;
+
+/// Whether metadata could not be read or decoded. That always gives exit code 4; resources that were not evaluated for
+/// another reason give it only with `--detailed-exitcode`.
+pub fn has_read_errors(report: &ScanReport, accounting: &Accounting) -> bool {
+    let others = accounting.not_evaluated.iter().filter(|(code, _)| *code != UNKNOWN);
+    !report.complete || report.unknown > others.map(|(_, entry)| entry.resources).sum()
+}
+
+/// The policy of one scan.
+pub(crate) struct ScanPolicy {
+    /// The rules with the stored protections, the scope's exclusions and the target's aliases.
+    pub(crate) effective: Policy,
+    /// Without stored protections. This determines what is read, so that history continues while a protection lasts.
+    configured: Policy,
+}
+
+impl ScanPolicy {
+    pub(crate) fn new(
+        policy: &Policy,
+        inventory: &dyn Inventory,
+        scope: &Scope,
+        watch: Option<&Watch>,
+    ) -> Result<ScanPolicy, Failure> {
+        let policy = policy.with_aliases(inventory.aliases()).with_exclusions(&scope.exclude);
+        let policy = policy.map_err(|e| Failure::new(Class::Invalid, e))?;
+        Ok(ScanPolicy {
+            configured: policy.with_stored(StoredProtections::default()),
+            effective: watch.map(|watch| policy.with_stored(watch.protections.clone())).unwrap_or(policy),
+        })
+    }
+
+    /// The parts of a topic that the inventory must read.
+    pub(crate) fn reads(&self, topic: &LedgerCandidate, scan: ScanRef, target: &str, now_ms: i64) -> Reads {
+        let needs = needs(topic, &self.configured, &Context { scan, target, now_ms });
+        let report = report_needs(topic, now_ms);
+        // A misspelt subscription in a protection can be reported only if the cursors are read.
+        let cursors = needs.cursors
+            || report.cursors
+            || (topic.cursors.is_not_read() && self.effective.protects_subscriptions(target, &topic.subject));
+        Reads { last: needs.last || report.last, cursors, partition: needs.partition, subscribers: needs.subscribers }
+    }
+}
+
+/// The results of a shard that its report has no field for.
+#[derive(Default)]
+pub(crate) struct Summary {
+    /// The user topics or subscribers that `max_share` refers to.
+    pub(crate) user_topics: u64,
+    /// The latest modification time, by the target's clock.
+    pub(crate) newest_ms: i64,
+    /// A lower bound on how far the target's clock is behind.
+    pub(crate) behind_ms: i64,
+    pub(crate) coverage: Coverage,
+    pub(crate) accounting: Accounting,
+    /// What could not be evaluated: the part, unless it is the shard itself, and the cause.
+    pub(crate) problems: Vec<(Option<String>, String)>,
+    pub(crate) cleared: Vec<Cleared>,
+}
+
+pub(crate) struct Evaluator<'a> {
+    policy: &'a ScanPolicy,
+    pub(crate) history: Option<History<'a>>,
+    sightings: Option<Sightings>,
+    summary: Summary,
+}
+
+impl<'a> Evaluator<'a> {
+    pub(crate) fn new(
+        policy: &'a ScanPolicy,
+        history: Option<History<'a>>,
+        sightings: Option<Sightings>,
+    ) -> Evaluator<'a> {
+        Evaluator { policy, history, sightings, summary: Summary::default() }
+    }
+
+    /// Adds an item to the report. Returns a candidate with its decisions.
+    pub(crate) async fn evaluate(
+        &mut self,
+        item: Item,
+        report: &mut ScanReport,
+        context: &Context<'_>,
+    ) -> Result<Option<(Candidate, Vec<Decision>)>, Failure> {
+        let mut candidate = match item {
+            Item::Candidate(candidate) => candidate,
+            Item::Problem(problem) => {
+                self.summary.problems.push((None, problem));
+                if let Some(history) = &mut self.history {
+                    history.complete = false;
+                }
+                return Ok(None);
+            }
+            Item::Surveyed(survey) => {
+                if let Some(sightings) = self.sightings.take() {
+                    sightings.finish().await?;
+                }
+                let problems = counts::add_survey(report, *survey).into_iter();
+                self.summary.problems.extend(problems.map(|(part, why)| (Some(part), why)));
+                return Ok(None);
+            }
+        };
+        self.add_history(&mut candidate, context).await?;
+        let policy = &self.policy.effective;
+        self.summary.coverage.record(&candidate, policy);
+        let mut decisions = decide_any(&candidate, policy, context);
+        for decision in decisions.iter_mut().filter(|decision| decision.verdict.acts()) {
+            if let Err(violation) = check_any(decision, &candidate, policy, context.now_ms) {
+                let says =
+                    format!("kept, because the safety check refused the action: {violation}; report this as a bug");
+                self.summary.problems.push((Some(decision.subject.clone()), says.clone()));
+                (decision.verdict, decision.ledgers, decision.bytes) = (Verdict::Skip, Vec::new(), 0);
+                decision.reasons = vec![Reason { rule: "check".into(), says, inputs: Default::default() }];
+            }
+        }
+        account(&mut self.summary.accounting, &candidate, &decisions, policy, context);
+        self.count(&candidate, &decisions, report);
+        Ok(Some((candidate, decisions)))
+    }
+
+    async fn add_history(&mut self, candidate: &mut Candidate, context: &Context<'_>) -> Result<(), Failure> {
+        match (candidate, &mut self.history, &mut self.sightings) {
+            (Candidate::Subscriber(log), Some(history), _) => history.see(log, context.now_ms).await?,
+            (Candidate::Orphan(ledger), _, Some(sightings)) => {
+                sightings.recall(ledger).await?;
+                sightings.note(ledger, &decide_orphan(ledger, &self.policy.configured, context), context.now_ms);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, candidate: &Candidate, decisions: &[Decision], report: &mut ScanReport) {
+        let (user_topics, modified_ms) = match candidate {
+            Candidate::Ledger(topic) => {
+                decisions.iter().for_each(|decision| counts::count(report, topic, decision));
+                (u64::from(topic.class == TopicClass::User), topic.seen.modified_ms)
+            }
+            Candidate::Subscriber(log) => {
+                decisions.iter().for_each(|decision| counts::count_subscriber(report, log, decision));
+                (
+                    counts::count_log(report, log),
+                    log.subscribers.iter().map(|one| one.seen.modified_ms).max().unwrap_or(0),
+                )
+            }
+            Candidate::Orphan(ledger) => {
+                decisions.iter().for_each(|decision| counts::count_orphan(report, ledger, decision));
+                (0, ledger.seen.modified_ms)
+            }
+        };
+        report.unknown += decisions.iter().filter_map(|decision| not_evaluated(&decision.reasons)).count() as u64;
+        self.summary.user_topics += user_topics;
+        self.summary.newest_ms = self.summary.newest_ms.max(modified_ms);
+    }
+
+    /// Saves the history. Call it only after the shard was read to its end.
+    pub(crate) async fn finish(mut self) -> Result<Summary, Failure> {
+        if let Some(mut history) = self.history {
+            self.summary.behind_ms = history.current().map_or(0, |watch| watch.behind_ms());
+            self.summary.cleared = history.finish().await?;
+        }
+        Ok(self.summary)
+    }
+}

@@ -1,0 +1,72 @@
+//! The subscriber history of the shard that is being evaluated.
+
+use tokio::task::JoinHandle;
+use trimtab_events::SubscriberCandidate;
+use trimtab_events::names::group_of;
+use trimtab_target_api::Class;
+
+use trimtab_runtime::worker::Failure;
+use trimtab_state::activity::{Cleared, ShardWatch, Watch};
+
+/// A live shard has one history. A snapshot is a single unnamed shard, with one history per namespace or region.
+pub(crate) struct History<'a> {
+    watch: &'a Watch,
+    shard: &'a str,
+    record: bool,
+    /// The group that is open and its history.
+    open: Option<(String, ShardWatch)>,
+    /// Whether everything in that group could be read so far.
+    pub(super) complete: bool,
+    /// The previous group is written in the background: a disk sync takes longer than reading a group from a snapshot.
+    writing: Option<JoinHandle<Result<Vec<Cleared>, Failure>>>,
+}
+
+impl<'a> History<'a> {
+    /// Opens the history at the first subscriber. With `record`, saves what the scan sees.
+    pub(crate) fn on_demand(watch: &'a Watch, shard: &'a str, record: bool) -> History<'a> {
+        History { watch, shard, record, open: None, complete: true, writing: None }
+    }
+
+    /// Opens the history now, under a lease, so that the marks of a shard without subscribers are cleared too.
+    pub(crate) async fn leased(
+        watch: &'a Watch,
+        shard: &'a str,
+        record: bool,
+        fence: u64,
+    ) -> Result<History<'a>, Failure> {
+        let open = Some((shard.to_owned(), watch.shard(shard, record).await?.under(fence)));
+        Ok(History { open, ..History::on_demand(watch, shard, record) })
+    }
+
+    pub(crate) fn current(&mut self) -> Option<&mut ShardWatch> {
+        self.open.as_mut().map(|(_, watch)| watch)
+    }
+
+    pub(super) async fn see(&mut self, log: &mut SubscriberCandidate, now_ms: i64) -> Result<(), Failure> {
+        let group = if self.shard.is_empty() { group_of(&log.subject) } else { self.shard };
+        if self.open.as_ref().is_none_or(|(open, _)| open != group) {
+            self.wait_for_write().await?;
+            let next = (group.to_owned(), self.watch.shard(group, self.record).await?);
+            if let Some((_, previous)) = self.open.replace(next) {
+                self.writing = Some(tokio::spawn(previous.finish(std::mem::replace(&mut self.complete, true))));
+            }
+        }
+        let Some(watch) = self.current() else { return Ok(()) };
+        watch.inherit(group_of(&log.subject)).await?;
+        watch.see(log, now_ms).await
+    }
+
+    /// Saves the history. Returns the marks that were cleared in the last group.
+    pub(super) async fn finish(mut self) -> Result<Vec<Cleared>, Failure> {
+        self.wait_for_write().await?;
+        match self.open {
+            Some((_, watch)) => watch.finish(self.complete).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    async fn wait_for_write(&mut self) -> Result<(), Failure> {
+        let Some(writing) = self.writing.take() else { return Ok(()) };
+        writing.await.map_err(|e| Failure::new(Class::Bug, e))?.map(drop)
+    }
+}
