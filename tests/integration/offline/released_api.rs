@@ -365,7 +365,7 @@ mod of_trimtab_targets {
         members!(trimtab_targets::hedwig::proto::SubscriptionPreferences: message_bound, message_filter, message_window_size);
         members!(trimtab_targets::hedwig::proto::PubSubMessage: body, src_region);
         members!(trimtab_targets::hedwig::proto::MessageHeader: message_type);
-        members!(trimtab_targets::hedwig::proto::PubSubRequest: protocol_version, type, txn_id, should_claim, topic);
+        members!(trimtab_targets::hedwig::proto::PubSubRequest: protocol_version, r#type, txn_id, should_claim, topic);
         members!(trimtab_targets::hedwig::proto::SubscribeRequest: subscriber_id, create_or_attach, synchronous, message_bound, force_attach);
         members!(trimtab_targets::hedwig::proto::ConsumeRequest: subscriber_id, msg_id);
         members!(trimtab_targets::hedwig::proto::SubscriberRequest: subscriber_id);
