@@ -1,5 +1,5 @@
-# The trimtab image: one static binary and certificates, nothing else; a user with no rights, a root that can be read only
-# (with something writable at /tmp).
+# The trimtab image: the static binary and CA certificates. It runs as an unprivileged user and supports a read-only
+# root file system if /tmp is writable.
 #
 #   docker build -f Containerfile -t trimtab .        or: podman build -t trimtab .
 

@@ -19,24 +19,23 @@ lint:
     cargo fmt --all
     cargo clippy --workspace --all-targets --locked -- -D warnings
 
-# Writes schemas/ anew from the types.
+# Regenerates schemas/ from the types.
 schemas:
     cargo run --locked -p trimtab -- schemas schemas
 
-# A real Pulsar with a mess in it, until Ctrl-D.
+# Runs a seeded Pulsar cluster until Ctrl-D.
 mess:
     cargo run --locked -p trimtab-tests --bin rig -- mess
 
 # ZooKeeper over TLS. Not part of CI: the client's TLS brings a second cryptographic library, which takes minutes to build.
 zk-tls:
-    cargo test --locked -p trimtab-tests --features zk-tls --test services tls:: -- --ignored
+    cargo test --locked -p trimtab-tests --features zk-tls --test services faults::auth:: -- --ignored
 
-# Each call of a scan for orphans over the whole captured tree goes wrong once, in every way. Not part of CI, which does it over a part:
-# unoptimised it takes minutes, and an optimised build does.
+# Injects every fault into every call of an orphan scan of the whole captured tree. CI covers part of the tree, because this takes minutes.
 orphans-long:
     cargo test --release --locked -p trimtab-tests --features long --test targets orphans::faults:: -- --nocapture
 
-# The model of the protocol with two decisions and every fault for each act. Not part of CI: it takes minutes and gigabytes.
+# Checks the protocol model with two decisions and every fault for each action. Not part of CI: it takes minutes and gigabytes.
 model-long:
     cargo test --locked -p trimtab-model --features long -- --nocapture --test-threads=1
 

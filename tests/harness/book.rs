@@ -54,7 +54,7 @@ pub fn blocks(text: &str, language: &str) -> Vec<(usize, String)> {
 fn trimtab(line: &str) -> Option<Vec<String>> {
     let line = line.split(" #").next().unwrap_or_default().split(" > ").next().unwrap_or_default().trim();
     let line = match line.strip_prefix("cargo run ") {
-        Some(rest) => rest.split_once(" -p trimtab -- ")?.1,
+        Some(rest) => rest.split_once("-- ")?.1,
         None => line.strip_prefix("trimtab ")?,
     };
     // No word of ours has a space in it.

@@ -1,4 +1,4 @@
-//! Dependency rules for the crates under `workers/`, checked against `cargo metadata`.
+//! Dependency rules for the crates under `workers/` and `crates/`, checked against `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,17 +8,23 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 /// The binary's crate, which connects workers to targets.
 const APPLICATION: &str = "trimtab";
 
-/// The libraries and the workspace crates that each may use. Any other crate under `workers/` counts as a worker.
-const LIBRARIES: [(&str, &[&str]); 5] = [
-    ("trimtab-targets", &["trimtab-events"]),
+/// The libraries and the workspace crates that each may use.
+const LIBRARIES: [(&str, &[&str]); 8] = [
+    ("trimtab-state", &["trimtab-runtime", "trimtab-target-api", "trimtab-bus", "trimtab-policy", "trimtab-events"]),
+    ("trimtab-runtime", &["trimtab-target-api", "trimtab-bus", "trimtab-events", "trimtab-recovery"]),
+    ("trimtab-targets", &["trimtab-target-api", "trimtab-events"]),
+    ("trimtab-target-api", &["trimtab-events"]),
     ("trimtab-bus", &["trimtab-events"]),
     ("trimtab-policy", &["trimtab-events"]),
     ("trimtab-recovery", &[]),
     ("trimtab-events", &[]),
 ];
 
-/// The workspace crates that a worker may use. None of them contains a client for a target system.
-const WORKER_DEPENDENCIES: [&str; 3] = ["trimtab-bus", "trimtab-events", "trimtab-policy"];
+/// The console drives the workers. Any crate that is not named in this file counts as a worker.
+const CONSOLE: &str = "trimtab-console";
+
+/// The only library with clients for the target systems.
+const TARGETS: &str = "trimtab-targets";
 
 /// External crates that would give a worker direct access to a target system.
 const TARGET_CLIENTS: [&str; 3] = ["async-nats", "prost", "zookeeper-client"];
@@ -52,7 +58,10 @@ impl Workspace {
             Some((_, allowed)) => external || allowed.contains(&dependency),
             None if name == APPLICATION => external || self.product.contains(dependency),
             None if external => !TARGET_CLIENTS.contains(&dependency),
-            None => WORKER_DEPENDENCIES.contains(&dependency),
+            None if name == CONSOLE => {
+                self.product.contains(dependency) && ![APPLICATION, TARGETS].contains(&dependency)
+            }
+            None => dependency != TARGETS && LIBRARIES.iter().any(|(library, _)| *library == dependency),
         }
     }
 
@@ -62,9 +71,9 @@ impl Workspace {
 }
 
 #[test]
-fn crates_depend_on_those_below_them_only() {
+fn crates_depend_only_on_lower_layers() {
     let workspace = Workspace::load();
-    for name in LIBRARIES.map(|(name, _)| name).into_iter().chain([APPLICATION]) {
+    for name in LIBRARIES.map(|(name, _)| name).into_iter().chain([APPLICATION, CONSOLE]) {
         assert!(workspace.product.contains(name), "the rules name a missing crate: {name}");
     }
     for name in &workspace.product {
@@ -74,11 +83,14 @@ fn crates_depend_on_those_below_them_only() {
 }
 
 #[test]
-fn new_worker_crate_may_not_depend_on_a_target() {
+fn new_worker_crate_may_not_depend_on_a_target_or_another_worker() {
     let mut workspace = Workspace::load();
-    let used = ["async-nats", "tokio", "trimtab", "trimtab-bus", "trimtab-targets"];
+    let used = ["async-nats", "tokio", "trimtab", "trimtab-bus", "trimtab-decider", "trimtab-targets"];
     workspace.dependencies.insert("new-worker".to_owned(), used.map(str::to_owned).into());
-    assert_eq!(workspace.forbidden_dependencies("new-worker"), ["async-nats", "trimtab", "trimtab-targets"]);
+    assert_eq!(
+        workspace.forbidden_dependencies("new-worker"),
+        ["async-nats", "trimtab", "trimtab-decider", "trimtab-targets"]
+    );
 }
 
 #[test]
@@ -91,5 +103,5 @@ fn policy_uses_nothing_that_could_do_io() {
 #[test]
 fn only_one_crate_depends_on_backoff() {
     let users = Workspace::load().dependencies.into_iter().filter(|(_, used)| used.contains("backoff"));
-    assert_eq!(users.map(|(name, _)| name).collect::<Vec<_>>(), [APPLICATION]);
+    assert_eq!(users.map(|(name, _)| name).collect::<Vec<_>>(), ["trimtab-runtime"]);
 }

@@ -6,6 +6,7 @@ mod call_order;
 mod compose;
 mod connections;
 mod console;
+mod demo;
 mod faults;
 mod metrics;
 mod nats_cli;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use trimtab::config::Caps;
 use trimtab_audit::Audit;
 use trimtab_bus::{Bus, Store};
 use trimtab_decider::Decider;
@@ -25,6 +24,7 @@ use trimtab_scanner::Scanner;
 use trimtab_scanner::ScannerParts;
 use trimtab_scanner::triggers::Triggers;
 use trimtab_state::activity::Activity;
+use trimtab_state::caps::Caps;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Mode;
 

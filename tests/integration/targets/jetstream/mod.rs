@@ -61,5 +61,4 @@ together!(
     story::an_abandoned_consumer_is_found_announced_moved_and_put_back,
     story::a_plan_that_is_applied_skips_what_changed_since,
     story::our_own_streams_are_scanned_without_harm,
-    story::a_newcomer_sees_storage_come_back,
 );

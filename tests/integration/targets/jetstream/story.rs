@@ -291,25 +291,3 @@ async fn states(ground: &Ground, names: &[String]) -> Vec<(String, Value, Value)
     }
     states
 }
-
-/// README's second example.
-pub(crate) async fn a_newcomer_sees_storage_come_back() {
-    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md")).unwrap();
-    assert!(readme.contains("-p trimtab -- demo"), "README shows it");
-    let folder = tempfile::tempdir().unwrap();
-    // Built first: that is no part of the minute.
-    let _ = binary();
-    let begun = Instant::now();
-    let ended = begin(folder.path(), &["demo"], &[("PATH", &cache::path_with_nats_server().unwrap())]).wait().exits(0);
-    println!("{}\nin {:.1} s", ended.out, begun.elapsed().as_secs_f64());
-    for text in [
-        "1980 messages",
-        "1 acts would free",
-        "1 done, 0 pending",
-        "and holds 0 messages",
-        "consume",
-        "of 3 new messages it gets 3",
-    ] {
-        assert!(ended.out.contains(text), "{text:?} is not in\n{}", ended.out);
-    }
-}

@@ -1,0 +1,119 @@
+//! Part 1 of the demo: the scanner, decider, executor and audit worker run in dry-run mode on a bundled snapshot.
+
+use std::cmp::Reverse;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context as _, bail};
+use futures::future::{self, BoxFuture, FutureExt};
+use trimtab_events::{Candidate, Decision, Outcome, Scope};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{self, Journal, RecordKind};
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::values::show_bytes;
+use trimtab_scanner::once::Ran;
+use trimtab_target_api::{Act, Class, Effect, Pace, Permit, Record, TargetError};
+use trimtab_targets::pulsar::snapshot::Snapshot;
+
+use super::print_step;
+use crate::cli::process::Process;
+use crate::cli::runtime::{self, Live};
+use crate::cli::table;
+use crate::config::{FullConfig, RunMode};
+
+/// The ZooKeeper tree of a Pulsar 4.2.4 test cluster.
+const METADATA: &[u8] = include_bytes!("pulsar-metadata.jsonl.gz");
+/// That cluster's topic policies, which Pulsar does not keep in ZooKeeper.
+const TOPIC_POLICIES: &[u8] = include_bytes!("pulsar-topic-policies.json");
+/// When the snapshot was taken. The workers' clock starts here, so the result does not depend on today's date.
+const TAKEN_MS: i64 = 1_795_986_124_974;
+const LISTED_TOPICS: usize = 5;
+
+/// A snapshot has no brokers. A dry-run executor never gets the permit that a call requires.
+struct NoBrokers;
+
+impl Act for NoBrokers {
+    fn act<'a>(
+        &'a self,
+        decision: &'a Decision,
+        _: &'a Candidate,
+        _: &'a dyn Record,
+        _: &'a Permit,
+    ) -> BoxFuture<'a, Result<Effect, TargetError>> {
+        future::err(TargetError::new(Class::Bug, &decision.subject, "a snapshot cannot be changed")).boxed()
+    }
+}
+
+pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
+    print_step("Part 1: a dry run on a bundled snapshot of a Pulsar cluster. No server is contacted.");
+    println!("  The real scanner, decider, executor and audit worker exchange events on the embedded bus.\n");
+    let (config, live) = unpack(directory)?;
+    let mut process = Process::open(config, "demo".to_owned()).await?;
+    let started = Instant::now();
+    process.clock = Clock::from_fn(move || TAKEN_MS + i64::try_from(started.elapsed().as_millis()).unwrap_or(0));
+    let journal = runtime::journal(&process.config, "executor", process.clock.clone())?;
+    let result = run_pipeline(&process, &live, &journal).await;
+    process.finish().await;
+    let gate = match result? {
+        Ran::Through { gate, .. } => gate,
+        Ran::Stopped { why, .. } => bail!("a safety limit stopped the demo scan: {why}"),
+        Ran::Interrupted => bail!("the demo scan was interrupted"),
+    };
+
+    let mut outcomes = read_outcomes(&journal)?;
+    let proposed = gate.proposed;
+    let bytes = show_bytes(i64::try_from(proposed.bytes).unwrap_or(i64::MAX));
+    println!("  scanner   found {} topics with {} expired ledgers ({bytes})", proposed.acts, proposed.ledgers);
+    println!("  decider   applied the retention and TTL rules and signed {} decisions", outcomes.len());
+    println!("  executor  verified the signatures and skipped every action, because this is a dry run");
+    println!("  audit     recorded {} outcomes in a hash-chained audit log", outcomes.len());
+
+    print_step("The largest actions that --apply would execute:\n");
+    outcomes.sort_by_key(|outcome| (Reverse(outcome.predicted_bytes), outcome.subject.clone()));
+    let mut rows = table::table(&["topic", "action", "ledgers", "size"], &[2, 3]);
+    for outcome in outcomes.iter().take(LISTED_TOPICS) {
+        let (ledgers, size) = (outcome.predicted.len().to_string(), show_bytes(outcome.predicted_bytes));
+        rows.add_row([outcome.subject.clone(), outcome.verdict.to_string(), ledgers, size]);
+    }
+    table::print(&rows);
+    Ok(())
+}
+
+/// Writes the bundled files into `directory` and opens them as a target.
+fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, Live)> {
+    let (metadata, policies) = (directory.join("metadata.jsonl.gz"), directory.join("topic-policies.json"));
+    for (file, bytes) in [(&metadata, METADATA), (&policies, TOPIC_POLICIES)] {
+        std::fs::write(file, bytes).with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    let mut config = FullConfig::default();
+    config.mode = RunMode::DryRun;
+    config.state_dir = Some(directory.join("snapshot-state"));
+    config.pulsar.topic_policies_file = Some(policies);
+    // The test cluster was filled with expired data, so the default share would stop the scan.
+    config.caps.max_share = 1.0;
+    let inventory = Arc::new(Snapshot::open(&metadata, runtime::settings(&config)?)?);
+    let live = Live { inventory, act: Arc::new(NoBrokers), pace: Arc::new(Pace::new(0.0)?), calls: Vec::new() };
+    Ok((config, live))
+}
+
+async fn run_pipeline(process: &Process, live: &Live, journal: &Arc<Journal>) -> anyhow::Result<Ran> {
+    let (decider, executor) = (Signer::ephemeral(), Signer::ephemeral());
+    let (deciders, executors) = (Trusted::new([decider.public_key()])?, Trusted::new([executor.public_key()])?);
+    process.start_scanner(live)?;
+    process.start_decider(decider)?;
+    process.start_executor(live, journal.clone(), deciders, executor).await?;
+    process.start_audit(journal.clone(), false, executors)?;
+    Ok(process.once().run(Scope::default()).await?)
+}
+
+/// Reading the audit log also verifies its hash chain.
+fn read_outcomes(journal: &Journal) -> anyhow::Result<Vec<Outcome>> {
+    let mut outcomes = Vec::new();
+    journal::read(journal.path(), |record| {
+        if record.kind == RecordKind::Outcome {
+            outcomes.push(serde_json::from_value(record.body));
+        }
+    })?;
+    outcomes.into_iter().collect::<Result<_, _>>().context("the demo's audit log has an invalid outcome")
+}
