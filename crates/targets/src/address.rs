@@ -46,14 +46,14 @@ impl StoreAddress {
             "" | "zk" => {}
             "http" | "https" | "pulsar" => {
                 return Err(invalid(
-                    "this is a broker's address, and trimtab needs ZooKeeper access; give the broker's metadataStoreUrl, \
-                     such as zk://host:2181, and a web address with --admin",
+                    "this is a broker's address, and trimtab needs ZooKeeper access; give the broker's \
+                         metadataStoreUrl, such as zk://host:2181, and a web address with --admin",
                 ));
             }
             "rocksdb" | "memory" => {
                 return Err(invalid(
-                    "only the standalone broker can read this store; trim with `pulsar-admin topics trim-topic`, or start a \
-                     new data directory with PULSAR_STANDALONE_USE_ZOOKEEPER=1",
+                    "only the standalone broker can read this store; trim with `pulsar-admin topics \
+                         trim-topic`, or start a new data directory with PULSAR_STANDALONE_USE_ZOOKEEPER=1",
                 ));
             }
             "oxia" | "etcd" => {

@@ -1,9 +1,11 @@
-//! The systems trimtab works on. Each implements what it can of two small traits: [`Inventory`] reads, [`Act`] calls.
+//! Clients for the systems that trimtab supports. Each system implements [`Inventory`] to read its metadata and [`Act`]
+//! to execute decisions.
 //!
-//! Nothing here decides. What a target cannot do it does not implement.
+//! This crate makes no decisions. A system leaves out the operations that it does not support.
 
 pub mod address;
 pub mod bookkeeper;
+mod compat;
 pub mod hedwig;
 #[cfg(feature = "nats")]
 pub mod jetstream;

@@ -1,5 +1,5 @@
-//! Reads from ZooKeeper: several sessions, each request paced, counted and bounded in time. What writes is in
-//! `zk_writes.rs`.
+//! A ZooKeeper reader with a pool of sessions. Every request is rate-limited, counted and subject to a timeout. Writes
+//! are in `zk_writes.rs`.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use crate::Pace;
 use crate::address::StoreAddress;
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Where ZooKeeper is, and how to get in.
+/// The address and credentials of a ZooKeeper ensemble.
 #[derive(Clone)]
 pub struct Connection {
     /// `host:port,host:port/chroot`.
@@ -27,10 +27,10 @@ pub struct Connection {
     pub tls: Option<Tls>,
 }
 
-/// PEM texts for TLS to ZooKeeper.
+/// PEM data for TLS connections to ZooKeeper.
 #[derive(Clone, Default)]
 pub struct Tls {
-    /// Certificate authorities. The system's do not count: a ZooKeeper has a private one.
+    /// Trusted certificate authorities. The system roots are not used, because ZooKeeper normally has a private CA.
     pub ca: String,
     /// Client certificate and key.
     pub identity: Option<(String, String)>,
@@ -43,28 +43,28 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// From an address, `zk://host:port,host:port/chroot` or any other spelling of [`StoreAddress`].
+    /// Parses `zk://host:port,host:port/chroot` or any other spelling of a [`StoreAddress`].
     ///
     /// # Errors
-    /// When it is not such an address.
+    /// If the address is malformed or not a ZooKeeper address.
     pub fn parse(address: &str) -> Result<Connection> {
         let servers = StoreAddress::parse(address)?.servers();
         Ok(Connection { servers, digest: None, sasl: None, tls: None })
     }
 }
 
-/// Numbers of the reader.
+/// Concurrency limits and timeouts of a [`Zk`].
 #[derive(Debug, Clone)]
 pub struct ZkOptions {
     /// Sessions to open.
     pub sessions: usize,
     /// Requests in flight for each session.
     pub window: usize,
-    /// How long one request may take.
+    /// Timeout of one request.
     pub request_timeout: Duration,
-    /// How long connecting may take.
+    /// Timeout for opening a session.
     pub connect_timeout: Duration,
-    /// The session timeout asked for.
+    /// Session timeout requested from the server.
     pub session_timeout: Duration,
 }
 
@@ -80,37 +80,37 @@ impl Default for ZkOptions {
     }
 }
 
-/// The part of a node's stat that counts.
+/// The fields of a node's stat that trimtab uses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stat {
-    /// Transaction that made it.
+    /// The transaction that created the node (`czxid`).
     pub created_zxid: i64,
-    /// Transaction that last wrote it.
+    /// The transaction that last wrote the node (`mzxid`).
     pub modified_zxid: i64,
-    /// The last transaction that made or deleted a child.
+    /// The last transaction that created or deleted a child (`pzxid`).
     pub children_zxid: i64,
-    /// When it was made, milliseconds since 1970.
+    /// Creation time, in milliseconds since the Unix epoch.
     pub created_ms: i64,
-    /// When it was last written, milliseconds since 1970.
+    /// Time of the last write, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
-    /// How often it was written.
+    /// Number of writes to the node.
     pub version: i32,
-    /// Twice the children that it ever had, less those that it has.
+    /// Number of child creations plus child deletions (`cversion`).
     pub children_version: i32,
-    /// Number of its children.
+    /// Number of children.
     pub children: u64,
-    /// It goes with the session that made it.
+    /// Whether the node is deleted when the session that created it ends.
     pub ephemeral: bool,
 }
 
 impl Stat {
-    /// The part that travels with candidates.
+    /// The fields that a candidate carries for revalidation.
     pub(crate) fn seen(self) -> Seen {
         let Stat { version, created_zxid, modified_zxid, modified_ms, .. } = self;
         Seen { version, created_zxid, modified_zxid, modified_ms }
     }
 
-    /// Whether its children are those of another look at it.
+    /// Whether the node's children are unchanged between the two stats.
     pub(crate) fn same_children(&self, other: &Stat) -> bool {
         let of = |stat: &Stat| (stat.created_zxid, stat.children_version, stat.children_zxid, stat.children);
         of(self) == of(other)
@@ -124,57 +124,57 @@ struct Session {
     failure: Mutex<Option<(Instant, TargetError)>>,
 }
 
-/// A reader with its sessions.
+/// A ZooKeeper client with a pool of sessions.
 pub struct Zk {
     connection: Connection,
     pub(crate) options: ZkOptions,
     pace: Arc<Pace>,
     sessions: Vec<Session>,
     next: AtomicUsize,
-    committed: Mutex<Committed>,
+    committed: Mutex<CommitHistory>,
     opened: AtomicU64,
 }
 
-/// Up to which transaction we had seen at some moments: what was committed by then. Tells how old something is at least without comparing
+/// The highest zxid seen at recent instants. It gives a lower bound on the age of a transaction without comparing the
 /// clocks of two machines.
 #[derive(Debug, Default)]
-struct Committed {
-    /// Growing in both.
-    moments: VecDeque<(Instant, i64)>,
-    /// The latest, not yet among them.
+struct CommitHistory {
+    /// Ascending in both time and zxid.
+    samples: VecDeque<(Instant, i64)>,
+    /// The newest observation, which may not be in `samples` yet.
     latest: Option<(Instant, i64)>,
 }
 
-/// Between two moments that are remembered.
-const MOMENT: Duration = Duration::from_secs(1);
-/// Moments that are remembered: a quarter of an hour.
-const MOMENTS: usize = 900;
+/// Minimum time between two samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Samples kept, which cover at least 15 minutes.
+const MAX_SAMPLES: usize = 900;
 
-impl Committed {
-    fn note(&mut self, now: Instant, zxid: i64) {
+impl CommitHistory {
+    fn record(&mut self, now: Instant, zxid: i64) {
         if self.latest.is_some_and(|(_, seen)| seen >= zxid) {
             return;
         }
         self.latest = Some((now, zxid));
-        if self.moments.back().is_none_or(|(last, _)| now.duration_since(*last) >= MOMENT) {
-            self.moments.push_back((now, zxid));
+        if self.samples.back().is_none_or(|(last, _)| now.duration_since(*last) >= SAMPLE_INTERVAL) {
+            self.samples.push_back((now, zxid));
         }
-        if self.moments.len() > MOMENTS {
-            self.moments.pop_front();
+        if self.samples.len() > MAX_SAMPLES {
+            self.samples.pop_front();
         }
     }
 
-    fn before(&self, now: Instant, zxid: i64, age: Duration) -> bool {
-        let mut all = self.moments.iter().chain(&self.latest);
+    fn committed_before(&self, now: Instant, zxid: i64, age: Duration) -> bool {
+        let mut all = self.samples.iter().chain(&self.latest);
         all.any(|(at, seen)| *seen >= zxid && now.duration_since(*at) >= age)
     }
 }
 
 impl Zk {
-    /// Opens the first session; the others follow when they are needed.
+    /// Opens the first session. The others are opened on demand.
     ///
     /// # Errors
-    /// When no server answers in time or credentials are refused.
+    /// If no server answers in time, or the credentials are rejected.
     pub async fn connect(connection: Connection, options: ZkOptions, pace: Arc<Pace>) -> Result<Zk> {
         let this = Zk::disconnected(connection, options, pace);
         this.session(0).await?;
@@ -187,22 +187,22 @@ impl Zk {
         Zk { connection, options, pace, sessions, next, committed: Mutex::default(), opened }
     }
 
-    /// Requests that may usefully be in flight at once.
+    /// The useful number of concurrent requests over all sessions.
     pub fn window(&self) -> usize {
         self.options.window.max(1) * self.sessions.len()
     }
 
-    /// The limit it keeps to.
+    /// The rate limiter that all requests pass through.
     pub fn pace(&self) -> &Arc<Pace> {
         &self.pace
     }
 
-    /// The servers, as given.
+    /// The connection string.
     pub fn servers(&self) -> &str {
         &self.connection.servers
     }
 
-    /// A session of its own.
+    /// Opens a session outside the pool.
     pub(crate) async fn open(&self) -> Result<zk::Client> {
         let what = || format!("connecting to ZooKeeper at {}", self.connection.servers);
         let mut connector = zk::Client::connector()
@@ -211,7 +211,7 @@ impl Zk {
         if let Some(digest) = &self.connection.digest {
             connector = connector.with_auth("digest", digest.as_bytes());
         }
-        connector = self.secure(connector).map_err(|why| TargetError::new(Class::Invalid, what(), why))?;
+        connector = self.apply_security(connector).map_err(|why| TargetError::new(Class::Invalid, what(), why))?;
         let connecting = async {
             if self.connection.tls.is_some() {
                 #[cfg(feature = "zk-tls")]
@@ -224,16 +224,19 @@ impl Zk {
             Ok(Err(e @ (zk::Error::AuthFailed | zk::Error::NoAuth))) => {
                 Err(TargetError::new(Class::Refused, what(), format!("{e}; check the credentials")))
             }
-            Ok(Err(e)) => {
-                Err(TargetError::new(Class::Transient, what(), format!("{e}; is the address right and a server up?")))
-            }
+            Ok(Err(e)) => Err(TargetError::new(
+                Class::Transient,
+                what(),
+                format!("{e}; check the address and that a server is running"),
+            )),
             Err(_) => {
                 let seconds = self.options.connect_timeout.as_secs();
-                // The client tries every server again and again, and does not say what was wrong with each.
+                // The client keeps retrying all servers and does not report their errors.
                 let hint = match self.connection.tls {
                     Some(_) => {
-                        " over TLS: is it the port with TLS, is the server's certificate of the authority in zk_ca_file, and does it \
-                         ask for a certificate of ours (zk_cert_file)?"
+                        " over TLS; check that this is the TLS port, that zk_ca_file holds the CA of the \
+                             server's certificate, and whether the server requires a client certificate \
+                             (zk_cert_file)"
                     }
                     None => "",
                 };
@@ -246,7 +249,7 @@ impl Zk {
         not(any(feature = "zk-tls", feature = "zk-sasl")),
         expect(unused_mut, reason = "set by the features only")
     )]
-    fn secure(&self, mut connector: zk::Connector) -> std::result::Result<zk::Connector, String> {
+    fn apply_security(&self, mut connector: zk::Connector) -> std::result::Result<zk::Connector, String> {
         if let Some(_tls) = &self.connection.tls {
             #[cfg(not(feature = "zk-tls"))]
             return Err("this build has no TLS for ZooKeeper; build it with the feature zk-tls".to_owned());
@@ -273,17 +276,17 @@ impl Zk {
         Ok(connector)
     }
 
-    /// Whether a session is connected at present. Asks nothing.
+    /// Fails unless a session is connected. Sends no request.
     pub(crate) async fn reachable(&self) -> Result<()> {
         for session in &self.sessions {
-            // One that is being opened is none yet.
+            // A session that is still being opened holds the write lock and does not count.
             let client = session.client.try_read().ok().and_then(|client| client.as_ref().map(zk::Client::state));
             if matches!(client, Some(zk::SessionState::SyncConnected | zk::SessionState::ConnectedReadOnly)) {
                 return Ok(());
             }
         }
         let what = format!("reaching ZooKeeper at {}", self.servers());
-        Err(TargetError::new(Class::Transient, what, "no session is connected; the sessions are being opened anew"))
+        Err(TargetError::new(Class::Transient, what, "no session is connected; reconnecting"))
     }
 
     pub(crate) async fn session(&self, index: usize) -> Result<zk::Client> {
@@ -316,11 +319,11 @@ impl Zk {
     where
         F: Future<Output = std::result::Result<T, zk::Error>>,
     {
-        self.requests(1, what, path, call).await
+        self.request_batch(1, what, path, call).await
     }
 
     /// Runs a call that sends `count` requests.
-    async fn requests<T, F>(
+    async fn request_batch<T, F>(
         &self,
         count: usize,
         what: &'static str,
@@ -336,7 +339,7 @@ impl Zk {
             let client = self.session(self.next.fetch_add(1, Ordering::Relaxed)).await?;
             self.pace.several(count).await;
             match tokio::time::timeout(self.options.request_timeout, call(client)).await {
-                // An outage ends every session at once, and the next request may meet any of them. Reading again is safe.
+                // An outage expires all sessions, so each of them may fail once. Reads are safe to repeat.
                 Ok(Err(zk::Error::SessionExpired)) if expired < self.sessions.len() => expired += 1,
                 answer => break answer,
             }
@@ -345,7 +348,7 @@ impl Zk {
             Ok(Ok(value)) => Ok(Some(value)),
             Ok(Err(zk::Error::NoNode)) => Ok(None),
             Ok(Err(e @ (zk::Error::NoAuth | zk::Error::AuthFailed))) => {
-                error(Class::Refused, format!("{e}; give trimtab's user the right to read it"))
+                error(Class::Refused, format!("{e}; grant trimtab's user read permission on the node"))
             }
             Ok(Err(e @ zk::Error::BadArguments(_))) => error(Class::Invalid, e.to_string()),
             Ok(Err(e)) => error(Class::Transient, e.to_string()),
@@ -353,49 +356,49 @@ impl Zk {
         }
     }
 
-    /// A node's value; none when there is no such node.
+    /// Reads a node. `None` if it does not exist.
     pub(crate) async fn get(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
-        Ok(self.get_full(path).await?.map(|(value, stat)| (value, self.noted(&stat))))
+        Ok(self.get_full(path).await?.map(|(value, stat)| (value, self.record_stat(&stat))))
     }
 
-    /// A node's value as of now: what the leader has, whichever server we are connected to. Two requests, for the places where an
-    /// old value would be worse than none.
+    /// Reads a node after synchronising the server with the leader. This costs 2 requests; use it where a stale value
+    /// is worse than none.
     pub(crate) async fn get_synced(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
-        let got = self.requests(2, "reading", path, |client| async move {
+        let got = self.request_batch(2, "reading", path, |client| async move {
             // Requests of one session are answered in order.
             client.sync(path).await?;
             client.get_data(path).await
         });
-        Ok(got.await?.map(|(value, stat)| (value, self.noted(&stat))))
+        Ok(got.await?.map(|(value, stat)| (value, self.record_stat(&stat))))
     }
 
-    /// The names of a node's children; none when there is no such node. Fails when the listing does not agree with its own
-    /// count.
+    /// Lists a node's children in sorted order. `None` if the node does not exist. Fails if the listing is incomplete.
     pub(crate) async fn children(&self, path: &str) -> Result<Option<Vec<String>>> {
         Ok(self.children_stat(path).await?.map(|(names, _)| names))
     }
 
-    /// The same, with the node's stat.
+    /// As [`Zk::children`], with the node's stat.
     pub(crate) async fn children_stat(&self, path: &str) -> Result<Option<(Vec<String>, Stat)>> {
         let Some((mut names, stat)) = self.request("listing", path, |client| client.get_children(path)).await? else {
             return Ok(None);
         };
         if usize::try_from(stat.num_children) != Ok(names.len()) {
-            let why = format!("the answer has {} names and says {}: a partial listing", names.len(), stat.num_children);
+            let why = format!("incomplete listing: received {} of {} children", names.len(), stat.num_children);
             return Err(TargetError::new(Class::Transient, format!("listing {path} in ZooKeeper"), why));
         }
         names.sort_unstable();
-        Ok(Some((names, self.noted(&stat))))
+        Ok(Some((names, self.record_stat(&stat))))
     }
 
-    /// Names of a node's children, by a listing that is not older than `seen`: sessions can be with different servers, and one that
-    /// is behind does not know of the newest children.
+    /// Lists a node's children, and fails if the listing is older than `seen`. Sessions can be connected to different
+    /// servers, and a lagging server lacks the newest children.
     pub(crate) async fn children_since(&self, path: &str, seen: &Stat) -> Result<Option<Vec<String>>> {
         let Some((names, stat)) = self.children_stat(path).await? else { return Ok(None) };
         let older = stat.children_zxid < seen.children_zxid;
         if older || stat.children_zxid == seen.children_zxid && stat.children != seen.children {
             let why = format!(
-                "the listing has {} names of transaction {:#x}, and {} of {:#x} were seen before: its server is behind",
+                "the server is behind: its child count is {} at zxid {:#x}, but an earlier read showed {} at \
+                     zxid {:#x}",
                 stat.children, stat.children_zxid, seen.children, seen.children_zxid
             );
             return Err(TargetError::new(Class::Transient, format!("listing {path} in ZooKeeper"), why));
@@ -403,50 +406,50 @@ impl Zk {
         Ok(Some(names))
     }
 
-    /// A node's value with its full stat, for snapshots. Fails when the value does not agree with its own length.
+    /// Reads a node with its full stat, for snapshots. Fails if the value's length differs from the length in the stat.
     pub(crate) async fn get_full(&self, path: &str) -> Result<Option<(Vec<u8>, zk::Stat)>> {
         let got = self.request("reading", path, |client| client.get_data(path)).await?;
         match &got {
             Some((value, stat)) if usize::try_from(stat.data_length) != Ok(value.len()) => {
-                let why = format!("the answer has {} bytes and says {}", value.len(), stat.data_length);
+                let why = format!("received {} bytes, but the node's stat specifies {}", value.len(), stat.data_length);
                 Err(TargetError::new(Class::Transient, format!("reading {path} in ZooKeeper"), why))
             }
             _ => Ok(got),
         }
     }
 
-    /// A node's stat; none when there is no such node.
+    /// Reads a node's stat. `None` if the node does not exist.
     pub(crate) async fn stat(&self, path: &str) -> Result<Option<Stat>> {
-        let got = self.request("looking at", path, |client| client.check_stat(path)).await?;
-        Ok(got.flatten().map(|stat| self.noted(&stat)))
+        let got = self.request("reading the stat of", path, |client| client.check_stat(path)).await?;
+        Ok(got.flatten().map(|stat| self.record_stat(&stat)))
     }
 
-    fn noted(&self, stat: &zk::Stat) -> Stat {
+    fn record_stat(&self, stat: &zk::Stat) -> Stat {
         let zxid = stat.czxid.max(stat.mzxid).max(stat.pzxid);
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).note(Instant::now(), zxid);
-        stat_of(stat)
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner).record(Instant::now(), zxid);
+        convert_stat(stat)
     }
 
-    /// Whether we know that a transaction was committed at least so long ago. What was not seen to be is not.
+    /// Whether a transaction is known to have been committed at least `age` ago. False if that was not observed.
     pub(crate) fn committed_before(&self, zxid: i64, age: Duration) -> bool {
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner).before(Instant::now(), zxid, age)
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner).committed_before(Instant::now(), zxid, age)
     }
 
-    /// Sessions opened so far: changes when one is lost.
+    /// The number of sessions opened so far. It changes when a lost session is replaced.
     pub(crate) fn opened(&self) -> u64 {
         self.opened.load(Ordering::Relaxed)
     }
 
-    /// Brings the server of every session up to the present. Opens those that are not open.
+    /// Synchronises the server of every session with the leader, opening sessions as needed.
     pub(crate) async fn sync_all(&self) -> Result<()> {
-        let failed = |why: String| TargetError::new(Class::Transient, "bringing ZooKeeper up to the present", why);
+        let failed = |why: String| TargetError::new(Class::Transient, "synchronising with the ZooKeeper leader", why);
         for index in 0..self.sessions.len() {
             let mut expired = false;
             loop {
                 let client = self.session(index).await?;
                 self.pace.one().await;
                 match tokio::time::timeout(self.options.request_timeout, client.sync("/")).await {
-                    // One that ended while nobody used it is opened anew.
+                    // A session that expired while idle is reopened once.
                     Ok(Err(zk::Error::SessionExpired)) if !expired => expired = true,
                     Ok(result) => break result.map_err(|e| failed(e.to_string()))?,
                     Err(_) => {
@@ -459,7 +462,7 @@ impl Zk {
     }
 }
 
-fn stat_of(stat: &zk::Stat) -> Stat {
+fn convert_stat(stat: &zk::Stat) -> Stat {
     Stat {
         created_zxid: stat.czxid,
         modified_zxid: stat.mzxid,
@@ -478,28 +481,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_seen_committed_grows_old() {
+    fn commit_history_gives_a_lower_bound_on_age() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let mut committed = Committed::default();
+        let mut committed = CommitHistory::default();
         let at = |seconds: u32| start + second * seconds;
-        assert!(!committed.before(at(100), 1, Duration::ZERO));
-        committed.note(at(0), 10);
-        committed.note(at(0) + second / 2, 20);
-        assert!(committed.before(at(5), 10, second * 5) && !committed.before(at(5), 10, second * 6));
-        // seen later than the moment that is remembered, and never dated back to it
-        assert!(committed.before(at(5), 20, second * 4) && !committed.before(at(5), 20, second * 5));
-        // an older one does not bring it forward
-        committed.note(at(9), 15);
-        assert!(committed.before(at(10), 20, second * 9));
+        assert!(!committed.committed_before(at(100), 1, Duration::ZERO));
+        committed.record(at(0), 10);
+        committed.record(at(0) + second / 2, 20);
+        assert!(
+            committed.committed_before(at(5), 10, second * 5) && !committed.committed_before(at(5), 10, second * 6)
+        );
+        // An observation between two samples is not dated back to the earlier sample.
+        assert!(
+            committed.committed_before(at(5), 20, second * 4) && !committed.committed_before(at(5), 20, second * 5)
+        );
+        // A lower zxid does not replace the newest observation.
+        committed.record(at(9), 15);
+        assert!(committed.committed_before(at(10), 20, second * 9));
         for moment in 1..5000 {
-            committed.note(at(10 + moment), 20 + i64::from(moment));
+            committed.record(at(10 + moment), 20 + i64::from(moment));
         }
-        assert!(committed.moments.len() <= MOMENTS);
-        assert!(committed.before(at(5010), 4990, second * 30) && !committed.before(at(5010), 4991, second * 30));
+        assert!(committed.samples.len() <= MAX_SAMPLES);
+        assert!(
+            committed.committed_before(at(5010), 4990, second * 30)
+                && !committed.committed_before(at(5010), 4991, second * 30)
+        );
     }
 
     #[test]
-    fn addresses() {
+    fn connection_accepts_only_zookeeper_addresses() {
         for good in ["zk://a:2181", "zk://a:2181,b:2182/x/y", "zk:a:2181", "a:2181", "zk://a"] {
             assert!(Connection::parse(good).is_ok(), "{good}");
         }

@@ -5,7 +5,7 @@ use zookeeper_client as zk;
 use crate::zk::Zk;
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Who may do what with a node, as ZooKeeper has it: permission bits (1 read, 2 write, 4 create, 8 delete, 16 administer), scheme, id.
+/// One ACL entry: permission bits (1 read, 2 write, 4 create, 8 delete, 16 admin), scheme and id.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Access {
     pub(crate) permissions: i32,
@@ -13,7 +13,7 @@ pub(crate) struct Access {
     pub(crate) id: String,
 }
 
-/// The right to delete a node's children.
+/// The permission to delete a node's children.
 pub(crate) const DELETE: i32 = 8;
 
 const PERMISSIONS: [(i32, zk::Permission); 5] = [
@@ -24,14 +24,14 @@ const PERMISSIONS: [(i32, zk::Permission); 5] = [
     (16, zk::Permission::ADMIN),
 ];
 
-/// One part of a transaction.
+/// One operation of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Write<'a> {
-    /// The node has this version.
+    /// Requires the node to have this version.
     Check { path: &'a str, version: i32 },
-    /// The node is not there, and is made. Its parent must be there.
+    /// Creates the node. The node must not exist, and its parent must.
     Create { path: &'a str, value: &'a [u8], access: &'a [Access] },
-    /// The node has this version and no children, and is deleted.
+    /// Deletes the node, which must have this version and no children.
     Delete { path: &'a str, version: i32 },
 }
 
@@ -43,19 +43,19 @@ impl Write<'_> {
     }
 }
 
-/// What came of a transaction.
+/// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// All of it was done.
+    /// All operations were applied.
     Done,
-    /// None of it was: this part was not as expected.
+    /// Nothing was applied, because the operation on `path` failed.
     Refused { path: String, why: String },
 }
 
 impl Zk {
-    /// Who may do what with a node; none when there is no such node.
+    /// Reads a node's ACL. `None` if the node does not exist.
     pub(crate) async fn access(&self, path: &str) -> Result<Option<Vec<Access>>> {
-        let got = self.request("reading the access list of", path, |client| async move { client.get_acl(path).await });
+        let got = self.request("reading the ACL of", path, |client| async move { client.get_acl(path).await });
         let access = |acl: &zk::Acl| Access {
             permissions: PERMISSIONS.iter().filter(|(_, one)| acl.permission().has(*one)).map(|(bit, _)| bit).sum(),
             scheme: acl.scheme().to_owned(),
@@ -64,8 +64,8 @@ impl Zk {
         Ok(got.await?.map(|(acls, _)| acls.iter().map(access).collect()))
     }
 
-    /// Carries out all of these, or none. Never tried again by itself: after an error it is not known whether it was done, and the nodes
-    /// tell.
+    /// Applies all writes atomically. Never retries: after an error the result is unknown, and the caller must read the
+    /// nodes to find out.
     pub(crate) async fn commit(&self, writes: &[Write<'_>]) -> Result<Answer> {
         let last = writes.last().map_or("/", |write| write.path());
         let error = |class, why: String| TargetError::new(class, format!("changing {last} in ZooKeeper"), why);
@@ -76,7 +76,7 @@ impl Zk {
                 Write::Check { path, version } => transaction.add_check_version(path, *version),
                 Write::Delete { path, version } => transaction.add_delete(path, Some(*version)),
                 Write::Create { path, value, access } => {
-                    let acls: Vec<zk::Acl> = access.iter().map(acl_of).collect();
+                    let acls: Vec<zk::Acl> = access.iter().map(to_acl).collect();
                     let options = zk::CreateMode::Persistent.with_acls(zk::Acls::new(&acls));
                     transaction.add_create(path, value, &options)
                 }
@@ -90,7 +90,7 @@ impl Zk {
                 let path = writes.get(index).map_or(last, |write| write.path()).to_owned();
                 match source {
                     zk::Error::NoAuth | zk::Error::AuthFailed => {
-                        let why = format!("{source} for {path}; give trimtab's user the right to change it");
+                        let why = format!("{source} for {path}; grant trimtab's user permission to change the node");
                         Err(error(Class::Refused, why))
                     }
                     source => Ok(Answer::Refused { path, why: source.to_string() }),
@@ -99,13 +99,16 @@ impl Zk {
             Ok(Err(zk::MultiWriteError::RequestFailed { source })) => Err(error(Class::Transient, source.to_string())),
             Err(_) => {
                 let seconds = self.options.request_timeout.as_secs();
-                Err(error(Class::Transient, format!("no answer within {seconds} s; it may have been done")))
+                Err(error(
+                    Class::Transient,
+                    format!("no answer within {seconds} s; the transaction may have been committed"),
+                ))
             }
         }
     }
 }
 
-fn acl_of(access: &Access) -> zk::Acl {
+fn to_acl(access: &Access) -> zk::Acl {
     let bits = PERMISSIONS.iter().filter(|(bit, _)| access.permissions & bit != 0);
     let permission = bits.fold(zk::Permission::NONE, |all, (_, one)| all | *one);
     zk::Acl::new(permission, zk::AuthId::new(&access.scheme, &access.id))

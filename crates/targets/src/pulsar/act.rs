@@ -1,4 +1,4 @@
-//! Carries out decisions through the owning broker: expire, trim, wait until the metadata shows it, close the topic again.
+//! Executes decisions through the owning broker: expire, trim, verify the result in the metadata, unload the topic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,28 +9,29 @@ use trimtab_events::{Candidate, Decision, Loaded, Position, Seen, Verdict};
 
 use super::admin::Admin;
 use super::assemble::DEDUP_CURSOR;
-use super::attach::Binary;
+use super::binary::Binary;
 use super::broker_settings::BrokerSettings;
+use super::cache::TtlCache;
 use super::inventory::{Brokers, PulsarInventory};
 use super::metadata::Hole;
 use super::names::TopicName;
 use super::preload::Prepared;
-use super::recent::Recent;
 use super::subscriptions::{
-    Acted, Consume, Delete, Outcome, Restore, Skip, Standing, Step, Steps, Subscriber, SubscriptionOptions,
-    Subscriptions, Trim,
+    ActionResult, Consume, Delete, Outcome, Restore, Skip, Step, Steps, Subscriber, SubscriptionOptions,
+    SubscriptionState, Subscriptions, Trim,
 };
-use super::visit;
+use super::text::counted;
+use super::trim;
 use crate::{Act, Confirmation, Effect, Inventory, LoadGuard, Permit, Record, Skipped, Undo};
 use trimtab_target_api::Finding;
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Times of an act.
+/// How an action waits for its result.
 #[derive(Debug, Clone)]
 pub struct ActOptions {
-    /// How long the metadata may take to show the effect before it counts as pending.
+    /// How long to wait for the metadata to show the result before the action is reported as pending.
     pub settle: Duration,
-    /// How long to wait between two looks at the metadata, at first; doubled up to a second.
+    /// The initial interval between two reads of the metadata. It doubles up to 1 s.
     pub look_every: Duration,
 }
 
@@ -40,21 +41,21 @@ impl Default for ActOptions {
     }
 }
 
-/// Acts on Pulsar.
+/// Executes actions on a Pulsar cluster.
 pub struct PulsarAct {
     pub(super) admin: Arc<Admin>,
     pub(super) binary: Arc<Binary>,
     pub(super) inventory: Arc<PulsarInventory>,
     subscriptions: Subscriptions,
     /// By namespace.
-    pub(super) prepared: Recent<Prepared>,
+    pub(super) prepared: TtlCache<Prepared>,
     /// By broker address.
-    pub(super) settings: Recent<Result<Arc<BrokerSettings>>>,
+    pub(super) settings: TtlCache<Result<Arc<BrokerSettings>>>,
     options: ActOptions,
 }
 
 impl PulsarAct {
-    /// Acts through `admin` and, as a subscriber, through `binary`; looks at the metadata through `inventory`.
+    /// Sends requests through `admin`, attaches to subscriptions through `binary`, and verifies through `inventory`.
     pub fn new(
         admin: Arc<Admin>,
         binary: Arc<Binary>,
@@ -63,42 +64,50 @@ impl PulsarAct {
     ) -> PulsarAct {
         let times = SubscriptionOptions { times: options.clone(), ..SubscriptionOptions::default() };
         let subscriptions = Subscriptions::new(admin.clone(), binary.clone(), inventory.clone(), times);
-        PulsarAct { admin, binary, inventory, subscriptions, prepared: Recent::new(), settings: Recent::new(), options }
+        PulsarAct {
+            admin,
+            binary,
+            inventory,
+            subscriptions,
+            prepared: TtlCache::new(),
+            settings: TtlCache::new(),
+            options,
+        }
     }
 
-    /// The topic's name, once the brokers that may own it are known.
-    async fn reachable(&self, decision: &Decision) -> Result<TopicName> {
+    /// Parses the decision's topic name, and refreshes the brokers that may own the topic.
+    async fn resolve_topic(&self, decision: &Decision) -> Result<TopicName> {
         let name = TopicName::of_subject(&decision.subject).ok_or_else(|| {
-            TargetError::new(Class::Invalid, format!("acting on {:?}", decision.subject), "it is not a topic's name")
+            TargetError::new(Class::Invalid, format!("acting on {:?}", decision.subject), "not a topic name")
         })?;
         self.allow_registered().await?;
         Ok(name)
     }
 
-    /// Trims, and waits until the metadata shows it.
+    /// Trims the topic and waits until the metadata shows the result.
     async fn trim(&self, name: &TopicName, decision: &Decision, seen: &Candidate, effect: &mut Effect) -> Result<()> {
         // The broker expires messages and removes an unused deduplication cursor in the background.
         // The confirmation has taken such a cursor out of `seen`.
         let has_dedup = self.inventory.stores().stat(&format!("{}/{DEDUP_CURSOR}", name.path())).await?.is_some();
         let retry = match decision.verdict == Verdict::ExpireThenTrim || has_dedup {
-            true => visit::Retry::after_cursor_change(*loaded(seen) == Loaded::Yes),
-            false => visit::Retry::Never,
+            true => trim::Retry::after_cursor_change(*loaded(seen) == Loaded::Yes),
+            false => trim::Retry::Never,
         };
         let planned = &decision.ledgers;
-        let left = visit::trim(&self.admin, &self.inventory, &self.options, name, planned, retry).await?;
+        let left = trim::trim_and_wait(&self.admin, &self.inventory, &self.options, name, planned, retry).await?;
         if let Some(first) = left.first() {
             effect.pending = true;
             effect.notes.push(format!(
-                "the broker deleted {} of {} ledgers within {} s; ledger {first} remains, and the next scan retries",
+                "the broker deleted {} of {} within {} s; ledger {first} remains, and the next scan retries",
                 planned.len() - left.len(),
-                planned.len(),
+                counted(planned.len(), "ledger"),
                 self.options.settle.as_secs()
             ));
         }
         Ok(())
     }
 
-    /// Has messages expired. `visited` is set once a call got through: whatever comes after it, the topic is loaded now.
+    /// Expires messages. Sets `visited` once a request succeeds, because the topic is loaded from then on.
     async fn expire(
         &self,
         name: &TopicName,
@@ -111,9 +120,10 @@ impl PulsarAct {
             *visited |= expired.is_ok();
             match expired {
                 Ok(true) => {}
-                Ok(false) => {
-                    effect.notes.push(format!("nothing to expire for {:?}, or it is running", expire.subscription))
-                }
+                Ok(false) => effect.notes.push(format!(
+                    "subscription {:?} has nothing to expire, or an expiry is already running",
+                    expire.subscription
+                )),
                 Err(e) if e.class() == Class::Gone => {
                     effect.notes.push(format!("subscription {:?} is gone", expire.subscription));
                 }
@@ -124,18 +134,18 @@ impl PulsarAct {
     }
 
     /// Moves or deletes a subscription.
-    async fn on_subscriber(
+    async fn change_subscription(
         &self,
         decision: &Decision,
         seen: &Candidate,
         record: &dyn Record,
         permit: &Permit,
     ) -> Result<Effect> {
-        let what = || format!("carrying out {} on {}", decision.verdict, decision.subject);
+        let what = || format!("executing {} on {}", decision.verdict, decision.subject);
         let consume = decision.consume.as_ref();
         let named = consume.and_then(|consume| Some((consume, TopicName::of_subject(&consume.log)?)));
         let Some((consume, topic)) = named else {
-            return Err(TargetError::new(Class::Invalid, what(), "it does not say of which topic"));
+            return Err(TargetError::new(Class::Invalid, what(), "the decision names no topic"));
         };
         self.allow_registered().await?;
         self.prevent_preloading(&topic).await?;
@@ -145,9 +155,9 @@ impl PulsarAct {
             cursor: decision.seen,
             loaded: *loaded(seen) == Loaded::Yes,
         };
-        // What goes only once others have moved as well cannot be waited for.
+        // With several stale subscriptions the ledgers are freed only after the last one moves, so do not wait.
         let trim = if consume.stale.len() > 1 { Trim::Whatever } else { Trim::These(decision.ledgers.clone()) };
-        let steps = Recorded(record);
+        let steps = PositionRecorder(record);
         let outcome = match decision.verdict {
             Verdict::Consume => {
                 let job = Consume { subscriber, up_to: consume.to, trim };
@@ -156,11 +166,12 @@ impl PulsarAct {
             Verdict::DeleteSubscription => {
                 self.subscriptions.delete(&Delete { subscriber, trim }, &steps, permit).await?
             }
-            _ => return Err(TargetError::new(Class::Bug, what(), "it is not an act of this target")),
+            _ => return Err(TargetError::new(Class::Bug, what(), "Pulsar does not support this action")),
         };
-        Ok(effect_of(outcome))
+        Ok(to_effect(outcome))
     }
 
+    /// Lets both clients reach the brokers that are registered now. Fails during a metadata migration.
     pub(super) async fn allow_registered(&self) -> Result<Brokers> {
         self.inventory.stores().check_migration().await?;
         let brokers = self.inventory.brokers().await?;
@@ -169,53 +180,53 @@ impl PulsarAct {
         Ok(brokers)
     }
 
-    /// Closes the topic again, unless somebody uses it by now.
-    async fn close(&self, name: &TopicName, effect: &mut Effect) {
-        let (unloaded, why_not) = visit::close(&self.admin, name).await;
+    /// Unloads the topic unless a client has connected to it.
+    async fn unload(&self, name: &TopicName, effect: &mut Effect) {
+        let (unloaded, note) = trim::unload_if_idle(&self.admin, name).await;
         effect.unloaded = unloaded;
-        effect.notes.extend(why_not);
+        effect.notes.extend(note);
     }
 }
 
-/// Takes down how a subscription stands before it is moved: what taking it back needs.
-struct Recorded<'a>(&'a dyn Record);
+/// Writes a subscription's position to the audit log before the subscription is changed. An undo needs it.
+struct PositionRecorder<'a>(&'a dyn Record);
 
-impl Steps for Recorded<'_> {
+impl Steps for PositionRecorder<'_> {
     fn before<'b>(&'b self, step: Step<'b>) -> BoxFuture<'b, Result<()>> {
-        let standing = match step {
-            Step::Acknowledge(standing, _) | Step::Delete(standing) | Step::PutBack(standing, _) => standing,
+        let state = match step {
+            Step::Acknowledge(state, _) | Step::Delete(state) | Step::PutBack(state, _) => state,
             Step::Ask | Step::Attach | Step::Detach => return futures::future::ready(Ok(())).boxed(),
         };
-        match serde_json::to_value(Stood::of(standing)) {
-            Ok(stood) => self.0.record(serde_json::json!({ "stood": stood })),
+        match serde_json::to_value(RecordedPosition::of(state)) {
+            Ok(recorded) => self.0.record(serde_json::json!({ "stood": recorded })),
             Err(e) => {
-                let failed = TargetError::new(Class::Bug, "recording how the subscription stands", e);
+                let failed = TargetError::new(Class::Bug, "recording the subscription's position", e);
                 futures::future::ready(Err(failed)).boxed()
             }
         }
     }
 }
 
-/// How a subscription stood, as the record has it.
+/// A subscription's position as the audit log stores it, under the key `stood`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Stood {
+struct RecordedPosition {
     cursor: Seen,
     mark_delete: Position,
     resume_at: Option<Position>,
-    /// What was acknowledged beyond that: the entry before the first, and the last, of each run.
+    /// The individually acknowledged ranges: the entry before the first one, and the last entry.
     holes: Vec<(Position, Position)>,
 }
 
-impl Stood {
-    fn of(standing: &Standing) -> Stood {
-        let Standing { node, mark_delete, resume_at, .. } = standing;
+impl RecordedPosition {
+    fn of(state: &SubscriptionState) -> RecordedPosition {
+        let SubscriptionState { node, mark_delete, resume_at, .. } = state;
         let holes = node.info.holes.iter().map(|hole| (hole.after, hole.last)).collect();
-        Stood { cursor: node.seen, mark_delete: *mark_delete, resume_at: *resume_at, holes }
+        RecordedPosition { cursor: node.seen, mark_delete: *mark_delete, resume_at: *resume_at, holes }
     }
 }
 
-/// What the workers want to know of an act on a subscription.
-fn effect_of(outcome: Outcome<Acted>) -> Effect {
+/// Converts the outcome of a subscription action to the form that the executor uses.
+fn to_effect(outcome: Outcome<ActionResult>) -> Effect {
     let skipped = |rule, says, alive| Effect { skipped: Some(Skipped { rule, says, alive }), ..Effect::default() };
     match outcome {
         Outcome::Done(acted) => Effect {
@@ -227,9 +238,9 @@ fn effect_of(outcome: Outcome<Acted>) -> Effect {
             ..Effect::default()
         },
         Outcome::Online(online) => {
-            let who: Vec<&str> = online.who.iter().map(|consumer| consumer.consumer_name.as_str()).collect();
-            let who = if who.is_empty() { String::new() } else { format!(": {}", who.join(", ")) };
-            skipped("online", format!("{}{who}", online.how), true)
+            let consumers: Vec<&str> = online.who.iter().map(|consumer| consumer.consumer_name.as_str()).collect();
+            let consumers = if consumers.is_empty() { String::new() } else { format!(": {}", consumers.join(", ")) };
+            skipped("online", format!("{}{consumers}", online.how), true)
         }
         Outcome::Skipped(skip) => {
             let rule = match skip {
@@ -237,7 +248,7 @@ fn effect_of(outcome: Outcome<Acted>) -> Effect {
                 Skip::Protected(_) => "protected",
                 _ => "changed",
             };
-            // Whoever has written, moved or made it anew was there.
+            // A cursor that was written or moved shows activity.
             let alive = matches!(skip, Skip::Written(..) | Skip::Moved(_) | Skip::Already(_));
             skipped(rule, skip.to_string(), alive)
         }
@@ -250,22 +261,25 @@ fn loaded(seen: &Candidate) -> &Loaded {
 }
 
 impl PulsarAct {
-    async fn put_back(&self, undo: &Undo, record: &dyn Record, permit: &Permit) -> Result<Effect> {
+    async fn undo_consume(&self, undo: &Undo, record: &dyn Record, permit: &Permit) -> Result<Effect> {
         let Decision { consume, subject, seen, .. } = &undo.decision;
-        let failed = |why: &str| TargetError::new(Class::Invalid, format!("putting back {subject}"), why);
+        let failed = |why: &str| TargetError::new(Class::Invalid, format!("restoring {subject}"), why);
         let named = consume.as_ref().and_then(|consume| Some((consume, TopicName::of_subject(&consume.log)?)));
-        let (consume, topic) = named.ok_or_else(|| failed("the record does not say of which topic"))?;
-        let stood =
-            undo.evidence.iter().rev().find_map(|note| serde_json::from_value::<Stood>(note["stood"].clone()).ok());
-        let stood = stood.ok_or_else(|| failed("the record does not say where it stood"))?;
+        let (consume, topic) = named.ok_or_else(|| failed("the audit log entry names no topic"))?;
+        let recorded = undo
+            .evidence
+            .iter()
+            .rev()
+            .find_map(|note| serde_json::from_value::<RecordedPosition>(note["stood"].clone()).ok());
+        let recorded = recorded.ok_or_else(|| failed("the audit log has no previous position for the subscription"))?;
         let resume_at =
-            stood.resume_at.ok_or_else(|| failed("the record does not say which message it was to get next"))?;
+            recorded.resume_at.ok_or_else(|| failed("the audit log does not specify the message to resume at"))?;
         self.allow_registered().await?;
         let current = self.inventory.observe(subject).await?.ok_or_else(|| failed("the topic is gone"))?;
         // The metadata shows this, so the topic need not be loaded.
         let ledgers = current.topic().and_then(|topic| topic.ledgers.present());
         if ledgers.is_some_and(|list| list.iter().all(|info| info.id != resume_at.ledger)) {
-            return Ok(effect_of(Outcome::Skipped(Skip::NoSuchEntry(format!("the data from {resume_at} on is gone")))));
+            return Ok(to_effect(Outcome::Skipped(Skip::NoSuchEntry(format!("the data from {resume_at} on is gone")))));
         }
         let loaded = *loaded(&current) == Loaded::Yes;
         self.prepare_to_load(&topic).await?;
@@ -273,9 +287,9 @@ impl PulsarAct {
             subscriber: Subscriber { topic, subscription: consume.subscription.clone(), cursor: *seen, loaded },
             left_at: undo.after.as_ref().and_then(|after| after.position),
             resume_at,
-            holes: stood.holes.into_iter().map(|(after, last)| Hole { after, last }).collect(),
+            holes: recorded.holes.into_iter().map(|(after, last)| Hole { after, last }).collect(),
         };
-        Ok(effect_of(self.subscriptions.restore(&job, &Recorded(record), permit).await?))
+        Ok(to_effect(self.subscriptions.restore(&job, &PositionRecorder(record), permit).await?))
     }
 }
 
@@ -292,16 +306,16 @@ impl Act for PulsarAct {
     }
 
     fn check_credentials(&self) -> BoxFuture<'_, Result<()>> {
-        self.credentials_accepted().boxed()
+        self.verify_credentials().boxed()
     }
 
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
-        self.examined().boxed()
+        self.check_brokers().boxed()
     }
 
     fn undo<'a>(&'a self, undo: &'a Undo, record: &'a dyn Record, permit: &'a Permit) -> BoxFuture<'a, Result<Effect>> {
         match undo.decision.verdict {
-            Verdict::Consume => self.put_back(undo, record, permit).boxed(),
+            Verdict::Consume => self.undo_consume(undo, record, permit).boxed(),
             _ => futures::future::ready(Err(undo.impossible())).boxed(),
         }
     }
@@ -315,9 +329,9 @@ impl Act for PulsarAct {
     ) -> BoxFuture<'a, Result<Effect>> {
         async move {
             if decision.verdict.on_subscriber() {
-                return self.on_subscriber(decision, seen, record, permit).await;
+                return self.change_subscription(decision, seen, record, permit).await;
             }
-            let name = self.reachable(decision).await?;
+            let name = self.resolve_topic(decision).await?;
             self.prevent_preloading(&name).await?;
             let mut effect = Effect::default();
             let mut visited = false;
@@ -328,11 +342,12 @@ impl Act for PulsarAct {
                 self.trim(&name, decision, seen, &mut effect).await
             };
             let done = done.await;
-            // Also after a failed call: it may have loaded the topic, and a loaded topic without subscriptions is deleted whole
-            // by the broker after a minute. Unless the broker did not know the topic: asking would create it.
+            // Unload after a failed request too: it may have loaded the topic, and the broker deletes a loaded topic
+            // without subscriptions after 1 minute. The exception is a topic that the broker did not know, which a
+            // further request would create.
             let visited = visited || !matches!(&done, Err(e) if e.class() != Class::Transient);
             if visited && *loaded(seen) != Loaded::Yes {
-                self.close(&name, &mut effect).await;
+                self.unload(&name, &mut effect).await;
             }
             done.map(|()| effect)
         }
@@ -347,11 +362,11 @@ impl Act for PulsarAct {
     ) -> BoxFuture<'a, Result<Effect>> {
         async move {
             let mut effect = Effect::default();
-            // A closed last ledger: nobody has it loaded, and asking about it would load it.
+            // If the last ledger is closed, the topic is not loaded, and a request about it would load it.
             if *loaded(seen) != Loaded::No {
-                let name = self.reachable(decision).await?;
+                let name = self.resolve_topic(decision).await?;
                 self.prepare_to_load(&name).await?;
-                self.close(&name, &mut effect).await;
+                self.unload(&name, &mut effect).await;
             }
             Ok(effect)
         }

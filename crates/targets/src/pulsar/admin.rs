@@ -1,17 +1,19 @@
-//! The brokers' admin REST API: redirects followed by hand with the credentials kept, only to brokers that are known; calls
-//! paced and bounded for each broker, slower when it slows.
+//! A client of the brokers' admin REST API.
 //!
-//! Source: Pulsar 4.2's `PersistentTopics` resource, as captured from a real broker.
+//! The client follows redirects itself so that credentials are kept, and only to known brokers. Each broker has a rate
+//! limit and a concurrency limit, and the client backs off when the broker is slow.
+//!
+//! Source: the `PersistentTopics` resource of Pulsar 4.2, as captured from a real broker.
 
 mod auth;
-mod queries;
+pub(super) mod queries;
 pub(super) mod reason;
 pub(super) mod topics;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode, Url};
@@ -22,33 +24,32 @@ use trimtab_events::secret::SecretUrl;
 
 use self::reason::{chain, is_certificate_rejection, reason_of};
 use super::auth::{Credentials, redact};
-use super::examine::Greeting;
-use super::recent::Recent;
+use super::cache::TtlCache;
 use super::wire::TlsOptions;
 use crate::{Calls, CallsTo};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// How brokers are reached.
+/// Options of the admin API client.
 #[derive(Clone)]
 pub struct AdminOptions {
-    /// Web addresses of brokers, `http(s)://host:port`. Calls start at the first that answers; redirects go only to these and
-    /// to brokers registered in the metadata. A path is kept as a prefix, for HTTP proxies.
+    /// Broker web addresses, `http(s)://host:port`. A call starts at the first one that accepts a connection. Redirects
+    /// may go only to these and to brokers registered in the metadata. A path is kept as a prefix, for HTTP proxies.
     pub urls: Vec<String>,
-    /// Further `host:port` that redirects may go to.
+    /// Additional `host:port` pairs that redirects may go to.
     pub allowed_hosts: Vec<String>,
-    /// Token, sent as a bearer.
+    /// Bearer token.
     pub token: Option<String>,
     /// PEM certificate authorities for https.
     pub ca_pem: Option<Vec<u8>>,
     /// PEM client certificate and key for https.
     pub identity_pem: Option<Vec<u8>>,
-    /// How long one call may take. Loading a topic can wait for replication clusters that are down.
+    /// Timeout of one call. Loading a topic can wait for replication clusters that are down.
     pub timeout: Duration,
-    /// Calls in flight for each broker. At least one is.
+    /// Maximum concurrent calls per broker. 0 counts as 1.
     pub concurrency: usize,
     /// Calls started per second for each broker; 0 is no limit.
     pub rate: f64,
-    /// A call that takes longer makes the next ones to that broker wait.
+    /// A call that takes longer than this delays the next calls to that broker.
     pub slow: Duration,
 }
 
@@ -77,9 +78,9 @@ impl std::fmt::Debug for AdminOptions {
     }
 }
 
-/// Redirects that one call follows. Two are normal: to the leader, and on to the owner.
+/// Maximum redirects per call. 2 are normal: to the leader, then to the owner.
 const MAX_REDIRECTS: usize = 5;
-/// The longest a broker that keeps being slow or refusing is left alone between two calls.
+/// Maximum pause between two calls to a slow or failing broker.
 const MAX_BACK_OFF: Duration = Duration::from_secs(30);
 
 struct Broker {
@@ -99,7 +100,7 @@ pub struct Admin {
     options: AdminOptions,
     credentials: Arc<Credentials>,
     saw_unauthorized: AtomicBool,
-    release: Recent<Option<(u32, u32)>>,
+    release: TtlCache<Option<(u32, u32)>>,
     urls: Vec<Url>,
     allowed: Mutex<Vec<(String, u16)>>,
     registered: Mutex<Vec<Url>>,
@@ -107,7 +108,7 @@ pub struct Admin {
     brokers: Mutex<HashMap<String, Arc<Broker>>>,
 }
 
-/// The answer to a call that reached a broker.
+/// A broker's HTTP response.
 #[derive(Debug)]
 struct Answer {
     /// The URL that answered, after redirects.
@@ -117,10 +118,17 @@ struct Answer {
     body: Vec<u8>,
 }
 
-/// Why a call has no answer.
+/// A broker's answer to `brokers/configuration/runtime`.
+pub(super) struct RuntimeReport {
+    pub(super) settings: HashMap<String, String>,
+    /// The broker's time from the `Date` header, in whole seconds.
+    pub(super) clock: Option<SystemTime>,
+}
+
+/// A call that got no response.
 struct Unanswered {
     error: TargetError,
-    /// No connection was made: nobody can have carried it out.
+    /// The request was not sent, so it cannot have been executed.
     unsent: bool,
 }
 
@@ -133,10 +141,10 @@ impl From<TargetError> for Unanswered {
 type Answered<T> = std::result::Result<T, Unanswered>;
 
 impl Admin {
-    /// A client.
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// When an address, a certificate or a key is not valid.
+    /// If an address, a certificate or a key is invalid.
     pub fn new(options: AdminOptions) -> Result<Admin> {
         let invalid = |what: &str, why: String| TargetError::new(Class::Invalid, what.to_owned(), why);
         let parse = |url: &String| {
@@ -163,12 +171,12 @@ impl Admin {
             );
         }
         let calls = Calls::new(options.rate, Some(options.concurrency));
-        let calls = calls.map_err(|e| invalid("reading the rate of calls to brokers", e.to_string()))?;
+        let calls = calls.map_err(|e| invalid("reading the rate limit for broker calls", e.to_string()))?;
         Ok(Admin {
             http,
             credentials: Arc::new(Credentials::fixed(options.token.clone())),
             saw_unauthorized: AtomicBool::new(false),
-            release: Recent::new(),
+            release: TtlCache::new(),
             options,
             urls,
             allowed: Mutex::new(allowed),
@@ -184,13 +192,13 @@ impl Admin {
         Admin { credentials, ..self }
     }
 
-    /// The limits on its calls, of which a part may be lent.
+    /// The rate and concurrency limits of this client, which a worker may hold a quota of.
     pub fn calls(&self) -> &Arc<Calls> {
         &self.calls
     }
 
-    /// Lets redirects go to these web addresses too: the brokers registered in the metadata. Calls start there when no address
-    /// is configured.
+    /// Allows redirects to these web addresses, normally those of the brokers registered in the metadata. Calls start
+    /// at them if no address is configured.
     pub async fn allow(&self, web_urls: &[String]) {
         let mut urls: Vec<Url> = web_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
         let mut allowed = self.allowed.lock().await;
@@ -217,7 +225,7 @@ impl Admin {
         Ok(broker)
     }
 
-    /// One request to one broker: in its turn, and none while it is left alone.
+    /// Sends one request to one broker, within its limits and after any back-off. Also returns the redirect target.
     async fn send(
         &self,
         method: &Method,
@@ -251,11 +259,11 @@ impl Admin {
         if !sent.as_ref().is_ok_and(|(answer, _)| answer.status.as_u16() < 400) {
             span.record("otel.status_code", "ERROR");
         }
-        let bad = match &sent {
+        let failed = match &sent {
             Ok((answer, _)) => answer.status.is_server_error() || answer.status == StatusCode::TOO_MANY_REQUESTS,
             Err(_) => true,
         };
-        broker.back_off.lock().await.note(bad || started.elapsed() > self.options.slow);
+        broker.back_off.lock().await.record_call(failed || started.elapsed() > self.options.slow);
         sent
     }
 
@@ -279,10 +287,7 @@ impl Admin {
                 return Unanswered { error: TargetError::new(Class::Refused, what, why), unsent: true };
             }
             let why = if e.is_timeout() {
-                format!(
-                    "no answer within {} s; whether it was carried out is not known",
-                    self.options.timeout.as_secs()
-                )
+                format!("no answer within {} s; the request may have been executed", self.options.timeout.as_secs())
             } else {
                 chain(&e)
             };
@@ -293,7 +298,7 @@ impl Admin {
         let location = response.headers().get("location").and_then(|value| value.to_str().ok());
         let to = location.map(|location| url.join(location)).transpose();
         let to = to.map_err(|e| {
-            TargetError::new(Class::Transient, what.to_owned(), format!("a redirect to no address: {e}"))
+            TargetError::new(Class::Transient, what.to_owned(), format!("invalid redirect location: {e}"))
         })?;
         let headers = response.headers().clone();
         let mut body = response.bytes().await.map_err(failed)?.to_vec();
@@ -303,20 +308,20 @@ impl Admin {
         Ok((Answer { url: url.clone(), status, headers, body }, to.filter(|_| status.is_redirection())))
     }
 
-    /// One call, followed to the broker that answers it.
+    /// Sends a request and follows its redirects.
     async fn call(&self, method: Method, path: &str, what: &str) -> Result<Answer> {
         let mut urls = self.urls.clone();
         if urls.is_empty() {
             urls.clone_from(&*self.registered.lock().await);
         }
         if urls.is_empty() {
-            let why = "no broker is registered in the metadata; is one running? Else give its address with --admin";
+            let why = "no broker is registered in the metadata; start one, or give its address with --admin";
             return Err(TargetError::new(Class::Invalid, what.to_owned(), why));
         }
         let first = urls.remove(0);
         let mut tried = self.call_from(&first, &method, path, what).await;
         for other in urls {
-            // Another broker is asked only when nothing was sent: an unanswered call may have been carried out.
+            // Fail over only if nothing was sent: a request without a response may have been executed.
             match &tried {
                 Err(e) if e.unsent => tried = self.call_from(&other, &method, path, what).await,
                 _ => break,
@@ -332,24 +337,24 @@ impl Admin {
             let Some(to) = redirect else { return Ok(answer) };
             if !may_follow(&url, &to, &self.allowed.lock().await) {
                 let why = format!(
-                    "{url} redirects to {}, which is not a known broker (or not https any more); nothing was sent there. If it \
-                     is one, add it to allowed_hosts",
+                    "{url} redirects to {}, which is not a known broker or downgrades HTTPS; the redirect was \
+                         not followed; if the broker is trusted, add it to allowed_hosts",
                     to.origin().ascii_serialization()
                 );
                 return Err(TargetError::new(Class::Refused, what.to_owned(), why).into());
             }
             url = to;
         }
-        let why = format!("more than {MAX_REDIRECTS} redirects: the brokers do not agree who owns it");
+        let why = format!("more than {MAX_REDIRECTS} redirects: the brokers disagree about the owner");
         Err(TargetError::new(Class::Transient, what.to_owned(), why).into())
     }
 
-    fn judge(&self, answer: &Answer, what: &str) -> Result<()> {
+    fn check_status(&self, answer: &Answer, what: &str) -> Result<()> {
         let status = answer.status;
         if status.is_success() {
             return Ok(());
         }
-        let says = reason_of(&answer.body);
+        let reason = reason_of(&answer.body);
         let (class, advice) = match status.as_u16() {
             401 | 403 => (Class::Refused, "; check the token or certificate, and the permissions of its role"),
             404 => (Class::Gone, ""),
@@ -357,38 +362,38 @@ impl Admin {
             400 | 406 | 422 => (Class::Invalid, ""),
             _ => (Class::Transient, ""),
         };
-        Err(TargetError::new(class, what.to_owned(), format!("the broker answers {status}: {says}{advice}")))
+        Err(TargetError::new(class, what.to_owned(), format!("the broker answers {status}: {reason}{advice}")))
     }
 
-    async fn checked(&self, method: Method, path: &str, what: String) -> Result<Answer> {
+    async fn call_checked(&self, method: Method, path: &str, what: String) -> Result<Answer> {
         let answer = self.call(method, path, &what).await?;
-        self.judge(&answer, &what)?;
+        self.check_status(&answer, &what)?;
         Ok(answer)
     }
 
-    /// The addresses that are configured.
+    /// The configured broker addresses.
     pub(super) fn configured(&self) -> Vec<String> {
         self.options.urls.clone()
     }
 
-    /// What one broker says of its settings and its clock. Needs a superuser; has no side effects.
-    pub(super) async fn greet(&self, url: &str) -> Result<Greeting> {
-        let what = format!("asking {url} for its settings");
+    /// Reads one broker's runtime settings and clock. Needs a superuser and has no side effects.
+    pub(super) async fn runtime_report(&self, url: &str) -> Result<RuntimeReport> {
+        let what = format!("reading the settings of {url}");
         let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, what.clone(), e))?;
         let asked = self.call_from(&base, &Method::GET, "brokers/configuration/runtime", &what).await;
         let answer = asked.map_err(|e| e.error)?;
-        self.judge(&answer, &what)?;
+        self.check_status(&answer, &what)?;
         let settings = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Invalid, what, e))?;
         let date = answer.headers.get("date").and_then(|value| value.to_str().ok());
         let clock = date.and_then(|date| httpdate::parse_http_date(date).ok());
-        Ok(Greeting { settings, clock })
+        Ok(RuntimeReport { settings, clock })
     }
 }
 
 impl BackOff {
-    /// Doubles the wait after a slow or refused call, halves it after a good one.
-    fn note(&mut self, bad: bool) {
-        self.delay = if bad {
+    /// Doubles the delay after a slow or failed call, and halves it after a successful one.
+    fn record_call(&mut self, failed: bool) {
+        self.delay = if failed {
             (self.delay * 2).clamp(Duration::from_millis(100), MAX_BACK_OFF)
         } else if self.delay < Duration::from_millis(50) {
             Duration::ZERO
@@ -399,7 +404,7 @@ impl BackOff {
     }
 }
 
-/// Whether a redirect may be followed, credentials and all: to a known broker, and never from https to anything else.
+/// Whether a redirect may be followed with the credentials: only to a known broker, and never from HTTPS to HTTP.
 fn may_follow(from: &Url, to: &Url, allowed: &[(String, u16)]) -> bool {
     let safe = match (from.scheme(), to.scheme()) {
         (_, "https") => true,
@@ -442,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_keeps_to_known_brokers_and_to_https() {
+    fn redirect_requires_known_broker_and_keeps_https() {
         let url = |text: &str| Url::parse(text).unwrap();
         let allowed: Vec<_> = ["http://a:8080", "https://a:8443", "http://b", "https://c"]
             .iter()
@@ -453,10 +458,10 @@ mod tests {
             ("http://a:8080/x", "http://B:80/x", true),
             ("http://a:8080/x", "https://c/x", true),
             ("https://a:8443/x", "https://c:443/x", true),
-            // not https any more, to whichever port
+            // Downgrades from HTTPS, on any port.
             ("https://a:8443/x", "http://a:8080/x", false),
             ("https://a:8443/x", "http://a:8443/x", false),
-            // not known: another host, another port, a name that only looks alike
+            // Unknown brokers: another host, another port, a similar name.
             ("http://a:8080/x", "http://d/x", false),
             ("http://a:8080/x", "http://a/x", false),
             ("http://a:8080/x", "http://a:8080@d/x", false),

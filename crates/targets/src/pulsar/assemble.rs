@@ -1,4 +1,4 @@
-//! From nodes to candidates: the one place where what was read becomes evidence, for live metadata and snapshots alike.
+//! Builds candidates from metadata nodes. Live scans and snapshots share this code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::bookkeeper::{LedgerState, ledger_metadata};
 use crate::zk::Stat;
 
-/// What only a broker's configuration says. The defaults are Pulsar's own.
+/// Broker settings that are not in the metadata store. The defaults are Pulsar's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// `defaultRetentionTimeInMinutes` and `defaultRetentionSizeInMB`.
@@ -31,7 +31,7 @@ pub struct Settings {
     pub system_cursors: Vec<String>,
     /// Root of BookKeeper's ledgers.
     pub ledgers_root: String,
-    /// Policies of topics, if they are known from elsewhere (`--topic-policies`).
+    /// Topic policies from the `--topic-policies` file.
     pub topic_policies: Option<Arc<BTreeMap<String, TopicPolicies>>>,
 }
 
@@ -50,7 +50,7 @@ impl Default for Settings {
     }
 }
 
-/// What is known of a namespace while its topics are read.
+/// The metadata that all topics of a namespace share.
 #[derive(Debug, Clone)]
 pub(crate) struct Namespace {
     pub(crate) policies: Evidence<NamespacePolicies>,
@@ -61,7 +61,7 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    /// Where nothing was read yet.
+    /// A namespace of which nothing has been read.
     pub(crate) fn unread() -> Namespace {
         Namespace {
             policies: Evidence::not_read(),
@@ -84,18 +84,18 @@ impl Namespace {
         }
     }
 
-    /// The bundle of a topic, as its node is called.
+    /// The node name of a topic's bundle.
     pub(crate) fn bundle(&self, name: &TopicName) -> Result<String, String> {
         match &self.boundaries {
             Evidence::Present(bounds) => policies::bundle_of(bounds, name.bundle_hash())
-                .ok_or_else(|| "its bundle is not among the namespace's".to_owned()),
-            Evidence::Absent => Err("its namespace has no bundles".to_owned()),
+                .ok_or_else(|| "the topic's hash is in none of the namespace's bundles".to_owned()),
+            Evidence::Absent => Err("the namespace has no bundles".to_owned()),
             Evidence::Unknown(why) => Err(why.clone()),
         }
     }
 }
 
-/// A topic from its own node: cursors, last ledger and number of partitions are not read yet.
+/// Builds a candidate from the topic's node. The cursors, last ledger and partition count are marked as not read.
 pub(crate) fn topic(
     name: &TopicName,
     stat: Stat,
@@ -116,7 +116,7 @@ pub(crate) fn topic(
         partition,
         ledgers: match list {
             Ok(list) => Evidence::Present(list.ledgers),
-            Err(e) => Evidence::Unknown(format!("it could not be decoded: {e}")),
+            Err(e) => Evidence::Unknown(format!("cannot decode the topic's node: {e}")),
         },
         last: LastLedger::Unknown { why: NOT_READ.to_owned() },
         loaded: Loaded::Unknown { why: NOT_READ.to_owned() },
@@ -144,14 +144,14 @@ pub(crate) fn segment(name: SegmentName, topic: LedgerCandidate, last: LastLedge
 pub(crate) const NO_LEDGERS: &str =
     "the BookKeeper metadata has no ledgers; give the brokers' bookkeeperMetadataServiceUri with --bookkeeper-metadata";
 
-/// What BookKeeper says of the last ledger, from its node.
+/// Decodes the state of a topic's last ledger from its BookKeeper node.
 pub(crate) fn last_ledger(value: &[u8], stat: Stat) -> LastLedger {
     match ledger_metadata(value) {
         Ok(LedgerState::Open) => LastLedger::Open,
         Ok(LedgerState::Closed { entries, bytes }) => {
             LastLedger::Closed { entries, bytes, closed_ms: stat.modified_ms }
         }
-        Err(e) => LastLedger::Unknown { why: format!("its metadata could not be decoded: {e}") },
+        Err(e) => LastLedger::Unknown { why: format!("cannot decode the last ledger's metadata: {e}") },
     }
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn loaded(list_modified_zxid: i64, lock: &Evidence<i64>) -> Loaded {
     }
 }
 
-/// A cursor from its node.
+/// Builds a cursor from its node.
 pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Settings) -> Cursor {
     let name = names::decode(encoded).unwrap_or_else(|| encoded.to_owned());
     let kind = cursor_kind(&name, settings);
@@ -192,7 +192,7 @@ pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Setting
             }),
         },
         Err(e) => {
-            let mark_delete = Evidence::Unknown(format!("its node could not be decoded: {e}"));
+            let mark_delete = Evidence::Unknown(format!("cannot decode the cursor's node: {e}"));
             Cursor { name, kind, mark_delete, lower_bound: false, modified_ms, last_active_ms: 0, detail: None }
         }
     }

@@ -1,4 +1,4 @@
-//! Places in a topic, and what lies behind them: computed from the list of ledgers alone, so nothing has to be loaded for it.
+//! Position arithmetic and backlog sizes. They are computed from the ledger list alone, so no topic is loaded.
 
 use std::cmp::Ordering;
 
@@ -6,42 +6,42 @@ use trimtab_events::{LastLedger, LedgerInfo, Position};
 
 use super::metadata::Hole;
 
-/// A topic's ledgers as one row of entries.
+/// A topic's ledgers, viewed as one sequence of entries.
 #[derive(Debug, Clone, Copy)]
-pub struct Row<'a> {
+pub struct LedgerSequence<'a> {
     ledgers: &'a [LedgerInfo],
     last: &'a LastLedger,
 }
 
-/// Where a position is.
+/// What a position refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// There is such an entry.
+    /// An existing entry.
     Entry,
-    /// In the open last ledger, of which the list does not say how long it is.
+    /// A position in the open last ledger, whose length the list does not show.
     Open,
-    /// Not an entry: its ledger is not listed (any more), or is shorter than that.
+    /// No entry: the ledger is not listed, or is too short.
     Nowhere,
 }
 
-/// What a subscription still has before it.
+/// The unacknowledged data of a subscription.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Entries: messages, or batches of them.
+    /// Number of entries. An entry is a message or a batch.
     pub entries: i64,
-    /// Their bytes, one replica. Where a ledger is read in part, in proportion to its entries.
+    /// Bytes of one replica. A partly acknowledged ledger counts in proportion to its entries.
     pub bytes: i64,
-    /// There may be more: some ledger, the open last one as a rule, does not say how long it is.
+    /// The counts are lower bounds, because the length of a ledger (normally the open one) is unknown.
     pub at_least: bool,
 }
 
-impl<'a> Row<'a> {
-    /// Of a list in order of id, and what BookKeeper says of its last ledger.
-    pub fn new(ledgers: &'a [LedgerInfo], last: &'a LastLedger) -> Row<'a> {
-        Row { ledgers, last }
+impl<'a> LedgerSequence<'a> {
+    /// Takes a ledger list sorted by id, and BookKeeper's state of its last ledger.
+    pub fn new(ledgers: &'a [LedgerInfo], last: &'a LastLedger) -> LedgerSequence<'a> {
+        LedgerSequence { ledgers, last }
     }
 
-    /// Entries and bytes of a ledger of the list, if they are known.
+    /// The entries and bytes of the ledger at `index`, if known.
     fn size(&self, index: usize) -> Option<(i64, i64)> {
         let info = self.ledgers.get(index)?;
         let listed = info.entries.zip(info.bytes);
@@ -49,7 +49,7 @@ impl<'a> Row<'a> {
             LastLedger::Closed { entries, bytes, .. } if index + 1 == self.ledgers.len() => {
                 listed.or(Some((*entries, *bytes)))
             }
-            // BookKeeper does not have it: it is dropped when the topic is loaded.
+            // The broker drops a missing last ledger when it loads the topic.
             LastLedger::Missing if index + 1 == self.ledgers.len() => listed.or(Some((0, 0))),
             _ => listed,
         };
@@ -60,7 +60,7 @@ impl<'a> Row<'a> {
         self.ledgers.binary_search_by_key(&ledger, |info| info.id)
     }
 
-    /// Where a position is.
+    /// Classifies a position.
     pub fn place(&self, position: Position) -> Place {
         let Ok(index) = self.find(position.ledger) else { return Place::Nowhere };
         match self.size(index) {
@@ -72,8 +72,8 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The first entry after a position: what is delivered next by a cursor there. Where the ledgers end it is the entry that will
-    /// be written next. None when the list cannot tell.
+    /// The first entry after a position, which a cursor at that position delivers next. At the end of the topic this is
+    /// the entry that will be written next. `None` if the list does not determine it.
     pub fn after(&self, position: Position) -> Option<Position> {
         let from = match self.find(position.ledger) {
             Ok(index) => match self.size(index) {
@@ -81,7 +81,7 @@ impl<'a> Row<'a> {
                     index + 1
                 }
                 Some(_) => return Some(Position { ledger: position.ledger, entry: position.entry.saturating_add(1) }),
-                // An open ledger in the middle of a list: nobody knows where it ends.
+                // An open ledger in the middle of the list has an unknown end.
                 None if index + 1 < self.ledgers.len() => return None,
                 None => return Some(Position { ledger: position.ledger, entry: position.entry.saturating_add(1) }),
             },
@@ -92,7 +92,7 @@ impl<'a> Row<'a> {
         Some(Position { ledger: self.ledgers[index].id, entry: 0 })
     }
 
-    /// The last entry before a position; none when there is none, or the list cannot tell.
+    /// The last entry before a position. `None` if there is none, or the list does not determine it.
     pub fn before(&self, position: Position) -> Option<Position> {
         if position.entry > 0 && self.find(position.ledger).is_ok() {
             return Some(Position { ledger: position.ledger, entry: position.entry - 1 });
@@ -107,7 +107,7 @@ impl<'a> Row<'a> {
         None
     }
 
-    /// What a cursor at a position has before it, apart from what it has acknowledged beyond it.
+    /// The backlog of a cursor at `position`, without the individually acknowledged `holes`.
     pub fn backlog(&self, position: Position, holes: &[Hole]) -> Backlog {
         let first = self.find(position.ledger).unwrap_or_else(|index| index);
         let mut acknowledged = vec![0_i64; self.ledgers.len() - first];
@@ -146,11 +146,11 @@ impl<'a> Row<'a> {
     }
 }
 
-/// The entries of a run, one by one and as far as the list knows them; none when there are more than `limit`.
-pub(super) fn entries_of(row: &Row<'_>, hole: &Hole, limit: usize) -> Option<Vec<Position>> {
+/// Lists the entries of a range, as far as the ledger list determines them. `None` if there are more than `limit`.
+pub(super) fn entries_of(sequence: &LedgerSequence<'_>, hole: &Hole, limit: usize) -> Option<Vec<Position>> {
     let mut entries = Vec::new();
     let mut at = hole.after;
-    while let Some(next) = row.after(at).filter(|next| *next <= hole.last) {
+    while let Some(next) = sequence.after(at).filter(|next| *next <= hole.last) {
         if entries.len() == limit {
             return None;
         }
@@ -180,9 +180,9 @@ mod tests {
     }
 
     #[test]
-    fn places() {
+    fn classifies_positions() {
         let list = list();
-        let row = Row::new(&list, &LastLedger::Open);
+        let sequence = LedgerSequence::new(&list, &LastLedger::Open);
         for (position, place) in [
             (at(3, 0), Place::Entry),
             (at(3, 9), Place::Entry),
@@ -193,39 +193,39 @@ mod tests {
             (at(9, 5), Place::Open),
             (at(10, 0), Place::Nowhere),
         ] {
-            assert_eq!(row.place(position), place, "{position}");
+            assert_eq!(sequence.place(position), place, "{position}");
         }
         let closed = LastLedger::Closed { entries: 2, bytes: 20, closed_ms: 5 };
-        let row = Row::new(&list, &closed);
-        assert_eq!((row.place(at(9, 1)), row.place(at(9, 2))), (Place::Entry, Place::Nowhere));
-        assert_eq!(Row::new(&list, &LastLedger::Missing).place(at(9, 0)), Place::Nowhere);
+        let sequence = LedgerSequence::new(&list, &closed);
+        assert_eq!((sequence.place(at(9, 1)), sequence.place(at(9, 2))), (Place::Entry, Place::Nowhere));
+        assert_eq!(LedgerSequence::new(&list, &LastLedger::Missing).place(at(9, 0)), Place::Nowhere);
     }
 
     #[test]
-    fn what_comes_after() {
+    fn finds_the_next_entry() {
         let list = list();
-        let row = Row::new(&list, &LastLedger::Open);
+        let sequence = LedgerSequence::new(&list, &LastLedger::Open);
         for (position, next) in [
             (at(1, 7), Some(at(3, 0))),
             (at(3, -1), Some(at(3, 0))),
             (at(3, 8), Some(at(3, 9))),
-            // over the end of a ledger and an empty one
+            // Skips the end of a ledger and an empty ledger.
             (at(3, 9), Some(at(7, 0))),
             (at(5, -1), Some(at(7, 0))),
             (at(7, 3), Some(at(9, 0))),
             (at(9, 4), Some(at(9, 5))),
             (at(11, 0), None),
         ] {
-            assert_eq!(row.after(position), next, "{position}");
+            assert_eq!(sequence.after(position), next, "{position}");
         }
         let odd = [info(1, None), info(2, Some((1, 1)))];
-        assert_eq!(Row::new(&odd, &LastLedger::Open).after(at(1, 0)), None);
+        assert_eq!(LedgerSequence::new(&odd, &LastLedger::Open).after(at(1, 0)), None);
     }
 
     #[test]
-    fn what_comes_before() {
+    fn finds_the_previous_entry() {
         let list = list();
-        let row = Row::new(&list, &LastLedger::Open);
+        let sequence = LedgerSequence::new(&list, &LastLedger::Open);
         for (position, before) in [
             (at(9, 5), Some(at(9, 4))),
             (at(9, 0), Some(at(7, 3))),
@@ -233,14 +233,14 @@ mod tests {
             (at(3, 0), None),
             (at(11, 4), None),
         ] {
-            assert_eq!(row.before(position), before, "{position}");
+            assert_eq!(sequence.before(position), before, "{position}");
         }
     }
 
     #[test]
-    fn backlogs() {
+    fn backlog_excludes_acknowledged_entries() {
         let list = list();
-        let open = Row::new(&list, &LastLedger::Open);
+        let open = LedgerSequence::new(&list, &LastLedger::Open);
         let sizes = |b: Backlog| (b.entries, b.bytes, b.at_least);
         assert_eq!(sizes(open.backlog(at(3, -1), &[])), (14, 1800, true));
         assert_eq!(sizes(open.backlog(at(3, 4), &[])), (9, 1300, true));
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(sizes(open.backlog(at(1, 5), &[])), (14, 1800, true));
         assert_eq!(sizes(open.backlog(at(9, 3), &[])), (0, 0, true));
         let closed = LastLedger::Closed { entries: 2, bytes: 20, closed_ms: 5 };
-        let closed = Row::new(&list, &closed);
+        let closed = LedgerSequence::new(&list, &closed);
         assert_eq!(sizes(closed.backlog(at(7, 3), &[])), (2, 20, false));
         assert_eq!(sizes(closed.backlog(at(9, 1), &[])), (0, 0, false));
         // A hole inside a ledger, one over the end of a ledger, and one that begins before the position.
@@ -263,16 +263,16 @@ mod tests {
     }
 
     proptest! {
-        /// Against counting every entry.
+        /// Compares the computed backlog with a count of every entry.
         #[test]
-        fn equal_to_counting(
+        fn backlog_equals_a_count_of_entries(
             sizes in proptest::collection::vec(0_i64..6, 1..6),
             from in (0_i64..14, -1_i64..6),
             holes in proptest::collection::vec((0_i64..12, -1_i64..6, 0_i64..12, -1_i64..6), 0..4),
         ) {
             let list: Vec<LedgerInfo> =
                 sizes.iter().enumerate().map(|(i, n)| info(2 * i as i64 + 1, Some((*n, n * 7)))).collect();
-            let row = Row::new(&list, &LastLedger::Open);
+            let sequence = LedgerSequence::new(&list, &LastLedger::Open);
             // Holes do not overlap.
             let mut holes: Vec<Hole> =
                 holes.iter().map(|(a, b, c, d)| Hole { after: at(*a, *b), last: at(*c, *d) }).collect();
@@ -285,7 +285,7 @@ mod tests {
             let left = all
                 .filter(|p| *p > position && !holes.iter().any(|h| *p > h.after && *p <= h.last))
                 .count() as i64;
-            let backlog = row.backlog(position, &holes);
+            let backlog = sequence.backlog(position, &holes);
             prop_assert_eq!((backlog.entries, backlog.bytes), (left, left * 7));
             prop_assert!(!backlog.at_least);
         }

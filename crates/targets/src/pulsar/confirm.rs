@@ -244,8 +244,8 @@ impl Check<'_> {
             }
         }
         let why = format!(
-            "the broker lists other ledgers for {} than {} does; give the broker's metadataStoreUrl with --from, and an \
-             --admin address of the same cluster",
+            "the broker lists other ledgers for {} than {} does; give the broker's metadataStoreUrl with \
+                 --from, and an --admin address of the same cluster",
             self.name.subject(),
             inventory.zk().servers()
         );

@@ -1,7 +1,7 @@
-//! The topics of a live cluster, from its ZooKeeper. No topic is loaded by looking.
+//! Reads the topics of a live cluster from its metadata store, without loading them.
 
 pub(super) mod ask;
-mod examine;
+mod doctor;
 mod namespace;
 
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use trimtab_events::{
 };
 
 use self::ask::AskBrokers;
-use self::namespace::Open;
+use self::namespace::NamespaceScan;
 use super::assemble::{self, Namespace, Settings};
-use super::changes::Watches;
 use super::metadata::{CursorInfo, ManagedLedger};
 use super::names::{self, SegmentName, TopicName};
 use super::policies::TopicLevel;
 use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
+use super::watches::Watches;
 use crate::bookkeeper::{Layout, layout_of};
 use crate::stores::Stores;
 use crate::zk::{Stat, Zk};
@@ -31,30 +31,30 @@ use trimtab_target_api::Finding;
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Requests for the cursors of one topic that are in flight at once.
+/// Concurrent cursor reads per topic.
 const CURSOR_WINDOW: usize = 16;
-/// How often the cursors of a topic are listed, if some are gone each time by when they are read.
-const LISTINGS: usize = 3;
+/// Maximum listings of a topic's cursors while cursors keep disappearing between the listing and the read.
+const MAX_LISTINGS: usize = 3;
 
 /// Addresses of brokers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Brokers {
-    /// Of the admin API.
+    /// Admin API addresses.
     pub(super) web: Vec<String>,
-    /// Of the binary protocol.
+    /// Binary protocol addresses.
     pub(super) binary: Vec<String>,
 }
 
 /// A cursor's node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CursorNode {
-    /// Which node, in which version.
+    /// The node's identity and version.
     pub seen: Seen,
-    /// What it says.
+    /// The decoded value.
     pub info: CursorInfo,
 }
 
-/// The live inventory.
+/// The inventory of a live Pulsar cluster.
 pub struct PulsarInventory {
     matches: FilterMatches,
     stores: Stores,
@@ -64,7 +64,7 @@ pub struct PulsarInventory {
 }
 
 impl PulsarInventory {
-    /// An inventory over a reader.
+    /// An inventory of a cluster whose metadata is all in one ZooKeeper ensemble.
     pub fn new(zk: Zk, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
         PulsarInventory::with_stores(Stores::new(zk), settings, ask)
     }
@@ -74,7 +74,7 @@ impl PulsarInventory {
         PulsarInventory { stores, settings, ask, layout: OnceCell::new(), matches: FilterMatches::default() }
     }
 
-    /// The reader.
+    /// The client of the local metadata store.
     pub fn zk(&self) -> &Zk {
         self.stores.local()
     }
@@ -129,10 +129,10 @@ impl PulsarInventory {
         Ok(all)
     }
 
-    /// A topic's list of ledgers as of now, and its last ledger; none when there is no such topic.
+    /// Reads a topic's latest ledger list and the state of its last ledger. `None` if the topic does not exist.
     ///
     /// # Errors
-    /// When it could not be read, or not be decoded.
+    /// If a node cannot be read or decoded.
     pub async fn list(&self, name: &TopicName) -> Result<Option<(ManagedLedger, LastLedger)>> {
         let Some((value, _)) = self.stores.get_synced(&name.path()).await? else { return Ok(None) };
         let list = super::metadata::managed_ledger_info(&value)
@@ -141,10 +141,10 @@ impl PulsarInventory {
         Ok(Some((list, last)))
     }
 
-    /// A cursor as of now, by its plain name; none when there is no such cursor.
+    /// Reads the latest value of a cursor, given its decoded name. `None` if the cursor does not exist.
     ///
     /// # Errors
-    /// When it could not be read, or not be decoded.
+    /// If the node cannot be read or decoded.
     pub async fn cursor(&self, name: &TopicName, cursor: &str) -> Result<Option<CursorNode>> {
         let path = format!("{}/{}", name.path(), names::encode(cursor));
         let Some((value, stat)) = self.stores.get_synced(&path).await? else { return Ok(None) };
@@ -153,17 +153,17 @@ impl PulsarInventory {
         Ok(Some(CursorNode { seen: stat.seen(), info }))
     }
 
-    /// What a cursor is, by its name.
+    /// Classifies a cursor by its name.
     pub(super) fn cursor_kind(&self, name: &str) -> CursorKind {
         assemble::cursor_kind(name, &self.settings)
     }
 
-    /// The node of a ledger; none when the layout is not known.
+    /// The path of a ledger's node. `None` if the layout is unknown.
     pub(super) async fn ledger_node(&self, id: i64) -> Result<Option<String>> {
         Ok(self.ledger_path(id).await?.ok())
     }
 
-    /// BookKeeper's root and the node that says how it is laid out.
+    /// The paths of BookKeeper's root and of its `LAYOUT` node.
     pub(super) fn ledger_roots(&self) -> [String; 2] {
         let root = &self.settings.ledgers_root;
         [root.clone(), format!("{root}/LAYOUT")]
@@ -188,15 +188,15 @@ impl PulsarInventory {
         })
     }
 
-    /// The cursors of a topic whose node was seen with this stat.
-    async fn cursors(&self, path: &str, seen: &Stat) -> Result<Evidence<Vec<Cursor>>> {
+    /// Reads the cursors of a topic whose node had the stat `seen`.
+    async fn read_cursors(&self, path: &str, seen: &Stat) -> Result<Evidence<Vec<Cursor>>> {
         let mut gone: Vec<String> = Vec::new();
-        for _ in 0..LISTINGS {
+        for _ in 0..MAX_LISTINGS {
             let Some(listed) = self.stores.children_since(path, seen).await? else {
-                return Ok(Evidence::Unknown("the topic went away while its cursors were read".to_owned()));
+                return Ok(Evidence::Unknown("the topic was deleted while its cursors were read".to_owned()));
             };
             if let Some(name) = gone.iter().find(|name| listed.contains(name)) {
-                return Ok(Evidence::Unknown(format!("the cursor {name} is listed and cannot be found")));
+                return Ok(Evidence::Unknown(format!("the cursor {name} is listed, but its node cannot be found")));
             }
             let read = |encoded: String| {
                 let path = format!("{path}/{encoded}");
@@ -218,22 +218,27 @@ impl PulsarInventory {
             if gone.len() == known {
                 return Ok(if cursors.is_empty() { Evidence::Absent } else { Evidence::Present(cursors) });
             }
-            // Deleted since the listing, perhaps. Another listing tells, and whether others have come.
+            // A cursor may have been deleted since the listing. List again to confirm that and to find new cursors.
         }
-        Ok(Evidence::Unknown("its cursors come and go too fast to be read".to_owned()))
+        Ok(Evidence::Unknown("the topic's cursors changed during every attempt to read them".to_owned()))
     }
 
-    /// One topic, with what `reads` asks for. None when it went away.
-    async fn topic(&self, open: &Open, name: &TopicName, reads: ReadsOf<'_>) -> Result<Option<LedgerCandidate>> {
+    /// Reads the parts of a topic that `reads` requests. `None` if the topic was deleted.
+    async fn read_topic(
+        &self,
+        scan: &NamespaceScan,
+        name: &TopicName,
+        reads: ReadsOf<'_>,
+    ) -> Result<Option<LedgerCandidate>> {
         let (value, stat) = match self.stores.get(&name.path()).await {
             Ok(Some(got)) => got,
             Ok(None) => return Ok(None),
             Err(e) if e.class() == Class::Refused => {
-                return Ok(Some(unreadable(name, &open.facts, &self.settings, &e)));
+                return Ok(Some(unreadable_topic(name, &scan.facts, &self.settings, &e)));
             }
             Err(e) => return Err(e),
         };
-        let mut topic = assemble::topic(name, stat, &value, &open.facts, &self.settings);
+        let mut topic = assemble::topic(name, stat, &value, &scan.facts, &self.settings);
         if !matches!(topic.class, TopicClass::User | TopicClass::System) {
             return Ok(Some(topic));
         }
@@ -241,46 +246,56 @@ impl PulsarInventory {
             matches!(&topic.partition, Partition::Of { count, .. } if count.is_not_read()) && reads(topic).partition
         };
         if needs_count(&topic) {
-            self.read_partitioned(open, name, &mut topic).await?;
+            self.read_partitioned(scan, name, &mut topic).await?;
         }
         if reads(&topic).last {
             let Some(list) = topic.ledgers.present().filter(|list| !list.is_empty()) else { return Ok(Some(topic)) };
             topic.last = self.last_ledger(list).await?;
             topic.loaded = match &topic.last {
                 LastLedger::Open => {
-                    assemble::loaded(stat.modified_zxid, &self.lock(open, name, stat.modified_zxid).await?)
+                    assemble::loaded(stat.modified_zxid, &self.read_lock(scan, name, stat.modified_zxid).await?)
                 }
                 LastLedger::Unknown { why } => Loaded::Unknown { why: why.clone() },
                 _ => Loaded::No,
             };
         }
         if topic.cursors.is_not_read() && reads(&topic).cursors {
-            topic.cursors = self.cursors(&name.path(), &stat).await?;
-            open.facts.pin_converted(name, &mut topic.cursors);
+            topic.cursors = self.read_cursors(&name.path(), &stat).await?;
+            scan.facts.pin_converted(name, &mut topic.cursors);
             if reads(&topic).subscribers {
-                self.ask_standing(open, name, &mut topic).await?;
+                self.add_broker_cursors(scan, name, &mut topic).await?;
             }
             if needs_count(&topic) {
-                self.read_partitioned(open, name, &mut topic).await?;
+                self.read_partitioned(scan, name, &mut topic).await?;
             }
         }
         Ok(Some(topic))
     }
 
     /// One segment of a scalable topic. `None` if it was deleted.
-    async fn segment(&self, open: &Open, name: SegmentName, path: &str) -> Result<Option<LedgerCandidate>> {
+    async fn read_segment(
+        &self,
+        scan: &NamespaceScan,
+        name: SegmentName,
+        path: &str,
+    ) -> Result<Option<LedgerCandidate>> {
         let path = format!("/managed-ledgers/{path}");
         let Some((value, stat)) = self.stores.get(&path).await? else { return Ok(None) };
-        let mut topic = assemble::topic(&name.topic, stat, &value, &open.facts, &self.settings);
+        let mut topic = assemble::topic(&name.topic, stat, &value, &scan.facts, &self.settings);
         let last = self.last_ledger(topic.ledgers.present().map_or(&[], Vec::as_slice)).await?;
         if topic.cursors.is_not_read() {
-            topic.cursors = self.cursors(&path, &stat).await?;
+            topic.cursors = self.read_cursors(&path, &stat).await?;
         }
         Ok(Some(assemble::segment(name, topic, last)))
     }
 
-    /// The subscribers of a topic; of a partition, as seen over all partitions.
-    async fn with_siblings(&self, open: &Open, name: &TopicName, topic: LedgerCandidate) -> Result<Candidate> {
+    /// Builds the subscriber candidate of a topic. For a partition, activity on every partition counts.
+    async fn read_subscribers(
+        &self,
+        scan: &NamespaceScan,
+        name: &TopicName,
+        topic: LedgerCandidate,
+    ) -> Result<Candidate> {
         let others = match &topic.partition {
             Partition::Of { index, count: Evidence::Present(count) } => {
                 (0..*count).filter(|other| other != index).map(|other| name.sibling(other)).collect()
@@ -293,7 +308,7 @@ impl PulsarInventory {
             partition: false,
             subscribers: true,
         };
-        let read = |name: TopicName| async move { self.topic(open, &name, &reads).await };
+        let read = |name: TopicName| async move { self.read_topic(scan, &name, &reads).await };
         let others: Vec<Option<LedgerCandidate>> =
             stream::iter(others).map(read).buffered(CURSOR_WINDOW).try_collect().await?;
         let subject = topic.subject.clone();
@@ -308,18 +323,19 @@ impl PulsarInventory {
             TargetError::new(
                 Class::Bug,
                 format!("reading the subscribers of {subject}"),
-                "it is not among its own partitions",
+                "the topic is missing from the list of its partitions",
             )
         })
     }
 }
 
-/// A topic as an item of a scan.
-fn found(topic: LedgerCandidate) -> Item {
+/// Wraps a topic as a scan item.
+fn topic_item(topic: LedgerCandidate) -> Item {
     Item::Candidate(Candidate::Ledger(Box::new(topic)))
 }
 
-/// Adds the subscribers of the topics of which `reads` says that they are candidates of their own.
+/// Adds a subscriber candidate for each topic whose subscribers `reads` requests. `whole` is true if `items` has all
+/// partitions of each topic.
 pub(super) fn with_subscribers<'a>(
     items: BoxStream<'a, Result<Item>>,
     whole: bool,
@@ -332,7 +348,7 @@ pub(super) fn with_subscribers<'a>(
             Some(Ok(Item::Candidate(Candidate::Ledger(topic)))) => {
                 let wanted = reads(&topic).subscribers;
                 let done = if wanted { grouper.push((*topic).clone()) } else { Vec::new() };
-                out.push(Ok(found(subscribers::without_details(*topic))));
+                out.push(Ok(topic_item(subscribers::without_details(*topic))));
                 done
             }
             Some(other) => {
@@ -347,17 +363,17 @@ pub(super) fn with_subscribers<'a>(
     grouped.flatten().boxed()
 }
 
-/// What made the root of the managed ledgers, and when: the same cluster under whatever address.
+/// Identifies a cluster independently of its address, by the zxid and time at which `/managed-ledgers` was created.
 pub(crate) async fn cluster_identity(zk: &Zk) -> Result<String> {
     let root = zk.get_full("/managed-ledgers").await?.map(|(_, stat)| (stat.czxid, stat.ctime));
     let (zxid, at_ms) = root.ok_or_else(|| {
-        let why = "there is no such node; is the address (and its chroot) that of a Pulsar cluster?";
+        let why = "the node does not exist; check that the address and its chroot are those of a Pulsar cluster";
         TargetError::new(Class::Invalid, "reading /managed-ledgers in ZooKeeper", why)
     })?;
     Ok(format!("pulsar {zxid:x}@{at_ms}"))
 }
 
-fn unreadable(name: &TopicName, facts: &Namespace, settings: &Settings, error: &TargetError) -> LedgerCandidate {
+fn unreadable_topic(name: &TopicName, facts: &Namespace, settings: &Settings, error: &TargetError) -> LedgerCandidate {
     let stat = Stat {
         created_zxid: 0,
         modified_zxid: 0,
@@ -387,7 +403,7 @@ impl Inventory for PulsarInventory {
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
         async move {
             let filter = ScopeFilter::new(scope)?;
-            // Whoever asked may have heard of a change from a server that is ahead of ours.
+            // The requester may have seen a change on a server that is ahead of ours.
             self.stores.sync_all().await?;
             self.stores.check_migration().await?;
             if let Some(topics) = filter.only_topics() {
@@ -402,7 +418,8 @@ impl Inventory for PulsarInventory {
             let tenants = match filter.only_tenant() {
                 Some(tenant) => vec![tenant.to_owned()],
                 None => self.stores.children("/managed-ledgers").await?.ok_or_else(|| {
-                    let why = "there is no such node; is the address (and its chroot) that of a Pulsar cluster?";
+                    let why = "the node does not exist; check that the address and its chroot are those of a Pulsar \
+                         cluster";
                     TargetError::new(Class::Invalid, "listing /managed-ledgers in ZooKeeper", why)
                 })?,
             };
@@ -421,17 +438,17 @@ impl Inventory for PulsarInventory {
         let whole = ScopeFilter::new(scope).is_ok_and(|filter| filter.whole_topics());
         let opened = async move {
             let filter = ScopeFilter::new(scope)?.recording(&self.matches);
-            let (mut names, mut odd) = (Vec::new(), Vec::new());
-            let open = if let Some(topics) = filter.only_topics() {
+            let (mut names, mut extra_items) = (Vec::new(), Vec::new());
+            let scan = if let Some(topics) = filter.only_topics() {
                 names.extend(topics.iter().filter(|name| name.namespace == shard && filter.topic(name)).cloned());
-                self.open_for(shard, &names).await?
+                self.begin_topic_scan(shard, &names).await?
             } else {
-                let mut open = self.open(shard).await?;
-                names.reserve(open.paths.len());
-                for path in std::mem::take(&mut open.paths) {
+                let mut scan = self.begin_scan(shard).await?;
+                names.reserve(scan.paths.len());
+                for path in std::mem::take(&mut scan.paths) {
                     if let Some(segment) = SegmentName::of_managed_ledger(&path) {
                         if filter.topic(&segment.topic) {
-                            odd.extend(self.segment(&open, segment, &path).await?.map(found).map(Ok));
+                            extra_items.extend(self.read_segment(&scan, segment, &path).await?.map(topic_item).map(Ok));
                         }
                         continue;
                     }
@@ -439,31 +456,33 @@ impl Inventory for PulsarInventory {
                         Some(name) if filter.topic(&name) => names.push(name),
                         Some(_) => {}
                         None => {
-                            odd.push(Ok(Item::Problem(format!("/managed-ledgers/{path} is not a topic's name: kept"))));
+                            extra_items.push(Ok(Item::Problem(format!(
+                                "skipped /managed-ledgers/{path}: not a valid topic name"
+                            ))));
                         }
                     }
                 }
-                open
+                scan
             };
-            // A topic's partitions one after the other, in the order of their numbers.
+            // Keep the partitions of a topic together and in index order.
             names.sort_by(|a, b| (a.base(), a.partition).cmp(&(b.base(), b.partition)));
             if self.ask.is_some()
-                && open.facts.policies.present().is_some()
-                && matches!(open.facts.topic_level, TopicLevel::Unknown(_))
+                && scan.facts.policies.present().is_some()
+                && matches!(scan.facts.topic_level, TopicLevel::Unknown(_))
             {
-                odd.extend(self.ask_all(&open, &names, reads).await?.into_iter().map(Ok));
-                return Ok(stream::iter(odd).boxed());
+                extra_items.extend(self.scan_with_broker_policies(&scan, &names, reads).await?.into_iter().map(Ok));
+                return Ok(stream::iter(extra_items).boxed());
             }
-            let open = Arc::new(open);
+            let scan = Arc::new(scan);
             let problem =
-                stream::iter([open.clone()]).filter_map(|open| futures::future::ready(open.problem().map(Ok)));
+                stream::iter([scan.clone()]).filter_map(|scan| futures::future::ready(scan.problem().map(Ok)));
             let read = move |name: TopicName| {
-                let open = open.clone();
-                async move { Ok(self.scan_topic(&open, &name, reads).await?.map(found)) }
+                let scan = scan.clone();
+                async move { Ok(self.scan_topic(&scan, &name, reads).await?.map(topic_item)) }
             };
             let topics = stream::iter(names).map(read).buffered(self.stores.window());
             let topics = topics.filter_map(|got| futures::future::ready(got.transpose()));
-            Ok::<_, TargetError>(stream::iter(odd).chain(topics).chain(problem).boxed())
+            Ok::<_, TargetError>(stream::iter(extra_items).chain(topics).chain(problem).boxed())
         };
         let items = stream::once(opened)
             .flat_map(|opened| opened.unwrap_or_else(|e| stream::once(futures::future::ready(Err(e))).boxed()))
@@ -476,15 +495,15 @@ impl Inventory for PulsarInventory {
             let subscriber = split_subscriber(subject);
             let log = subscriber.as_ref().map_or(subject, |(log, _)| *log);
             let Some(name) = TopicName::of_subject(log) else {
-                let why = "it is not a topic's name; expected persistent://tenant/namespace/topic";
+                let why = "not a topic name; expected persistent://tenant/namespace/topic";
                 return Err(TargetError::new(Class::Invalid, format!("reading {subject:?}"), why));
             };
-            let open = self.open_for(&name.namespace, std::slice::from_ref(&name)).await?;
+            let scan = self.begin_topic_scan(&name.namespace, std::slice::from_ref(&name)).await?;
             let reads = |_: &LedgerCandidate| Reads { subscribers: subscriber.is_some(), ..Reads::ALL };
-            let Some(topic) = self.topic(&open, &name, &reads).await? else { return Ok(None) };
+            let Some(topic) = self.read_topic(&scan, &name, &reads).await? else { return Ok(None) };
             match subscriber {
                 None => Ok(Some(Candidate::Ledger(Box::new(subscribers::without_details(topic))))),
-                Some(_) => self.with_siblings(&open, &name, topic).await.map(Some),
+                Some(_) => self.read_subscribers(&scan, &name, topic).await.map(Some),
             }
         }
         .boxed()
@@ -503,6 +522,6 @@ impl Inventory for PulsarInventory {
     }
 
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
-        self.examined().boxed()
+        self.check_metadata().boxed()
     }
 }

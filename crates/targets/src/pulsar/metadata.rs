@@ -1,6 +1,6 @@
-//! The values of managed-ledger and cursor nodes.
+//! Decodes the values of managed ledger and cursor nodes.
 //!
-//! Sources: `MLDataFormats.proto` of Pulsar 4.2 (with `MetadataCompressionConfig`'s header).
+//! Source: `MLDataFormats.proto` of Pulsar 4.2, and the header of `MetadataCompressionConfig`.
 
 use std::io::Read;
 
@@ -9,11 +9,11 @@ use trimtab_events::{Offload, Position};
 
 use crate::Undecodable;
 
-fn bad(why: impl std::fmt::Display) -> Undecodable {
+fn undecodable(why: impl std::fmt::Display) -> Undecodable {
     Undecodable::new(why)
 }
 
-/// No value of a metadata store is larger, compressed or not.
+/// Upper bound on the size of a metadata value, compressed or not.
 const MAX_VALUE: usize = 64 * 1024 * 1024;
 
 #[derive(Clone, PartialEq, Message)]
@@ -123,41 +123,41 @@ struct CompressionHeader {
 /// A topic's list of ledgers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ManagedLedger {
-    /// Sorted by id: the stored list need not be (offloading moves entries to its end).
+    /// The ledgers, sorted by id. The stored list may be unsorted, because offloading moves entries to its end.
     pub ledgers: Vec<trimtab_events::LedgerInfo>,
-    /// The topic was terminated.
+    /// Whether the topic is terminated.
     pub terminated: bool,
-    /// It is the shadow of another topic.
+    /// Whether the topic is a shadow of another topic.
     pub shadow: bool,
 }
 
-/// A cursor, as its node has it.
+/// The decoded value of a cursor's node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CursorInfo {
     /// Everything up to and including this is acknowledged.
     pub mark_delete: Position,
-    /// The cursor ledger whose last entry has the true position. With one, everything else here is as it was when that ledger was
-    /// made: the position a lower bound, the holes and properties perhaps fewer than there are.
+    /// The cursor ledger whose last entry holds the current position. If there is one, the other fields date from its
+    /// creation: the position is a lower bound, and holes and properties may be missing.
     pub cursor_ledger: Option<i64>,
-    /// What is acknowledged beyond the position, in order and not overlapping. Such holes never free a ledger.
+    /// The individually acknowledged ranges after the position, sorted and disjoint. They never free a ledger.
     pub holes: Vec<Hole>,
-    /// Entries beyond the position that are batches of which a part is acknowledged.
+    /// The number of partly acknowledged batches after the position.
     pub parts_of_batches: usize,
-    /// What the broker keeps with the position: `CompactedTopicLedger` of a compaction cursor, sequence ids of producers, and
-    /// whether the subscription is replicated.
+    /// Properties stored with the position: `CompactedTopicLedger` of a compaction cursor, the sequence ids of
+    /// producers, and the replication flag.
     pub properties: Vec<(String, i64)>,
     /// Properties of the subscription, and references to buckets of delayed messages.
     pub cursor_properties: Vec<(String, String)>,
     /// Stored time of last activity, 0 when absent.
     pub last_active_ms: i64,
-    /// Since when it is idle, as brokers from 5.0.1 on store it; 0 when absent.
+    /// The start of the idle period, which brokers store from 5.0.1 on; 0 when absent.
     pub idle_since_ms: i64,
     /// A digest of the position and of everything acknowledged beyond it; 16 hexadecimal digits.
     pub digest: String,
 }
 
 impl CursorInfo {
-    /// The true position is in a cursor ledger; this one is a lower bound.
+    /// Whether `mark_delete` is only a lower bound, because the current position is in a cursor ledger.
     pub fn lower_bound(&self) -> bool {
         self.cursor_ledger.is_some()
     }
@@ -171,88 +171,100 @@ impl CursorInfo {
         self.properties.iter().any(|(name, _)| name == COMPACTED)
     }
 
-    /// The subscription is kept in step with other clusters.
+    /// Whether the subscription is replicated to other clusters.
     pub fn replicated(&self) -> bool {
         self.properties.iter().any(|(name, value)| name == "pulsar.replicated.subscription" && *value != 0)
     }
 }
 
-/// A run of acknowledged entries beyond a cursor's position.
+/// A range of individually acknowledged entries after a cursor's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hole {
-    /// The entry before the first; can lie in an earlier ledger.
+    /// The entry before the range, which can be in an earlier ledger.
     pub after: Position,
-    /// The last entry.
+    /// The last entry of the range.
     pub last: Position,
 }
 
-/// Undoes Pulsar's compression of metadata values: `0x47 0x78`, the length of a header, the header, the compressed value. No
-/// protobuf message of these kinds begins with those bytes.
+/// Decompresses a metadata value. The format is `0x47 0x78`, the header length, the header and the compressed data. No
+/// uncompressed value begins with those 2 bytes.
 fn decompress(value: &[u8]) -> Result<std::borrow::Cow<'_, [u8]>, Undecodable> {
     let Some(rest) = value.strip_prefix(&[0x47, 0x78]) else { return Ok(value.into()) };
-    let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(|| bad("compressed value ends in its header"))?;
-    let length = usize::try_from(u32::from_be_bytes(*length)).map_err(bad)?;
-    let (header, body) = rest.split_at_checked(length).ok_or_else(|| bad("compressed value ends in its header"))?;
-    let header = CompressionHeader::decode(header).map_err(|e| bad(format!("compression header: {e}")))?;
-    let size = usize::try_from(header.size.unwrap_or(-1)).map_err(|_| bad("compression header has no size"))?;
+    let (length, rest) =
+        rest.split_first_chunk::<4>().ok_or_else(|| undecodable("the compression header is truncated"))?;
+    let length = usize::try_from(u32::from_be_bytes(*length)).map_err(undecodable)?;
+    let (header, body) =
+        rest.split_at_checked(length).ok_or_else(|| undecodable("the compression header is truncated"))?;
+    let header = CompressionHeader::decode(header).map_err(|e| undecodable(format!("compression header: {e}")))?;
+    let size = usize::try_from(header.size.unwrap_or(-1)).map_err(|_| undecodable("compression header has no size"))?;
     if size > MAX_VALUE {
-        return Err(bad(format!("compressed value says it has {size} bytes, more than {MAX_VALUE}")));
+        return Err(undecodable(format!(
+            "the compression header specifies {size} bytes, more than the limit of {MAX_VALUE}"
+        )));
     }
     let out = match header.kind {
         Some(0) => body.to_vec(),
-        Some(1) => lz4_flex::block::decompress(body, size).map_err(|e| bad(format!("lz4: {e}")))?,
+        Some(1) => lz4_flex::block::decompress(body, size).map_err(|e| undecodable(format!("lz4: {e}")))?,
         Some(2) => inflate(body, size)?,
         Some(3) => {
             let mut out = Vec::new();
-            let decoder = ruzstd::decoding::StreamingDecoder::new(body).map_err(|e| bad(format!("zstd: {e}")))?;
-            decoder.take(size as u64 + 1).read_to_end(&mut out).map_err(|e| bad(format!("zstd: {e}")))?;
+            let decoder =
+                ruzstd::decoding::StreamingDecoder::new(body).map_err(|e| undecodable(format!("zstd: {e}")))?;
+            decoder.take(size as u64 + 1).read_to_end(&mut out).map_err(|e| undecodable(format!("zstd: {e}")))?;
             out
         }
-        Some(4) => snappy(body, size)?,
-        other => return Err(bad(format!("compression type {other:?} is not known"))),
+        Some(4) => decompress_snappy(body, size)?,
+        other => return Err(undecodable(format!("unknown compression type {other:?}"))),
     };
     if out.len() != size {
-        return Err(bad(format!("compressed value has {} bytes, its header says {size}", out.len())));
+        return Err(undecodable(format!(
+            "the decompressed value has {} bytes, but its header specifies {size}",
+            out.len()
+        )));
     }
     Ok(out.into())
 }
 
-/// Pulsar ends a zlib value with a sync flush: no final block, no checksum. So inflate until the size is reached, then stop.
+/// Pulsar ends a zlib value with a sync flush, without a final block or checksum, so inflate only until `size` is
+/// reached.
 fn inflate(body: &[u8], size: usize) -> Result<Vec<u8>, Undecodable> {
     let mut out = Vec::new();
     let mut chunk = [0; 8192];
     let mut decoder = flate2::Decompress::new(true);
     while out.len() < size {
-        let from = usize::try_from(decoder.total_in()).map_err(bad)?;
+        let from = usize::try_from(decoder.total_in()).map_err(undecodable)?;
         let before = decoder.total_out();
         let input = body.get(from..).unwrap_or_default();
-        decoder.decompress(input, &mut chunk, flate2::FlushDecompress::Sync).map_err(|e| bad(format!("zlib: {e}")))?;
-        let made = usize::try_from(decoder.total_out() - before).map_err(bad)?;
-        if made == 0 {
-            return Err(bad("zlib value ends early"));
+        decoder
+            .decompress(input, &mut chunk, flate2::FlushDecompress::Sync)
+            .map_err(|e| undecodable(format!("zlib: {e}")))?;
+        let produced = usize::try_from(decoder.total_out() - before).map_err(undecodable)?;
+        if produced == 0 {
+            return Err(undecodable("the zlib value is truncated"));
         }
-        out.extend_from_slice(&chunk[..made]);
+        out.extend_from_slice(&chunk[..produced]);
     }
     Ok(out)
 }
 
-fn snappy(body: &[u8], size: usize) -> Result<Vec<u8>, Undecodable> {
-    let says = snap::raw::decompress_len(body).map_err(|e| bad(format!("snappy: {e}")))?;
-    if says != size {
-        return Err(bad(format!("snappy value has {says} bytes, its header says {size}")));
+fn decompress_snappy(body: &[u8], size: usize) -> Result<Vec<u8>, Undecodable> {
+    let declared = snap::raw::decompress_len(body).map_err(|e| undecodable(format!("snappy: {e}")))?;
+    if declared != size {
+        return Err(undecodable(format!("the snappy value has {declared} bytes, but its header specifies {size}")));
     }
-    snap::raw::Decoder::new().decompress_vec(body).map_err(|e| bad(format!("snappy: {e}")))
+    snap::raw::Decoder::new().decompress_vec(body).map_err(|e| undecodable(format!("snappy: {e}")))
 }
 
-/// Decodes the value of a topic's node. No bytes at all is a topic that was created and never opened: no ledgers.
+/// Decodes the value of a topic's node. An empty value is a topic that was never opened and has no ledgers.
 ///
 /// # Errors
-/// When the value is damaged, or has a ledger without an id or twice.
+/// If the value is damaged, or has a duplicate ledger or a ledger without an id.
 pub fn managed_ledger_info(value: &[u8]) -> Result<ManagedLedger, Undecodable> {
-    let raw = RawManagedLedgerInfo::decode(decompress(value)?.as_ref()).map_err(bad)?;
+    let raw = RawManagedLedgerInfo::decode(decompress(value)?.as_ref()).map_err(undecodable)?;
     let mut ledgers = Vec::with_capacity(raw.ledgers.len());
     for info in raw.ledgers {
-        let id = info.ledger_id.filter(|id| *id >= 0).ok_or_else(|| bad("the list has a ledger without an id"))?;
+        let id =
+            info.ledger_id.filter(|id| *id >= 0).ok_or_else(|| undecodable("the list has a ledger without an id"))?;
         let offload = info.offload.map(|o| Offload {
             complete: o.complete,
             bookkeeper_deleted: o.bookkeeper_deleted,
@@ -268,7 +280,7 @@ pub fn managed_ledger_info(value: &[u8]) -> Result<ManagedLedger, Undecodable> {
     }
     ledgers.sort_by_key(|info| info.id);
     if let Some(pair) = ledgers.windows(2).find(|pair| pair[0].id == pair[1].id) {
-        return Err(bad(format!("the list has ledger {} twice", pair[0].id)));
+        return Err(undecodable(format!("the list has ledger {} twice", pair[0].id)));
     }
     let shadow = raw.properties.iter().any(|property| property.key == SHADOW_SOURCE);
     Ok(ManagedLedger { ledgers, terminated: raw.terminated.is_some(), shadow })
@@ -279,12 +291,12 @@ pub fn managed_ledger_info(value: &[u8]) -> Result<ManagedLedger, Undecodable> {
 /// # Errors
 /// When the value is damaged or has no position.
 pub fn cursor_info(value: &[u8]) -> Result<CursorInfo, Undecodable> {
-    let raw = RawCursorInfo::decode(decompress(value)?.as_ref()).map_err(bad)?;
+    let raw = RawCursorInfo::decode(decompress(value)?.as_ref()).map_err(undecodable)?;
     let (Some(ledger), Some(entry)) = (raw.mark_delete_ledger, raw.mark_delete_entry) else {
-        return Err(bad("the cursor has no position"));
+        return Err(undecodable("the cursor has no position"));
     };
-    let cursor_ledger = raw.cursors_ledger.ok_or_else(|| bad("the cursor does not say where its position is"))?;
-    // Whatever changes when messages are acknowledged, and nothing else.
+    let cursor_ledger = raw.cursors_ledger.ok_or_else(|| undecodable("the cursor has no cursorsLedgerId"))?;
+    // The digest covers only the fields that acknowledgements change.
     let acknowledged = RawCursorInfo {
         cursors_ledger: None,
         properties: Vec::new(),
@@ -294,14 +306,15 @@ pub fn cursor_info(value: &[u8]) -> Result<CursorInfo, Undecodable> {
         ..raw.clone()
     };
     let holes = raw.holes.iter().map(|range| {
-        let (after, last) = (place(range.lower.as_ref())?, place(range.upper.as_ref())?);
+        let (after, last) = (to_position(range.lower.as_ref())?, to_position(range.upper.as_ref())?);
         Some(Hole { after, last })
     });
-    let mut holes: Vec<Hole> =
-        holes.collect::<Option<_>>().ok_or_else(|| bad("the cursor has a range without ends"))?;
+    let mut holes: Vec<Hole> = holes
+        .collect::<Option<_>>()
+        .ok_or_else(|| undecodable("the cursor has an acknowledged range without endpoints"))?;
     holes.retain(|hole| hole.after < hole.last);
     holes.sort_unstable_by_key(|hole| hole.after);
-    // No broker writes ranges that overlap; whoever goes through them relies on that.
+    // Brokers do not write overlapping ranges. Merge them anyway, because callers rely on disjoint ranges.
     holes.dedup_by(|next, hole| {
         let overlaps = next.after < hole.last;
         if overlaps {
@@ -322,15 +335,15 @@ pub fn cursor_info(value: &[u8]) -> Result<CursorInfo, Undecodable> {
     })
 }
 
-fn place(position: Option<&NestedPosition>) -> Option<Position> {
+fn to_position(position: Option<&NestedPosition>) -> Option<Position> {
     let position = position?;
     Some(Position { ledger: position.ledger?, entry: position.entry? })
 }
 
-/// The digest that a cursor's node has when nothing but this is acknowledged.
+/// The digest of a cursor node that has exactly these acknowledgements.
 pub(crate) fn digest_of(mark_delete: Position, holes: &[Hole]) -> String {
-    let place = |at: Position| Some(NestedPosition { ledger: Some(at.ledger), entry: Some(at.entry) });
-    let holes = holes.iter().map(|hole| MessageRange { lower: place(hole.after), upper: place(hole.last) });
+    let to_position = |at: Position| Some(NestedPosition { ledger: Some(at.ledger), entry: Some(at.entry) });
+    let holes = holes.iter().map(|hole| MessageRange { lower: to_position(hole.after), upper: to_position(hole.last) });
     let raw = RawCursorInfo {
         mark_delete_ledger: Some(mark_delete.ledger),
         mark_delete_entry: Some(mark_delete.entry),
@@ -342,15 +355,15 @@ pub(crate) fn digest_of(mark_delete: Position, holes: &[Hole]) -> String {
 
 fn digest(bytes: &[u8]) -> String {
     use sha2::Digest;
-    sha2::Sha256::digest(bytes)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&sha2::Sha256::digest(bytes)[..8])
 }
 
-/// Ledgers that a cursor names as its own. Its positions own nothing: they may stay in a ledger that is gone.
+/// The ledgers that a cursor owns. Positions do not count, because they can point into a deleted ledger.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CursorReferences {
-    /// Where it keeps its positions, and its newest properties with them.
+    /// The cursor ledger, which stores the current position and properties.
     pub positions: Option<i64>,
-    /// The compacted form of its topic.
+    /// The compacted ledger of the topic.
     pub compacted: Option<i64>,
     /// Buckets of delayed messages.
     pub buckets: Vec<i64>,
@@ -358,38 +371,38 @@ pub struct CursorReferences {
 
 /// The property that marks a shadow topic.
 pub(super) const SHADOW_SOURCE: &str = "PULSAR.SHADOW_SOURCE";
-/// Property that names the compacted form of a topic.
+/// The property that holds the id of the compacted ledger.
 const COMPACTED: &str = "CompactedTopicLedger";
-/// Begins the properties that Pulsar keeps for itself.
+/// The prefix of Pulsar's internal cursor properties.
 const INTERNAL: &str = "#pulsar.internal.";
-/// Begins those that name buckets of delayed messages.
+/// The prefix of the properties that reference delayed message buckets.
 const BUCKET: &str = "#pulsar.internal.delayed.bucket";
 
-/// Decodes which ledgers a cursor's node names.
+/// Decodes the ledgers that a cursor's node references.
 ///
 /// # Errors
-/// When the value is damaged, or has something in it that may name a ledger in a way that is not known here.
+/// If the value is damaged, or has an unknown field or internal property, which might reference a ledger.
 pub fn cursor_references(value: &[u8]) -> Result<CursorReferences, Undecodable> {
     only_fields(&decompress(value)?, 9)?;
     let info = cursor_info(value)?;
     let mut found = CursorReferences { positions: info.cursor_ledger, ..CursorReferences::default() };
     for (_, id) in info.properties.iter().filter(|(name, _)| name == COMPACTED) {
         if *id < 0 || found.compacted.replace(*id).is_some() {
-            return Err(bad(format!("property {COMPACTED} is {id}, or there twice")));
+            return Err(undecodable(format!("property {COMPACTED} is negative or duplicated (value {id})")));
         }
     }
     for (name, value) in info.cursor_properties.iter().filter(|(name, _)| name.starts_with(INTERNAL)) {
         let id = value.parse::<i64>().ok().filter(|id| name.starts_with(BUCKET) && *id >= 0);
-        found.buckets.push(id.ok_or_else(|| bad(format!("property {name} = {value} is not of a known form")))?);
+        found.buckets.push(id.ok_or_else(|| undecodable(format!("unknown internal property {name} = {value}")))?);
     }
     Ok(found)
 }
 
-/// Decodes which ledgers a topic's node names, and of which its copy in BookKeeper is said to be gone. Stricter than
-/// [`managed_ledger_info`]: what a later version may have added could name ledgers too.
+/// Decodes the ledgers that a topic's node references, each with whether it is offloaded and deleted from BookKeeper.
+/// Stricter than [`managed_ledger_info`], because a field from a later version might reference ledgers too.
 ///
 /// # Errors
-/// When the value is damaged, or has something in it that is not known here.
+/// If the value is damaged or has an unknown field.
 pub fn topic_references(value: &[u8]) -> Result<Vec<(i64, bool)>, Undecodable> {
     only_fields(&decompress(value)?, 3)?;
     let list = managed_ledger_info(value)?;
@@ -397,15 +410,15 @@ pub fn topic_references(value: &[u8]) -> Result<Vec<(i64, bool)>, Undecodable> {
     Ok(list.ledgers.iter().map(|info| (info.id, tiered(info))).collect())
 }
 
-/// Refuses a message with fields beyond the highest that is known.
+/// Rejects a protobuf message that has a field number above `highest`.
 pub(crate) fn only_fields(mut message: &[u8], highest: u32) -> Result<(), Undecodable> {
     use prost::encoding::{DecodeContext, decode_key, skip_field};
     while !message.is_empty() {
-        let (tag, wire) = decode_key(&mut message).map_err(bad)?;
+        let (tag, wire) = decode_key(&mut message).map_err(undecodable)?;
         if tag > highest {
-            return Err(bad(format!("field {tag} is not known to this version, and may name ledgers")));
+            return Err(undecodable(format!("field {tag} is not known to this version and may reference ledgers")));
         }
-        skip_field(wire, tag, &mut message, DecodeContext::default()).map_err(bad)?;
+        skip_field(wire, tag, &mut message, DecodeContext::default()).map_err(undecodable)?;
     }
     Ok(())
 }
@@ -416,12 +429,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn hex(text: &str) -> Vec<u8> {
-        let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-        digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+        hex::decode(text.replace(' ', "")).unwrap()
     }
 
     #[test]
-    fn a_captured_list() {
+    fn decodes_a_captured_ledger_list() {
         let value = hex("0a0e 0823 100a 18c650 20eebfcecb8534 0a04 082a 2000");
         let info = managed_ledger_info(&value).unwrap();
         assert_eq!(info.ledgers.len(), 2);
@@ -443,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cursors_name() {
+    fn cursor_references_reject_unknown_content() {
         let long = |name: &str, value| LongProperty { name: name.into(), value };
         let text = |key: &str, value: &str| KeyValue { key: key.into(), value: value.into() };
         let raw = RawCursorInfo {
@@ -473,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_captured_cursor() {
+    fn decodes_a_captured_cursor() {
         let value = hex("08 ffffffffffffffffff01 10 2a 18 04 30 eac5cecb8534");
         let info = cursor_info(&value).unwrap();
         assert_eq!(info.mark_delete, Position { ledger: 42, entry: 4 });
@@ -482,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn captured_cursors_with_more_than_a_position() {
+    fn decodes_cursor_ranges_and_properties() {
         let at = |ledger, entry| Position { ledger, entry };
         let holes = cursor_info(&hex(
             "08ffffffffffffffffff0110f5021801220e0a0508f5021004120508f502100922170a0e08f70210ffffffffffffffffff01120508f7021009\
@@ -501,7 +513,7 @@ mod tests {
         );
         let bucket = ("#pulsar.internal.delayed.bucket_810_810".to_owned(), "817".to_owned());
         assert_eq!(cursor_info(&delayed).unwrap().cursor_properties, [bucket]);
-        // One whose position is in a cursor ledger, and ranges that overlap, are empty, or lack an end.
+        // A cursor with a cursor ledger, and ranges that overlap, are empty, or lack an endpoint.
         let range = |after: Option<(i64, i64)>, last: (i64, i64)| {
             let nested = |(ledger, entry)| NestedPosition { ledger: Some(ledger), entry: Some(entry) };
             MessageRange { lower: after.map(nested), upper: Some(nested(last)) }
@@ -522,7 +534,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_a_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300), kind in 0_u8..6, size in 0_u8..127) {
+        fn decoders_do_not_panic_on_arbitrary_bytes(
+            bytes in proptest::collection::vec(any::<u8>(), 0..300),
+            kind in 0_u8..6,
+            size in 0_u8..127,
+        ) {
             let _ = (managed_ledger_info(&bytes), cursor_info(&bytes), cursor_references(&bytes));
             let mut compressed = vec![0x47, 0x78, 0, 0, 0, 4, 8, kind, 16, size];
             compressed.extend_from_slice(&bytes);

@@ -1,39 +1,45 @@
-//! Pulsar with its metadata in ZooKeeper: reads the metadata directly, never a broker (almost every call to a broker loads
-//! topics); acts through the owning broker's REST API.
+//! Pulsar with its metadata in ZooKeeper.
 //!
-//! Formats: `MLDataFormats.proto` and `DataFormats.proto` of Pulsar and BookKeeper, the layout of Pulsar 4.2's metadata.
+//! Scans read the metadata store directly, because almost every request to a broker loads topics. Actions go through
+//! the broker that owns the topic.
+//!
+//! Sources: `MLDataFormats.proto` and `DataFormats.proto` of Pulsar and BookKeeper, and the metadata layout of Pulsar
+//! 4.2.
 
 mod act;
 mod admin;
 mod assemble;
-mod attach;
 pub mod auth;
 mod backlog;
+mod binary;
 mod broker_settings;
+mod cache;
 mod change_events;
-mod changes;
 mod confirm;
-mod examine;
+mod doctor;
 mod inventory;
 pub(crate) mod metadata;
 mod policies;
 mod preload;
-mod recent;
 mod replication;
 pub mod snapshot;
 mod subscribers;
 pub mod subscriptions;
 mod system_bundles;
-mod visit;
+mod text;
+mod trim;
+mod watches;
 pub mod wire;
 
 pub use crate::bookkeeper::ledger_metadata;
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Row, ToldCursor};
 pub use act::{ActOptions, PulsarAct};
-pub use admin::topics::{ConnectedConsumer, SubscriptionStats, ToldCursor};
+pub use admin::topics::{BrokerCursor, ConnectedConsumer, SubscriptionStats};
 pub use admin::{Admin, AdminOptions};
 pub use assemble::Settings;
-pub use attach::{Binary, BinaryOptions};
-pub use backlog::{Backlog, Place, Row};
+pub use backlog::{Backlog, LedgerSequence, Place};
+pub use binary::{Binary, BinaryOptions};
 pub use inventory::ask::AskBrokers;
 pub(crate) use inventory::cluster_identity;
 pub use inventory::{CursorNode, PulsarInventory};

@@ -1,7 +1,7 @@
-//! Policies of namespaces and topics: what is in force for one topic, and from which level.
+//! Decodes namespace and topic policies, and resolves the effective policies of a topic.
 //!
-//! Source: `Policies`, `LocalPolicies` and `TopicPolicies` of Pulsar 4.2 as JSON. Unknown fields are ignored: brokers of
-//! other versions write more of them.
+//! Source: the JSON forms of `Policies`, `LocalPolicies` and `TopicPolicies` in Pulsar 4.2. Unknown fields are ignored,
+//! because other broker versions write more.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ struct RawOffload {
     managed_ledger_offload_deletion_lag_in_millis: Option<i64>,
 }
 
-/// A namespace's own policies, the fields that count here.
+/// The namespace policies that trimtab uses.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct NamespacePolicies {
     retention_policies: Option<RawRetention>,
@@ -46,7 +46,7 @@ pub(crate) struct NamespacePolicies {
 
 impl NamespacePolicies {
     pub(crate) fn parse(value: &[u8]) -> Result<NamespacePolicies, String> {
-        serde_json::from_slice(value).map_err(|e| format!("the namespace's policies could not be decoded: {e}"))
+        serde_json::from_slice(value).map_err(|e| format!("cannot decode the namespace's policies: {e}"))
     }
 }
 
@@ -63,7 +63,7 @@ struct RawBundles {
 /// The boundaries of a namespace's bundles, from its local policies.
 pub(crate) fn boundaries(value: &[u8]) -> Result<Vec<u32>, String> {
     let raw: RawLocal =
-        serde_json::from_slice(value).map_err(|e| format!("local policies could not be decoded: {e}"))?;
+        serde_json::from_slice(value).map_err(|e| format!("cannot decode the namespace's local policies: {e}"))?;
     let number = |text: &String| u32::from_str_radix(text.trim_start_matches("0x"), 16);
     let all: Result<Vec<u32>, _> = raw.bundles.boundaries.iter().map(number).collect();
     let all = all.map_err(|e| format!("a bundle boundary is not a number: {e}"))?;
@@ -73,7 +73,7 @@ pub(crate) fn boundaries(value: &[u8]) -> Result<Vec<u32>, String> {
     Ok(all)
 }
 
-/// The bundle of a hash, as its node is called: half-open intervals, the last one closed.
+/// The node name of the bundle that contains a hash. Bundles are half-open intervals, except that the last is closed.
 pub(crate) fn bundle_of(boundaries: &[u32], hash: u32) -> Option<String> {
     let last = boundaries.len().checked_sub(2)?;
     let pair = boundaries
@@ -83,7 +83,7 @@ pub(crate) fn bundle_of(boundaries: &[u32], hash: u32) -> Option<String> {
     Some(format!("0x{:08x}_0x{:08x}", pair.1[0], pair.1[1]))
 }
 
-/// How many partitions a partitioned topic has.
+/// Decodes the partition count of a partitioned topic.
 pub(crate) fn partitions(value: &[u8]) -> Evidence<u32> {
     #[derive(Deserialize)]
     struct Raw {
@@ -91,7 +91,7 @@ pub(crate) fn partitions(value: &[u8]) -> Evidence<u32> {
     }
     match serde_json::from_slice::<Raw>(value) {
         Ok(raw) => Evidence::Present(raw.partitions),
-        Err(e) => Evidence::Unknown(format!("the partitioned topic's metadata could not be decoded: {e}")),
+        Err(e) => Evidence::Unknown(format!("cannot decode the partitioned topic's metadata: {e}")),
     }
 }
 
@@ -100,12 +100,12 @@ pub(crate) fn is_shadow(value: &[u8]) -> bool {
     serde_json::from_slice::<serde_json::Value>(value).is_ok_and(|topic| !topic["properties"][SHADOW_SOURCE].is_null())
 }
 
-/// What one topic sets for itself.
+/// The policies that a topic sets for itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TopicPolicies {
-    /// Retention.
+    /// The retention policy.
     pub retention: Option<Retention>,
-    /// TTL in seconds; 0 switches it off.
+    /// Message TTL in seconds; 0 disables it.
     pub ttl_s: Option<i64>,
     /// Minutes after which an idle subscription expires; 0 is never.
     pub subscription_expiration_minutes: Option<i64>,
@@ -127,9 +127,9 @@ impl TopicPolicies {
 /// The topic-level policies of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TopicLevel {
-    /// Everything is known: by the topic's base name (`persistent://…` without `-partition-<n>`); who is not listed has none.
+    /// All topic policies, by base name (`persistent://…` without `-partition-<n>`). An unlisted topic has none.
     Known(Arc<BTreeMap<String, TopicPolicies>>),
-    /// They could not be learned.
+    /// The policies could not be read, for the given reason.
     Unknown(String),
 }
 
@@ -137,7 +137,7 @@ pub enum TopicLevel {
 /// "subscription_expiration": minutes}`. A topic that it does not name has no policies of its own.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the text is not valid JSON of this form, or a key is not a topic name.
 pub fn topic_policies_file(text: &str) -> Result<BTreeMap<String, TopicPolicies>, String> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -151,7 +151,7 @@ pub fn topic_policies_file(text: &str) -> Result<BTreeMap<String, TopicPolicies>
     raw.into_iter()
         .map(|(topic, raw)| {
             let name = TopicName::of_subject(&topic).ok_or_else(|| {
-                format!("{topic:?} is not a topic's name; expected persistent://tenant/namespace/topic")
+                format!("{topic:?} is not a topic name; expected persistent://tenant/namespace/topic")
             })?;
             let retention = raw.retention.map(|(minutes, mib)| Retention { minutes, mib });
             Ok((
@@ -166,7 +166,7 @@ pub fn topic_policies_file(text: &str) -> Result<BTreeMap<String, TopicPolicies>
         .collect()
 }
 
-/// One node below `/admin/topic-policies`, kept there by brokers with `MetadataStoreTopicPoliciesService`.
+/// Decodes a node below `/admin/topic-policies`, as written by `MetadataStoreTopicPoliciesService`.
 pub(crate) fn stored_topic_policies(value: &[u8]) -> Result<TopicPolicies, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -176,7 +176,7 @@ pub(crate) fn stored_topic_policies(value: &[u8]) -> Result<TopicPolicies, Strin
         ttl: Option<i64>,
         subscription_expiration_time_in_minutes: Option<i64>,
     }
-    let raw: Raw = serde_json::from_slice(value).map_err(|e| format!("topic policies could not be decoded: {e}"))?;
+    let raw: Raw = serde_json::from_slice(value).map_err(|e| format!("cannot decode the topic policies: {e}"))?;
     Ok(TopicPolicies {
         retention: raw.retention_policies.map(Into::into),
         ttl_s: raw.ttl,
@@ -184,7 +184,7 @@ pub(crate) fn stored_topic_policies(value: &[u8]) -> Result<TopicPolicies, Strin
     })
 }
 
-/// What is in force for a topic: topic, then namespace, then broker.
+/// Resolves a topic's effective policies. The topic level overrides the namespace, which overrides the broker.
 pub(crate) fn effective(
     namespace: &Evidence<NamespacePolicies>,
     topic_level: &TopicLevel,
@@ -225,7 +225,7 @@ pub(crate) fn effective(
         offload_deletion_lag_ms: lag
             .or(own.offload_deletion_lag_ms)
             .unwrap_or(settings.default_offload_deletion_lag_ms),
-        // A default of "never" says nothing, so it is not said.
+        // Omit a broker default of "never".
         subscription_expiration_minutes: Some(expiration).filter(|e| e.value > 0 || e.level != Level::Broker),
         topic_level_unknown: unknown,
     })
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn precedence_and_the_meaning_of_zero_and_negative() {
+    fn topic_overrides_namespace_and_negative_ttl_is_unset() {
         let settings = Settings { default_ttl_s: 7, ..Settings::default() };
         let name = TopicName::of_subject("persistent://t/n/p-partition-1").unwrap();
         let ns = |text: &str| Evidence::Present(NamespacePolicies::parse(text.as_bytes()).unwrap());

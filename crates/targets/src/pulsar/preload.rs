@@ -14,7 +14,8 @@ use super::broker_settings::BrokerSettings;
 use super::change_events::Contents;
 use super::names::TopicName;
 use super::system_bundles::{SystemBundles, preload_refusal, shield_one};
-use super::visit;
+use super::text::counted;
+use super::trim;
 use crate::{Inventory, LoadGuard, Record};
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -143,7 +144,7 @@ impl PulsarAct {
                 break;
             }
             let unload = |name: TopicName| async move {
-                let (unloaded, note) = visit::close(&self.admin, &name).await;
+                let (unloaded, note) = trim::unload_if_idle(&self.admin, &name).await;
                 let evidence = json!({ "preloaded": name.subject(), "unloaded": unloaded, "note": note });
                 (unloaded, record.record(evidence).await)
             };
@@ -154,9 +155,8 @@ impl PulsarAct {
         }
         recorded?;
         Ok((preloaded > 0).then(|| {
-            format!(
-                "the broker preloaded {preloaded} topics and {unloaded} were unloaded again; the audit log names them"
-            )
+            let preloaded = counted(preloaded, "topic");
+            format!("the broker preloaded {preloaded} and trimtab unloaded {unloaded}; the audit log names them")
         }))
     }
 }

@@ -1,5 +1,5 @@
-//! From topics to their subscriptions. A partitioned topic's subscription is judged as a whole: idle on three partitions and live on one
-//! is live.
+//! Builds subscriber candidates from topics. A subscription of a partitioned topic is evaluated as a whole: it is
+//! active if it is active on any partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use trimtab_events::{
 
 use super::names::TopicName;
 
-/// How far a stored time of activity may be from a closing time that the load of the topic wrote to be explained by it.
+/// A cursor's last-active time within this distance of a ledger's closing time is attributed to a topic load.
 const LOAD_WITHIN_MS: i64 = 2_000;
 
-/// Collects the partitions of a topic before their subscriptions are judged. Partitions come in the order of their numbers.
+/// Collects the partitions of a topic before its subscriptions are evaluated. Partitions must arrive in index order.
 pub(crate) struct Grouper {
     groups: BTreeMap<String, Vec<LedgerCandidate>>,
-    /// All partitions of a topic come, or none.
+    /// Whether the input has all partitions of each topic.
     whole: bool,
 }
 
@@ -25,17 +25,17 @@ impl Grouper {
         Grouper { groups: BTreeMap::new(), whole }
     }
 
-    /// Takes a topic; the candidates of those that are complete by now.
+    /// Adds a topic, and returns the candidates of the groups that are now complete.
     pub(crate) fn push(&mut self, topic: LedgerCandidate) -> Vec<Candidate> {
         let base = base_of(&topic);
-        // A group is over once something comes that is not among its partitions.
-        let over: Vec<String> = self
+        // A group is complete when a topic arrives that is not one of its partitions.
+        let complete: Vec<String> = self
             .groups
             .keys()
             .filter(|key| !topic.subject.starts_with(&format!("{key}-partition-")))
             .cloned()
             .collect();
-        let mut done: Vec<Candidate> = over
+        let mut done: Vec<Candidate> = complete
             .iter()
             .filter_map(|key| self.groups.remove(key))
             .flat_map(|group| candidates(&group, self.whole))
@@ -48,7 +48,7 @@ impl Grouper {
         done
     }
 
-    /// The candidates of what is left.
+    /// Returns the candidates of the remaining groups.
     pub(crate) fn finish(&mut self) -> Vec<Candidate> {
         let groups = std::mem::take(&mut self.groups).into_values();
         groups.flat_map(|group| candidates(&group, self.whole)).collect()
@@ -59,18 +59,18 @@ fn base_of(topic: &LedgerCandidate) -> String {
     TopicName::of_subject(&topic.subject).map_or_else(|| topic.subject.clone(), |name| name.base_subject())
 }
 
-/// The candidates of a topic, or of all partitions of a partitioned topic that exist: one for each, with every subscription seen over
-/// all of them. Where the group may lack some (`whole` is not set), nothing is known of its subscriptions' activity unless all are there.
+/// Builds one candidate per topic or partition that has cursors, evaluating each subscription over the whole group.
+/// Unless `whole` is set, subscription progress is unknown while any partition is missing from the group.
 pub(crate) fn candidates(group: &[LedgerCandidate], whole: bool) -> Vec<Candidate> {
     let count = group.iter().find_map(|part| match &part.partition {
         Partition::Of { count, .. } => count.present().map(|count| *count as usize),
         Partition::None => None,
     });
-    let lacks = !whole && count.is_none_or(|count| group.len() < count);
+    let incomplete = !whole && count.is_none_or(|count| group.len() < count);
     let with_any = group.iter().filter(|topic| topic.cursors.present().is_some_and(|cursors| !cursors.is_empty()));
     let unasked = unasked_subscriptions(group);
     let candidate = |topic| {
-        let mut log = subscribers_of(topic, group, lacks);
+        let mut log = subscribers_of(topic, group, incomplete);
         for subscriber in &mut log.subscribers {
             if subscriber.connected.is_not_read() && unasked.contains(subscriber.name.as_str()) {
                 subscriber.connected = Evidence::Unknown(BROKER_NOT_ASKED.to_owned());
@@ -93,15 +93,19 @@ fn unasked_subscriptions(group: &[LedgerCandidate]) -> BTreeSet<&str> {
     unasked.map(|cursor| cursor.name.as_str()).collect()
 }
 
-/// The subscribers of a topic that is one of a group.
-pub(crate) fn subscribers_of(topic: &LedgerCandidate, group: &[LedgerCandidate], lacks: bool) -> SubscriberCandidate {
+/// Builds the subscriber candidate of one topic in a group.
+pub(crate) fn subscribers_of(
+    topic: &LedgerCandidate,
+    group: &[LedgerCandidate],
+    incomplete: bool,
+) -> SubscriberCandidate {
     let cursors = topic.cursors.present().map_or(&[][..], Vec::as_slice);
-    let subscribers = cursors.iter().map(|cursor| subscriber(group, topic, cursor, lacks)).collect();
+    let subscribers = cursors.iter().map(|cursor| subscriber(group, topic, cursor, incomplete)).collect();
     let log = Log::Pulsar(Box::new(without_details(topic.clone())));
     SubscriberCandidate { subject: topic.subject.clone(), log, subscribers }
 }
 
-/// A topic as it travels when only its ledgers matter.
+/// Drops the cursor details that a ledger candidate does not need.
 pub(crate) fn without_details(mut topic: LedgerCandidate) -> LedgerCandidate {
     if let Evidence::Present(cursors) = &mut topic.cursors {
         // Expiry needs to know which subscriptions are replicated or have delayed messages.
@@ -112,7 +116,7 @@ pub(crate) fn without_details(mut topic: LedgerCandidate) -> LedgerCandidate {
     topic
 }
 
-fn subscriber(group: &[LedgerCandidate], topic: &LedgerCandidate, own: &Cursor, lacks: bool) -> Subscriber {
+fn subscriber(group: &[LedgerCandidate], topic: &LedgerCandidate, own: &Cursor, incomplete: bool) -> Subscriber {
     let parts: Vec<(&LedgerCandidate, Option<&Cursor>)> = group
         .iter()
         .map(|part| {
@@ -134,12 +138,12 @@ fn subscriber(group: &[LedgerCandidate], topic: &LedgerCandidate, own: &Cursor, 
         name: own.name.clone(),
         class,
         seen: detail.map_or(topic.seen, |detail| detail.seen),
-        progress: match lacks {
-            true => Evidence::Unknown("only some of the topic's partitions were looked at".to_owned()),
+        progress: match incomplete {
+            true => Evidence::Unknown("only some of the topic's partitions were read".to_owned()),
             false => progress(&parts),
         },
-        stored_ms: cursors().map(|(_, cursor)| stored(cursor)).max().unwrap_or(0),
-        alive_ms: cursors().map(|(part, cursor)| alive(part, cursor)).max().unwrap_or(0),
+        stored_ms: cursors().map(|(_, cursor)| stored_activity_ms(cursor)).max().unwrap_or(0),
+        alive_ms: cursors().map(|(part, cursor)| consumer_activity_ms(part, cursor)).max().unwrap_or(0),
         connected: connected(&parts),
         history: None,
         mark: None,
@@ -149,17 +153,17 @@ fn subscriber(group: &[LedgerCandidate], topic: &LedgerCandidate, own: &Cursor, 
     }
 }
 
-/// What the nodes say of when it was last used. A fresh time does not mean that somebody used it.
-fn stored(cursor: &Cursor) -> i64 {
+/// The stored time of last use. A recent time does not prove that a consumer was active.
+fn stored_activity_ms(cursor: &Cursor) -> i64 {
     match cursor.detail.as_ref().map(|detail| detail.idle_since_ms) {
         Some(idle_since_ms) if idle_since_ms > 0 => idle_since_ms,
         _ => cursor.modified_ms.max(cursor.last_active_ms),
     }
 }
 
-/// The stored time of last activity, unless it is that of a load: a load makes every cursor of the topic active, and writes its own
-/// time as the closing time of the ledger that was the last one.
-fn alive(topic: &LedgerCandidate, cursor: &Cursor) -> i64 {
+/// The time of the last consumer activity. A stored time is ignored if a topic load explains it: loading marks every
+/// cursor as active, and writes the same time as the closing time of the last ledger.
+fn consumer_activity_ms(topic: &LedgerCandidate, cursor: &Cursor) -> i64 {
     let told = cursor.detail.as_ref().and_then(|detail| detail.told).map_or(0, |told| told.active_ms);
     let at = cursor.last_active_ms;
     let ledgers = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
@@ -167,7 +171,7 @@ fn alive(topic: &LedgerCandidate, cursor: &Cursor) -> i64 {
     if ledgers.iter().any(|info| load(info.closed_ms)) { told } else { at.max(told) }
 }
 
-/// The consumers that brokers told of. None of them is no proof where only some of the partitions' brokers were asked.
+/// The number of consumers that brokers reported. A total of 0 counts only if every partition was reported.
 fn connected(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<u32> {
     let told = |cursor: &Cursor| cursor.detail.as_ref().and_then(|detail| detail.told).map(|told| told.consumers);
     let told: Vec<Option<u32>> = parts.iter().filter_map(|(_, cursor)| cursor.map(told)).collect();
@@ -189,11 +193,12 @@ fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
         }
         let Some(cursor) = cursor else { continue };
         if let Some(why) = cursor.mark_delete.unknown() {
-            return Evidence::Unknown(format!("its position in {} is not known: {why}", part.subject));
+            return Evidence::Unknown(format!("the position in {} is not known: {why}", part.subject));
         }
         if cursor.lower_bound {
             return Evidence::Unknown(format!(
-                "where it stands in {} is in a cursor ledger, which only the topic's broker reads; --ask-brokers asks it",
+                "the position in {} is in a cursor ledger, which only the topic's broker can read; use \
+                     --ask-brokers",
                 part.subject
             ));
         }
@@ -201,12 +206,12 @@ fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
         hash.update(part.subject.as_bytes());
         hash.update([0]);
         hash.update(detail.progress.as_bytes());
-        // Whoever is connected uses it, though it may not move; once it goes, that is what it was last seen to do.
+        // A connected consumer counts as activity even if the cursor does not move, and so does its disconnection.
         if detail.told.is_some_and(|told| told.consumers > 0) {
             hash.update([1]);
         }
     }
-    let digest: String = hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = hex::encode(&hash.finalize()[..8]);
     // The other partitions may have delayed messages that are not in a bucket yet.
     let delayed = parts.iter().any(|(_, cursor)| cursor.is_some_and(Cursor::has_delayed_messages));
     Evidence::Present(if delayed { digest + DELAYED_SUFFIX } else { digest })

@@ -162,7 +162,7 @@ pub(super) fn shield_one<K: Ord>(
 /// Why a namespace is skipped. `topic` describes the topic that must not be loaded.
 pub(super) fn preload_refusal(namespace: &str, topic: &str) -> String {
     format!(
-        "opening {namespace}/__change_events could make a broker preload {topic}; retry while clients use the namespace, \
-         or see docs/pulsar.md#preloading"
+        "opening {namespace}/__change_events could make a broker preload {topic}; retry while clients use the \
+             namespace, or see docs/pulsar.md#preloading"
     )
 }

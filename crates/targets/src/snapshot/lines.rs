@@ -1,4 +1,4 @@
-//! The lines of a snapshot file, decompressed on a thread of their own.
+//! Reads the lines of a snapshot file. A separate thread decompresses it.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -17,12 +17,12 @@ pub(crate) fn invalid(path: &Path, why: impl std::fmt::Display) -> TargetError {
     TargetError::new(Class::Invalid, format!("reading snapshot {}", path.display()), why)
 }
 
-/// Bytes handed over at once by the decompressing thread. A line may be longer.
+/// Size of the blocks that the decompression thread sends. A line can span several.
 const BLOCK: usize = 256 * 1024;
-/// No line is longer: 64 MiB of value in base64, and the rest.
+/// Maximum line length: a 64 MiB value in base64, plus the other fields.
 const MAX_LINE: usize = 96 * 1024 * 1024;
 
-/// One line.
+/// A parsed line whose value is still in base64.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Line<'a> {
@@ -52,7 +52,7 @@ pub(crate) struct Line<'a> {
     end: Option<u64>,
 }
 
-/// One node.
+/// A node with its decoded value.
 #[derive(Debug)]
 pub(crate) struct Node<'a> {
     pub(crate) path: &'a str,
@@ -61,7 +61,7 @@ pub(crate) struct Node<'a> {
 }
 
 impl Line<'_> {
-    /// Puts its value into `value` and tells its stat.
+    /// Decodes the node's value into `value` and returns its stat.
     pub(crate) fn decoded(&self, value: &mut Vec<u8>) -> std::result::Result<Stat, String> {
         value.clear();
         base64::engine::general_purpose::STANDARD
@@ -70,7 +70,6 @@ impl Line<'_> {
         Ok(self.stat())
     }
 
-    /// Its stat.
     pub(crate) fn stat(&self) -> Stat {
         Stat {
             created_zxid: self.czxid,
@@ -86,19 +85,19 @@ impl Line<'_> {
     }
 }
 
-/// What the first line of a file says of it.
+/// The information in the first line of a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Header {
-    /// The file is in scan order.
+    /// Whether the file is in scan order.
     pub scan_order: bool,
-    /// What it was taken from.
+    /// The identity of the cluster that the snapshot was taken from.
     pub source: Option<String>,
-    /// When it was taken, milliseconds since 1970.
+    /// When the snapshot was taken, in milliseconds since the Unix epoch.
     pub taken_ms: Option<i64>,
 }
 
 impl Header {
-    /// What identifies the cluster that a file is of.
+    /// The identity of the snapshot's cluster, or else of the file.
     pub(crate) fn identity(&self, file: &Path) -> String {
         match &self.source {
             Some(source) => format!("snapshot of {source}"),
@@ -108,29 +107,32 @@ impl Header {
 }
 
 pub(crate) fn header(path: &Path) -> Result<Header> {
-    let mut reader = BufReader::new(decompressed(path)?);
+    let mut reader = BufReader::new(open_decompressed(path)?);
     let mut first = Vec::new();
     let read = reader.by_ref().take(MAX_LINE as u64).read_until(b'\n', &mut first);
     read.map_err(|e| invalid(path, format!("line 1: {e}")))?;
-    let line: Line<'_> = parse(&first).map_err(|why| invalid(path, format!("line 1: {why}")))?;
+    let line = parse_line(&first).map_err(|why| invalid(path, format!("line 1: {why}")))?;
     if let Some(order) = line.order.as_deref().filter(|order| *order != "scan-1") {
-        return Err(invalid(path, format!("its order {order:?} is not known to this version")));
+        return Err(invalid(
+            path,
+            format!("unknown node order {order:?}; read the file with the trimtab version that wrote it"),
+        ));
     }
     Ok(Header { scan_order: line.order.is_some(), source: line.source.map(Cow::into_owned), taken_ms: line.taken_ms })
 }
 
-fn parse(bytes: &[u8]) -> std::result::Result<Line<'_>, String> {
+pub(crate) fn parse_line(bytes: &[u8]) -> std::result::Result<Line<'_>, String> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
-        return Err("it is empty".to_owned());
+        return Err("the line is empty".to_owned());
     }
-    let no_node = |e: &dyn std::fmt::Display| format!("it is not a node (a JSON object with path, data and stat): {e}");
-    // Checked as a whole: checking each string for itself takes longer.
-    let text = std::str::from_utf8(bytes).map_err(|e| no_node(&e))?;
-    serde_json::from_str(text).map_err(|e| no_node(&e))
+    let not_a_node = |e: &dyn std::fmt::Display| format!("not a node (a JSON object with path, data and stat): {e}");
+    // Validating UTF-8 once per line is faster than once per string.
+    let text = std::str::from_utf8(bytes).map_err(|e| not_a_node(&e))?;
+    serde_json::from_str(text).map_err(|e| not_a_node(&e))
 }
 
-/// The file's bytes, decompressed by what its first bytes say.
-fn decompressed(path: &Path) -> Result<Box<dyn Read + Send>> {
+/// Opens the file, and detects its compression from the magic bytes.
+fn open_decompressed(path: &Path) -> Result<Box<dyn Read + Send>> {
     let open = |e: io::Error| TargetError::new(Class::Invalid, format!("opening snapshot {}", path.display()), e);
     let mut file = BufReader::with_capacity(BLOCK, File::open(path).map_err(open)?);
     let magic = file.fill_buf().map_err(open)?;
@@ -143,7 +145,7 @@ fn decompressed(path: &Path) -> Result<Box<dyn Read + Send>> {
     })
 }
 
-/// All frames of a zstd file, one after the other.
+/// Reads the concatenated frames of a zstd file.
 struct ZstdFrames<R: BufRead> {
     source: Option<R>,
     frame: Option<ruzstd::decoding::StreamingDecoder<R, ruzstd::decoding::FrameDecoder>>,
@@ -169,32 +171,32 @@ impl<R: BufRead> Read for ZstdFrames<R> {
     }
 }
 
-/// The lines of a file, one after the other.
+/// A reader of the lines of a snapshot.
 pub(crate) struct Lines {
     path: PathBuf,
     blocks: Receiver<io::Result<Vec<u8>>>,
     block: Vec<u8>,
-    at: usize,
-    /// The present line within the block; none when it began in an earlier one and is in `joined`.
-    inside: Option<Range<usize>>,
+    offset: usize,
+    /// The current line within `block`. `None` if the line began in an earlier block and is in `joined`.
+    line_in_block: Option<Range<usize>>,
     joined: Vec<u8>,
-    path_of_node: String,
+    node_path: String,
     value: Vec<u8>,
-    number: u64,
+    line_number: u64,
     ended: bool,
     end: Option<u64>,
 }
 
 impl Lines {
     pub(crate) fn open(path: &Path) -> Result<Lines> {
-        let mut bytes = decompressed(path)?;
+        let mut bytes = open_decompressed(path)?;
         let (sender, blocks) = sync_channel(4);
         std::thread::spawn(move || {
             loop {
                 let mut block = Vec::with_capacity(BLOCK);
                 let read = bytes.by_ref().take(BLOCK as u64).read_to_end(&mut block);
                 let last = matches!(read, Ok(0) | Err(_));
-                // The part before an error still counts, so that the error can name its line.
+                // Send the data before an error too, so that the error names the right line.
                 if !block.is_empty() && sender.send(Ok(block)).is_err() {
                     return;
                 }
@@ -210,75 +212,75 @@ impl Lines {
             path: path.to_owned(),
             blocks,
             block: Vec::new(),
-            at: 0,
-            inside: None,
+            offset: 0,
+            line_in_block: None,
             joined: Vec::new(),
-            path_of_node: String::new(),
+            node_path: String::new(),
             value: Vec::new(),
-            number: 0,
+            line_number: 0,
             ended: false,
             end: None,
         })
     }
 
-    /// An error that names the present line.
+    /// An error that names the current line.
     pub(crate) fn error(&self, why: impl std::fmt::Display) -> TargetError {
-        invalid(&self.path, format!("line {}: {why}", self.number))
+        invalid(&self.path, format!("line {}: {why}", self.line_number))
     }
 
-    /// The next line as a node; none at the end of the file.
+    /// Reads the next line as a node. `None` at the end of the file.
     pub(crate) fn next_node(&mut self) -> Result<Option<Node<'_>>> {
         if !self.next_line()? {
             return Ok(None);
         }
         if self.end.is_some() {
-            return Err(self.error("there is more after the line that ends the snapshot"));
+            return Err(self.error("unexpected data after the snapshot's closing line"));
         }
         let mut value = std::mem::take(&mut self.value);
-        let mut path = std::mem::take(&mut self.path_of_node);
-        let line = parse(self.bytes()).map_err(|why| self.error(why))?;
+        let mut path = std::mem::take(&mut self.node_path);
+        let line = parse_line(self.bytes()).map_err(|why| self.error(why))?;
         let stat = line.decoded(&mut value).map_err(|why| self.error(why))?;
         path.clear();
         path.push_str(&line.path);
         self.end = line.end;
-        (self.value, self.path_of_node) = (value, path);
-        Ok(Some(Node { path: &self.path_of_node, value: &self.value, stat }))
+        (self.value, self.node_path) = (value, path);
+        Ok(Some(Node { path: &self.node_path, value: &self.value, stat }))
     }
 
-    /// The bytes of the next line; false at the end.
+    /// Advances to the next line, which [`Lines::bytes`] then returns. False at the end of the file.
     pub(crate) fn next_line(&mut self) -> Result<bool> {
-        self.inside = None;
+        self.line_in_block = None;
         self.joined.clear();
         loop {
-            if self.at == self.block.len() && !self.next_block()? {
+            if self.offset == self.block.len() && !self.next_block()? {
                 if self.joined.is_empty() {
                     return Ok(false);
                 }
-                self.number += 1;
-                return Err(self.error("the file ends inside it: the file was cut"));
+                self.line_number += 1;
+                return Err(self.error("the file is truncated in the middle of this line"));
             }
-            let from = self.at;
+            let from = self.offset;
             let end = memchr::memchr(b'\n', &self.block[from..]).map(|length| from + length);
-            self.at = end.map_or(self.block.len(), |end| end + 1);
+            self.offset = end.map_or(self.block.len(), |end| end + 1);
             let part = from..end.unwrap_or(self.block.len());
             if end.is_some() && self.joined.is_empty() {
-                self.inside = Some(part);
+                self.line_in_block = Some(part);
             } else {
                 self.joined.extend_from_slice(&self.block[part]);
             }
             if end.is_some() {
-                self.number += 1;
+                self.line_number += 1;
                 return Ok(true);
             }
             if self.joined.len() > MAX_LINE {
-                self.number += 1;
-                return Err(self.error(format!("it is longer than {MAX_LINE} bytes")));
+                self.line_number += 1;
+                return Err(self.error(format!("the line is longer than {MAX_LINE} bytes")));
             }
         }
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {
-        self.inside.clone().map_or(&self.joined, |inside| &self.block[inside])
+        self.line_in_block.clone().map_or(&self.joined, |line_in_block| &self.block[line_in_block])
     }
 
     fn next_block(&mut self) -> Result<bool> {
@@ -287,12 +289,12 @@ impl Lines {
         }
         match self.blocks.recv() {
             Ok(Ok(block)) => {
-                (self.block, self.at) = (block, 0);
+                (self.block, self.offset) = (block, 0);
                 Ok(true)
             }
             Ok(Err(e)) => {
-                self.number += 1;
-                Err(self.error(format!("{e}: the file is cut or damaged from here on")))
+                self.line_number += 1;
+                Err(self.error(format!("{e}: the file is truncated or damaged from here on")))
             }
             Err(_) => {
                 self.ended = true;
@@ -301,18 +303,15 @@ impl Lines {
         }
     }
 
-    /// Checks that a file in scan order ended where it should.
+    /// Checks that a file in scan order ended with its closing line and has the stated number of lines.
     pub(crate) fn finish(&self) -> Result<()> {
         match self.end {
-            Some(lines) if lines == self.number => Ok(()),
+            Some(lines) if lines == self.line_number => Ok(()),
             Some(lines) => {
-                Err(self.error(format!("the snapshot says it has {lines} lines, the file has {}", self.number)))
+                Err(self
+                    .error(format!("the closing line specifies {lines} lines, but the file has {}", self.line_number)))
             }
-            None => Err(self.error("the snapshot ends here without its closing line: the file was cut; take it again")),
+            None => Err(self.error("the file is truncated: its closing line is missing; take the snapshot again")),
         }
     }
-}
-
-pub(crate) fn parse_line(bytes: &[u8]) -> std::result::Result<Line<'_>, String> {
-    parse(bytes)
 }

@@ -1,27 +1,27 @@
-//! Metadata in files: what the snapshots of all systems have in common. JSON Lines, one node a line, plain, gzip or zstd.
+//! The snapshot file format that all systems share: JSON Lines with one node per line, uncompressed, gzip or zstd.
 //!
-//! Fields of a line: `path`, `data` (base64), `czxid`, `mzxid`, `ctime`, `mtime`, `version`, `cversion`, `ephemeralOwner`,
-//! `numChildren`; others are ignored. The first line of a file in *scan order* is the root node with `"order":"scan-1"`, its last the
-//! root node with `"end"` and the number of lines.
+//! A line has the fields `path`, `data` (base64), `czxid`, `mzxid`, `ctime`, `mtime`, `version`, `cversion`,
+//! `ephemeralOwner` and `numChildren`; other fields are ignored. In a file in *scan order*, the first line is the root
+//! node with `"order":"scan-1"`, and the last line is the root node with the line count in `"end"`.
 
 mod contents;
 mod lines;
-mod out;
+mod writer;
 
 use futures::stream::{self, BoxStream, StreamExt};
 
 pub use self::contents::Contents;
 pub use self::lines::Header;
 pub(crate) use self::lines::{Line, Lines, Node, header, invalid, parse_line};
-pub use self::out::SnapshotTotals;
-pub(crate) use self::out::{Sink, node, to_file};
+pub use self::writer::SnapshotTotals;
+pub(crate) use self::writer::{Sink, node, to_file};
 use crate::Item;
 use trimtab_target_api::Result;
 
-/// Takes items in batches; false when no more are wanted.
+/// Receives batches of items. Returns false to stop the reader.
 pub(crate) type Batches<'a> = &'a mut dyn FnMut(Vec<Item>) -> bool;
 
-/// What `read` hands over, read on a thread of its own.
+/// Runs `read` on a blocking thread and streams the items that it produces.
 pub(crate) fn items(read: impl FnOnce(Batches<'_>) -> Result<()> + Send + 'static) -> BoxStream<'static, Result<Item>> {
     let (sender, receiver) = tokio::sync::mpsc::channel::<Result<Vec<Item>>>(8);
     tokio::task::spawn_blocking(move || {

@@ -22,7 +22,8 @@ pub trait MetadataStore: Tree {
         false
     }
 
-    /// Capability: watches, multi-key transactions and the node fields of a snapshot, which all use ZooKeeper's protocol.
+    /// Capability: watches, multi-key transactions and the node fields of a snapshot, which all use ZooKeeper's
+    /// protocol.
     fn zookeeper(&self) -> Option<&Zk> {
         None
     }

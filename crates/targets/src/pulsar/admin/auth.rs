@@ -71,7 +71,9 @@ impl Admin {
                 let why = format!("{broker} rejects them: {reason}; supply a valid token, OAuth2 key or certificate");
                 Err(TargetError::new(Class::Refused, what, why))
             }
-            status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => self.judge(&answer, what),
+            status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
+                self.check_status(&answer, what)
+            }
             _ => Ok(()),
         }
     }
@@ -81,7 +83,7 @@ impl Admin {
         let what = format!("reading the version of {url}");
         let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, &what, e))?;
         let answer = self.call_from(&base, &Method::GET, VERSION, &what).await.map_err(|e| e.error)?;
-        self.judge(&answer, &what)?;
+        self.check_status(&answer, &what)?;
         Ok(String::from_utf8_lossy(&answer.body).trim().trim_matches('"').chars().take(60).collect())
     }
 }

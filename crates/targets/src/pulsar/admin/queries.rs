@@ -9,7 +9,6 @@ use trimtab_events::Retention;
 use super::auth::VERSION;
 use super::{Admin, Answer};
 use crate::pulsar::broker_settings::BrokerSettings;
-use crate::pulsar::examine::parse_release;
 use crate::pulsar::names::{TopicName, percent};
 use crate::pulsar::policies::TopicPolicies;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -30,9 +29,15 @@ impl Answer {
     }
 }
 
+/// The major and minor number of a version such as `4.2.4`.
+pub(in crate::pulsar) fn parse_release(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim().trim_matches('"').split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
 impl Admin {
     async fn get_json<T: DeserializeOwned>(&self, path: &str, what: String) -> Result<T> {
-        self.checked(Method::GET, path, what.clone()).await?.decode(&what)
+        self.call_checked(Method::GET, path, what.clone()).await?.decode(&what)
     }
 
     /// The policies that a topic sets for itself. A local policy takes precedence over a global one.
@@ -83,7 +88,7 @@ impl Admin {
     /// The major and minor version of the first broker that answers. `None` if it is unknown.
     pub(crate) async fn release(&self) -> Option<(u32, u32)> {
         let read = async {
-            let answer = self.checked(Method::GET, VERSION, "reading the broker's version".to_owned()).await;
+            let answer = self.call_checked(Method::GET, VERSION, "reading the broker's version".to_owned()).await;
             Ok(answer.ok().and_then(|answer| parse_release(&String::from_utf8_lossy(&answer.body))))
         };
         self.release.get("", read).await.ok().flatten()
@@ -113,7 +118,7 @@ impl Admin {
             // A path that an older broker does not know can match another of its routes.
             return Err(TargetError::new(Class::Gone, what, "the broker or a proxy does not allow this request (405)"));
         }
-        self.judge(&answer, &what)?;
+        self.check_status(&answer, &what)?;
         Ok((answer.decode(&what)?, answer.broker()))
     }
 
@@ -125,10 +130,10 @@ impl Admin {
     /// The runtime settings of one broker, or of the first that answers. Needs a superuser.
     pub(crate) async fn runtime_settings(&self, broker: Option<&str>) -> Result<BrokerSettings> {
         if let Some(url) = broker {
-            return Ok(BrokerSettings::new(url.to_owned(), self.greet(url).await?.settings));
+            return Ok(BrokerSettings::new(url.to_owned(), self.runtime_report(url).await?.settings));
         }
         let what = "reading brokers/configuration/runtime";
-        let answer = self.checked(Method::GET, "brokers/configuration/runtime", what.to_owned()).await?;
+        let answer = self.call_checked(Method::GET, "brokers/configuration/runtime", what.to_owned()).await?;
         Ok(BrokerSettings::new(answer.broker(), answer.decode(what)?))
     }
 
@@ -153,7 +158,7 @@ impl Admin {
     /// # Errors
     /// If the broker does not answer, or does not serve the namespace.
     pub async fn assign_bundle(&self, system_topic: &TopicName) -> Result<()> {
-        match self.connected(system_topic).await {
+        match self.topic_stats(system_topic).await {
             Err(e) if e.class() != Class::Gone => Err(e),
             _ => Ok(()),
         }

@@ -11,93 +11,94 @@ use crate::pulsar::metadata::Hole;
 use crate::pulsar::names::{TopicName, decode, encode, percent};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// What a topic's statistics say of who is connected.
+/// The connected clients and subscriptions of a topic, from its statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Connected {
+pub(crate) struct TopicStats {
     pub(crate) producers: usize,
     pub(crate) consumers: usize,
     pub(crate) subscriptions: HashMap<String, SubscriptionStats>,
-    /// Transactions that are open on the topic. Not from old brokers.
+    /// Open transactions on the topic. Old brokers do not report them.
     pub(crate) open_transactions: Option<i64>,
     /// Messages sent to consumers since the topic was loaded, including consumers that have left.
     pub(crate) delivered: u64,
 }
 
-/// A subscription, as its broker has it in memory.
+/// The statistics of a subscription, from the broker's memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionStats {
-    /// Who is connected.
+    /// The connected consumers.
     #[serde(default)]
     pub consumers: Vec<ConnectedConsumer>,
-    /// It is kept in step with other clusters, as some versions call it.
+    /// The replication flag, under the name that some versions use.
     #[serde(default)]
     replicated: bool,
-    /// The same, as others call it. Some say both.
+    /// The replication flag, under the name that other versions use. Some send both.
     #[serde(default)]
     is_replicated: bool,
     /// Messages that wait for their delivery time.
     #[serde(default)]
     pub(crate) msg_delayed: u64,
-    /// When something was last delivered, milliseconds since 1970. 0 after the topic was loaded: not known, which is not never.
+    /// Time of the last delivery, in milliseconds since the Unix epoch. Loading the topic resets it to 0, so 0 means
+    /// unknown.
     #[serde(default)]
     pub last_consumed_timestamp: i64,
-    /// When something was last acknowledged, likewise.
+    /// Time of the last acknowledgement, in the same form.
     #[serde(default)]
     pub last_acked_timestamp: i64,
-    /// When a consumer last asked for messages, likewise.
+    /// Time of the last request for messages, in the same form.
     #[serde(default)]
     pub last_consumed_flow_timestamp: i64,
 }
 
 impl SubscriptionStats {
-    /// It is kept in step with other clusters.
+    /// Whether the subscription is replicated to other clusters.
     pub fn replicated(&self) -> bool {
         self.replicated || self.is_replicated
     }
 }
 
-/// Where a subscription stands, as its broker has it in memory.
+/// A subscription's cursor, from the broker's memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ToldCursor {
+pub struct BrokerCursor {
     /// Everything up to and including this is acknowledged.
     pub mark_delete: Position,
-    /// What is acknowledged beyond it.
+    /// The individually acknowledged ranges after the mark-delete position.
     pub holes: Vec<Hole>,
-    /// Who uses it, and when somebody last did.
+    /// The number of connected consumers and the time of the last activity.
     pub told: Told,
 }
 
-/// `12:3`.
-fn position(text: &str) -> Option<Position> {
+/// Parses `12:3`.
+fn parse_position(text: &str) -> Option<Position> {
     let (ledger, entry) = text.trim().split_once(':')?;
     Some(Position { ledger: ledger.parse().ok()?, entry: entry.parse().ok()? })
 }
 
-/// `[(12:3..12:5],(13:-1..13:0]]`, without the first and with the last of each run. Some versions write other dots.
-fn runs(text: &str) -> Option<Vec<Hole>> {
+/// Parses `[(12:3..12:5],(13:-1..13:0]]`. Each range excludes its start. Some versions write U+2025 for the dots.
+fn parse_ranges(text: &str) -> Option<Vec<Hole>> {
     let mut rest = text.trim().strip_prefix('[')?.strip_suffix(']')?.trim();
     let mut holes = Vec::new();
     while !rest.is_empty() {
-        let (run, more) = rest.strip_prefix('(')?.split_once(']')?;
-        let (after, last) = run.split_once("..").or_else(|| run.split_once('\u{2025}'))?;
-        holes.push(Hole { after: position(after)?, last: position(last)? });
+        let (range, more) = rest.strip_prefix('(')?.split_once(']')?;
+        let (after, last) = range.split_once("..").or_else(|| range.split_once('\u{2025}'))?;
+        holes.push(Hole { after: parse_position(after)?, last: parse_position(last)? });
         rest = more.trim_start_matches([',', ' ']);
     }
     Some(holes)
 }
 
-/// A consumer, as statistics show it.
+/// A consumer in a topic's statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConnectedConsumer {
-    /// Its name.
+    /// The consumer's name.
     #[serde(default)]
     pub consumer_name: String,
-    /// Where it connects from.
+    /// The consumer's network address.
     #[serde(default)]
     pub address: String,
-    /// Since when.
+    /// When the consumer connected, as the broker formats it.
     #[serde(default)]
     pub connected_since: String,
 }
@@ -114,25 +115,26 @@ struct RawStats {
     subscriptions: HashMap<String, SubscriptionStats>,
 }
 
-/// What part of a message an entry is.
+/// An entry that is one chunk of a chunked message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Chunk {
-    /// Of which message.
+    /// Identifies the message.
     pub(crate) uuid: String,
-    /// The how manieth, from 0.
+    /// The index of the chunk, from 0.
     pub(crate) id: u32,
-    /// Of how many.
-    pub(crate) of: u32,
+    /// The number of chunks in the message.
+    pub(crate) total: u32,
 }
 
 impl Admin {
-    /// Has the owner trim a topic. Loads it.
+    /// Asks the owner to trim a topic.
     pub(crate) async fn trim(&self, name: &TopicName) -> Result<()> {
         let path = format!("{}/trim", name.admin_path());
-        self.checked(Method::POST, &path, format!("trimming {}", name.subject())).await.map(|_| ())
+        self.call_checked(Method::POST, &path, format!("trimming {}", name.subject())).await.map(|_| ())
     }
 
-    /// Has the owner expire messages of a subscription. False when there is nothing to expire, or an expiry is running.
+    /// Asks the owner to expire a subscription's messages. False if there is nothing to expire, or an expiry is
+    /// running.
     pub(crate) async fn expire(&self, name: &TopicName, subscription: &str, ttl_s: i64) -> Result<bool> {
         let path = format!("{}/subscription/{}/expireMessages/{ttl_s}", name.admin_path(), percent(subscription));
         let what = format!("expiring messages of {subscription:?} on {} older than {ttl_s} s", name.subject());
@@ -140,23 +142,23 @@ impl Admin {
         if answer.status == StatusCode::CONFLICT {
             return Ok(false);
         }
-        self.judge(&answer, &what).map(|()| true)
+        self.check_status(&answer, &what).map(|()| true)
     }
 
-    /// Closes a topic. Loads it first when it is not loaded, so it is called only right after a visit.
+    /// Unloads a topic. The broker first loads an unloaded topic, so call this only right after an action loaded it.
     pub(crate) async fn unload(&self, name: &TopicName) -> Result<()> {
         let path = format!("{}/unload", name.admin_path());
-        self.checked(Method::PUT, &path, format!("closing {}", name.subject())).await.map(|_| ())
+        self.call_checked(Method::PUT, &path, format!("unloading {}", name.subject())).await.map(|_| ())
     }
 
-    /// Who is connected to a topic. Loads it when it is not loaded, so it is called only right after a visit.
-    pub(crate) async fn connected(&self, name: &TopicName) -> Result<Connected> {
+    /// Reads who is connected to a topic. This loads the topic, so call it only as part of an action.
+    pub(crate) async fn topic_stats(&self, name: &TopicName) -> Result<TopicStats> {
         let what = format!("reading the statistics of {}", name.subject());
-        let answer = self.checked(Method::GET, &format!("{}/stats", name.admin_path()), what.clone()).await?;
+        let answer = self.call_checked(Method::GET, &format!("{}/stats", name.admin_path()), what.clone()).await?;
         let raw: RawStats =
             serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))?;
         let consumers = raw.subscriptions.values().map(|subscription| subscription.consumers.len()).sum();
-        Ok(Connected {
+        Ok(TopicStats {
             producers: raw.publishers.len(),
             consumers,
             subscriptions: raw.subscriptions,
@@ -165,11 +167,11 @@ impl Admin {
         })
     }
 
-    /// Where the subscriptions of a topic stand in its broker's memory, by their plain names. Loads the topic when it is not loaded.
+    /// Reads a topic's subscription cursors from the broker's memory, by decoded name. Loads the topic.
     ///
     /// # Errors
-    /// When the broker does not answer or the answer is not understood.
-    pub async fn standing(&self, name: &TopicName) -> Result<HashMap<String, ToldCursor>> {
+    /// If the broker does not answer or the answer is not understood.
+    pub async fn read_cursors(&self, name: &TopicName) -> Result<HashMap<String, BrokerCursor>> {
         #[derive(Deserialize)]
         struct Raw {
             cursors: HashMap<String, RawCursor>,
@@ -180,34 +182,35 @@ impl Admin {
             mark_delete_position: String,
             individually_deleted_messages: String,
         }
-        let what = format!("asking where the subscriptions of {} stand", name.subject());
-        // First who is there: whoever connects after that shows in the position, or at the attach.
-        let connected = self.connected(name).await?;
-        let answer = self.checked(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone()).await?;
+        let what = format!("reading the subscription positions of {}", name.subject());
+        // Read the consumers first. One that connects later shows in the position, or makes the attach fail.
+        let topic_stats = self.topic_stats(name).await?;
+        let answer =
+            self.call_checked(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone()).await?;
         let raw: Raw =
             serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what.clone(), e))?;
-        let odd = |text: &str| TargetError::new(Class::Transient, what.clone(), format!("{text:?} is not understood"));
-        let mut told = HashMap::new();
+        let malformed = |text: &str| TargetError::new(Class::Transient, what.clone(), format!("cannot parse {text:?}"));
+        let mut cursors = HashMap::new();
         for (encoded, cursor) in raw.cursors {
             let plain = decode(&encoded).unwrap_or(encoded);
-            let Some(stats) = connected.subscriptions.get(&plain) else { continue };
+            let Some(stats) = topic_stats.subscriptions.get(&plain) else { continue };
             let at = &cursor.mark_delete_position;
-            let mark_delete = position(at).ok_or_else(|| odd(at))?;
-            let holes = runs(&cursor.individually_deleted_messages);
-            let holes = holes.ok_or_else(|| odd(&cursor.individually_deleted_messages))?;
+            let mark_delete = parse_position(at).ok_or_else(|| malformed(at))?;
+            let holes = parse_ranges(&cursor.individually_deleted_messages);
+            let holes = holes.ok_or_else(|| malformed(&cursor.individually_deleted_messages))?;
             let times = [stats.last_consumed_timestamp, stats.last_acked_timestamp, stats.last_consumed_flow_timestamp];
-            let told_of = Told {
+            let activity = Told {
                 consumers: u32::try_from(stats.consumers.len()).unwrap_or(u32::MAX),
                 active_ms: times.into_iter().max().unwrap_or(0).max(0),
             };
-            told.insert(plain, ToldCursor { mark_delete, holes, told: told_of });
+            cursors.insert(plain, BrokerCursor { mark_delete, holes, told: activity });
         }
-        Ok(told)
+        Ok(cursors)
     }
 
-    /// Whether a cursor has acknowledgements that wait for a new cursor ledger: those are lost when the topic is closed before it is
-    /// made. False when the topic has no such cursor. Loads the topic when it is not loaded.
-    pub(crate) async fn cursor_switches(&self, name: &TopicName, subscription: &str) -> Result<bool> {
+    /// Whether a cursor has acknowledgements that wait for a new cursor ledger. An unload would lose them. False if the
+    /// topic has no such cursor.
+    pub(crate) async fn is_switching_ledger(&self, name: &TopicName, subscription: &str) -> Result<bool> {
         let switching = self.switching_cursors(name).await?;
         Ok(switching.iter().any(|cursor| *cursor == encode(subscription) || cursor == subscription))
     }
@@ -224,27 +227,29 @@ impl Admin {
             state: Option<String>,
         }
         let what = format!("reading the cursor states of {}", name.subject());
-        let answer = self.checked(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone()).await?;
+        let answer =
+            self.call_checked(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone()).await?;
         let raw: Raw = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))?;
         let switching =
             raw.cursors.into_iter().filter(|(_, cursor)| cursor.state.as_deref() == Some("SwitchingLedger"));
         Ok(switching.map(|(cursor, _)| cursor).collect())
     }
 
-    /// What part of a message in chunks an entry is; none when it is a message, or several, by itself. Only its headers are asked
-    /// for, not what is in it.
-    pub(crate) async fn chunk(&self, name: &TopicName, entry: Position) -> Result<Option<Chunk>> {
+    /// Reads an entry's chunk headers, without its payload. `None` if the entry is a whole message or a batch.
+    pub(crate) async fn read_chunk(&self, name: &TopicName, entry: Position) -> Result<Option<Chunk>> {
         let path = format!("{}/ledger/{}/entry/{}", name.admin_path(), entry.ledger, entry.entry);
-        let what = format!("looking at the entry {entry} of {}", name.subject());
-        let answer = self.checked(Method::HEAD, &path, what.clone()).await?;
+        let what = format!("reading the headers of entry {entry} of {}", name.subject());
+        let answer = self.call_checked(Method::HEAD, &path, what.clone()).await?;
         let header = |name: &str| answer.headers.get(name).and_then(|value| value.to_str().ok());
         let number = |name: &str| header(name).map(str::parse::<u32>).transpose();
-        let odd =
-            |e| TargetError::new(Class::Transient, what.clone(), format!("its part of a message is not a number: {e}"));
-        let (id, of) =
-            (number("x-pulsar-chunk-id").map_err(odd)?, number("x-pulsar-num-chunks-from-msg").map_err(odd)?);
-        Ok(match (header("x-pulsar-uuid"), id, of) {
-            (Some(uuid), Some(id), Some(of)) if of > 1 => Some(Chunk { uuid: uuid.to_owned(), id, of }),
+        let malformed =
+            |e| TargetError::new(Class::Transient, what.clone(), format!("a chunk header is not a number: {e}"));
+        let (id, total) = (
+            number("x-pulsar-chunk-id").map_err(malformed)?,
+            number("x-pulsar-num-chunks-from-msg").map_err(malformed)?,
+        );
+        Ok(match (header("x-pulsar-uuid"), id, total) {
+            (Some(uuid), Some(id), Some(total)) if total > 1 => Some(Chunk { uuid: uuid.to_owned(), id, total }),
             _ => None,
         })
     }
@@ -255,17 +260,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_brokers_write_of_a_cursor_is_understood() {
+    fn parses_positions_and_ranges_of_internal_stats() {
         let at = |ledger, entry| Position { ledger, entry };
-        assert_eq!(position("12:-1"), Some(at(12, -1)));
-        assert_eq!(position("12"), None);
+        assert_eq!(parse_position("12:-1"), Some(at(12, -1)));
+        assert_eq!(parse_position("12"), None);
         let two = [Hole { after: at(12, 3), last: at(12, 5) }, Hole { after: at(13, -1), last: at(13, 0) }];
         for text in ["[(12:3..12:5],(13:-1..13:0]]", "[(12:3\u{2025}12:5], (13:-1\u{2025}13:0]]"] {
-            assert_eq!(runs(text).as_deref(), Some(&two[..]), "{text}");
+            assert_eq!(parse_ranges(text).as_deref(), Some(&two[..]), "{text}");
         }
-        assert_eq!(runs("[]"), Some(Vec::new()));
-        for odd in ["", "[", "[(12:3..12:5]", "[[12:3..12:5]]", "[(12:3]]", "[(a:3..12:5]]", "[x]"] {
-            assert_eq!(runs(odd), None, "{odd}");
+        assert_eq!(parse_ranges("[]"), Some(Vec::new()));
+        for malformed in ["", "[", "[(12:3..12:5]", "[[12:3..12:5]]", "[(12:3]]", "[(a:3..12:5]]", "[x]"] {
+            assert_eq!(parse_ranges(malformed), None, "{malformed}");
         }
     }
 }

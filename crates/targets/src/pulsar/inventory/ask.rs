@@ -9,23 +9,23 @@ use trimtab_events::{
     CHANGE_EVENTS_OPEN, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Loaded, TopicClass,
 };
 
-use super::{Open, PulsarInventory, found};
+use super::{NamespaceScan, PulsarInventory, topic_item};
 use crate::pulsar::assemble::remove_dedup_cursor;
 use crate::pulsar::policies::{self, TopicLevel, TopicPolicies};
 use crate::pulsar::system_bundles::{SystemBundles, preload_refusal, shield_one};
-use crate::pulsar::{Admin, ToldCursor, TopicName};
+use crate::pulsar::{Admin, BrokerCursor, TopicName};
 use crate::{Item, Reads, ReadsOf};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Topics whose policies are requested concurrently.
 const WINDOW: usize = 16;
 
-/// Asks brokers for what the metadata does not say.
+/// Requests from brokers what the metadata does not contain.
 pub trait AskBrokers: Send + Sync {
     /// The policies of one topic, by its name without `-partition-<n>`.
     fn topic_policies<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<TopicPolicies>>;
-    /// Where the subscriptions of a topic that is loaded stand, by their plain names.
-    fn standing<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<HashMap<String, ToldCursor>>>;
+    /// The subscription cursors of a loaded topic, by decoded name.
+    fn standing<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<HashMap<String, BrokerCursor>>>;
     /// Records evidence that asking may erase. Must be stored before it returns.
     fn record<'a>(&'a self, evidence: &'a [LedgerCandidate]) -> BoxFuture<'a, Result<()>>;
     /// Not called: a scan does not ask where that could preload topics.
@@ -38,7 +38,7 @@ pub trait AskBrokers: Send + Sync {
     }
 }
 
-impl Open {
+impl NamespaceScan {
     /// Remembers a failed question. A 404 concerns one topic, such as a deleted topic or a stray partition.
     fn answered<T>(&self, answer: Result<T>) -> Option<T> {
         answer.map_err(|e| (e.class() != Class::Gone).then(|| self.failed_question.set(e))).ok()
@@ -72,7 +72,12 @@ impl PulsarInventory {
 
     /// Asks for the consumers and positions of a loaded topic. If the topic was unloaded a moment ago, asking loads it
     /// again, so its state is recorded first.
-    pub(super) async fn ask_standing(&self, open: &Open, name: &TopicName, topic: &mut LedgerCandidate) -> Result<()> {
+    pub(super) async fn add_broker_cursors(
+        &self,
+        scan: &NamespaceScan,
+        name: &TopicName,
+        topic: &mut LedgerCandidate,
+    ) -> Result<()> {
         let Some(ask) = &self.ask else { return Ok(()) };
         let is_subscription = |cursor: &Cursor| cursor.kind == CursorKind::Subscription;
         if !topic.cursors.present().is_some_and(|cursors| cursors.iter().any(is_subscription))
@@ -82,23 +87,23 @@ impl PulsarInventory {
         }
         ask.record(std::slice::from_ref(topic)).await?;
         // Without an answer they stay unknown, and are kept.
-        let mut told = ask.standing(name).await;
-        if told.is_err() {
+        let mut reported = ask.standing(name).await;
+        if reported.is_err() {
             // The owner may have registered since the brokers were listed.
             self.discover_brokers(ask.as_ref()).await?;
-            told = ask.standing(name).await;
+            reported = ask.standing(name).await;
         }
-        let Some(told) = open.answered(told) else { return Ok(()) };
+        let Some(reported) = scan.answered(reported) else { return Ok(()) };
         let Evidence::Present(cursors) = &mut topic.cursors else { return Ok(()) };
         for cursor in cursors.iter_mut().filter(|cursor| is_subscription(cursor)) {
-            let (Some(told), Some(detail)) = (told.get(&cursor.name), &mut cursor.detail) else { continue };
-            let digest = crate::pulsar::metadata::digest_of(told.mark_delete, &told.holes);
-            if cursor.lower_bound || cursor.mark_delete.present() != Some(&told.mark_delete) {
+            let (Some(reported), Some(detail)) = (reported.get(&cursor.name), &mut cursor.detail) else { continue };
+            let digest = crate::pulsar::metadata::digest_of(reported.mark_delete, &reported.holes);
+            if cursor.lower_bound || cursor.mark_delete.present() != Some(&reported.mark_delete) {
                 let suffix = if detail.progress.ends_with(DELAYED_SUFFIX) { DELAYED_SUFFIX } else { "" };
                 detail.progress = format!("{:x}.{digest}{suffix}", detail.seen.created_zxid);
             }
-            detail.told = Some(told.told);
-            cursor.mark_delete = Evidence::Present(told.mark_delete);
+            detail.told = Some(reported.told);
+            cursor.mark_delete = Evidence::Present(reported.mark_delete);
             cursor.lower_bound = false;
         }
         Ok(())
@@ -107,32 +112,32 @@ impl PulsarInventory {
     /// Reads a topic for a scan, without a deduplication cursor that its broker would delete.
     pub(super) async fn scan_topic(
         &self,
-        open: &Open,
+        scan: &NamespaceScan,
         name: &TopicName,
         reads: ReadsOf<'_>,
     ) -> Result<Option<LedgerCandidate>> {
-        let Some(mut topic) = self.topic(open, name, reads).await? else { return Ok(None) };
+        let Some(mut topic) = self.read_topic(scan, name, reads).await? else { return Ok(None) };
         if let Some(ask) = self.ask.as_deref()
             && let Some(admin) = ask.admin()
             && topic.class == TopicClass::User
             && matches!(topic.loaded, Loaded::No | Loaded::LeftOver)
             && topic.has_dedup_cursor()
-            && open.answered(self.prepare_once(ask, open).await).is_some()
-            && open.answered(admin.deduplicates(name).await) == Some(false)
+            && scan.answered(self.prepare_once(ask, scan).await).is_some()
+            && scan.answered(admin.deduplicates(name).await) == Some(false)
         {
             remove_dedup_cursor(&mut topic);
         }
         Ok(Some(topic))
     }
 
-    async fn prepare_once(&self, ask: &dyn AskBrokers, open: &Open) -> Result<bool> {
-        open.prepared.get_or_init(|| self.prepare_questions(ask, open)).await.clone()
+    async fn prepare_once(&self, ask: &dyn AskBrokers, scan: &NamespaceScan) -> Result<bool> {
+        scan.prepared.get_or_init(|| self.prepare_questions(ask, scan)).await.clone()
     }
 
     /// Assigns the bundles of `__change_events`. A scan changes nothing, so it refuses to have any topic preloaded.
     /// Returns true if the broker shows that no topic has policies, which saves the requests for each topic.
-    async fn prepare_questions(&self, ask: &dyn AskBrokers, open: &Open) -> Result<bool> {
-        let namespace = &open.name;
+    async fn prepare_questions(&self, ask: &dyn AskBrokers, scan: &NamespaceScan) -> Result<bool> {
+        let namespace = &scan.name;
         self.discover_brokers(ask).await?;
         let broker = match ask.admin() {
             Some(admin) => admin.runtime_settings(None).await.ok(),
@@ -150,7 +155,7 @@ impl PulsarInventory {
                 None => drop(ask.standing(partition).await?),
             }
         }
-        Ok(match (&open.facts.topic_level, ask.admin(), partitions.as_slice()) {
+        Ok(match (&scan.facts.topic_level, ask.admin(), partitions.as_slice()) {
             (TopicLevel::Unknown(why), Some(admin), [topic]) if why == CHANGE_EVENTS_OPEN => {
                 admin.is_empty(topic).await
             }
@@ -159,11 +164,16 @@ impl PulsarInventory {
     }
 
     /// Reads the topics of a namespace, with their policies as the brokers report them.
-    pub(super) async fn ask_all(&self, open: &Open, names: &[TopicName], reads: ReadsOf<'_>) -> Result<Vec<Item>> {
+    pub(super) async fn scan_with_broker_policies(
+        &self,
+        scan: &NamespaceScan,
+        names: &[TopicName],
+        reads: ReadsOf<'_>,
+    ) -> Result<Vec<Item>> {
         let Some(ask) = self.ask.as_deref() else { return Ok(Vec::new()) };
         let mut asked: Vec<_> = names.iter().filter(|name| name.class == TopicClass::User).cloned().collect();
         asked.dedup_by(|a, b| a.base() == b.base());
-        let prepared = &if asked.is_empty() { Ok(true) } else { self.prepare_once(ask, open).await };
+        let prepared = &if asked.is_empty() { Ok(true) } else { self.prepare_once(ask, scan).await };
         let request = |name: TopicName| async move {
             let answer = match prepared {
                 Ok(true) => Ok(TopicPolicies::default()),
@@ -178,14 +188,14 @@ impl PulsarInventory {
                 Ok(own) => TopicLevel::Known(Arc::new([(name.base_subject(), *own)].into())),
                 Err(e) => TopicLevel::Unknown(format!("asking a broker failed: {e}")),
             });
-            let policies = level.map(|level| policies::effective(&open.facts.policies, &level, &name, &self.settings));
+            let policies = level.map(|level| policies::effective(&scan.facts.policies, &level, &name, &self.settings));
             let completed = |mut topic: LedgerCandidate| {
                 topic.policies = policies.clone().unwrap_or(topic.policies);
                 topic
             };
             // What must be read depends on the topic's own policies.
             let reads = |topic: &LedgerCandidate| -> Reads { reads(&completed(topic.clone())) };
-            Ok::<_, TargetError>(self.scan_topic(open, &name, &reads).await?.map(completed).map(found))
+            Ok::<_, TargetError>(self.scan_topic(scan, &name, &reads).await?.map(completed).map(topic_item))
         };
         let topics: Vec<_> =
             stream::iter(names.to_vec()).map(read).buffered(self.stores.window()).try_collect().await?;
@@ -193,8 +203,8 @@ impl PulsarInventory {
         let all_failed = answers.values().all(Result::is_err);
         let mut failures = answers.values().filter_map(|answer| answer.as_ref().err());
         if let Some(e) = failures.find(|e| all_failed || e.class() != Class::Gone) {
-            let _ = open.failed_question.set(e.clone());
+            let _ = scan.failed_question.set(e.clone());
         }
-        Ok(topics.into_iter().flatten().chain(open.problem()).collect())
+        Ok(topics.into_iter().flatten().chain(scan.problem()).collect())
     }
 }

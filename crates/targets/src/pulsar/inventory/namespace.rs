@@ -14,7 +14,7 @@ use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies
 use trimtab_target_api::{Result, TargetError};
 
 /// A namespace while it is scanned.
-pub(super) struct Open {
+pub(super) struct NamespaceScan {
     pub(super) name: String,
     pub(super) facts: Namespace,
     /// The managed ledgers to scan, as paths below `/managed-ledgers/`.
@@ -30,10 +30,10 @@ pub(super) struct Open {
     pub(super) failed_question: OnceCell<TargetError>,
 }
 
-impl Open {
-    fn new(name: &str, facts: Namespace) -> Open {
+impl NamespaceScan {
+    fn new(name: &str, facts: Namespace) -> NamespaceScan {
         let (counts, locks, oldest_broker, prepared, failed_question) = Default::default();
-        Open {
+        NamespaceScan {
             name: name.to_owned(),
             facts,
             paths: Vec::new(),
@@ -52,12 +52,16 @@ impl PulsarInventory {
         Ok(match self.stores.get(&format!("/admin/policies/{name}")).await? {
             Some((value, _)) => NamespacePolicies::parse(&value).map_or_else(Evidence::Unknown, Evidence::Present),
             None if self.stores.stat("/admin/policies").await?.is_some() => Evidence::Absent,
-            None => Evidence::Unknown("/admin/policies does not exist; give the brokers' configurationMetadataStoreUrl with --configuration-metadata".into()),
+            None => Evidence::Unknown(
+                "/admin/policies does not exist; give the brokers' configurationMetadataStoreUrl with \
+                 --configuration-metadata"
+                    .into(),
+            ),
         })
     }
 
-    /// What counts for all topics of a namespace, or for those named only.
-    async fn facts(&self, name: &str, change_events: &[String], only: Option<&[TopicName]>) -> Result<Namespace> {
+    /// Reads the metadata that a namespace's topics share. `only` limits the topic policies to those topics.
+    async fn read_facts(&self, name: &str, change_events: &[String], only: Option<&[TopicName]>) -> Result<Namespace> {
         let policies = self.namespace_policies(name).await?;
         let boundaries = match self.stores.get(&format!("/admin/local-policies/{name}")).await? {
             Some((value, _)) => policies::boundaries(&value).map_or_else(Evidence::Unknown, Evidence::Present),
@@ -68,7 +72,8 @@ impl PulsarInventory {
         Ok(Namespace { policies, boundaries, topic_level, scalable })
     }
 
-    /// The topics that a namespace may keep its topics' policies in, without listing its topics. Not all of them need exist.
+    /// The possible names of `__change_events` and its partitions, normally without listing the namespace. Some of them
+    /// may not exist.
     async fn change_events(&self, namespace: &str) -> Result<Vec<String>> {
         let mut all = vec!["__change_events".to_owned(), "__change_events-partition-0".to_owned()];
         let path = format!("/admin/partitioned-topics/{namespace}/persistent/__change_events");
@@ -149,7 +154,7 @@ impl PulsarInventory {
             for encoded in nodes {
                 let Some((value, _)) = self.stores.get(&format!("{root}/{encoded}")).await? else { continue };
                 let Some(local) = names::decode(&encoded) else {
-                    return Ok(Err(format!("{root}/{encoded} is not a name of a topic")));
+                    return Ok(Err(format!("{root}/{encoded} is not a valid topic name")));
                 };
                 match policies::stored_topic_policies(&value) {
                     Ok(own) => {
@@ -184,44 +189,44 @@ impl PulsarInventory {
         Ok(paths)
     }
 
-    pub(super) async fn open(&self, name: &str) -> Result<Open> {
+    pub(super) async fn begin_scan(&self, name: &str) -> Result<NamespaceScan> {
         let paths = self.managed_ledgers(name).await?;
         if paths.is_empty() {
-            return Ok(Open::new(name, Namespace::unread()));
+            return Ok(NamespaceScan::new(name, Namespace::unread()));
         }
         let topics = paths.iter().filter_map(|path| path.rsplit('/').next());
         let change_events: Vec<String> = topics.filter(|topic| is_change_events(topic)).map(str::to_owned).collect();
-        let facts = self.facts(name, &change_events, None).await?;
+        let facts = self.read_facts(name, &change_events, None).await?;
         let partitioned = match self.stores.children(&format!("/admin/partitioned-topics/{name}/persistent")).await {
             Ok(names) => Evidence::Present(names.unwrap_or_default()),
             Err(e) => Evidence::Unknown(e.to_string()),
         };
-        Ok(Open { paths, partitioned, ..Open::new(name, facts) })
+        Ok(NamespaceScan { paths, partitioned, ..NamespaceScan::new(name, facts) })
     }
 
-    /// Opens a namespace for some of its topics, without listing it.
-    pub(super) async fn open_for(&self, namespace: &str, names: &[TopicName]) -> Result<Open> {
+    /// Begins a scan of some topics of a namespace, without listing the namespace.
+    pub(super) async fn begin_topic_scan(&self, namespace: &str, names: &[TopicName]) -> Result<NamespaceScan> {
         let change_events = self.change_events(namespace).await?;
-        Ok(Open::new(namespace, self.facts(namespace, &change_events, Some(names)).await?))
+        Ok(NamespaceScan::new(namespace, self.read_facts(namespace, &change_events, Some(names)).await?))
     }
 
     /// Adds the metadata of the partitioned topic to one of its partitions.
     pub(super) async fn read_partitioned(
         &self,
-        open: &Open,
+        scan: &NamespaceScan,
         name: &TopicName,
         topic: &mut LedgerCandidate,
     ) -> Result<()> {
         let Partition::Of { count, .. } = &mut topic.partition else { return Ok(()) };
         let unlisted =
-            open.partitioned.present().is_some_and(|all| all.binary_search(&names::encode(name.base())).is_err());
-        let mut known = open.counts.lock().await.get(name.base()).cloned();
+            scan.partitioned.present().is_some_and(|all| all.binary_search(&names::encode(name.base())).is_err());
+        let mut known = scan.counts.lock().await.get(name.base()).cloned();
         if known.is_none()
             && !unlisted
             && let Some((value, _)) = self.stores.get(&name.partitioned_path()).await?
         {
             let read = known.insert((policies::partitions(&value), policies::is_shadow(&value)));
-            open.counts.lock().await.insert(name.base().to_owned(), read.clone());
+            scan.counts.lock().await.insert(name.base().to_owned(), read.clone());
         }
         let (partitions, shadow) = known.unwrap_or((Evidence::Absent, false));
         *count = partitions;
@@ -240,28 +245,33 @@ impl PulsarInventory {
     }
 
     /// The lock of a topic's bundle, read after the ledger list that it is compared with.
-    pub(super) async fn lock(&self, open: &Open, name: &TopicName, list_modified_zxid: i64) -> Result<Evidence<i64>> {
+    pub(super) async fn read_lock(
+        &self,
+        scan: &NamespaceScan,
+        name: &TopicName,
+        list_modified_zxid: i64,
+    ) -> Result<Evidence<i64>> {
         if !self.stores.of("/namespace").orders_revisions() {
             return Ok(Evidence::Unknown(
                 "the metadata store does not order the revisions of different nodes".to_owned(),
             ));
         }
-        let bundle = match open.facts.bundle(name) {
+        let bundle = match scan.facts.bundle(name) {
             Ok(bundle) => bundle,
             Err(why) => return Ok(Evidence::Unknown(why)),
         };
-        // A lock that was seen to be older than the list stays so; anything else may have changed.
-        if let Some(known) = open.locks.lock().await.get(&bundle).filter(|lock| list_modified_zxid > **lock) {
+        // A lock that was older than the list remains older. In any other case, read the lock again.
+        if let Some(known) = scan.locks.lock().await.get(&bundle).filter(|lock| list_modified_zxid > **lock) {
             return Ok(Evidence::Present(*known));
         }
-        match self.stores.stat(&format!("/namespace/{}/{bundle}", open.name)).await? {
+        match self.stores.stat(&format!("/namespace/{}/{bundle}", scan.name)).await? {
             Some(stat) if stat.ephemeral => {
-                open.locks.lock().await.insert(bundle, stat.created_zxid);
+                scan.locks.lock().await.insert(bundle, stat.created_zxid);
                 Ok(Evidence::Present(stat.created_zxid))
             }
             _ if self.stores.stat("/loadbalance/extension").await?.is_some() => {
                 // No running broker can have loaded a topic that was last written before all of them started.
-                if list_modified_zxid < *open.oldest_broker.get_or_try_init(|| self.oldest_broker()).await? {
+                if list_modified_zxid < *scan.oldest_broker.get_or_try_init(|| self.oldest_broker()).await? {
                     return Ok(Evidence::Absent);
                 }
                 // If no broker has joined or left since the topic was written, its writer is still running.
@@ -271,7 +281,9 @@ impl PulsarInventory {
                 {
                     return Ok(Evidence::Present(brokers.children_zxid));
                 }
-                Ok(Evidence::Unknown("the extensible load manager keeps the owners of bundles elsewhere".to_owned()))
+                Ok(Evidence::Unknown(
+                    "the extensible load manager does not store bundle owners in the metadata store".to_owned(),
+                ))
             }
             _ => Ok(Evidence::Absent),
         }

@@ -1,6 +1,8 @@
-//! Puts the nodes of a snapshot together, in scan order: what a topic needs comes before it, its cursors after it.
+//! Builds candidates from the nodes of a snapshot in scan order. A topic's dependencies precede it, and its cursors
+//! follow it.
 //!
-//! Holds one namespace's facts, one topic and the ledgers that came since the last topic; nothing grows with the file.
+//! Only one namespace's metadata, one topic and the ledgers since the previous topic are held, so memory use does not
+//! grow with the file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,39 +19,41 @@ use crate::pulsar::scope::ScopeFilter;
 use crate::snapshot::Node;
 use crate::stores::check_migration_flag;
 
-/// Where a finished topic goes; false when no more are wanted.
+/// Receives each finished item. Returns false to stop the scan.
 type Emit<'e> = &'e mut dyn FnMut(Item) -> bool;
 
 pub(super) struct Assembler<'f> {
     settings: Arc<Settings>,
     filter: &'f ScopeFilter,
-    /// The parts of the tree that are in the file at all. Where one is not, what is missing from it is unknown, not absent.
+    /// Which subtrees the file contains. A node that is missing from an omitted subtree is unknown, not absent.
     has_policies: bool,
     has_ledgers: bool,
     has_partitioned: bool,
     has_locks: bool,
-    other_locks: bool,
+    has_extensible_load_manager: bool,
     shard: String,
     facts: Namespace,
-    /// Number of the bundles' locks in the file beside what their parent says, and the transactions that made them.
+    /// The expected number of bundle locks (from the parent's stat), and the number read.
     locks_seen: (Option<u64>, u64),
+    /// The creation zxid of each bundle's lock.
     locks: BTreeMap<String, i64>,
     stored: BTreeMap<String, TopicPolicies>,
     /// Why a stored policy could not be decoded.
     stored_error: Option<String>,
     change_events: Contents,
-    /// The namespace's facts have what was learned of its topics' own policies.
+    /// Whether `facts.topic_level` is up to date.
     level_known: bool,
+    /// The expected number of topics in the namespace, and the number read.
     topics: (Option<u64>, u64),
     /// The latest partitioned topic: name, partition count, and whether it is a shadow.
     partitioned: Option<(String, Evidence<u32>, bool)>,
     ledgers: BTreeMap<i64, LastLedger>,
-    topic: Option<Open>,
+    topic: Option<PendingTopic>,
     wanted: bool,
 }
 
-/// A topic whose cursors are still coming.
-struct Open {
+/// A topic whose cursors are still being read.
+struct PendingTopic {
     path: String,
     name: TopicName,
     candidate: LedgerCandidate,
@@ -66,7 +70,7 @@ impl<'f> Assembler<'f> {
             has_ledgers: false,
             has_partitioned: false,
             has_locks: false,
-            other_locks: false,
+            has_extensible_load_manager: false,
             shard: String::new(),
             facts: Namespace::unread(),
             locks_seen: (None, 0),
@@ -83,73 +87,73 @@ impl<'f> Assembler<'f> {
         }
     }
 
-    /// Takes one node. False when no more topics are wanted.
+    /// Processes one node. Returns false if the consumer has stopped.
     pub(super) fn node(&mut self, node: Node<'_>, emit: Emit<'_>) -> Result<bool, String> {
         match place(node.path, &self.settings.ledgers_root) {
             Place::Elsewhere => {}
             Place::Migration => check_migration_flag(node.value)?,
             Place::Scalable(shard, encoded) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.facts.scalable.insert(encoded.to_owned());
             }
             Place::PoliciesRoot => self.has_policies = true,
             Place::LedgersRoot => self.has_ledgers = true,
             Place::PartitionedRoot => self.has_partitioned = true,
             Place::Namespace(shard) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.topics.0 = Some(node.stat.children);
             }
             Place::Policies(shard) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.facts.policies =
                     NamespacePolicies::parse(node.value).map_or_else(Evidence::Unknown, Evidence::Present);
             }
             Place::LocalPolicies(shard) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.facts.boundaries =
                     policies::boundaries(node.value).map_or_else(Evidence::Unknown, Evidence::Present);
             }
             Place::LocksRoot => self.has_locks = true,
-            Place::OtherLocks => self.other_locks = true,
+            Place::OtherLocks => self.has_extensible_load_manager = true,
             Place::Locks(shard) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.locks_seen.0 = Some(node.stat.children);
             }
             Place::Lock(shard, bundle) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.locks_seen.1 += 1;
                 if node.stat.ephemeral {
                     self.locks.insert(bundle.to_owned(), node.stat.created_zxid);
                 }
             }
             Place::StoredPolicies { shard, encoded, local } => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.stored_policies(encoded, local, node.value);
             }
             Place::Partitioned(shard, encoded) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.finish_topic(emit);
                 self.partitioned =
                     Some((encoded.to_owned(), policies::partitions(node.value), policies::is_shadow(node.value)));
             }
             Place::Ledger(id) => {
-                // Its topic follows, so the one before it has all its cursors.
+                // A ledger precedes its topic, so the previous topic is complete.
                 self.finish_topic(emit);
                 self.ledgers.insert(id, assemble::last_ledger(node.value, node.stat));
             }
             Place::Topic(shard, path) => {
-                self.enter(shard, emit)?;
+                self.enter_namespace(shard, emit)?;
                 self.finish_topic(emit);
                 self.begin_topic(path, &node, emit);
             }
             Place::Cursor { topic, encoded } => {
-                let Some(open) = self.topic.as_mut().filter(|open| open.path == topic) else {
+                let Some(pending) = self.topic.as_mut().filter(|pending| pending.path == topic) else {
                     return Err(format!("the cursor {} does not follow its topic", node.path));
                 };
-                open.cursors.push(assemble::cursor(encoded, node.stat, node.value, &self.settings));
+                pending.cursors.push(assemble::cursor(encoded, node.stat, node.value, &self.settings));
                 if encoded == COMPACTION_CURSOR
-                    && is_change_events(&open.name.local)
-                    && let Some(list) = open.candidate.ledgers.present()
+                    && is_change_events(&pending.name.local)
+                    && let Some(list) = pending.candidate.ledgers.present()
                 {
                     let contents = Contents::of_compaction_cursor(list, node.value);
                     self.note_change_events(contents);
@@ -160,21 +164,21 @@ impl<'f> Assembler<'f> {
     }
 
     pub(super) fn finish(&mut self, emit: Emit<'_>) {
-        self.leave(emit);
+        self.finish_namespace(emit);
     }
 
-    fn enter(&mut self, shard: &str, emit: Emit<'_>) -> Result<(), String> {
+    fn enter_namespace(&mut self, shard: &str, emit: Emit<'_>) -> Result<(), String> {
         if self.shard == shard {
             return Ok(());
         }
-        self.leave(emit);
+        self.finish_namespace(emit);
         shard.clone_into(&mut self.shard);
         let absent_or = |has: bool, what: &str| {
             if has { Evidence::Absent } else { Evidence::Unknown(format!("the snapshot has no {what}")) }
         };
         self.facts = Namespace {
             policies: absent_or(self.has_policies, "/admin/policies"),
-            boundaries: Evidence::Unknown("the snapshot has no local policies for its namespace".to_owned()),
+            boundaries: Evidence::Unknown("the snapshot has no local policies for the namespace".to_owned()),
             ..Namespace::unread()
         };
         self.locks_seen = (None, 0);
@@ -189,13 +193,13 @@ impl<'f> Assembler<'f> {
         Ok(())
     }
 
-    fn leave(&mut self, emit: Emit<'_>) {
+    fn finish_namespace(&mut self, emit: Emit<'_>) {
         self.finish_topic(emit);
         if let (Some(children), seen) = self.topics
             && children != seen
         {
-            let says = format!("the snapshot has {seen} topics of {}, its node says {children}", self.shard);
-            self.send(Item::Problem(says), emit);
+            let message = format!("incomplete snapshot: namespace {} has {seen} of {children} topics", self.shard);
+            self.send(Item::Problem(message), emit);
         }
         self.topics = (None, 0);
     }
@@ -206,7 +210,7 @@ impl<'f> Assembler<'f> {
 
     fn stored_policies(&mut self, encoded: &str, local: bool, value: &[u8]) {
         self.level_known = false;
-        let own = names::decode(encoded).ok_or_else(|| format!("{encoded} is not a name of a topic"));
+        let own = names::decode(encoded).ok_or_else(|| format!("{encoded} is not a valid topic name"));
         match own.and_then(|name| policies::stored_topic_policies(value).map(|own| (name, own))) {
             Ok((name, own)) => {
                 let entry = self.stored.entry(format!("persistent://{}/{name}", self.shard)).or_default();
@@ -216,7 +220,7 @@ impl<'f> Assembler<'f> {
         }
     }
 
-    /// What is known of the policies that topics set for themselves, once the namespace's own part is over.
+    /// The topic-level policies, which are complete once the namespace's own nodes have been read.
     fn topic_level(&self) -> TopicLevel {
         match &self.stored_error {
             Some(why) => TopicLevel::Unknown(why.clone()),
@@ -229,7 +233,9 @@ impl<'f> Assembler<'f> {
             Some(last) => last.clone(),
             None if self.has_ledgers => LastLedger::Missing,
             None => LastLedger::Unknown {
-                why: "the snapshot does not have all ledgers; if they are in another store, take it with --bookkeeper-metadata".to_owned(),
+                why: "the snapshot does not have all ledgers; if they are in another store, take it with \
+                     --bookkeeper-metadata"
+                    .to_owned(),
             },
         }
     }
@@ -240,7 +246,7 @@ impl<'f> Assembler<'f> {
         let segment = SegmentName::of_managed_ledger(path);
         let name = segment.as_ref().map(|segment| segment.topic.clone());
         let Some(name) = name.or_else(|| TopicName::of_managed_ledger(path)) else {
-            return self.send(Item::Problem(format!("{} is not a topic's name: kept", node.path)), emit);
+            return self.send(Item::Problem(format!("skipped {}: not a valid topic name", node.path)), emit);
         };
         if !std::mem::replace(&mut self.level_known, true) {
             self.facts.topic_level = self.topic_level();
@@ -267,7 +273,7 @@ impl<'f> Assembler<'f> {
         }
         self.ledgers.clear();
         let path = node.path.to_owned();
-        self.topic = Some(Open { path, name, candidate, children: node.stat.children, cursors: Vec::new() });
+        self.topic = Some(PendingTopic { path, name, candidate, children: node.stat.children, cursors: Vec::new() });
     }
 
     fn note_change_events(&mut self, contents: Contents) {
@@ -290,10 +296,12 @@ impl<'f> Assembler<'f> {
         let unknown = |why: &str| Evidence::Unknown(why.to_owned());
         match self.locks.get(bundle) {
             Some(created_zxid) => Evidence::Present(*created_zxid),
-            None if self.other_locks => unknown("the extensible load manager keeps the owners of bundles elsewhere"),
+            None if self.has_extensible_load_manager => {
+                unknown("the extensible load manager does not store bundle owners in the metadata store")
+            }
             None if !self.has_locks => unknown("the snapshot does not have all of /namespace"),
-            None if self.locks_seen.0.is_some_and(|says| says != self.locks_seen.1) => {
-                unknown("the snapshot does not have all locks of its namespace")
+            None if self.locks_seen.0.is_some_and(|expected| expected != self.locks_seen.1) => {
+                unknown("the snapshot does not have all bundle locks of the namespace")
             }
             None => Evidence::Absent,
         }
@@ -308,21 +316,21 @@ impl<'f> Assembler<'f> {
     }
 
     fn finish_topic(&mut self, emit: Emit<'_>) {
-        let Some(mut open) = self.topic.take() else { return };
-        let count = open.cursors.len() as u64;
-        open.candidate.cursors = match (count, open.children) {
+        let Some(mut pending) = self.topic.take() else { return };
+        let count = pending.cursors.len() as u64;
+        pending.candidate.cursors = match (count, pending.children) {
             (count, children) if count != children => {
-                Evidence::Unknown(format!("the snapshot has {count} of its cursors, its node says {children}"))
+                Evidence::Unknown(format!("incomplete snapshot: the topic has {count} of {children} cursors"))
             }
             (0, _) => Evidence::Absent,
-            _ => Evidence::Present(open.cursors),
+            _ => Evidence::Present(pending.cursors),
         };
-        if let Some(why) = open.candidate.cursors.unknown().filter(|_| is_change_events(&open.name.local)) {
+        if let Some(why) = pending.candidate.cursors.unknown().filter(|_| is_change_events(&pending.name.local)) {
             self.note_change_events(Contents::Unreadable(why.to_owned()));
         }
-        self.facts.pin_converted(&open.name, &mut open.candidate.cursors);
-        if self.filter.shard(&self.shard) && self.filter.topic(&open.name) {
-            self.send(Item::Candidate(Candidate::Ledger(Box::new(open.candidate))), emit);
+        self.facts.pin_converted(&pending.name, &mut pending.candidate.cursors);
+        if self.filter.shard(&self.shard) && self.filter.topic(&pending.name) {
+            self.send(Item::Candidate(Candidate::Ledger(Box::new(pending.candidate))), emit);
         }
     }
 }

@@ -1,5 +1,7 @@
-//! A cluster's metadata in a file, see [`crate::snapshot`]. A file in *scan order* has everything that a topic needs before the topic, so
-//! one pass suffices and memory stays flat. Files in another order are sorted first, on disk.
+//! Pulsar metadata in a snapshot file; see [`crate::snapshot`] for the format.
+//!
+//! In *scan order* everything that a topic needs precedes the topic, so one pass with constant memory suffices. A file
+//! in another order is first sorted on disk.
 
 mod assembler;
 mod sort;
@@ -23,7 +25,7 @@ use crate::{Inventory, Item, ReadsOf};
 use trimtab_target_api::Result;
 use trimtab_target_api::filter::FilterMatches;
 
-/// Items handed over at once between the reading thread and the consumer.
+/// Items per batch from the reading thread to the consumer.
 const BATCH: usize = 256;
 
 /// A snapshot file as an inventory. It has one shard, the whole file.
@@ -39,7 +41,7 @@ impl Snapshot {
     /// Opens a file and reads its first line.
     ///
     /// # Errors
-    /// When it cannot be read, or its first line is not a node.
+    /// If the file cannot be read, or its first line is not a node.
     pub fn open(path: &Path, settings: Settings) -> Result<Snapshot> {
         let header = header(path)?;
         Ok(Snapshot {
@@ -51,15 +53,15 @@ impl Snapshot {
         })
     }
 
-    /// What its first line says.
+    /// The snapshot's header.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// Reads the file and hands over everything in the scope, in batches, in the order of the file (scan order) or of names.
+    /// Reads the file and passes the items in scope to `sink` in batches, in file order (scan order) or name order.
     ///
     /// # Errors
-    /// What is wrong with the file, and at which line. What was handed over before is then not to be used.
+    /// If the file is damaged. The error names the line, and the items already passed on must be discarded.
     fn read(&self, filter: &ScopeFilter, sink: &mut dyn FnMut(Vec<Item>) -> bool) -> Result<()> {
         let mut assembler = Assembler::new(self.settings.clone(), filter);
         let mut batch = Vec::with_capacity(BATCH);
@@ -82,9 +84,9 @@ impl Snapshot {
             lines.finish()?;
         } else {
             let mut take = |node: Node<'_>| assembler.node(node, &mut emit);
-            let missing = sort::sorted(&self.path, &self.settings, &self.lines, &mut take)?;
-            for says in missing {
-                let _ = emit(Item::Problem(says));
+            let missing = sort::read_sorted(&self.path, &self.settings, &self.lines, &mut take)?;
+            for problem in missing {
+                let _ = emit(Item::Problem(problem));
             }
         }
         assembler.finish(&mut emit);
@@ -130,7 +132,7 @@ impl Inventory for Snapshot {
             let subscriber = split_subscriber(subject);
             let log = subscriber.as_ref().map_or(subject, |(log, _)| *log);
             let name = TopicName::of_subject(log);
-            // A partition's subscribers are judged over all partitions.
+            // The subscribers of a partition are evaluated over all partitions.
             let topic = name.as_ref().filter(|_| subscriber.is_some()).map_or(log.to_owned(), TopicName::base_subject);
             let scope = Scope { topic: Some(topic), ..Scope::default() };
             let all = |_: &LedgerCandidate| crate::Reads { subscribers: subscriber.is_some(), ..crate::Reads::ALL };

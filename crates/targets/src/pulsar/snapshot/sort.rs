@@ -1,6 +1,6 @@
-//! Which part of the tree a path belongs to, the order that a scan needs them in, and the sorting of files in another order.
+//! Classifies node paths, defines the scan order, and sorts files that are in another order.
 //!
-//! Sorting goes through a temporary SQLite database: memory stays within its cache whatever the file's size.
+//! Sorting uses a temporary SQLite database, so memory use is limited to its cache for any file size.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,30 +15,30 @@ use crate::snapshot::{Lines, Node, invalid, parse_line};
 use crate::stores::{MIGRATION, is_within};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// What a path is.
+/// The kind of node that a path names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place<'p> {
-    /// Not needed.
+    /// A node that scans do not need.
     Elsewhere,
     /// The migration flag.
     Migration,
     /// A scalable topic: namespace and encoded name.
     Scalable(&'p str, &'p str),
-    /// `/admin/policies`: the part is in the file.
+    /// `/admin/policies`. Its presence shows that the file contains this subtree.
     PoliciesRoot,
     /// BookKeeper's root.
     LedgersRoot,
     /// `/admin/partitioned-topics`.
     PartitionedRoot,
-    /// `/managed-ledgers/t/n/persistent`: says how many topics there are.
+    /// `/managed-ledgers/t/n/persistent`, whose child count is the number of topics.
     Namespace(&'p str),
     Policies(&'p str),
     LocalPolicies(&'p str),
-    /// `/namespace`: the locks of bundles are in the file.
+    /// `/namespace`. Its presence shows that the file contains the bundle locks.
     LocksRoot,
-    /// `/loadbalance/extension`: the locks of bundles are not what tells who owns them.
+    /// `/loadbalance/extension`. With this load manager the bundle locks do not show ownership.
     OtherLocks,
-    /// `/namespace/t/n`: says how many locks there are.
+    /// `/namespace/t/n`, whose child count is the number of locks.
     Locks(&'p str),
     /// A bundle's lock: namespace and bundle.
     Lock(&'p str, &'p str),
@@ -59,7 +59,7 @@ pub(crate) enum Place<'p> {
     },
 }
 
-/// `tenant/namespace` and the rest, from a path below some root.
+/// Splits a relative path into `tenant/namespace` and the rest.
 fn shard_and_rest(path: &str) -> Option<(&str, &str)> {
     let (first, _) = path.match_indices('/').nth(1).map_or((path.len(), ""), |found| found);
     let (shard, rest) = path.split_at(first);
@@ -74,7 +74,7 @@ pub(crate) fn place<'p>(path: &'p str, ledgers_root: &str) -> Place<'p> {
         };
     }
     if let Some(rest) = path.strip_prefix("/managed-ledgers/") {
-        return managed(path, rest);
+        return classify_managed_ledger(path, rest);
     }
     match path {
         MIGRATION => return Place::Migration,
@@ -96,10 +96,10 @@ pub(crate) fn place<'p>(path: &'p str, ledgers_root: &str) -> Place<'p> {
         return Place::Scalable(shard, topic);
     }
     let Some(admin) = path.strip_prefix("/admin/") else { return Place::Elsewhere };
-    admin_place(admin)
+    classify_admin(admin)
 }
 
-fn admin_place(admin: &str) -> Place<'_> {
+fn classify_admin(admin: &str) -> Place<'_> {
     let exactly = |rest: &str| rest.is_empty();
     let below =
         |rest: &'_ str| rest.strip_prefix("persistent/").is_some_and(|name| !name.is_empty() && !name.contains('/'));
@@ -125,7 +125,7 @@ fn admin_place(admin: &str) -> Place<'_> {
     }
 }
 
-fn managed<'p>(path: &'p str, rest: &'p str) -> Place<'p> {
+fn classify_managed_ledger<'p>(path: &'p str, rest: &'p str) -> Place<'p> {
     let Some((shard, below)) = shard_and_rest(rest) else { return Place::Elsewhere };
     let mut parts = [""; 4];
     let mut count = 0;
@@ -141,17 +141,16 @@ fn managed<'p>(path: &'p str, rest: &'p str) -> Place<'p> {
         ["persistent", _, name] => cursor(name),
         ["segment", _, id] if is_segment_id(id) => Place::Topic(shard, rest),
         ["segment", _, id, name] if is_segment_id(id) => cursor(name),
-        // Names from before Pulsar 2.0: the namespace stands where the domain stands now.
+        // Names from before Pulsar 2.0 have the namespace where newer names have the domain.
         [_, "persistent", _] => Place::Topic(shard, rest),
         [_, "persistent", _, name] => cursor(name),
         _ => Place::Elsewhere,
     }
 }
 
-/// Where a node stands in scan order: its namespace, the base name of its topic, its topic, and a rank among what belongs to
-/// that. The namespace's own nodes have no topic; `__change_events` comes before all other topics, since it tells whether their
-/// policies are known.
-fn order(place: &Place<'_>) -> Option<(String, String, String, i64)> {
+/// A node's sort key: namespace, base name of the topic, topic, and rank within the topic. The namespace's own nodes
+/// have no topic. `__change_events` precedes all other topics, because it determines whether their policies are known.
+fn sort_key(place: &Place<'_>) -> Option<(String, String, String, i64)> {
     let own = |shard: &str, rank| Some((shard.to_owned(), String::new(), String::new(), rank));
     match place {
         Place::Elsewhere | Place::Ledger(_) => None,
@@ -191,23 +190,23 @@ fn topic_order(shard: &str, path: &str, rank: i64) -> (String, String, String, i
     (shard.to_owned(), base, path.to_owned(), rank)
 }
 
-/// The part of a topic's place that orders it within its namespace: its base name, `__change_events` first.
+/// The key that orders a topic within its namespace: its base name, with `__change_events` first.
 pub(super) fn base_order(path: &str) -> String {
     topic_order("", path, 0).1
 }
 
-/// Counts the children of the nodes above topics, ledgers and locks: where the file has fewer than a node says, what is not in
-/// it may still exist.
+/// The expected and actual child counts of the nodes above topics, ledgers and locks. If the file has fewer children
+/// than expected, a node that is missing from it may still exist.
 #[derive(Default)]
-struct Tree(BTreeMap<String, (Option<u64>, u64)>);
+struct ChildCounts(BTreeMap<String, (Option<u64>, u64)>);
 
-impl Tree {
+impl ChildCounts {
     fn line(&mut self, path: &str, children: u64, place: &Place<'_>, ledgers_root: &str) {
         let roots = [ledgers_root, "/managed-ledgers", "/namespace"];
         if !roots.iter().any(|root| is_within(path, root)) || matches!(place, Place::Cursor { .. }) {
             return;
         }
-        // The children of a namespace and of a topic are counted where they are put together.
+        // The assembler counts the children of namespaces and topics.
         if !matches!(place, Place::Ledger(_) | Place::Lock(..) | Place::Namespace(_) | Place::Topic(..)) {
             self.0.entry(path.to_owned()).or_default().0 = Some(children);
         }
@@ -218,18 +217,18 @@ impl Tree {
         }
     }
 
-    /// What is missing below a root, as far as the nodes above it say.
+    /// Describes each node below `root` whose children differ in number from its stat.
     fn missing(&self, root: &str) -> impl Iterator<Item = String> {
-        self.0.iter().filter(move |(path, _)| is_within(path, root)).filter_map(|(path, (says, seen))| {
-            let says = says.filter(|says| says != seen)?;
-            Some(format!("the snapshot has {seen} nodes below {path}, which says {says}"))
+        self.0.iter().filter(move |(path, _)| is_within(path, root)).filter_map(|(path, (expected, seen))| {
+            let expected = expected.filter(|expected| expected != seen)?;
+            Some(format!("incomplete snapshot: {path} has {seen} of {expected} children"))
         })
     }
 }
 
-/// Reads a file in any order and hands its nodes over in scan order. Returns what the file should have and does not; where
-/// ledgers or locks are missing, their root is left out, so that what is not there counts as unknown.
-pub(super) fn sorted(
+/// Reads a file in any order and passes its nodes to `take` in scan order. Returns the gaps below `/managed-ledgers`.
+/// If ledgers or locks are missing, their root is withheld so that the missing nodes count as unknown.
+pub(super) fn read_sorted(
     path: &Path,
     settings: &Settings,
     count: &AtomicU64,
@@ -237,9 +236,9 @@ pub(super) fn sorted(
 ) -> Result<Vec<String>> {
     let failed = |e: rusqlite::Error| {
         let what = format!("sorting snapshot {}", path.display());
-        TargetError::new(Class::Transient, what, format!("{e}; is there room in the folder for temporary files?"))
+        TargetError::new(Class::Transient, what, format!("{e}; check the free space in the temporary directory"))
     };
-    // An empty name is a temporary database: on disk where it does not fit the cache, removed when it is closed.
+    // An empty name opens a temporary database, which spills to disk and is removed on close.
     let mut db = Connection::open("").map_err(failed)?;
     let setup = "PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; PRAGMA cache_size=-32768; PRAGMA temp_store=FILE;
         CREATE TABLE node (shard TEXT, base TEXT, topic TEXT, rank INT, path TEXT, line BLOB,
@@ -248,7 +247,7 @@ pub(super) fn sorted(
     db.execute_batch(setup).map_err(failed)?;
     let mut lines = Lines::open(path)?;
     let (mut value, mut last_value) = (Vec::new(), Vec::new());
-    let (mut tree, mut has_ledgers) = (Tree::default(), false);
+    let (mut counts, mut has_ledgers) = (ChildCounts::default(), false);
     let load = db.transaction().map_err(failed)?;
     {
         let mut node = load.prepare("INSERT OR REPLACE INTO node VALUES (?, ?, ?, ?, ?, ?)").map_err(failed)?;
@@ -258,20 +257,20 @@ pub(super) fn sorted(
             let line = parse_line(lines.bytes()).map_err(|why| lines.error(why))?;
             let stat = line.decoded(&mut value).map_err(|why| lines.error(why))?;
             let place = place(&line.path, &settings.ledgers_root);
-            tree.line(&line.path, stat.children, &place, &settings.ledgers_root);
+            counts.line(&line.path, stat.children, &place, &settings.ledgers_root);
             if let Place::Ledger(id) = place {
                 has_ledgers = true;
                 ledger.execute(params![id, line.path, lines.bytes()]).map_err(failed)?;
-            } else if let Some((shard, base, topic, rank)) = order(&place) {
+            } else if let Some((shard, base, topic, rank)) = sort_key(&place) {
                 node.execute(params![shard, base, topic, rank, line.path, lines.bytes()]).map_err(failed)?;
             }
         }
     }
     load.commit().map_err(failed)?;
-    let missing: Vec<String> = tree.missing("/managed-ledgers").collect();
+    let missing: Vec<String> = counts.missing("/managed-ledgers").collect();
     let mut roots = vec![&*settings.ledgers_root, "/namespace"];
-    roots.retain(|root| tree.missing(root).next().is_some() || (!has_ledgers && *root == settings.ledgers_root));
-    drop(tree);
+    roots.retain(|root| counts.missing(root).next().is_some() || (!has_ledgers && *root == settings.ledgers_root));
+    drop(counts);
     let mut nodes = db.prepare("SELECT line FROM node ORDER BY shard, base, topic, rank, path").map_err(failed)?;
     let mut ledger = db.prepare("SELECT line FROM ledger WHERE id = ?").map_err(failed)?;
     let mut rows = nodes.query([]).map_err(failed)?;
@@ -305,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places() {
+    fn classifies_node_paths() {
         let of = |path| place(path, "/ledgers");
         assert_eq!(of("/ledgers/00/0000/L0007"), Place::Ledger(7));
         assert_eq!(of("/ledgers/available/x"), Place::Elsewhere);

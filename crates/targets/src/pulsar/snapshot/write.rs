@@ -1,4 +1,4 @@
-//! Writes a snapshot of a live cluster, in scan order, at the reader's limited rate.
+//! Writes a snapshot of a live cluster in scan order, within the reader's rate limit.
 
 use std::path::Path;
 
@@ -14,11 +14,11 @@ use crate::pulsar::scope::ScopeFilter;
 use crate::snapshot::{Sink, SnapshotTotals, node, to_file};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Writes everything that planning needs of a scope to a file. The file is complete, or the call fails; it is written under
-/// another name and renamed at the end.
+/// Writes the metadata that planning needs for a scope to a file. The file is written under a temporary name and
+/// renamed when it is complete.
 ///
 /// # Errors
-/// When anything could not be read or written. A node that goes away meanwhile is left out.
+/// If a read or write fails. A node that is deleted during the snapshot is left out.
 pub async fn write(inventory: &PulsarInventory, scope: &Scope, path: &Path, now_ms: i64) -> Result<SnapshotTotals> {
     to_file(path, async |sink| write_all(inventory, scope, sink, now_ms).await).await
 }
@@ -34,63 +34,68 @@ async fn write_all(inventory: &PulsarInventory, scope: &Scope, sink: &mut Sink, 
     // With the root in the file, a ledger that is not there counts as missing instead of unknown.
     if inventory.has_ledgers().await? {
         for path in inventory.ledger_roots() {
-            one(inventory, sink, &path).await?;
+            copy_node(inventory, sink, &path).await?;
         }
     }
     for path in
         ["/admin/policies", "/admin/partitioned-topics", "/managed-ledgers", "/namespace", "/loadbalance/extension"]
     {
-        one(inventory, sink, path).await?;
+        copy_node(inventory, sink, path).await?;
     }
     for shard in inventory.shards(scope).await? {
         sink.totals.shards += 1;
-        namespace(inventory, sink, &shard, &filter).await?;
+        write_namespace(inventory, sink, &shard, &filter).await?;
     }
     let lines = sink.totals.lines + 1;
     sink.line(root, json!({"end": lines}))
 }
 
-async fn one(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<bool> {
+async fn copy_node(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<bool> {
     match inventory.stores().zookeeper(path)?.get_full(path).await? {
         Some((value, stat)) => sink.line(node(path, &value, &stat), json!({})).map(|()| true),
         None => Ok(false),
     }
 }
 
-async fn children(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<()> {
+async fn copy_children(inventory: &PulsarInventory, sink: &mut Sink, path: &str) -> Result<()> {
     for name in inventory.stores().children(path).await?.unwrap_or_default() {
-        one(inventory, sink, &format!("{path}/{name}")).await?;
+        copy_node(inventory, sink, &format!("{path}/{name}")).await?;
     }
     Ok(())
 }
 
-async fn namespace(inventory: &PulsarInventory, sink: &mut Sink, shard: &str, filter: &ScopeFilter) -> Result<()> {
+async fn write_namespace(
+    inventory: &PulsarInventory,
+    sink: &mut Sink,
+    shard: &str,
+    filter: &ScopeFilter,
+) -> Result<()> {
     let root = format!("/managed-ledgers/{shard}/persistent");
     let paths = inventory.managed_ledgers(shard).await?;
     if filter.whole_namespaces() {
-        one(inventory, sink, &root).await?;
+        copy_node(inventory, sink, &root).await?;
     }
-    one(inventory, sink, &format!("/admin/policies/{shard}")).await?;
-    one(inventory, sink, &format!("/admin/local-policies/{shard}")).await?;
-    // The locks stand before the ledgers they are compared with. A bundle that is taken in between makes its topics look
-    // left over instead of loaded; whoever acts looks again.
+    copy_node(inventory, sink, &format!("/admin/policies/{shard}")).await?;
+    copy_node(inventory, sink, &format!("/admin/local-policies/{shard}")).await?;
+    // The locks are read before the ledger lists that they are compared with. If a bundle is acquired in between, its
+    // topics appear left over instead of loaded; revalidation corrects that.
     let locks = format!("/namespace/{shard}");
-    one(inventory, sink, &locks).await?;
-    children(inventory, sink, &locks).await?;
+    copy_node(inventory, sink, &locks).await?;
+    copy_children(inventory, sink, &locks).await?;
     for kind in ["global", "local"] {
-        children(inventory, sink, &format!("/admin/topic-policies/{kind}/{shard}/persistent")).await?;
+        copy_children(inventory, sink, &format!("/admin/topic-policies/{kind}/{shard}/persistent")).await?;
     }
-    children(inventory, sink, &format!("/topics/{shard}")).await?;
+    copy_children(inventory, sink, &format!("/topics/{shard}")).await?;
     let partitioned = inventory
         .stores()
         .children(&format!("/admin/partitioned-topics/{shard}/persistent"))
         .await?
         .unwrap_or_default();
-    topics_of(inventory, sink, shard, paths, &partitioned, filter).await
+    write_topics(inventory, sink, shard, paths, &partitioned, filter).await
 }
 
-/// A topic's lines, in order: its last ledger, itself, its cursors.
-async fn topic(inventory: &PulsarInventory, path: &str) -> Result<Vec<serde_json::Value>> {
+/// Reads a topic's lines in scan order: last ledger, topic, cursors.
+async fn read_topic(inventory: &PulsarInventory, path: &str) -> Result<Vec<serde_json::Value>> {
     let full = format!("/managed-ledgers/{path}");
     let Some((value, stat)) = inventory.zk().get_full(&full).await? else { return Ok(Vec::new()) };
     let mut lines = Vec::new();
@@ -116,7 +121,7 @@ async fn topic(inventory: &PulsarInventory, path: &str) -> Result<Vec<serde_json
     Ok(lines)
 }
 
-async fn topics_of(
+async fn write_topics(
     inventory: &PulsarInventory,
     sink: &mut Sink,
     shard: &str,
@@ -128,7 +133,7 @@ async fn topics_of(
         let name = SegmentName::of_managed_ledger(path)
             .map(|segment| segment.topic)
             .or_else(|| TopicName::of_managed_ledger(path));
-        // What tells whether topic policies are known always comes along.
+        // Always include `__change_events`, which determines whether topic policies are known.
         base.starts_with('a') || name.is_none_or(|name| filter.topic(&name))
     };
     let mut keyed: Vec<(String, String)> =
@@ -137,12 +142,14 @@ async fn topics_of(
     let mut last_base = "";
     let window = inventory.zk().window();
     for chunk in keyed.chunks(window.saturating_mul(4).max(1)) {
-        let read =
-            chunk.iter().map(|(base, path)| async move { Ok::<_, TargetError>((base, topic(inventory, path).await?)) });
+        let read = chunk
+            .iter()
+            .map(|(base, path)| async move { Ok::<_, TargetError>((base, read_topic(inventory, path).await?)) });
         let all: Vec<(&String, Vec<serde_json::Value>)> = stream::iter(read).buffered(window).try_collect().await?;
         for (base, lines) in all {
             if base != last_base && partitioned.binary_search_by(|name| name.as_str().cmp(&base[1..])).is_ok() {
-                one(inventory, sink, &format!("/admin/partitioned-topics/{shard}/persistent/{}", &base[1..])).await?;
+                copy_node(inventory, sink, &format!("/admin/partitioned-topics/{shard}/persistent/{}", &base[1..]))
+                    .await?;
             }
             last_base = base;
             sink.totals.topics += u64::from(!lines.is_empty());

@@ -1,25 +1,28 @@
-//! Acts on subscriptions: move one up to a fixed entry, delete one, put one back.
+//! Actions on subscriptions: acknowledge up to a fixed entry, delete, and restore an earlier position.
 //!
-//! Every act attaches to the subscription first, exclusively and without taking messages. The broker refuses that while any consumer
-//! is connected, and refuses every consumer for as long as it lasts: the owner has the last word. What is sent then is sent on
-//! that attachment, and the broker drops it if the attachment is gone by then.
+//! Every action first attaches to the subscription as an exclusive consumer that requests no messages. The broker
+//! refuses the attach while any consumer is connected, and refuses other consumers while it lasts, so the owning broker
+//! has the final say. Commands are sent on that attachment, and the broker drops them if it has ended.
 //!
-//! The order of an act, and what each part is for:
-//! 1. The cursor's node: the same node, in the same version, as was decided on.
-//! 2. The topic's statistics, from its owner: nobody connected. An exclusive attach alone does not do, for it takes the place of
-//!    an exclusive consumer that does not answer the broker's probe within 5 s, a paused one for instance. It also gives the
-//!    topic an owner by way of the admin API: a look-up of the binary protocol that did so would load the topic's whole bundle.
-//! 3. The attach, with a property that no other client sets: a subscription that went away only a moment ago is created by it, and
-//!    is known by that property and removed again. One that takes long is given up, for the reason of 2.
-//! 4. The cursor's node again, as of now: the same node still.
-//! 5. Where the topic ends and how far the subscription really is, from the broker's memory: the node may say less. Unless it says that
-//!    it does, the two are the same, or somebody was there after 1 and has left again.
-//! 6. The acknowledgement, then 5 again: its answer says neither that it was heeded nor that it is stored.
-//! 7. Detached; once the broker has begun to store it, trimmed, closed, and judged by the cursor's node.
+//! The steps of an action:
+//! 1. Read the cursor's node, and check that it has the identity and version in the decision.
+//! 2. Read the topic's statistics from its owner, and check that no consumer is connected. The exclusive attach alone
+//!    is not enough: it replaces an exclusive consumer that does not answer the broker's probe within 5 s, such as a
+//!    paused one. This request also assigns an owner through the admin API; a binary protocol lookup would load the
+//!    whole bundle.
+//! 3. Attach with a unique subscription property. If the subscription was just deleted, the attach creates it again;
+//!    the property reveals that, and the subscription is removed. A slow attach is abandoned, for the reason in step 2.
+//! 4. Read the latest value of the cursor's node, and check its identity again.
+//! 5. Read the end of the topic and the cursor's position from the broker's memory. The position must equal the stored
+//!    one, unless that is only a lower bound. Otherwise a consumer was active after step 1.
+//! 6. Acknowledge, then repeat step 5: the response shows neither that the acknowledgement was applied nor that it is
+//!    stored.
+//! 7. Detach. Once the broker has begun to store the position, trim, unload, and verify the result in the cursor's
+//!    node.
 
-mod boundary;
-mod hold;
-mod outcome;
+mod attach;
+mod chunks;
+mod types;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -28,34 +31,38 @@ use std::time::Duration;
 use tokio::time::Instant;
 use trimtab_events::Position;
 
-use self::hold::{Going, Held, Left, interrupted};
-pub use self::outcome::{
-    Acted, Consume, Delete, Online, Outcome, Restore, Skip, Standing, Step, Steps, Subscriber, Trim, Unwatched,
+use self::attach::{Abort, Attached, StepResult, action_error};
+pub use self::types::{
+    ActionResult, Consume, Delete, Online, Outcome, Restore, Skip, Step, Steps, Subscriber, SubscriptionState, Trim,
+    Unwatched,
 };
 use super::act::ActOptions;
 use super::admin::Admin;
-use super::attach::Binary;
-use super::backlog::{Place, Row, entries_of};
+use super::backlog::{LedgerSequence, Place, entries_of};
+use super::binary::Binary;
 use super::inventory::{CursorNode, PulsarInventory};
 use super::metadata::Hole;
-use super::visit;
+use super::trim;
 use super::wire::{LastMessage, WireError};
 use crate::Permit;
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Acted, Standing};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// The property by which a subscription is known that an attach has created. Its value is the attach's own.
+/// The property that marks a subscription created by an attach. Its value is unique to the attach.
 pub const CREATED_BY: &str = "trimtab.attach";
-/// Entries that are acknowledged one by one when a subscription is put back; the most, and at once.
-const RESTORED_HOLES: usize = 10_000;
-const ACKS_AT_ONCE: usize = 1_000;
+/// Maximum number of individually acknowledged entries that a restore acknowledges again.
+const MAX_RESTORED_ACKS: usize = 10_000;
+/// Entries per acknowledgement command.
+const ACK_BATCH: usize = 1_000;
 
-/// Numbers of the acts.
+/// Timeouts of subscription actions.
 #[derive(Debug, Clone)]
 pub struct SubscriptionOptions {
-    /// How long the metadata is looked at.
+    /// How an action waits for its result in the metadata.
     pub times: ActOptions,
-    /// An attach that takes longer is given up: the broker may have waited for a consumer that did not answer. Shorter than the
-    /// brokers' `connectionLivenessCheckTimeoutMillis` (5 s).
+    /// An attach that takes longer is abandoned, because the broker may have waited for an unresponsive consumer. Must
+    /// be shorter than the brokers' `connectionLivenessCheckTimeoutMillis` (5 s).
     pub prompt: Duration,
 }
 
@@ -65,230 +72,242 @@ impl Default for SubscriptionOptions {
     }
 }
 
-/// Acts on subscriptions.
+/// Executes actions on subscriptions.
 pub struct Subscriptions {
     admin: Arc<Admin>,
     binary: Arc<Binary>,
     inventory: Arc<PulsarInventory>,
     options: SubscriptionOptions,
-    made: AtomicU64,
+    attach_count: AtomicU64,
 }
 
 impl Subscriptions {
-    /// Acts through `admin` and `binary`, looking at the metadata through `inventory`.
+    /// Sends requests through `admin` and `binary`, and reads the metadata through `inventory`.
     pub fn new(
         admin: Arc<Admin>,
         binary: Arc<Binary>,
         inventory: Arc<PulsarInventory>,
         options: SubscriptionOptions,
     ) -> Subscriptions {
-        Subscriptions { admin, binary, inventory, options, made: AtomicU64::new(0) }
+        Subscriptions { admin, binary, inventory, options, attach_count: AtomicU64::new(0) }
     }
 
-    /// Acknowledges a subscription up to an entry.
+    /// Acknowledges a subscription's messages up to an entry.
     ///
     /// # Errors
-    /// When something could not be read, or a broker does not answer or refuses. Whether it was carried out is then to be seen in
-    /// the metadata, where the error says that it is not known.
-    pub async fn consume(&self, job: &Consume, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<Acted>> {
+    /// If a read fails, or a broker does not answer or refuses. If the error reports an unknown result, the metadata
+    /// shows whether the action was executed.
+    pub async fn consume(&self, job: &Consume, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<ActionResult>> {
         let mut visited = false;
-        let acted = self.try_consume(job, steps, &mut visited).await;
-        // What the act itself aimed at may lie before what was decided on.
-        let aim = acted.as_ref().ok().and_then(|acted| acted.up_to).unwrap_or(job.up_to);
-        self.settle(&job.subscriber, acted, visited, &job.trim, |node| node.info.mark_delete >= aim).await
+        let result = self.try_consume(job, steps, &mut visited).await;
+        // The action may have stopped before the decided position, to keep a chunked message whole.
+        let target = result.as_ref().ok().and_then(|result| result.up_to).unwrap_or(job.up_to);
+        self.finish_action(&job.subscriber, result, visited, &job.trim, |node| node.info.mark_delete >= target).await
     }
 
-    /// Deletes a subscription, while it is sure that nobody is connected.
-    ///
-    /// # Errors
-    /// As [`Subscriptions::consume`].
-    pub async fn delete(&self, job: &Delete, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<Acted>> {
-        let mut visited = false;
-        let acted = self.try_delete(job, steps, &mut visited).await;
-        self.settle(&job.subscriber, acted, visited, &job.trim, |_| false).await
-    }
-
-    /// Puts a subscription back to where an earlier act found it, while the data is there.
+    /// Deletes a subscription while the exclusive attachment guarantees that no consumer is connected.
     ///
     /// # Errors
     /// As [`Subscriptions::consume`].
-    pub async fn restore(&self, job: &Restore, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<Acted>> {
+    pub async fn delete(&self, job: &Delete, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<ActionResult>> {
         let mut visited = false;
-        let acted = self.try_restore(job, steps, &mut visited).await;
+        let result = self.try_delete(job, steps, &mut visited).await;
+        self.finish_action(&job.subscriber, result, visited, &job.trim, |_| false).await
+    }
+
+    /// Restores the position that a subscription had before an earlier action, if the data still exists.
+    ///
+    /// # Errors
+    /// As [`Subscriptions::consume`].
+    pub async fn restore(&self, job: &Restore, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<ActionResult>> {
+        let mut visited = false;
+        let result = self.try_restore(job, steps, &mut visited).await;
         let shows = |node: &CursorNode| node.info.mark_delete < job.resume_at;
-        self.settle(&job.subscriber, acted, visited, &Trim::Nothing, shows).await
+        self.finish_action(&job.subscriber, result, visited, &Trim::Nothing, shows).await
     }
 
-    async fn try_consume(&self, job: &Consume, steps: &dyn Steps, visited: &mut bool) -> Going<Acted> {
-        let found = self.same(&job.subscriber, true).await?;
+    async fn try_consume(&self, job: &Consume, steps: &dyn Steps, visited: &mut bool) -> StepResult<ActionResult> {
+        let found = self.read_expected_cursor(&job.subscriber, true).await?;
         if found.info.mark_delete >= job.up_to {
             return Err(Skip::Already(found.info.mark_delete).into());
         }
-        let mut held = self.hold(&job.subscriber, steps, visited).await?;
-        let consumed = self.consume_held(job, &found, &mut held, steps).await;
-        held.let_go(steps, consumed).await
+        let mut attached = self.attach(&job.subscriber, steps, visited).await?;
+        let consumed = self.consume_attached(job, &found, &mut attached, steps).await;
+        attached.detach(steps, consumed).await
     }
 
-    async fn consume_held(
+    async fn consume_attached(
         &self,
         job: &Consume,
         found: &CursorNode,
-        held: &mut Held,
+        attached: &mut Attached,
         steps: &dyn Steps,
-    ) -> Going<Acted> {
-        let what = || job.subscriber.what(&format!("acknowledging up to {} for", job.up_to));
-        let at = held.standing.mark_delete;
+    ) -> StepResult<ActionResult> {
+        let what = || job.subscriber.describe(&format!("acknowledging up to {} for", job.up_to));
+        let at = attached.state.mark_delete;
         if at >= job.up_to {
             return Err(Skip::Already(at).into());
         }
-        held.unmoved(found)?;
-        held.deliverable(job.up_to)?;
-        let (up_to, moved) = self.whole_messages(&job.subscriber, held, job.up_to).await?;
+        attached.check_unmoved(found)?;
+        attached.check_deliverable(job.up_to)?;
+        let (up_to, moved) = self.align_to_message(&job.subscriber, attached, job.up_to).await?;
         if at >= up_to {
-            return Err(Skip::NoSuchEntry(format!("all of it up to {} is one message in chunks", job.up_to)).into());
+            return Err(Skip::NoSuchEntry(format!(
+                "all unacknowledged entries up to {} belong to one chunked message",
+                job.up_to
+            ))
+            .into());
         }
-        steps.before(Step::Acknowledge(&held.standing, up_to)).await?;
-        let mut acted = Acted::new(held.standing.clone(), Some(up_to));
-        acted.notes.extend(moved);
-        match held.attachment.acknowledge(up_to).await {
-            Ok(()) => match held.attachment.last_message().await {
+        steps.before(Step::Acknowledge(&attached.state, up_to)).await?;
+        let mut result = ActionResult::new(attached.state.clone(), Some(up_to));
+        result.notes.extend(moved);
+        match attached.attachment.acknowledge(up_to).await {
+            Ok(()) => match attached.attachment.last_message().await {
                 Ok(LastMessage { mark_delete: Some(position), .. }) if position < up_to => {
-                    let why = format!("the broker has heard it, and has the subscription at {position} still");
+                    let why =
+                        format!("the broker accepted the acknowledgement, but the subscription is still at {position}");
                     return Err(TargetError::new(Class::Transient, what(), why).into());
                 }
-                Ok(LastMessage { mark_delete, .. }) => acted.now = mark_delete,
-                Err(e) => acted.notes.push(format!("what the broker made of it could not be asked: {e}")),
+                Ok(LastMessage { mark_delete, .. }) => result.now = mark_delete,
+                Err(e) => result.notes.push(format!("cannot read the position after the acknowledgement: {e}")),
             },
-            Err(e) if may_be_done(&e) => acted.notes.push(format!("no answer to the acknowledgement came: {e}")),
-            Err(e) => return Err(interrupted(what(), e)),
+            Err(e) if may_have_executed(&e) => result.notes.push(format!("the acknowledgement got no response: {e}")),
+            Err(e) => return Err(action_error(what(), e)),
         }
-        Ok(acted)
+        Ok(result)
     }
 
-    async fn try_delete(&self, job: &Delete, steps: &dyn Steps, visited: &mut bool) -> Going<Acted> {
-        let found = self.same(&job.subscriber, true).await?;
-        let mut held = self.hold(&job.subscriber, steps, visited).await?;
+    async fn try_delete(&self, job: &Delete, steps: &dyn Steps, visited: &mut bool) -> StepResult<ActionResult> {
+        let found = self.read_expected_cursor(&job.subscriber, true).await?;
+        let mut attached = self.attach(&job.subscriber, steps, visited).await?;
         let deleted = async {
-            held.unmoved(&found)?;
-            steps.before(Step::Delete(&held.standing)).await?;
-            let mut acted = Acted::new(held.standing.clone(), None);
-            match held.attachment.unsubscribe().await {
+            attached.check_unmoved(&found)?;
+            steps.before(Step::Delete(&attached.state)).await?;
+            let mut result = ActionResult::new(attached.state.clone(), None);
+            match attached.attachment.unsubscribe().await {
                 Ok(()) => {}
-                Err(e) if may_be_done(&e) => acted.notes.push(format!("no answer to the deletion came: {e}")),
-                Err(e) => return Err(interrupted(job.subscriber.what("deleting"), e)),
+                Err(e) if may_have_executed(&e) => result.notes.push(format!("the deletion got no response: {e}")),
+                Err(e) => return Err(action_error(job.subscriber.describe("deleting"), e)),
             }
-            Ok(acted)
+            Ok(result)
         };
         let deleted = deleted.await;
-        held.let_go(steps, deleted).await
+        attached.detach(steps, deleted).await
     }
 
-    async fn try_restore(&self, job: &Restore, steps: &dyn Steps, visited: &mut bool) -> Going<Acted> {
-        self.same(&job.subscriber, false).await?;
-        let mut held = self.hold(&job.subscriber, steps, visited).await?;
-        let row = held.row.clone();
-        let put_back = put_back(job, &mut held, steps).await;
-        let mut acted = held.let_go(steps, put_back).await?;
-        // It is done; whoever connects now has what is owed. What follows looks, and spares messages a second delivery.
-        let mut held = match self.hold(&job.subscriber, &Unwatched, visited).await {
-            Ok(held) => held,
-            Err(left) => {
-                acted.notes.push(match left {
-                    Left::Online(_) => "a consumer has connected since".to_owned(),
-                    Left::Skipped(skip) => format!("after it was put back: {skip}"),
-                    Left::Failed(e) => format!("it was put back; looking at it again failed: {e}"),
+    async fn try_restore(&self, job: &Restore, steps: &dyn Steps, visited: &mut bool) -> StepResult<ActionResult> {
+        self.read_expected_cursor(&job.subscriber, false).await?;
+        let mut attached = self.attach(&job.subscriber, steps, visited).await?;
+        let ledgers = attached.ledgers.clone();
+        let restored = seek_back(job, &mut attached, steps).await;
+        let mut result = attached.detach(steps, restored).await?;
+        // The position is restored, so a consumer that connects now misses nothing. The rest verifies the position and
+        // avoids redeliveries.
+        let mut attached = match self.attach(&job.subscriber, &Unwatched, visited).await {
+            Ok(attached) => attached,
+            Err(abort) => {
+                result.notes.push(match abort {
+                    Abort::Online(_) => "a consumer has connected since".to_owned(),
+                    Abort::Skipped(skip) => format!("after the restore: {skip}"),
+                    Abort::Failed(e) => format!("the position was restored, but verifying it failed: {e}"),
                 });
-                return Ok(acted);
+                return Ok(result);
             }
         };
-        let at = held.standing.mark_delete;
-        acted.now = Some(at);
-        if row.row().after(at) == Some(job.resume_at) {
-            acted.notes.extend(fill(&mut held, &row.row(), &job.holes).await);
-            return held.let_go(&Unwatched, Ok(acted)).await;
+        let at = attached.state.mark_delete;
+        result.now = Some(at);
+        if ledgers.sequence().after(at) == Some(job.resume_at) {
+            result.notes.extend(restore_holes(&mut attached, &ledgers.sequence(), &job.holes).await);
+            return attached.detach(&Unwatched, Ok(result)).await;
         }
-        let why = format!("the broker has heard it, and has the subscription at {at}");
-        let what = job.subscriber.what(&format!("putting back to {}", job.resume_at));
-        held.let_go(&Unwatched, Err(TargetError::new(Class::Transient, what, why).into())).await
+        let why = format!("the broker accepted the seek, but the subscription is at {at}");
+        let what = job.subscriber.describe(&format!("seeking to {} for", job.resume_at));
+        attached.detach(&Unwatched, Err(TargetError::new(Class::Transient, what, why).into())).await
     }
 
-    /// Trims if something is to go, closes the topic again, and looks at the metadata for the effect.
-    async fn settle(
+    /// Trims if requested, unloads the topic, and verifies the result in the metadata.
+    async fn finish_action(
         &self,
         subscriber: &Subscriber,
-        acted: Going<Acted>,
+        result: StepResult<ActionResult>,
         visited: bool,
         trim: &Trim,
         shows: impl Fn(&CursorNode) -> bool,
-    ) -> Result<Outcome<Acted>> {
+    ) -> Result<Outcome<ActionResult>> {
         let topic = &subscriber.topic;
-        let mut acted = acted;
-        if let Ok(acted) = &mut acted {
-            self.wait_until_stored(subscriber, acted).await;
+        let mut result = result;
+        if let Ok(result) = &mut result {
+            self.wait_until_stored(subscriber, result).await;
         }
-        let trimmed = match (&acted, trim) {
-            // Again and again: a trim looks at the position that is stored, and that is a moment behind what the broker says.
+        let trimmed = match (&result, trim) {
+            // Repeat the trim: it uses the stored position, which lags behind the one that the broker reports.
             (Ok(_), Trim::These(ledgers)) if !ledgers.is_empty() => {
-                let retry = visit::Retry::after_cursor_change(subscriber.loaded);
-                let left = visit::trim(&self.admin, &self.inventory, &self.options.times, topic, ledgers, retry).await;
+                let retry = trim::Retry::after_cursor_change(subscriber.loaded);
+                let left =
+                    trim::trim_and_wait(&self.admin, &self.inventory, &self.options.times, topic, ledgers, retry).await;
                 left.map(|left| left.is_empty())
             }
             (Ok(_), Trim::Whatever) => self.admin.trim(topic).await.map(|()| true),
             _ => Ok(true),
         };
-        // Also after a failure: it may have loaded the topic, and a loaded topic without subscriptions is deleted whole by the broker
-        // after a minute.
+        // Unload after a failure too: the action may have loaded the topic, and the broker deletes a loaded topic
+        // without subscriptions after 1 minute.
         let mut closed = (false, None);
         if visited && !subscriber.loaded {
-            closed = visit::close(&self.admin, topic).await;
+            closed = trim::unload_if_idle(&self.admin, topic).await;
         }
-        let mut acted = match acted {
-            Ok(acted) => acted,
-            Err(Left::Online(online)) => return Ok(Outcome::Online(online)),
-            Err(Left::Skipped(skip)) => return Ok(Outcome::Skipped(skip)),
-            Err(Left::Failed(e)) => return Err(e),
+        let mut result = match result {
+            Ok(result) => result,
+            Err(Abort::Online(online)) => return Ok(Outcome::Online(online)),
+            Err(Abort::Skipped(skip)) => return Ok(Outcome::Skipped(skip)),
+            Err(Abort::Failed(e)) => return Err(e),
         };
-        acted.unloaded = closed.0;
-        acted.notes.extend(closed.1);
+        result.unloaded = closed.0;
+        result.notes.extend(closed.1);
         match trimmed {
             Ok(true) => {}
             Ok(false) => {
-                acted.pending = true;
-                acted.notes.push("not all ledgers that were to go are gone yet".to_owned());
+                result.pending = true;
+                result.notes.push("some planned ledgers are not deleted yet".to_owned());
             }
-            // The subscription has moved, which that does not undo.
+            // The subscription has moved even though the trim failed.
             Err(e) => {
-                acted.pending = true;
-                acted.notes.push(format!("the trim failed: {e}"));
+                result.pending = true;
+                result.notes.push(format!("the trim failed: {e}"));
             }
         }
-        self.judge(subscriber, &mut acted, shows).await;
-        Ok(Outcome::Done(acted))
+        self.verify_cursor(subscriber, &mut result, shows).await;
+        Ok(Outcome::Done(result))
     }
 
-    /// Waits while acknowledgements of the subscription wait for a new cursor ledger, as the first one after a load does. The broker
-    /// has them in its memory, and forgets them when the topic is closed meanwhile.
-    async fn wait_until_stored(&self, subscriber: &Subscriber, acted: &mut Acted) {
+    /// Waits while the subscription's acknowledgements wait for a new cursor ledger, as the first one after a load
+    /// does. They exist only in the broker's memory, and an unload would lose them.
+    async fn wait_until_stored(&self, subscriber: &Subscriber, result: &mut ActionResult) {
         let deadline = Instant::now() + self.options.times.settle;
         loop {
-            match self.admin.cursor_switches(&subscriber.topic, &subscriber.subscription).await {
+            match self.admin.is_switching_ledger(&subscriber.topic, &subscriber.subscription).await {
                 Ok(false) => return,
                 Ok(true) if Instant::now() < deadline => tokio::time::sleep(self.options.times.look_every).await,
                 Ok(true) => {
-                    acted.notes.push("the broker has not stored the position yet".to_owned());
+                    result.notes.push("the broker has not stored the position yet".to_owned());
                     return;
                 }
                 Err(e) => {
-                    acted.notes.push(e.to_string());
+                    result.notes.push(e.to_string());
                     return;
                 }
             }
         }
     }
 
-    /// Looks at the cursor's node until it shows the effect. That of a topic that stays loaded is not waited for: its broker writes
-    /// it when the topic is closed, or hours later.
-    async fn judge(&self, subscriber: &Subscriber, acted: &mut Acted, shows: impl Fn(&CursorNode) -> bool) {
+    /// Polls the cursor's node until it shows the result. Does not wait if the topic stays loaded, because the broker
+    /// then writes the node only on unload or hours later.
+    async fn verify_cursor(
+        &self,
+        subscriber: &Subscriber,
+        result: &mut ActionResult,
+        shows: impl Fn(&CursorNode) -> bool,
+    ) {
         let times = &self.options.times;
         let deadline = Instant::now() + times.settle;
         let mut wait = times.look_every;
@@ -298,23 +317,24 @@ impl Subscriptions {
             match node {
                 Ok(None) => return,
                 Ok(Some(node)) if !same(&node) => {
-                    acted.notes.push("there is a subscription of that name again, made since".to_owned());
+                    result.notes.push("a subscription of that name has been created since".to_owned());
                     return;
                 }
                 Ok(Some(node)) if shows(&node) => {
-                    acted.node = Some(node);
+                    result.node = Some(node);
                     return;
                 }
-                Ok(Some(_)) if acted.unloaded && Instant::now() + wait <= deadline => {}
+                Ok(Some(_)) if result.unloaded && Instant::now() + wait <= deadline => {}
                 Ok(Some(_)) => {
-                    let when = if acted.unloaded { "after the topic was closed" } else { "while the topic is loaded" };
-                    acted.notes.push(format!("the cursor's node does not show it {when}"));
-                    acted.pending = true;
+                    let when =
+                        if result.unloaded { "after the topic was unloaded" } else { "while the topic is loaded" };
+                    result.notes.push(format!("the cursor's node does not show the change {when}"));
+                    result.pending = true;
                     return;
                 }
                 Err(e) => {
-                    acted.notes.push(e.to_string());
-                    acted.pending = true;
+                    result.notes.push(e.to_string());
+                    result.pending = true;
                     return;
                 }
             }
@@ -325,58 +345,59 @@ impl Subscriptions {
 }
 
 impl Subscriber {
-    fn what(&self, doing: &str) -> String {
+    fn describe(&self, doing: &str) -> String {
         format!("{doing} the subscription {:?} of {}", self.subscription, self.topic.subject())
     }
 }
 
-/// Whether a broker may have done what it was asked, for all that is known.
-fn may_be_done(error: &WireError) -> bool {
+/// Whether the broker may have executed the request despite this error.
+fn may_have_executed(error: &WireError) -> bool {
     matches!(error, WireError::Ended(_) | WireError::NoAnswer(_) | WireError::Garbage(_))
 }
 
-/// Whether nothing lies between two positions. A load moves a cursor from the end of a ledger to the beginning of the next one: nobody
-/// has taken anything then.
-fn same_place(row: &Row<'_>, one: Position, other: Position) -> bool {
-    one == other || row.after(other).is_some_and(|next| row.after(one) == Some(next))
+/// Whether no entry lies between two positions. Loading moves a cursor from the end of one ledger to the start of the
+/// next without consuming anything.
+fn is_same_position(ledgers: &LedgerSequence<'_>, one: Position, other: Position) -> bool {
+    one == other || ledgers.after(other).is_some_and(|next| ledgers.after(one) == Some(next))
 }
 
-async fn put_back(job: &Restore, held: &mut Held, steps: &dyn Steps) -> Going<Acted> {
-    let owned = held.row.clone();
-    let row = owned.row();
-    // The broker would take whatever comes next, the very end of the topic if need be.
-    if row.place(job.resume_at) == Place::Nowhere {
-        return Err(Skip::NoSuchEntry(format!("the data from {} on is gone, or never was", job.resume_at)).into());
+async fn seek_back(job: &Restore, attached: &mut Attached, steps: &dyn Steps) -> StepResult<ActionResult> {
+    let owned = attached.ledgers.clone();
+    let ledgers = owned.sequence();
+    // For a missing entry the broker would seek to the next one, or even to the end of the topic.
+    if ledgers.place(job.resume_at) == Place::Nowhere {
+        return Err(Skip::NoSuchEntry(format!("the data from {} on is gone or never existed", job.resume_at)).into());
     }
-    let at = held.standing.mark_delete;
-    if row.after(at) == Some(job.resume_at) {
+    let at = attached.state.mark_delete;
+    if ledgers.after(at) == Some(job.resume_at) {
         return Err(Skip::Already(at).into());
     }
-    if job.left_at.is_some_and(|left_at| !same_place(&row, left_at, at)) || at < job.resume_at {
+    if job.left_at.is_some_and(|left_at| !is_same_position(&ledgers, left_at, at)) || at < job.resume_at {
         return Err(Skip::Moved(at).into());
     }
-    steps.before(Step::PutBack(&held.standing, job.resume_at)).await?;
-    let what = || job.subscriber.what(&format!("putting back to {}", job.resume_at));
-    held.attachment.seek(job.resume_at).await.map_err(|e| interrupted(what(), e))?;
-    Ok(Acted::new(held.standing.clone(), None))
+    steps.before(Step::PutBack(&attached.state, job.resume_at)).await?;
+    let what = || job.subscriber.describe(&format!("seeking to {} for", job.resume_at));
+    attached.attachment.seek(job.resume_at).await.map_err(|e| action_error(what(), e))?;
+    Ok(ActionResult::new(attached.state.clone(), None))
 }
 
-/// Acknowledges one by one what was acknowledged beyond a position before. What a person should know.
-async fn fill(held: &mut Held, row: &Row<'_>, holes: &[Hole]) -> Option<String> {
+/// Acknowledges again the entries that were individually acknowledged before. Returns a note if that fails.
+async fn restore_holes(attached: &mut Attached, ledgers: &LedgerSequence<'_>, holes: &[Hole]) -> Option<String> {
     let mut entries: Vec<Position> = Vec::new();
     for hole in holes {
-        match entries_of(row, hole, RESTORED_HOLES - entries.len()) {
+        match entries_of(ledgers, hole, MAX_RESTORED_ACKS - entries.len()) {
             Some(more) => entries.extend(more),
             None => {
                 return Some(format!(
-                    "more than {RESTORED_HOLES} entries had been acknowledged one by one: they are delivered again"
+                    "more than {MAX_RESTORED_ACKS} entries had been acknowledged individually; they will be \
+                         delivered again"
                 ));
             }
         }
     }
-    for some in entries.chunks(ACKS_AT_ONCE) {
-        if let Err(e) = held.attachment.acknowledge_each(some).await {
-            return Some(format!("entries that had been acknowledged one by one may be delivered again: {e}"));
+    for batch in entries.chunks(ACK_BATCH) {
+        if let Err(e) = attached.attachment.acknowledge_each(batch).await {
+            return Some(format!("entries that had been acknowledged individually may be delivered again: {e}"));
         }
     }
     None

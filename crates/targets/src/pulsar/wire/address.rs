@@ -1,23 +1,23 @@
-//! `pulsar://host:port` and `pulsar+ssl://host:port`.
+//! Broker addresses of the form `pulsar://host:port` and `pulsar+ssl://host:port`.
 
 use reqwest::Url;
 
-/// Where a broker's binary port is.
+/// The address of a broker's binary protocol port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct BrokerAddress {
-    /// By TLS.
+    /// Whether the port uses TLS.
     pub tls: bool,
-    /// Host, in lower case; an IPv6 address without its brackets.
+    /// The lower-case host name, or an IPv6 address without brackets.
     pub host: String,
-    /// Port.
+    /// The TCP port.
     pub port: u16,
 }
 
 impl BrokerAddress {
-    /// From an address. The ports are Pulsar's own, 6650 and 6651, where it names none.
+    /// Parses an address. The default port is 6650, or 6651 with TLS.
     ///
     /// # Errors
-    /// Why it is not such an address.
+    /// If the text is not a single `pulsar://` or `pulsar+ssl://` address.
     pub fn parse(text: &str) -> Result<BrokerAddress, String> {
         let expected = || "expected pulsar://host:port or pulsar+ssl://host:port".to_owned();
         let url = Url::parse(text).map_err(|e| format!("{e}; {}", expected()))?;
@@ -49,16 +49,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses() {
+    fn parses_broker_addresses_with_default_ports() {
         let parse = |text: &str| BrokerAddress::parse(text).map(|address| address.to_string());
         assert_eq!(parse("pulsar://Broker-1:6650").as_deref(), Ok("pulsar://broker-1:6650"));
         assert_eq!(parse("pulsar://b").as_deref(), Ok("pulsar://b:6650"));
         assert_eq!(parse("pulsar+ssl://b/").as_deref(), Ok("pulsar+ssl://b:6651"));
         assert_eq!(parse("pulsar://[::1]:7").as_deref(), Ok("pulsar://[::1]:7"));
-        for odd in
+        for invalid in
             ["b:6650", "http://b:1", "pulsar://", "pulsar://b:x", "pulsar://u@b", "pulsar://b/t", "pulsar://a:1,b:2"]
         {
-            assert!(parse(odd).is_err(), "{odd}");
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -1,47 +1,51 @@
-//! Frames: a length (u32, big-endian, of everything after it), the length of the command, the command. What follows the command
-//! in a frame (a message) is skipped: nothing here asks for messages.
+//! Encodes and decodes frames. A frame consists of its remaining length (u32, big-endian), the length of the command,
+//! and the command. A message payload after the command is not decoded, because trimtab requests no messages.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 
 use super::proto::BaseCommand;
 
-/// The longest frame that is read or written. Everything but messages is far below it; a broker's own limit is 5 MiB and a bit.
+/// Maximum frame length. Commands without a payload are far smaller; the broker's own limit is just over 5 MiB.
 pub const MAX_FRAME: usize = 256 * 1024;
 
 /// A frame that cannot be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// It says it is longer than [`MAX_FRAME`].
-    #[error("a frame of {0} bytes, more than {MAX_FRAME}: is this a Pulsar broker's binary port?")]
+    /// The frame is longer than [`MAX_FRAME`].
+    #[error(
+        "a frame of {0} bytes exceeds the limit of {MAX_FRAME}; check that the address is a Pulsar broker's binary \
+         port"
+    )]
     TooLong(usize),
-    /// Its command does not fit into it.
-    #[error("a frame of {frame} bytes with a command of {command}")]
+    /// The command is longer than its frame.
+    #[error("malformed frame: frame length {frame}, command length {command}")]
     Lengths {
         /// Length of the frame.
         frame: usize,
         /// Length of the command in it.
         command: usize,
     },
-    /// Its command could not be decoded.
-    #[error("a command that cannot be decoded: {0}")]
+    /// The command cannot be decoded.
+    #[error("cannot decode a command: {0}")]
     Command(String),
 }
 
-/// What was read.
+/// A received frame.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Frame {
     /// The command.
     pub command: BaseCommand,
-    /// What stands after it.
+    /// The payload after the command.
     pub rest: Bytes,
 }
 
 impl Frame {
-    /// Takes one frame off the front of what was received. None when it is not complete yet.
+    /// Removes one frame from the front of the buffer. `None` if the frame is not complete yet.
     ///
     /// # Errors
-    /// When it is too long, or not a frame. The connection is of no use after that: where the next frame begins is not known.
+    /// If the frame is too long or malformed. The connection is then unusable, because the start of the next frame is
+    /// unknown.
     pub fn take(received: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
         let Some(length) = length_at(received, 0) else { return Ok(None) };
         if length > MAX_FRAME {
@@ -75,7 +79,7 @@ fn length_at(received: &BytesMut, at: usize) -> Option<usize> {
 /// Appends a command as a frame.
 ///
 /// # Errors
-/// When it is longer than [`MAX_FRAME`].
+/// If the frame would be longer than [`MAX_FRAME`].
 pub fn encode(command: &BaseCommand, into: &mut BytesMut) -> Result<(), FrameError> {
     encode_message(command, into)
 }
@@ -110,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_off_one_by_one_however_they_arrive() {
+    fn decodes_frames_that_arrive_byte_by_byte() {
         let mut sent = BytesMut::new();
         encode(&ping(), &mut sent).unwrap();
         encode(&pong(), &mut sent).unwrap();
@@ -127,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_command_is_set_apart() {
+    fn separates_payload_from_command() {
         let mut bytes = BytesMut::new();
         encode(&ping(), &mut bytes).unwrap();
         let length = u32::try_from(bytes.len() - 4 + 3).unwrap();
@@ -138,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_cannot_be_are_errors_at_once() {
+    fn rejects_invalid_lengths_immediately() {
         let take = |bytes: &[u8]| Frame::take(&mut BytesMut::from(bytes));
         assert_eq!(take(&[0, 0]), Ok(None));
         assert_eq!(take(&[0xff, 0xff, 0xff, 0xff]), Err(FrameError::TooLong(0xffff_ffff)));
@@ -146,7 +150,7 @@ mod tests {
         assert_eq!(take(&[0, 0, 0, 3, 0, 0, 0]), Err(FrameError::Lengths { frame: 3, command: 0 }));
         assert_eq!(take(&[0, 0, 0, 8, 0, 0, 0, 5]), Err(FrameError::Lengths { frame: 8, command: 5 }));
         assert!(matches!(take(&[0, 0, 0, 6, 0, 0, 0, 2, 0xff, 0xff]), Err(FrameError::Command(_))));
-        // No type at all.
+        // An empty command has no type.
         assert!(
             Frame::take(&mut BytesMut::from(&[0, 0, 0, 4, 0, 0, 0, 0][..]))
                 .unwrap()
@@ -161,7 +165,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic_or_loop(bytes in proptest::collection::vec(any::<u8>(), 0..200), short in any::<bool>()) {
+        fn arbitrary_bytes_cause_no_panic_or_loop(
+            bytes in proptest::collection::vec(any::<u8>(), 0..200),
+            short in any::<bool>(),
+        ) {
             let mut received = BytesMut::from(&bytes[..]);
             if short && received.len() >= 8 {
                 received[..3].fill(0);

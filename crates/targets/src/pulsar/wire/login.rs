@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use super::connection::WireError;
+use super::error::WireError;
 use super::proto::{CommandConnect, CommandType};
 use crate::pulsar::auth::Credentials;
 

@@ -1,22 +1,23 @@
-//! Pulsar's binary protocol, as much of it as attaching to a subscription needs: connect, find the owner, subscribe, acknowledge
-//! up to a position, ask where the subscription stands, seek, unsubscribe, close. Messages are neither asked for nor taken.
+//! The part of Pulsar's binary protocol that subscription actions need: connect, look up, subscribe, acknowledge, read
+//! the position, seek, unsubscribe and close. No messages are requested or received.
 //!
-//! Sources: `PulsarApi.proto` of Pulsar 4.2 and bytes recorded from its broker. No client crate serves: the one there is builds only
-//! with `protoc`, and its consumers ask for messages as soon as they are connected.
+//! Sources: `PulsarApi.proto` of Pulsar 4.2, and bytes recorded from its broker. The `pulsar` crate is not used,
+//! because it needs `protoc` to build and its consumers request messages as soon as they connect.
 
 mod address;
 mod connection;
+mod error;
 mod frame;
 mod login;
 mod proto;
 #[cfg(test)]
-mod recorded;
+mod recorded_tests;
+mod task;
 mod tls;
 
 pub use address::BrokerAddress;
-pub use connection::{
-    Attach, Attachment, Connection, ConnectionOptions, Disturbance, LastMessage, Owner, Refusal, WireError,
-};
+pub use connection::{Attach, Attachment, Connection, ConnectionOptions, LastMessage, Owner};
+pub use error::{Disturbance, Refusal, WireError};
 pub use frame::{Frame, FrameError, MAX_FRAME, encode};
 pub(super) use login::Login;
 pub use proto::*;

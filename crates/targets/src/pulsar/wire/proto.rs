@@ -1,20 +1,20 @@
-//! The commands, as `PulsarApi.proto` of Pulsar 4.2 numbers them. Fields that nothing here sends or looks at are left out.
+//! The commands of `PulsarApi.proto` in Pulsar 4.2. Fields that trimtab does not use are left out.
 
 use prost::{Enumeration, Message};
 
-/// A message's id. Numbers are a Java `long` on the other side: -1 travels as the largest `u64`.
+/// A message id. The numbers are Java `long` values, so -1 is sent as `u64::MAX`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MessageIdData {
-    /// Ledger.
+    /// The ledger id.
     #[prost(uint64, required, tag = "1")]
     pub ledger_id: u64,
-    /// Entry in it.
+    /// The entry id within the ledger.
     #[prost(uint64, required, tag = "2")]
     pub entry_id: u64,
-    /// Number of the partition, -1 for none.
+    /// The partition index, or -1 for none.
     #[prost(int32, optional, tag = "3", default = "-1")]
     pub partition: Option<i32>,
-    /// Number of the message in its batch, -1 for all.
+    /// The index within a batch, or -1 for the whole batch.
     #[prost(int32, optional, tag = "4", default = "-1")]
     pub batch_index: Option<i32>,
 }
@@ -33,51 +33,51 @@ pub struct KeyValue {
 /// Opens a connection.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandConnect {
-    /// Who we are.
+    /// The client's name and version.
     #[prost(string, required, tag = "1")]
     pub client_version: String,
     /// The credentials.
     #[prost(bytes = "vec", optional, tag = "3")]
     pub auth_data: Option<Vec<u8>>,
-    /// The protocol's version that we speak.
+    /// The client's protocol version.
     #[prost(int32, optional, tag = "4")]
     pub protocol_version: Option<i32>,
-    /// What the credentials are: `token` or `tls`.
+    /// The authentication method: `token` or `tls`.
     #[prost(string, optional, tag = "5")]
     pub auth_method_name: Option<String>,
-    /// For a proxy: the broker to go on to, `host:port`.
+    /// For a proxy: the `host:port` of the broker to connect to.
     #[prost(string, optional, tag = "6")]
     pub proxy_to_broker_url: Option<String>,
 }
 
-/// The connection is open.
+/// Confirms a connection.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandConnected {
-    /// Who answers.
+    /// The broker's name and version.
     #[prost(string, required, tag = "1")]
     pub server_version: String,
-    /// The protocol's version that both speak.
+    /// The negotiated protocol version.
     #[prost(int32, optional, tag = "2")]
     pub protocol_version: Option<i32>,
-    /// The longest message that may be sent.
+    /// The maximum message size in bytes.
     #[prost(int32, optional, tag = "3")]
     pub max_message_size: Option<i32>,
-    /// What the broker can do besides; of no concern here.
+    /// The broker's optional features, not decoded.
     #[prost(bytes = "vec", optional, tag = "4")]
     pub feature_flags: Option<Vec<u8>>,
 }
 
-/// How the consumers of a subscription share it.
+/// The subscription type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum SubType {
-    /// One, and no other.
+    /// Only one consumer may connect.
     Exclusive = 0,
-    /// Each message to one of them.
+    /// Each message goes to one of the consumers.
     Shared = 1,
-    /// One at a time.
+    /// One consumer is active at a time.
     Failover = 2,
-    /// Each key to one of them.
+    /// All messages with the same key go to the same consumer.
     KeyShared = 3,
 }
 
@@ -87,121 +87,121 @@ pub struct CommandSubscribe {
     /// Full name of the topic.
     #[prost(string, required, tag = "1")]
     pub topic: String,
-    /// Plain name of the subscription.
+    /// Decoded name of the subscription.
     #[prost(string, required, tag = "2")]
     pub subscription: String,
     /// See [`SubType`].
     #[prost(enumeration = "SubType", required, tag = "3")]
     pub sub_type: i32,
-    /// The consumer's number on this connection.
+    /// The consumer id, unique within this connection.
     #[prost(uint64, required, tag = "4")]
     pub consumer_id: u64,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "5")]
     pub request_id: u64,
     /// The consumer's name, as statistics show it.
     #[prost(string, optional, tag = "6")]
     pub consumer_name: Option<String>,
-    /// The subscription has a durable cursor. True when absent.
+    /// Whether the subscription has a durable cursor. Defaults to true.
     #[prost(bool, optional, tag = "8")]
     pub durable: Option<bool>,
-    /// What statistics show with the consumer.
+    /// Consumer metadata, shown in the statistics.
     #[prost(message, repeated, tag = "10")]
     pub metadata: Vec<KeyValue>,
-    /// Where a subscription begins that this creates: 0 at the end (also when absent), 1 at the beginning.
+    /// Where a newly created subscription starts: 0 (the default) is the latest position, 1 the earliest.
     #[prost(int32, optional, tag = "13")]
     pub initial_position: Option<i32>,
-    /// A topic that does not exist is created, if the broker allows it. True when absent.
+    /// Whether to create a missing topic, if the broker allows that. Defaults to true.
     #[prost(bool, optional, tag = "15")]
     pub force_topic_creation: Option<bool>,
-    /// Properties of a subscription that this creates; of no effect on one that exists.
+    /// The properties of a newly created subscription. They do not affect an existing one.
     #[prost(message, repeated, tag = "18")]
     pub subscription_properties: Vec<KeyValue>,
 }
 
-/// Asks who owns a topic.
+/// Looks up the owner of a topic.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandLookupTopic {
     /// Full name of the topic.
     #[prost(string, required, tag = "1")]
     pub topic: String,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
-    /// The asked broker is to take the topic itself: as a redirect says.
+    /// Whether the broker should acquire the topic itself, as specified by a redirect.
     #[prost(bool, optional, tag = "3")]
     pub authoritative: Option<bool>,
 }
 
-/// Who owns a topic, or who else is to be asked.
+/// The owner of a topic, or a redirect to another broker.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandLookupTopicResponse {
-    /// Address of that broker.
+    /// The broker's plaintext address.
     #[prost(string, optional, tag = "1")]
     pub broker_service_url: Option<String>,
-    /// The same by TLS.
+    /// The broker's TLS address.
     #[prost(string, optional, tag = "2")]
     pub broker_service_url_tls: Option<String>,
-    /// 0 asks to ask that broker, 1 to connect to it, 2 is a failure.
+    /// 0 is a redirect, 1 names the owner, and 2 is a failure.
     #[prost(int32, optional, tag = "3")]
     pub response: Option<i32>,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "4")]
     pub request_id: u64,
-    /// For [`CommandLookupTopic::authoritative`] of the next question.
+    /// The value of [`CommandLookupTopic::authoritative`] for the next lookup.
     #[prost(bool, optional, tag = "5")]
     pub authoritative: Option<bool>,
     /// See [`ServerError`].
     #[prost(int32, optional, tag = "6")]
     pub error: Option<i32>,
-    /// What is wrong.
+    /// The error message.
     #[prost(string, optional, tag = "7")]
     pub message: Option<String>,
-    /// The broker is to be reached through the address that was asked: a proxy.
+    /// Whether the broker must be reached through the proxy that answered.
     #[prost(bool, optional, tag = "8")]
     pub proxy_through_service_url: Option<bool>,
 }
 
-/// How an acknowledgement is meant.
+/// The acknowledgement type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum AckType {
-    /// These messages.
+    /// Only the listed messages.
     Individual = 0,
     /// Everything up to and including this one.
     Cumulative = 1,
 }
 
-/// Acknowledges.
+/// Acknowledges messages.
 #[derive(Clone, PartialEq, Message)]
 pub struct CommandAck {
-    /// The consumer's number.
+    /// The consumer id.
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
     /// See [`AckType`].
     #[prost(enumeration = "AckType", required, tag = "2")]
     pub ack_type: i32,
-    /// Which; one for [`AckType::Cumulative`].
+    /// The messages; exactly one for [`AckType::Cumulative`].
     #[prost(message, repeated, tag = "3")]
     pub message_id: Vec<MessageIdData>,
-    /// Number of the request; without one there is no answer.
+    /// The request id. Without one the broker sends no response.
     #[prost(uint64, optional, tag = "8")]
     pub request_id: Option<u64>,
 }
 
-/// An acknowledgement was taken note of: neither stored yet, nor necessarily heeded.
+/// Confirms receipt of an acknowledgement, which may be neither applied nor stored.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandAckResponse {
-    /// The consumer's number.
+    /// The consumer id.
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
     /// See [`ServerError`].
     #[prost(int32, optional, tag = "4")]
     pub error: Option<i32>,
-    /// What is wrong.
+    /// The error message.
     #[prost(string, optional, tag = "5")]
     pub message: Option<String>,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, optional, tag = "6")]
     pub request_id: Option<u64>,
 }
@@ -209,65 +209,65 @@ pub struct CommandAckResponse {
 /// Deletes the subscription of a consumer.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandUnsubscribe {
-    /// The consumer's number.
+    /// The consumer id.
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
 }
 
-/// It is done.
+/// Reports that a request succeeded.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandSuccess {
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "1")]
     pub request_id: u64,
 }
 
-/// It is not done.
+/// Reports that a request failed.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandError {
-    /// Number of the request; -1 is about the connection.
+    /// The request id, or -1 for an error of the connection.
     #[prost(uint64, required, tag = "1")]
     pub request_id: u64,
     /// See [`ServerError`].
     #[prost(int32, required, tag = "2")]
     pub error: i32,
-    /// What is wrong.
+    /// The error message.
     #[prost(string, required, tag = "3")]
     pub message: String,
 }
 
-/// Disconnects a consumer; from a broker: it was disconnected.
+/// Disconnects a consumer. From a broker, it reports that the consumer was disconnected.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandCloseConsumer {
-    /// The consumer's number.
+    /// The consumer id.
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
 }
 
-/// Are you there?
+/// A liveness probe.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CommandPing {}
 
-/// Yes.
+/// The response to a liveness probe.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CommandPong {}
 
-/// Puts a subscription to a message: what is delivered next. Disconnects the consumer.
+/// Sets the next message that a subscription delivers, and disconnects the consumer.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandSeek {
-    /// The consumer's number.
+    /// The consumer id.
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
-    /// Where to.
+    /// The message to deliver next.
     #[prost(message, optional, tag = "3")]
     pub message_id: Option<MessageIdData>,
 }
@@ -275,37 +275,37 @@ pub struct CommandSeek {
 /// Asks for the last message of a consumer's topic.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandGetLastMessageId {
-    /// The consumer's number.
+    /// The consumer id.
     #[prost(uint64, required, tag = "1")]
     pub consumer_id: u64,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
 }
 
-/// The last message, and how far the subscription is.
+/// The last message of a topic, and the subscription's position.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandGetLastMessageIdResponse {
-    /// The last one that can be delivered now: before the first open transaction. -1:-1 when there is none.
+    /// The last deliverable message, which precedes the first open transaction. -1:-1 if there is none.
     #[prost(message, required, tag = "1")]
     pub last_message_id: MessageIdData,
-    /// Number of the request.
+    /// The request id.
     #[prost(uint64, required, tag = "2")]
     pub request_id: u64,
-    /// Everything up to and including this is acknowledged. Not from old brokers.
+    /// The mark-delete position. Old brokers do not send it.
     #[prost(message, optional, tag = "3")]
     pub consumer_mark_delete_position: Option<MessageIdData>,
 }
 
-/// The topic went to another cluster, and its consumer was disconnected.
+/// Reports that the topic has migrated to another cluster and the consumer was disconnected.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CommandTopicMigrated {
-    /// The consumer's number.
+    /// The consumer id.
     #[prost(uint64, required, tag = "1")]
     pub resource_id: u64,
 }
 
-/// What a [`BaseCommand`] is. Others than these are not asked for, and passed over.
+/// The type of a [`BaseCommand`]. Other types are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum CommandType {
@@ -315,7 +315,7 @@ pub enum CommandType {
     Connected = 3,
     /// [`CommandSubscribe`].
     Subscribe = 4,
-    /// A message, which nobody here has asked for.
+    /// A delivered message. trimtab never requests one.
     Message = 9,
     /// [`CommandAck`].
     Ack = 10,
@@ -349,10 +349,10 @@ pub enum CommandType {
     TopicMigrated = 68,
 }
 
-/// One command.
+/// The envelope of every command.
 #[derive(Clone, PartialEq, Message)]
 pub struct BaseCommand {
-    /// See [`CommandType`]: which of the others is set.
+    /// The [`CommandType`], which determines the field that is set.
     #[prost(int32, required, tag = "1")]
     pub kind: i32,
     /// [`CommandType::Connect`].
@@ -409,14 +409,14 @@ pub struct BaseCommand {
 }
 
 impl BaseCommand {
-    /// What it is; none for a kind that nothing here knows.
+    /// The command's type. `None` if it is unknown.
     pub fn command_type(&self) -> Option<CommandType> {
         CommandType::try_from(self.kind).ok()
     }
 }
 
-/// Each command by itself, as the one that a [`BaseCommand`] carries.
-macro_rules! carried {
+/// Implements the conversion from each command to a [`BaseCommand`].
+macro_rules! impl_from_command {
     ($($field:ident: $kind:ident, $body:ty;)*) => {
         $(impl From<$body> for BaseCommand {
             fn from(body: $body) -> BaseCommand {
@@ -426,7 +426,7 @@ macro_rules! carried {
     };
 }
 
-carried! {
+impl_from_command! {
     connect: Connect, CommandConnect;
     connected: Connected, CommandConnected;
     subscribe: Subscribe, CommandSubscribe;
@@ -446,23 +446,23 @@ carried! {
     topic_migrated: TopicMigrated, CommandTopicMigrated;
 }
 
-/// Why a broker refuses, as far as it makes a difference here.
+/// The broker error codes that trimtab distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
 pub enum ServerError {
-    /// Anything.
+    /// An unspecified error.
     Unknown = 0,
-    /// The metadata store, or a request about a consumer that is not connected.
+    /// A metadata store error, or a request for a consumer that is not connected.
     Metadata = 1,
-    /// The storage.
+    /// A storage error.
     Persistence = 2,
-    /// Credentials.
+    /// The credentials were rejected.
     Authentication = 3,
-    /// Rights.
+    /// The role lacks a permission.
     Authorization = 4,
     /// Another consumer is connected.
     ConsumerBusy = 5,
-    /// Not now, or not here: look the topic up again.
+    /// The broker does not serve the topic at present; look it up again.
     ServiceNotReady = 6,
     /// The client is too old.
     UnsupportedVersion = 10,
@@ -472,12 +472,12 @@ pub enum ServerError {
     SubscriptionNotFound = 12,
     /// No such consumer.
     ConsumerNotFound = 13,
-    /// Too many at once.
+    /// Too many concurrent requests.
     TooManyRequests = 14,
-    /// A reserved name, among others.
+    /// Also used for a reserved subscription name.
     ProducerBusy = 16,
-    /// Not a name of a topic.
+    /// The topic name is invalid.
     InvalidTopicName = 17,
-    /// Against the settings of the broker, namespace or topic.
+    /// The settings of the broker, namespace or topic forbid the request.
     NotAllowed = 22,
 }

@@ -1,4 +1,4 @@
-//! TLS to brokers, trusting what the admin API's client trusts: the system's authorities and those that are configured.
+//! TLS configuration for both broker protocols. It trusts the system's certificate authorities and the configured ones.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, Error, InconsistentKeys};
 use rustls_platform_verifier::Verifier;
 
-/// PEM texts for TLS to brokers.
+/// PEM data for TLS connections to brokers.
 #[derive(Clone, Default)]
 pub struct TlsOptions {
     /// Certificate authorities besides the system's.
@@ -27,13 +27,13 @@ impl std::fmt::Debug for TlsOptions {
 }
 
 impl TlsOptions {
-    /// The configuration of a client.
+    /// Builds the client configuration.
     ///
     /// # Errors
-    /// Which of the texts is not valid, and why.
+    /// If a certificate or the key is invalid. The message names which one.
     pub fn client(&self) -> Result<Arc<ClientConfig>, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let authorities = certificates(self.ca_pem.as_deref(), "the certificate authorities of the brokers")?;
+        let authorities = parse_certificates(self.ca_pem.as_deref(), "the certificate authorities of the brokers")?;
         let verifier = Verifier::new_with_extra_roots(authorities, provider.clone())
             .map_err(|e| format!("the certificate authorities of the brokers: {e}"))?;
         let builder = ClientConfig::builder_with_provider(provider)
@@ -43,7 +43,7 @@ impl TlsOptions {
             .with_custom_certificate_verifier(Arc::new(verifier));
         let config = match &self.identity_pem {
             None => builder.with_no_client_auth(),
-            Some(pem) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity(pem)?))),
+            Some(pem) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(parse_identity(pem)?))),
         };
         Ok(Arc::new(config))
     }
@@ -60,14 +60,14 @@ impl TlsOptions {
     }
 }
 
-fn identity(pem: &[u8]) -> Result<CertifiedKey, String> {
+fn parse_identity(pem: &[u8]) -> Result<CertifiedKey, String> {
     let what = "the client certificate for brokers";
     // The parser's own message can quote a line of the key.
     let key = PrivateKeyDer::from_pem_slice(pem)
         .map_err(|_| format!("{what}: found no private key; supply it as unencrypted PEM"))?;
     let key = rustls::crypto::ring::sign::any_supported_type(&key)
         .map_err(|e| format!("{what}: {e}; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"))?;
-    let identity = CertifiedKey::new(certificates(Some(pem), what)?, key);
+    let identity = CertifiedKey::new(parse_certificates(Some(pem), what)?, key);
     match identity.keys_match() {
         // rustls cannot parse X.509 v1, which OpenSSL 3.0 issues by default. Only the broker needs to parse it.
         Ok(()) | Err(Error::InvalidCertificate(CertificateError::Other(_))) => Ok(identity),
@@ -78,12 +78,12 @@ fn identity(pem: &[u8]) -> Result<CertifiedKey, String> {
     }
 }
 
-fn certificates(pem: Option<&[u8]>, what: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+fn parse_certificates(pem: Option<&[u8]>, what: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let Some(pem) = pem else { return Ok(Vec::new()) };
     let all: Vec<_> =
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|e| format!("{what}: {e}"))?;
     match all.is_empty() {
-        true => Err(format!("{what}: no certificate in PEM format is in it")),
+        true => Err(format!("{what}: found no certificate in PEM format")),
         false => Ok(all),
     }
 }
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_that_are_not_certificates_are_said_to_be_so() {
+    fn invalid_pem_error_names_the_input() {
         assert!(TlsOptions::default().client().is_ok());
         for ca in [&b""[..], b"no PEM", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
             let options = TlsOptions { ca_pem: Some(ca.to_vec()), identity_pem: None };

@@ -1,4 +1,4 @@
-//! The steps that actions on a topic share: trim, verify in the metadata, unload.
+//! The steps that all actions on a topic share: trim, verify in the metadata, unload.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -8,10 +8,11 @@ use trimtab_events::{LedgerInfo, Position};
 
 use super::act::ActOptions;
 use super::admin::Admin;
-use super::admin::topics::Connected;
+use super::admin::topics::TopicStats;
 use super::inventory::PulsarInventory;
 use super::metadata::managed_ledger_info;
 use super::names::TopicName;
+use super::text::counted;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// How long an unload waits for the broker to store acknowledgements.
@@ -45,7 +46,7 @@ async fn remaining(inventory: &PulsarInventory, name: &TopicName, planned: &Hash
 }
 
 /// Trims, and waits until the metadata shows that the ledgers are gone. Returns those that remain after the timeout.
-pub(super) async fn trim(
+pub(super) async fn trim_and_wait(
     admin: &Admin,
     inventory: &PulsarInventory,
     times: &ActOptions,
@@ -57,9 +58,9 @@ pub(super) async fn trim(
     let mut wait = times.look_every;
     admin.trim(name).await?;
     loop {
-        let left = remaining(inventory, name, &planned).await?;
-        if left.is_empty() || started.elapsed() + wait > times.settle {
-            return Ok(left.iter().map(|info| info.id).collect());
+        let listed = remaining(inventory, name, &planned).await?;
+        if listed.is_empty() || started.elapsed() + wait > times.settle {
+            return Ok(listed.iter().map(|info| info.id).collect());
         }
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(Duration::from_secs(1));
@@ -68,7 +69,7 @@ pub(super) async fn trim(
         {
             if retry == Retry::Reload && started.elapsed() > RELOAD_AFTER && is_acknowledged(admin, name, last).await {
                 wait_for_cursor_ledgers(admin, name).await;
-                close(admin, name).await;
+                unload_if_idle(admin, name).await;
                 (retry, wait) = (Retry::Repeat, times.look_every);
             }
             admin.trim(name).await?;
@@ -80,28 +81,29 @@ pub(super) async fn trim(
 async fn is_acknowledged(admin: &Admin, name: &TopicName, ledger: &LedgerInfo) -> bool {
     let Some(entries) = ledger.entries else { return false };
     let end = Position { ledger: ledger.id, entry: entries - 1 };
-    admin.standing(name).await.is_ok_and(|cursors| cursors.values().all(|cursor| cursor.mark_delete >= end))
+    admin.read_cursors(name).await.is_ok_and(|cursors| cursors.values().all(|cursor| cursor.mark_delete >= end))
 }
 
-/// Closes a topic again after a visit, unless somebody uses it by now. Whether it was closed, and why not.
-pub(super) async fn close(admin: &Admin, name: &TopicName) -> (bool, Option<String>) {
-    let closed = async {
-        let mut connected = admin.connected(name).await?;
+/// Unloads a topic unless a client is connected. Returns whether it was unloaded, and otherwise the reason.
+pub(super) async fn unload_if_idle(admin: &Admin, name: &TopicName) -> (bool, Option<String>) {
+    let unloaded = async {
+        let mut connected = admin.topic_stats(name).await?;
         if connected.delivered > 0 && connected.producers + connected.consumers == 0 {
             wait_for_cursor_ledgers(admin, name).await;
-            connected = admin.connected(name).await?;
+            connected = admin.topic_stats(name).await?;
         }
         if connected.producers + connected.consumers > 0 {
-            let Connected { producers, consumers, .. } = connected;
-            return Ok(Some(format!("left open: {producers} producers and {consumers} consumers are connected")));
+            let TopicStats { producers, consumers, .. } = connected;
+            let (producers, consumers) = (counted(producers, "producer"), counted(consumers, "consumer"));
+            return Ok(Some(format!("the topic stays loaded because {producers} and {consumers} are connected")));
         }
         admin.unload(name).await?;
         Ok::<_, TargetError>(None)
     };
-    match closed.await {
-        Ok(why_not) => (why_not.is_none(), why_not),
-        // A topic that stays open is no reason to call what was done there failed.
-        Err(e) => (false, Some(format!("the topic was not closed again: {e}"))),
+    match unloaded.await {
+        Ok(note) => (note.is_none(), note),
+        // A failed unload does not make the action a failure.
+        Err(e) => (false, Some(format!("cannot unload the topic: {e}"))),
     }
 }
 

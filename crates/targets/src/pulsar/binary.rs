@@ -1,5 +1,5 @@
-//! Finds the broker that owns a topic, over the binary protocol: redirects are followed to known brokers only, credentials and all,
-//! and never from TLS to anything else.
+//! Connects to the broker that owns a topic over the binary protocol. Lookups carry credentials, so they follow
+//! redirects only to known brokers, and never from TLS to plaintext.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,23 +12,23 @@ use super::auth::{Credentials, plaintext_refusal};
 use super::wire::{BrokerAddress, Connection, ConnectionOptions, Login, Owner, ServerError, TlsOptions, WireError};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// How brokers are reached over the binary protocol.
+/// Options of the binary protocol client.
 #[derive(Clone)]
 pub struct BinaryOptions {
-    /// Addresses of brokers or of a proxy, `pulsar://host:port` or `pulsar+ssl://host:port`. Look-ups start at the first that
-    /// answers; at the brokers that are registered in the metadata when there are none.
+    /// Broker or proxy addresses, `pulsar://host:port` or `pulsar+ssl://host:port`. A lookup starts at the first one
+    /// that accepts a connection. If empty, it starts at the brokers registered in the metadata.
     pub urls: Vec<String>,
-    /// Further `host:port` that look-ups may lead to.
+    /// Additional `host:port` pairs that lookups may lead to.
     pub allowed_hosts: Vec<String>,
-    /// Of the registered brokers' addresses, those by TLS are used.
+    /// Whether to use the TLS addresses of the registered brokers.
     pub tls: bool,
-    /// Token.
+    /// Authentication token.
     pub token: Option<String>,
-    /// Whom to trust, and who we are, by TLS.
+    /// Trusted certificate authorities and the client certificate.
     pub certificates: TlsOptions,
-    /// How long connecting may take.
+    /// Timeout for opening a connection.
     pub connect_timeout: Duration,
-    /// How long one request may take. Loading a topic can wait for replication clusters that are down.
+    /// Timeout of one request. Loading a topic can wait for replication clusters that are down.
     pub request_timeout: Duration,
 }
 
@@ -56,13 +56,13 @@ impl std::fmt::Debug for BinaryOptions {
     }
 }
 
-/// Redirects that one look-up follows.
+/// Maximum redirects per lookup.
 const MAX_REDIRECTS: usize = 5;
 
-/// Host, in lower case, and port.
+/// A lower-case host name and a port.
 type Host = (String, u16);
 
-/// Makes connections to the brokers that own topics.
+/// A binary protocol client that connects to the owners of topics.
 pub struct Binary {
     options: BinaryOptions,
     credentials: Arc<Credentials>,
@@ -71,38 +71,38 @@ pub struct Binary {
     urls: Vec<BrokerAddress>,
     configured: Vec<Host>,
     registered: Mutex<Vec<BrokerAddress>>,
-    /// Made when TLS is first wanted: the system's authorities are of no concern before.
-    client: OnceLock<std::result::Result<Arc<ClientConfig>, String>>,
+    /// Built on first use, so that the system's root certificates are loaded only if TLS is used.
+    tls_config: OnceLock<std::result::Result<Arc<ClientConfig>, String>>,
 }
 
-/// Why there is no connection to an owner.
-enum Lost {
+/// Why connecting to an owner failed.
+enum ConnectError {
     Wire(WireError),
     Refused(String),
     Credentials(TargetError),
 }
 
-impl Lost {
+impl ConnectError {
     fn into_error(self, what: String) -> TargetError {
         match self {
-            Lost::Wire(e) => wire_error(what, &e),
-            Lost::Refused(why) => TargetError::new(Class::Refused, what, why),
-            Lost::Credentials(e) => TargetError::new(e.class, what, e),
+            ConnectError::Wire(e) => wire_error(what, &e),
+            ConnectError::Refused(why) => TargetError::new(Class::Refused, what, why),
+            ConnectError::Credentials(e) => TargetError::new(e.class, what, e),
         }
     }
 }
 
-impl From<WireError> for Lost {
-    fn from(e: WireError) -> Lost {
-        Lost::Wire(e)
+impl From<WireError> for ConnectError {
+    fn from(e: WireError) -> ConnectError {
+        ConnectError::Wire(e)
     }
 }
 
 impl Binary {
-    /// From its options.
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// When an address or a certificate is not valid.
+    /// If an address or a certificate is invalid.
     pub fn new(options: BinaryOptions) -> Result<Binary> {
         let invalid = |what: String, why: String| TargetError::new(Class::Invalid, what, why);
         let parse = |url: &String| {
@@ -123,10 +123,10 @@ impl Binary {
             urls,
             configured,
             registered: Mutex::default(),
-            client: OnceLock::new(),
+            tls_config: OnceLock::new(),
         };
         if binary.options.tls || binary.urls.iter().any(|url| url.tls) {
-            binary.client().map_err(|why| invalid("setting up TLS to brokers".to_owned(), why))?;
+            binary.tls_config().map_err(|why| invalid("setting up TLS to brokers".to_owned(), why))?;
         }
         Ok(binary)
     }
@@ -154,11 +154,11 @@ impl Binary {
     /// Connects again to the broker that rejected the credentials, if any did.
     pub(super) async fn recheck_credentials(&self) -> Result<()> {
         let Some(address) = self.rejected_by.lock().await.take() else { return Ok(()) };
-        self.greet(&address.to_string()).await
+        self.check_connection(&address.to_string()).await
     }
 
-    /// Addresses where look-ups may start: those that are configured, or else those that are registered.
-    pub(super) fn starts(&self, registered: &[String]) -> Vec<String> {
+    /// The addresses at which lookups start: the configured ones, or else the registered ones.
+    pub(super) fn start_addresses(&self, registered: &[String]) -> Vec<String> {
         if !self.options.urls.is_empty() {
             return self.options.urls.clone();
         }
@@ -167,34 +167,38 @@ impl Binary {
         registered.iter().filter(|address| address.tls == tls).map(BrokerAddress::to_string).collect()
     }
 
-    /// Whether a broker lets us in.
-    pub(super) async fn greet(&self, address: &str) -> Result<()> {
+    /// Checks that a broker accepts a connection with these credentials.
+    pub(super) async fn check_connection(&self, address: &str) -> Result<()> {
         let what = || format!("connecting to {address}");
         let parsed = BrokerAddress::parse(address).map_err(|why| TargetError::new(Class::Invalid, what(), why))?;
         self.open(&parsed, None).await.map(drop).map_err(|e| e.into_error(what()))
     }
 
-    /// Lets look-ups lead to these addresses too, and start there when no address is configured: the brokers registered in the
-    /// metadata.
+    /// Allows lookups to lead to these addresses, normally those of the brokers registered in the metadata. Lookups
+    /// start at them if no address is configured.
     pub async fn allow(&self, addresses: &[String]) {
         let known = addresses.iter().filter_map(|address| BrokerAddress::parse(address).ok());
         *self.registered.lock().await = known.collect();
     }
 
-    fn client(&self) -> std::result::Result<Arc<ClientConfig>, String> {
-        self.client.get_or_init(|| self.options.certificates.client()).clone()
+    fn tls_config(&self) -> std::result::Result<Arc<ClientConfig>, String> {
+        self.tls_config.get_or_init(|| self.options.certificates.client()).clone()
     }
 
     /// Connects, and tries once more if the token is rejected and another is available.
-    async fn open(&self, address: &BrokerAddress, proxied: Option<&str>) -> std::result::Result<Connection, Lost> {
+    async fn open(
+        &self,
+        address: &BrokerAddress,
+        proxied: Option<&str>,
+    ) -> std::result::Result<Connection, ConnectError> {
         if !address.tls && self.uses_tls() && self.credentials.has_token() {
             let instead = "pulsar.service to pulsar+ssl:// addresses";
-            return Err(Lost::Refused(plaintext_refusal(&address.to_string(), instead)));
+            return Err(ConnectError::Refused(plaintext_refusal(&address.to_string(), instead)));
         }
-        let token = self.credentials.token().await.map_err(Lost::Credentials)?;
+        let token = self.credentials.token().await.map_err(ConnectError::Credentials)?;
         let mut opened = self.open_with(address, proxied, token.clone()).await;
         if opened.as_ref().is_err_and(is_rejection) {
-            let renewed = self.credentials.token_after(token.as_deref()).await.map_err(Lost::Credentials)?;
+            let renewed = self.credentials.token_after(token.as_deref()).await.map_err(ConnectError::Credentials)?;
             if renewed != token {
                 opened = self.open_with(address, proxied, renewed).await;
             }
@@ -212,7 +216,7 @@ impl Binary {
         token: Option<String>,
     ) -> std::result::Result<Connection, WireError> {
         let tls = match address.tls {
-            true => Some(self.client().map_err(|why| WireError::Connect(address.to_string(), why))?),
+            true => Some(self.tls_config().map_err(|why| WireError::Connect(address.to_string(), why))?),
             false => None,
         };
         let options = ConnectionOptions {
@@ -225,46 +229,46 @@ impl Binary {
         Connection::open_as(address, proxied, &options, login).await
     }
 
-    /// A connection to the broker that owns a topic. To be called only when some broker owns it already, or the one that takes it
-    /// may load every topic of its bundle.
+    /// Connects to the broker that owns a topic. Call it only if the topic already has an owner; otherwise the broker
+    /// that acquires the bundle may load all its topics.
     ///
     /// # Errors
-    /// When no broker answers, credentials are refused, or the look-up leads to a broker that is not known.
+    /// If no broker answers, the credentials are rejected, or the lookup leads to an unknown broker.
     pub async fn owner(&self, topic: &str) -> Result<Connection> {
         let what = format!("finding the owner of {topic}");
         let registered = self.registered.lock().await.clone();
         let tls = self.starts_with_tls(&registered);
-        let starts: Vec<&BrokerAddress> = match self.urls.is_empty() {
+        let start_addresses: Vec<&BrokerAddress> = match self.urls.is_empty() {
             true => registered.iter().filter(|address| address.tls == tls).collect(),
             false => self.urls.iter().collect(),
         };
-        let mut lost = None;
-        for start in starts {
-            match self.owner_from(start, topic, &registered).await {
+        let mut last_error = None;
+        for start in start_addresses {
+            match self.follow_lookup(start, topic, &registered).await {
                 Ok(connection) => return Ok(connection),
-                Err(Lost::Wire(e @ WireError::Connect(..))) => lost = Some(e),
+                Err(ConnectError::Wire(e @ WireError::Connect(..))) => last_error = Some(e),
                 Err(e) => return Err(e.into_error(what)),
             }
         }
-        match lost {
+        match last_error {
             Some(e) => Err(wire_error(what, &e)),
             None => {
-                let kind = if tls { "an address by TLS" } else { "a plain address" };
+                let kind = if tls { "TLS" } else { "plaintext" };
                 let why = format!(
-                    "no broker is registered in the metadata with {kind} of the binary protocol; is one running? Else give its \
-                     address, pulsar://host:port or pulsar+ssl://host:port"
+                    "no broker is registered in the metadata with a {kind} address for the binary protocol; \
+                         start one, or set pulsar.service to pulsar://host:port or pulsar+ssl://host:port"
                 );
                 Err(TargetError::new(Class::Invalid, what, why))
             }
         }
     }
 
-    async fn owner_from(
+    async fn follow_lookup(
         &self,
         start: &BrokerAddress,
         topic: &str,
         registered: &[BrokerAddress],
-    ) -> std::result::Result<Connection, Lost> {
+    ) -> std::result::Result<Connection, ConnectError> {
         let mut at = start.clone();
         let mut connection = self.open(&at, None).await?;
         let mut authoritative = false;
@@ -272,9 +276,9 @@ impl Binary {
             let owner = connection.look_up(topic, authoritative).await?;
             let next = next_address(&at, &owner)?;
             if !self.configured.contains(&host_of(&next)) && !registered.iter().any(|r| host_of(r) == host_of(&next)) {
-                return Err(Lost::Refused(format!(
-                    "{at} names {next}, which is not a known broker; nothing was sent there. If it is one, add it to \
-                     allowed_hosts"
+                return Err(ConnectError::Refused(format!(
+                    "{at} redirects to {next}, which is not a known broker; the redirect was not followed; if \
+                         the broker is trusted, add it to allowed_hosts"
                 )));
             }
             if owner.connect && owner.through_proxy {
@@ -284,9 +288,10 @@ impl Binary {
             if next != at {
                 drop(connection);
                 connection = self.open(&next, None).await.map_err(|e| match e {
-                    // Not that of the start: to begin elsewhere would lead here again.
-                    Lost::Wire(WireError::Connect(whom, why)) => {
-                        WireError::Ended(format!("no connection to {whom}: {why}")).into()
+                    // Do not report a connect error: the caller would try another start address, which leads here
+                    // again.
+                    ConnectError::Wire(WireError::Connect(address, why)) => {
+                        WireError::Ended(format!("no connection to {address}: {why}")).into()
                     }
                     other => other,
                 })?;
@@ -297,25 +302,26 @@ impl Binary {
             authoritative = owner.authoritative;
             at = next;
         }
-        Err(Lost::Wire(WireError::Ended(format!(
-            "more than {MAX_REDIRECTS} redirects: the brokers do not agree who owns it"
+        Err(ConnectError::Wire(WireError::Ended(format!(
+            "more than {MAX_REDIRECTS} redirects: the brokers disagree about the owner"
         ))))
     }
 }
 
-/// Where an answer to a look-up leads: to TLS if that is where it came from, and else to what there is.
-fn next_address(at: &BrokerAddress, owner: &Owner) -> std::result::Result<BrokerAddress, Lost> {
+/// The address that a lookup response leads to. A TLS connection requires a TLS address; a plaintext one takes either.
+fn next_address(at: &BrokerAddress, owner: &Owner) -> std::result::Result<BrokerAddress, ConnectError> {
     let named = if at.tls { owner.tls.as_ref() } else { owner.plain.as_ref().or(owner.tls.as_ref()) };
     let Some(named) = named else {
-        let why = if at.tls { "names no broker by TLS" } else { "names no broker" };
-        return Err(Lost::Refused(format!("{at} {why}; nothing was sent to another")));
+        let missing = if at.tls { "TLS address" } else { "address" };
+        return Err(ConnectError::Refused(format!("the lookup response of {at} has no {missing} for the owner")));
     };
-    let address = BrokerAddress::parse(named)
-        .map_err(|why| Lost::Wire(WireError::Garbage(format!("{at} names the broker {named:?}: {why}"))))?;
+    let address = BrokerAddress::parse(named).map_err(|why| {
+        ConnectError::Wire(WireError::Garbage(format!("{at} returned the invalid broker address {named:?}: {why}")))
+    })?;
     match at.tls && !address.tls {
-        true => {
-            Err(Lost::Refused(format!("{at} names {address}, which is not by TLS any more; nothing was sent there")))
-        }
+        true => Err(ConnectError::Refused(format!(
+            "{at} redirects from TLS to the plaintext address {address}; the redirect was not followed"
+        ))),
         false => Ok(address),
     }
 }
@@ -328,7 +334,7 @@ fn host_of(address: &BrokerAddress) -> Host {
     (address.host.clone(), address.port)
 }
 
-/// What a caller should know of an error of the protocol.
+/// Converts a protocol error to a classified error with advice.
 pub(super) fn wire_error(what: impl Into<String>, error: &WireError) -> TargetError {
     let (class, advice) = match error {
         WireError::Refused(refusal) => match refusal.error() {
@@ -361,13 +367,13 @@ mod tests {
     }
 
     #[test]
-    fn a_look_up_keeps_to_tls() {
+    fn lookup_never_downgrades_tls() {
         let next = |at: &str, owner: &Owner| next_address(&address(at), owner).ok().map(|a| a.to_string());
         let both = owner(Some("pulsar://b:1"), Some("pulsar+ssl://b:2"));
         assert_eq!(next("pulsar://a:1", &both).as_deref(), Some("pulsar://b:1"));
         assert_eq!(next("pulsar+ssl://a:2", &both).as_deref(), Some("pulsar+ssl://b:2"));
         assert_eq!(next("pulsar://a:1", &owner(None, Some("pulsar+ssl://b:2"))).as_deref(), Some("pulsar+ssl://b:2"));
-        // Not by TLS any more, whatever it is called.
+        // A downgrade is refused, whichever field holds the address.
         assert_eq!(next("pulsar+ssl://a:2", &owner(Some("pulsar://b:1"), None)), None);
         assert_eq!(next("pulsar+ssl://a:2", &owner(None, Some("pulsar://b:1"))), None);
         assert_eq!(next("pulsar://a:1", &owner(Some("http://b:1"), None)), None);
@@ -375,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_are_not_valid_are_said_to_be_so() {
+    fn invalid_options_are_rejected() {
         let with = |urls: &[&str], hosts: &[&str]| {
             let own = |all: &[&str]| all.iter().map(|text| (*text).to_owned()).collect();
             Binary::new(BinaryOptions { urls: own(urls), allowed_hosts: own(hosts), ..BinaryOptions::default() })

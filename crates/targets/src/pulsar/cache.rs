@@ -13,11 +13,11 @@ const VALID_FOR: Duration = Duration::from_secs(5);
 
 type Entry<T> = Arc<OnceCell<(Instant, T)>>;
 
-pub(super) struct Recent<T>(Mutex<HashMap<String, Entry<T>>>);
+pub(super) struct TtlCache<T>(Mutex<HashMap<String, Entry<T>>>);
 
-impl<T: Clone> Recent<T> {
-    pub(super) fn new() -> Recent<T> {
-        Recent(Mutex::default())
+impl<T: Clone> TtlCache<T> {
+    pub(super) fn new() -> TtlCache<T> {
+        TtlCache(Mutex::default())
     }
 
     /// Returns the recent value, or computes it while other callers wait. Errors are not cached.

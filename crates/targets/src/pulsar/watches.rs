@@ -1,7 +1,8 @@
-//! What changes in a cluster's metadata, as ZooKeeper's persistent recursive watches tell it.
+//! Follows metadata changes with ZooKeeper's persistent recursive watches.
 //!
-//! Whatever interrupts the session ends them: a server does not tell what happened while no connection was there, not even when the client
-//! sets its watches again (ZOOKEEPER-4698). Who goes on sets new ones, and reads everything after that.
+//! Any interruption of the session ends the watches. A server does not report changes made while the client was
+//! disconnected, even if the client sets its watches again (ZOOKEEPER-4698). The caller must set new watches and then
+//! scan everything.
 
 use std::collections::HashMap;
 
@@ -17,16 +18,16 @@ use trimtab_target_api::{Class, Result, TargetError};
 const ROOTS: [&str; 5] =
     ["/managed-ledgers", "/admin/policies", "/admin/topic-policies/local", "/admin/topic-policies/global", MIGRATION];
 
-/// Watches over the metadata, on a session of their own.
+/// Watches on the metadata, with their own sessions.
 pub(super) struct Watches {
     /// One session per store, which ends with the watches.
     _clients: HashMap<String, zk::Client>,
     watchers: Vec<zk::PersistentWatcher>,
-    over: bool,
+    ended: bool,
 }
 
 impl Watches {
-    /// Opens a session and sets the watches. Once this returns, nothing that changes is missed before [`Change::Missed`].
+    /// Opens the sessions and sets the watches. From then on every change is reported until [`Change::Missed`].
     pub(super) async fn set(stores: &Stores) -> Result<Watches> {
         let mut clients = HashMap::new();
         let mut watchers = Vec::with_capacity(ROOTS.len());
@@ -42,10 +43,11 @@ impl Watches {
             match tokio::time::timeout(zk.options.request_timeout, set).await {
                 Ok(Ok(watcher)) => watchers.push(watcher),
                 Ok(Err(e @ (zk::Error::NoAuth | zk::Error::AuthFailed))) => {
-                    return failed(Class::Refused, format!("{e}; give trimtab's user the right to read it"));
+                    return failed(Class::Refused, format!("{e}; grant trimtab's user read permission on the node"));
                 }
                 Ok(Err(zk::Error::Unimplemented)) => {
-                    let why = "the server does not know such watches: ZooKeeper has them since 3.6";
+                    let why = "the server does not support persistent recursive watches; upgrade to ZooKeeper 3.6 or \
+                         later";
                     return failed(Class::Refused, why.to_owned());
                 }
                 Ok(Err(e)) => return failed(Class::Transient, e.to_string()),
@@ -55,40 +57,43 @@ impl Watches {
                 }
             }
         }
-        Ok(Watches { _clients: clients, watchers, over: false })
+        Ok(Watches { _clients: clients, watchers, ended: false })
     }
 }
 
 impl Changes for Watches {
     fn next(&mut self) -> BoxFuture<'_, Change> {
         async move {
-            while !self.over {
+            while !self.ended {
                 let any = self.watchers.iter_mut().map(|watcher| watcher.changed().boxed());
                 let (event, _, _) = select_all(any).await;
                 if event.event_type == zk::EventType::Session {
-                    self.over = true;
-                    return Change::Missed(format!("the session with the watches is {:?}", event.session_state));
+                    self.ended = true;
+                    return Change::Missed(format!(
+                        "the ZooKeeper session that holds the watches is {:?}",
+                        event.session_state
+                    ));
                 }
                 if event.path == MIGRATION {
-                    self.over = true;
+                    self.ended = true;
                     return Change::Missed("the state of a metadata migration has changed".to_owned());
                 }
                 if let Some(change) = change_of(&event.path) {
                     return change;
                 }
             }
-            // A watcher must not be asked again after its session has ended.
+            // A watcher must not be polled after its session has ended.
             futures::future::pending().await
         }
         .boxed()
     }
 }
 
-/// What the change of a node means. None where nothing that is decided depends on it.
+/// Maps a changed node to what must be scanned again. `None` if no decision depends on the node.
 fn change_of(path: &str) -> Option<Change> {
     let parts: Vec<&str> = path.strip_prefix('/')?.split('/').collect();
     match parts.as_slice() {
-        // A cursor below it is part of the topic. Names from before Pulsar 2.0 have one part more, and are only reported.
+        // A cursor counts as part of its topic. Names from before Pulsar 2.0 have one more level and are only reported.
         ["managed-ledgers", tenant, namespace, "persistent", topic]
         | ["managed-ledgers", tenant, namespace, "persistent", topic, _] => {
             let name = TopicName::of_managed_ledger(&format!("{tenant}/{namespace}/persistent/{topic}"))?;
@@ -98,7 +103,7 @@ fn change_of(path: &str) -> Option<Change> {
         ["admin", "policies", tenant, namespace] => Some(Change::Shard(format!("{tenant}/{namespace}"))),
         ["admin", "topic-policies", "local" | "global", tenant, namespace, "persistent", topic] => {
             Some(match names::decode(topic) {
-                // They are kept by the name that stands for all partitions.
+                // Topic policies are stored under the base name and apply to all partitions.
                 Some(local) => Change::Group {
                     shard: format!("{tenant}/{namespace}"),
                     subject: format!("persistent://{tenant}/{namespace}/{local}"),
@@ -115,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_stands_for() {
+    fn maps_node_paths_to_changes() {
         let topic = |subject: &str| Some(Change::Topic { shard: "t/n".to_owned(), subject: subject.to_owned() });
         for (path, change) in [
             ("/managed-ledgers/t/n/persistent/a+b%2Fc", topic("persistent://t/n/a b/c")),

@@ -9,43 +9,43 @@ use serde_json::json;
 
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// What was written.
+/// The counts of a written snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SnapshotTotals {
-    /// Lines.
+    /// Lines written.
     pub lines: u64,
-    /// Namespaces.
+    /// Namespaces written.
     pub shards: u64,
-    /// Topics.
+    /// Topics written.
     pub topics: u64,
 }
 
-/// A file that is compressed by what its name ends in.
-enum Out {
+/// An output file whose extension selects the compression.
+enum Encoder {
     Plain(BufWriter<File>),
     Gzip(Box<flate2::write::GzEncoder<BufWriter<File>>>),
-    /// One frame for each block.
+    /// The buffer holds the uncompressed data of the current frame.
     Zstd(BufWriter<File>, Vec<u8>),
 }
 
-/// Bytes of one frame, before compression.
+/// Uncompressed size of one zstd frame.
 const FRAME: usize = 4 * 1024 * 1024;
 
-impl Out {
-    fn create(path: &Path) -> std::io::Result<Out> {
+impl Encoder {
+    fn create(path: &Path) -> std::io::Result<Encoder> {
         let file = BufWriter::with_capacity(256 * 1024, File::create(path)?);
         Ok(match path.extension().and_then(|ext| ext.to_str()) {
-            Some("gz") => Out::Gzip(Box::new(flate2::write::GzEncoder::new(file, flate2::Compression::default()))),
-            Some("zst") => Out::Zstd(file, Vec::with_capacity(FRAME)),
-            _ => Out::Plain(file),
+            Some("gz") => Encoder::Gzip(Box::new(flate2::write::GzEncoder::new(file, flate2::Compression::default()))),
+            Some("zst") => Encoder::Zstd(file, Vec::with_capacity(FRAME)),
+            _ => Encoder::Plain(file),
         })
     }
 
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         match self {
-            Out::Plain(file) => file.write_all(bytes),
-            Out::Gzip(file) => file.write_all(bytes),
-            Out::Zstd(file, frame) => {
+            Encoder::Plain(file) => file.write_all(bytes),
+            Encoder::Gzip(file) => file.write_all(bytes),
+            Encoder::Zstd(file, frame) => {
                 frame.extend_from_slice(bytes);
                 if frame.len() >= FRAME { end_frame(file, frame) } else { Ok(()) }
             }
@@ -54,9 +54,9 @@ impl Out {
 
     fn finish(self) -> std::io::Result<()> {
         let file = match self {
-            Out::Plain(file) => file,
-            Out::Gzip(file) => file.finish()?,
-            Out::Zstd(mut file, mut frame) => {
+            Encoder::Plain(file) => file,
+            Encoder::Gzip(file) => file.finish()?,
+            Encoder::Zstd(mut file, mut frame) => {
                 end_frame(&mut file, &mut frame)?;
                 file
             }
@@ -71,17 +71,23 @@ fn end_frame(file: &mut BufWriter<File>, frame: &mut Vec<u8>) -> std::io::Result
     file.write_all(&compressed)
 }
 
+/// A snapshot that is being written.
 pub(crate) struct Sink {
-    out: Out,
+    encoder: Encoder,
     path: String,
     pub(crate) totals: SnapshotTotals,
 }
 
 impl Sink {
     fn create(path: &Path) -> std::io::Result<Sink> {
-        Ok(Sink { out: Out::create(path)?, path: path.display().to_string(), totals: SnapshotTotals::default() })
+        Ok(Sink {
+            encoder: Encoder::create(path)?,
+            path: path.display().to_string(),
+            totals: SnapshotTotals::default(),
+        })
     }
 
+    /// Writes the fields of the objects `value` and `more` as one line.
     pub(crate) fn line(&mut self, mut value: serde_json::Value, more: serde_json::Value) -> Result<()> {
         if let (Some(all), serde_json::Value::Object(more)) = (value.as_object_mut(), more) {
             all.extend(more);
@@ -89,7 +95,7 @@ impl Sink {
         let mut text = value.to_string();
         text.push('\n');
         self.totals.lines += 1;
-        self.out.write(text.as_bytes()).map_err(|e| self.failed(&e))
+        self.encoder.write(text.as_bytes()).map_err(|e| self.failed(&e))
     }
 
     fn failed(&self, e: &std::io::Error) -> TargetError {
@@ -97,6 +103,7 @@ impl Sink {
     }
 }
 
+/// The JSON form of a node.
 pub(crate) fn node(path: &str, value: &[u8], stat: &zookeeper_client::Stat) -> serde_json::Value {
     json!({
         "path": path,
@@ -107,21 +114,22 @@ pub(crate) fn node(path: &str, value: &[u8], stat: &zookeeper_client::Stat) -> s
     })
 }
 
-/// Fills a file with what `write` puts into it. The file is complete, or the call fails; it is written under another name and renamed at
-/// the end.
+/// Creates a snapshot file with the lines that `write` produces. The file is written under a temporary name and renamed
+/// when it is complete.
 ///
 /// # Errors
-/// Those of `write`, and when the file cannot be written.
+/// If `write` fails, or the file cannot be written.
 pub(crate) async fn to_file(path: &Path, write: impl AsyncFnOnce(&mut Sink) -> Result<()>) -> Result<SnapshotTotals> {
     let failed =
         |e: std::io::Error| TargetError::new(Class::Invalid, format!("writing snapshot {}", path.display()), e);
-    let name = path.file_name().ok_or_else(|| failed(std::io::Error::other("it has no file name")))?.to_string_lossy();
-    // The ending decides the compression, so it stays at the end.
+    let name =
+        path.file_name().ok_or_else(|| failed(std::io::Error::other("the path has no file name")))?.to_string_lossy();
+    // The extension selects the compression, so the temporary name uses a prefix.
     let partial = path.with_file_name(format!(".partial-{name}"));
     let mut sink = Sink::create(&partial).map_err(failed)?;
     let written = write(&mut sink).await;
     let totals = sink.totals;
-    match written.and_then(|()| sink.out.finish().map_err(failed)) {
+    match written.and_then(|()| sink.encoder.finish().map_err(failed)) {
         Ok(()) => std::fs::rename(&partial, path).map_err(failed).map(|()| totals),
         Err(e) => {
             let _ = std::fs::remove_file(&partial);

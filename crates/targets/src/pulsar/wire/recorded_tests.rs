@@ -1,4 +1,4 @@
-//! Frames as a broker of Pulsar 4.2.4 sent and took them.
+//! Tests of the protocol against frames recorded from a Pulsar 4.2.4 broker.
 
 use std::time::Duration;
 
@@ -30,12 +30,11 @@ const ACK_RESPONSE_3: &str = "0000000d000000090826b2020408013003";
 const SEEK: &str = "000000130000000f081ce2010a082210341a0408001000";
 const UNSUBSCRIBE: &str = "0000000c00000008080c6204081e1028";
 const CLOSE: &str = "0000000d00000009081082010408011009";
-/// From the broker, when the topic was unloaded.
+/// Sent by the broker when the topic was unloaded.
 const CLOSED: &str = "0000001600000012081082010d082110ffffffffffffffffff01";
 
 pub(super) fn bytes(hex: &str) -> Vec<u8> {
-    let digits: Vec<u8> = hex.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-    digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    hex::decode(hex).unwrap()
 }
 
 fn command(hex: &str) -> BaseCommand {
@@ -46,7 +45,7 @@ fn command(hex: &str) -> BaseCommand {
 }
 
 #[test]
-fn what_was_recorded_is_the_same_bytes_again() {
+fn recorded_frames_round_trip() {
     let all = [
         HELLO,
         CONNECTED,
@@ -84,18 +83,18 @@ fn what_was_recorded_is_the_same_bytes_again() {
     assert_eq!(ServerError::try_from(refused.error), Ok(ServerError::ConsumerBusy));
 }
 
-/// The other end of a connection: what it has to say, when it is asked.
-struct Broker {
+/// The broker's end of a connection, driven by the test.
+struct MockBroker {
     stream: DuplexStream,
     received: BytesMut,
 }
 
-impl Broker {
-    async fn says(&mut self, hex: &str) {
+impl MockBroker {
+    async fn send(&mut self, hex: &str) {
         self.stream.write_all(&bytes(hex)).await.unwrap();
     }
 
-    async fn hears(&mut self) -> Option<BaseCommand> {
+    async fn receive(&mut self) -> Option<BaseCommand> {
         loop {
             if let Some(frame) = Frame::take(&mut self.received).unwrap() {
                 return Some(frame.command);
@@ -106,12 +105,12 @@ impl Broker {
         }
     }
 
-    /// The same, for the frame that was recorded.
-    async fn hears_this(&mut self, hex: &str) {
-        let heard = self.hears().await.unwrap();
+    /// Receives a command and checks that it equals the recorded frame.
+    async fn expect_frame(&mut self, hex: &str) {
+        let command = self.receive().await.unwrap();
         let mut encoded = BytesMut::new();
-        encode(&heard, &mut encoded).unwrap();
-        assert_eq!(encoded, bytes(hex), "{heard:?}");
+        encode(&command, &mut encoded).unwrap();
+        assert_eq!(encoded, bytes(hex), "{command:?}");
     }
 }
 
@@ -120,17 +119,17 @@ fn options() -> ConnectionOptions {
     ConnectionOptions { token: None, tls: None, connect_timeout: timeout, request_timeout: timeout }
 }
 
-/// A connection, and a broker that has greeted it.
-async fn connected() -> (Connection, Broker) {
+/// A connection that has completed the handshake, and its broker.
+async fn connected() -> (Connection, MockBroker) {
     let (ours, theirs) = tokio::io::duplex(1 << 16);
-    let mut broker = Broker { stream: theirs, received: BytesMut::new() };
+    let mut broker = MockBroker { stream: theirs, received: BytesMut::new() };
     let options = options();
     let greeting = async {
-        broker.hears_this(HELLO).await;
-        broker.says(CONNECTED).await;
+        broker.expect_frame(HELLO).await;
+        broker.send(CONNECTED).await;
     };
     let (connection, ()) =
-        tokio::join!(Connection::greet(Box::new(ours), None, &options, options.login(false)), greeting);
+        tokio::join!(Connection::handshake(Box::new(ours), None, &options, options.login(false)), greeting);
     (connection.unwrap(), broker)
 }
 
@@ -138,115 +137,115 @@ const ATTACH: Attach<'_> =
     Attach { topic: "persistent://acme/n/t", subscription: "s", consumer: "trimtab:1", properties: &[] };
 
 /// An attachment, and its broker.
-async fn attached() -> (Attachment, Broker) {
+async fn attached() -> (Attachment, MockBroker) {
     let (connection, mut broker) = connected().await;
     let taken = async {
-        let heard = broker.hears().await.unwrap().subscribe.unwrap();
-        // As it was recorded, in the words of the protocol: nothing is created that is not there, no message is asked for.
-        assert_eq!((heard.topic.as_str(), heard.subscription.as_str()), ("persistent://acme/n/t", "s"));
-        assert_eq!(heard.sub_type, SubType::Exclusive as i32);
+        let command = broker.receive().await.unwrap().subscribe.unwrap();
+        // As recorded: the command is exclusive and durable, and does not create the topic.
+        assert_eq!((command.topic.as_str(), command.subscription.as_str()), ("persistent://acme/n/t", "s"));
+        assert_eq!(command.sub_type, SubType::Exclusive as i32);
         assert_eq!(
-            (heard.durable, heard.force_topic_creation, heard.initial_position),
+            (command.durable, command.force_topic_creation, command.initial_position),
             (Some(true), Some(false), Some(0))
         );
-        broker.says(SUCCESS_1).await;
+        broker.send(SUCCESS_1).await;
     };
     let (attachment, ()) = tokio::join!(connection.attach(ATTACH), taken);
     (attachment.unwrap(), broker)
 }
 
 #[tokio::test]
-async fn a_greeting_is_what_it_should_be() {
-    let greet = |says: Vec<u8>| async move {
+async fn handshake_accepts_only_connected() {
+    let handshake = |response: Vec<u8>| async move {
         let (ours, mut theirs) = tokio::io::duplex(1 << 16);
         let options = options();
         let answer = async {
-            theirs.write_all(&says).await.unwrap();
+            theirs.write_all(&response).await.unwrap();
             theirs.shutdown().await.unwrap();
         };
-        tokio::join!(Connection::greet(Box::new(ours), None, &options, options.login(false)), answer).0
+        tokio::join!(Connection::handshake(Box::new(ours), None, &options, options.login(false)), answer).0
     };
-    assert_eq!(greet(bytes(CONNECTED)).await.unwrap().server(), "Pulsar Server4.2.4");
-    // No frame at all, one that is far too long, one of another kind, a refusal, and half a frame.
-    assert!(matches!(greet(Vec::new()).await, Err(WireError::Ended(_))));
-    assert!(matches!(greet(b"HTTP/1.1 400 Bad Request\r\n".to_vec()).await, Err(WireError::Garbage(_))));
-    assert!(matches!(greet(bytes(SUCCESS_1)).await, Err(WireError::Garbage(_))));
-    assert!(matches!(greet(bytes(BUSY)).await, Err(WireError::Refused(_))));
-    assert!(matches!(greet(bytes(&CONNECTED[..40])).await, Err(WireError::Ended(_))));
+    assert_eq!(handshake(bytes(CONNECTED)).await.unwrap().server(), "Pulsar Server4.2.4");
+    // No frame, an oversized frame, another command, an error, and half a frame.
+    assert!(matches!(handshake(Vec::new()).await, Err(WireError::Ended(_))));
+    assert!(matches!(handshake(b"HTTP/1.1 400 Bad Request\r\n".to_vec()).await, Err(WireError::Garbage(_))));
+    assert!(matches!(handshake(bytes(SUCCESS_1)).await, Err(WireError::Garbage(_))));
+    assert!(matches!(handshake(bytes(BUSY)).await, Err(WireError::Refused(_))));
+    assert!(matches!(handshake(bytes(&CONNECTED[..40])).await, Err(WireError::Ended(_))));
 }
 
 #[tokio::test]
-async fn a_look_up_says_who_owns_a_topic() {
+async fn lookup_returns_owner_or_refusal() {
     let (mut connection, mut broker) = connected().await;
     let ask = connection.look_up("persistent://acme/n/t", false);
     let (owner, ()) = tokio::join!(ask, async {
-        broker.hears_this(LOOKUP).await;
-        broker.says(OWNER).await;
+        broker.expect_frame(LOOKUP).await;
+        broker.send(OWNER).await;
     });
     let owner = owner.unwrap();
     assert_eq!(owner.plain.as_deref(), Some("pulsar://127.0.0.1:30784"));
     assert!(owner.connect && !owner.through_proxy && owner.tls.is_none());
-    // Numbers of requests go on; an answer to another request is not one to this.
+    // The request id has advanced, so a response with the old id is ignored.
     let ask = connection.look_up("persistent://acme/n/t", true);
     let (refused, ()) = tokio::join!(ask, async {
-        assert_eq!(broker.hears().await.unwrap().lookup.unwrap().authoritative, Some(true));
-        broker.says(OWNER).await;
-        broker.says(&NO_NAMESPACE.replace("2005", "2002")).await;
+        assert_eq!(broker.receive().await.unwrap().lookup.unwrap().authoritative, Some(true));
+        broker.send(OWNER).await;
+        broker.send(&NO_NAMESPACE.replace("2005", "2002")).await;
     });
     let Err(WireError::Refused(refusal)) = refused else { panic!("{refused:?}") };
     assert_eq!(refusal.error(), Some(ServerError::TopicNotFound));
 }
 
 #[tokio::test]
-async fn an_attachment_acknowledges_and_asks_in_the_recorded_bytes() {
+async fn attachment_sends_the_recorded_frames() {
     let (mut attachment, mut broker) = attached().await;
     let (last, ()) = tokio::join!(attachment.last_message(), async {
-        broker.hears_this(GET_LAST).await;
-        broker.says(LAST_2).await;
+        broker.expect_frame(GET_LAST).await;
+        broker.send(LAST_2).await;
     });
     let last = last.unwrap();
     assert_eq!(last.last, Some(Position { ledger: 8, entry: 4 }));
     assert_eq!(last.mark_delete, Some(Position { ledger: 2, entry: -1 }));
     let (done, ()) = tokio::join!(attachment.acknowledge(Position { ledger: 0, entry: 3 }), async {
-        broker.hears_this(ACK).await;
-        broker.says(ACK_RESPONSE_3).await;
+        broker.expect_frame(ACK).await;
+        broker.send(ACK_RESPONSE_3).await;
     });
     assert_eq!(done, Ok(()));
     let (detached, ()) = tokio::join!(attachment.detach(), async {
-        assert_eq!(broker.hears().await.unwrap().close_consumer.unwrap().consumer_id, 1);
-        broker.says(&SUCCESS_1.replace("0801", "0804")).await;
+        assert_eq!(broker.receive().await.unwrap().close_consumer.unwrap().consumer_id, 1);
+        broker.send(&SUCCESS_1.replace("0801", "0804")).await;
     });
     assert_eq!(detached, Ok(()));
-    assert_eq!(broker.hears().await, None, "the connection is closed");
+    assert_eq!(broker.receive().await, None, "the connection is closed");
 }
 
 #[tokio::test]
-async fn nothing_is_acknowledged_once_the_broker_has_disconnected_or_probed_us() {
+async fn disturbed_attachment_sends_nothing() {
     for (signal, what) in [(CLOSED, Disturbance::Disconnected), (PING, Disturbance::Probed)] {
         let (mut attachment, mut broker) = attached().await;
         assert_eq!(attachment.disturbed(), None);
-        broker.says(signal).await;
+        broker.send(signal).await;
         if what == Disturbance::Probed {
-            broker.hears_this(PONG).await;
+            broker.expect_frame(PONG).await;
         }
-        // Not even what is asked for at the same moment: the broker's word is read first.
+        // Received frames are handled first, so even an immediate request is not sent.
         let done = attachment.acknowledge(Position { ledger: 0, entry: 3 }).await;
         assert_eq!(done, Err(WireError::Disturbed(what)));
         assert_eq!(attachment.seek(Position { ledger: 0, entry: 3 }).await, Err(WireError::Disturbed(what)));
         assert_eq!(attachment.unsubscribe().await, Err(WireError::Disturbed(what)));
         drop(attachment);
-        assert_eq!(broker.hears().await, None, "nothing was sent");
+        assert_eq!(broker.receive().await, None, "nothing was sent");
     }
 }
 
 #[tokio::test]
-async fn a_connection_that_breaks_says_so_to_whoever_waits() {
+async fn broken_connection_fails_waiting_requests() {
     let message = "0000000c00000008080912040801 1200".replace(' ', "");
-    for (says, garbage) in [("ffffffff", true), (&message[..], true), ("", false)] {
+    for (response, garbage) in [("ffffffff", true), (&message[..], true), ("", false)] {
         let (mut attachment, mut broker) = attached().await;
         let (lost, ()) = tokio::join!(attachment.acknowledge(Position { ledger: 0, entry: 3 }), async {
-            broker.hears().await.unwrap();
-            broker.says(says).await;
+            broker.receive().await.unwrap();
+            broker.send(response).await;
             broker.stream.shutdown().await.unwrap();
         });
         match lost {
@@ -260,7 +259,7 @@ async fn a_connection_that_breaks_says_so_to_whoever_waits() {
 }
 
 #[tokio::test]
-async fn an_answer_that_does_not_come_is_not_waited_for() {
+async fn unanswered_request_times_out() {
     let (mut connection, _broker) = connected().await;
     connection.set_timeout(Duration::from_millis(20));
     let lost = connection.look_up("persistent://acme/n/t", false).await;
@@ -268,15 +267,15 @@ async fn an_answer_that_does_not_come_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn an_attach_is_refused_in_the_brokers_words() {
-    for (says, error) in [(BUSY, ServerError::ConsumerBusy), (NO_TOPIC, ServerError::TopicNotFound)] {
+async fn refused_attach_reports_the_error_code() {
+    for (response, error) in [(BUSY, ServerError::ConsumerBusy), (NO_TOPIC, ServerError::TopicNotFound)] {
         let (connection, mut broker) = connected().await;
         let (refused, ()) = tokio::join!(connection.attach(ATTACH), async {
-            broker.hears().await.unwrap().subscribe.unwrap();
-            broker.says(&says.replacen("080a10", "080110", 1).replacen("081410", "080110", 1)).await;
+            broker.receive().await.unwrap().subscribe.unwrap();
+            broker.send(&response.replacen("080a10", "080110", 1).replacen("081410", "080110", 1)).await;
         });
         let Err(WireError::Refused(refusal)) = refused else { panic!("{refused:?}") };
         assert_eq!(refusal.error(), Some(error));
-        assert_eq!(broker.hears().await, None, "the connection is closed");
+        assert_eq!(broker.receive().await, None, "the connection is closed");
     }
 }

@@ -1,18 +1,17 @@
-//! What a cluster says of itself before it is scanned: whether its metadata is there and may be read, and whether its brokers can be
-//! reached, let us ask them, keep our time, and are set as the configuration says. Reads; no call loads a topic.
+//! The broker checks of `doctor`: reachability, credentials, clock, version and settings. No check loads a topic.
 
-use std::collections::HashMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::join_all;
 
 use super::act::PulsarAct;
+use super::admin::queries::parse_release;
 use super::broker_settings::differences;
 use trimtab_target_api::{Class, Result, TargetError};
 use trimtab_target_api::{Finding, ZK_RIGHTS, clock};
 
-/// Brokers that are asked. What one says of its settings the others mostly say too.
-const ASKED: usize = 20;
+/// Maximum number of brokers to check. The brokers of a cluster normally have the same settings.
+const MAX_BROKERS: usize = 20;
 
 /// Behind a proxy, a firewall may silently drop connections to the registered addresses.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,7 +23,7 @@ const CREDENTIALS_ADVICE: &str =
 
 impl PulsarAct {
     /// Fails with [`Class::Refused`] while brokers reject the credentials on either protocol.
-    pub(super) async fn credentials_accepted(&self) -> Result<()> {
+    pub(super) async fn verify_credentials(&self) -> Result<()> {
         match self.admin.check_credentials().await {
             // The list of brokers is empty before the first action, and can be outdated later.
             Err(e) if e.class != Class::Refused && self.admin.configured().is_empty() => {
@@ -36,36 +35,38 @@ impl PulsarAct {
         self.binary.recheck_credentials().await
     }
 
-    pub(super) async fn examined(&self) -> Vec<Finding> {
+    /// Runs all broker checks.
+    pub(super) async fn check_brokers(&self) -> Vec<Finding> {
         let registered = match self.inventory.brokers().await {
             Ok(brokers) => brokers,
             Err(e) => return vec![Finding::failed("brokers", &e, ZK_RIGHTS)],
         };
-        let mut found = Vec::new();
+        let mut findings = Vec::new();
         if let Err(e) = self.allow_registered().await {
             return vec![Finding::failed("brokers", &e, ZK_RIGHTS)];
         }
-        found.push(match registered.web.len() {
+        findings.push(match registered.web.len() {
             0 => Finding::bad(
                 "brokers",
-                "none is registered in the metadata",
-                "planning works without brokers; to act, start one, or check the address's chroot",
+                "no broker is registered in the metadata",
+                "planning works without brokers; to apply a plan, start a broker or check the chroot of the \
+                     metadata address",
             ),
             _ => Finding::good("brokers", format!("registered at {}", registered.web.join(", "))),
         });
-        found.extend(self.examine_admin_api(&registered.web).await);
-        found.extend(self.doors(&registered.binary).await);
-        found
+        findings.extend(self.examine_admin_api(&registered.web).await);
+        findings.extend(self.examine_binary_protocol(&registered.binary).await);
+        findings
     }
 
     async fn examine_admin_api(&self, registered: &[String]) -> Vec<Finding> {
         let configured = self.admin.configured();
-        let (mut found, mut configured_answers) = (Vec::new(), false);
+        let (mut findings, mut configured_answers) = (Vec::new(), false);
         let failed = |url: &str, e: &TargetError| vec![Finding::failed(format!("broker {url}"), e, CREDENTIALS_ADVICE)];
-        for url in configured.iter().take(ASKED) {
+        for url in configured.iter().take(MAX_BROKERS) {
             let examined = self.examine_broker(url).await;
             configured_answers |= examined.is_ok();
-            found.extend(examined.unwrap_or_else(|e| failed(url, &e)));
+            findings.extend(examined.unwrap_or_else(|e| failed(url, &e)));
         }
         // A broker can register both an HTTP and an HTTPS address.
         let https = |url: &String| url.starts_with("https:");
@@ -74,7 +75,7 @@ impl PulsarAct {
         let direct: Vec<_> =
             registered.iter().filter(|url| https(url) == secure && !configured.contains(url)).collect();
         let mut checks = Vec::new();
-        for url in direct.iter().take(ASKED.saturating_sub(configured.len())) {
+        for url in direct.iter().take(MAX_BROKERS.saturating_sub(configured.len())) {
             checks.push(async move {
                 let examined = if configured_answers {
                     self.examine_behind_proxy(url).await
@@ -84,12 +85,12 @@ impl PulsarAct {
                 examined.unwrap_or_else(|e| failed(url, &e))
             });
         }
-        found.extend(join_all(checks).await.into_iter().flatten());
+        findings.extend(join_all(checks).await.into_iter().flatten());
         let total = configured.len() + direct.len();
-        if total > ASKED {
-            found.push(Finding::good("further brokers", format!("{ASKED} of {total} were asked")));
+        if total > MAX_BROKERS {
+            findings.push(Finding::good("further brokers", format!("{MAX_BROKERS} of {total} were checked")));
         }
-        found
+        findings
     }
 
     /// Examines a registered address that need not be reachable, because a configured one is.
@@ -106,55 +107,51 @@ impl PulsarAct {
     /// Fails if the broker is unreachable or rejects the credentials.
     async fn examine_broker(&self, url: &str) -> Result<Vec<Finding>> {
         let name = format!("broker {url}");
-        let (greeting, version) = tokio::join!(self.admin.greet(url), self.admin.version(url));
-        let mut found = Vec::new();
-        match greeting {
-            Ok(greeting) => {
-                found.push(Finding::good(name, "answers, and its settings can be read"));
-                if let Some(there) = greeting.clock {
+        let (report, version) = tokio::join!(self.admin.runtime_report(url), self.admin.version(url));
+        let mut findings = Vec::new();
+        match report {
+            Ok(report) => {
+                findings.push(Finding::good(name, "answers, and its settings can be read"));
+                if let Some(broker_time) = report.clock {
                     // The Date header has whole seconds.
-                    found.push(clock(format!("clock of {url}"), there + Duration::from_millis(500)));
+                    findings.push(clock(format!("clock of {url}"), broker_time + Duration::from_millis(500)));
                 }
-                found.extend(differences(url, &greeting.settings, &self.inventory));
+                findings.extend(differences(url, &report.settings, &self.inventory));
             }
-            Err(e) if version.is_ok() => found.push(Finding::failed(name, &e, SUPERUSER_ADVICE)),
+            Err(e) if version.is_ok() => findings.push(Finding::failed(name, &e, SUPERUSER_ADVICE)),
             Err(e) => return Err(e),
         }
-        found.push(grade_version(url, version));
-        Ok(found)
+        findings.push(grade_version(url, version));
+        Ok(findings)
     }
 
-    /// Whether the binary protocol lets us in, which acts on subscribers need.
-    async fn doors(&self, registered: &[String]) -> Vec<Finding> {
-        let addresses = self.binary.starts(registered);
+    /// Checks that brokers accept connections on the binary protocol, which actions on subscriptions need.
+    async fn examine_binary_protocol(&self, registered: &[String]) -> Vec<Finding> {
+        let addresses = self.binary.start_addresses(registered);
         if addresses.is_empty() && !registered.is_empty() {
             return vec![Finding::doubtful(
                 "binary protocol",
-                "no broker is registered with an address of it that is by TLS as the web addresses are, or plain as they are",
-                "trims work without it; to act on subscribers, give its addresses (pulsar.service)",
+                "no broker is registered with a binary protocol address that matches the TLS setting of the web \
+                     addresses",
+                "trims work without it; for actions on subscriptions, set pulsar.service to the brokers' \
+                     addresses",
             )];
         }
-        let mut found = Vec::new();
-        for address in addresses.iter().take(ASKED) {
+        let mut findings = Vec::new();
+        for address in addresses.iter().take(MAX_BROKERS) {
             let name = format!("broker {address}");
-            found.push(match self.binary.greet(address).await {
-                Ok(()) => Finding::good(name, "lets us in"),
+            findings.push(match self.binary.check_connection(address).await {
+                Ok(()) => Finding::good(name, "accepts the connection"),
                 Err(e) => Finding::doubtful(
                     name,
                     e.to_string(),
-                    "trims work without it; to act on subscribers, give addresses that can be reached from here (pulsar.service) and a \
-                     token that is let in",
+                    "trims work without it; for actions on subscriptions, set pulsar.service to reachable \
+                         addresses and give a token that the brokers accept",
                 ),
             });
         }
-        found
+        findings
     }
-}
-
-/// The major and minor number of a version such as `4.2.4`.
-pub(super) fn parse_release(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.trim().trim_matches('"').split('.').map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 fn grade_version(url: &str, version: Result<String>) -> Finding {
@@ -173,11 +170,4 @@ fn grade_version(url: &str, version: Result<String>) -> Finding {
         ),
         None => unknown(format!("unknown: the broker reports {version:?}")),
     }
-}
-
-/// A broker's answer to the question for its settings.
-pub(super) struct Greeting {
-    pub(super) settings: HashMap<String, String>,
-    /// What its clock says, without the fraction of a second.
-    pub(super) clock: Option<SystemTime>,
 }
