@@ -1,4 +1,4 @@
-//! Deleting a ledger that nothing names, and bringing it back. Each is one transaction that is conditional on what was read.
+//! Deletes and restores unreferenced ledgers. Each change is one ZooKeeper transaction, conditional on what was read.
 
 use std::sync::Arc;
 
@@ -18,52 +18,52 @@ use crate::{Act, Effect, Permit, Record, Skipped, Undo};
 use trimtab_target_api::{Class, Result, TargetError};
 use trimtab_target_api::{Finding, ZK_RIGHTS};
 
-/// Deletes ledgers that nothing names.
+/// Deletes unreferenced ledgers.
 pub struct LedgerAct {
     inventory: Arc<LedgerInventory>,
 }
 
-/// What brings a ledger back: taken down before it is deleted.
+/// The data needed to restore a ledger. It is written to the audit log before the deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Saved {
-    /// The cluster it is of.
+struct SavedLedger {
+    /// The identity of the ledger's cluster.
     cluster: String,
-    /// Path of its node.
+    /// The path of the ledger's node.
     path: String,
     /// The node's value, base64.
     metadata: String,
-    /// The version that is deleted.
+    /// The node version that is deleted.
     version: i32,
-    /// Who may do what with the node.
+    /// The node's ACL.
     access: Vec<Access>,
-    /// When it was deleted at the earliest, milliseconds since 1970.
+    /// A lower bound for the time of the deletion, in milliseconds since the Unix epoch.
     at_ms: i64,
 }
 
-fn skipped(rule: &'static str, says: impl Into<String>) -> Result<Effect> {
-    let skipped = Skipped { rule, says: says.into(), alive: false };
+fn skipped(rule: &'static str, message: impl Into<String>) -> Result<Effect> {
+    let skipped = Skipped { rule, says: message.into(), alive: false };
     Ok(Effect { skipped: Some(skipped), ..Effect::default() })
 }
 
-/// A node that is made only to be deleted in the same transaction may be anybody's.
-fn anybody() -> Vec<Access> {
+/// ZooKeeper's open ACL. It is safe for a node that is created and deleted in the same transaction.
+fn open_acl() -> Vec<Access> {
     vec![Access { permissions: 31, scheme: "world".to_owned(), id: "anyone".to_owned() }]
 }
 
 impl LedgerAct {
-    /// Acts through the inventory's second reader.
+    /// Creates an action that uses the inventory's revalidation connections.
     pub fn new(inventory: Arc<LedgerInventory>) -> LedgerAct {
         LedgerAct { inventory }
     }
 
-    /// The store with the ledgers.
+    /// The store that holds the ledger metadata.
     fn zk(&self) -> Result<&Zk> {
-        self.inventory.again().zookeeper(self.inventory.root())
+        self.inventory.revalidation().zookeeper(self.inventory.root())
     }
 
     /// Includes a separate BookKeeper store, so that an undo cannot write to a different one.
     async fn identity(&self) -> Result<String> {
-        let stores = self.inventory.again();
+        let stores = self.inventory.revalidation();
         let mut identity = cluster_identity(stores.local()).await?;
         if stores.separate_bookkeeper().is_some()
             && let Some(root) = stores.stat(self.inventory.root()).await?
@@ -78,10 +78,10 @@ impl LedgerAct {
         &self,
         ledger: &OrphanCandidate,
         topic: &str,
-        saved: &Saved,
+        saved: &SavedLedger,
         value: &[u8],
     ) -> Result<Answer> {
-        let local = self.inventory.again().local();
+        let local = self.inventory.revalidation().local();
         if let Some(path) = first_changed(local, &ledger.guards).await? {
             return Ok(Answer::Refused { path: path.to_owned(), why: "its version changed".to_owned() });
         }
@@ -91,17 +91,17 @@ impl LedgerAct {
             return answer;
         }
         let Err(cause) = confirm_unreferenced(local, topic, ledger.ledger).await else { return answer };
-        let failed = |why: String| format!("restoring the ledger failed ({why}): run `trimtab undo` now");
+        let failed = |why: String| format!("cannot restore the ledger ({why}); run `trimtab undo` now");
         let next = match self.restore(saved, value).await {
-            Ok(Answer::Done) => "the ledger's metadata was restored: read the ledger to check its data".to_owned(),
+            Ok(Answer::Done) => "the ledger's metadata was restored; read the ledger to check its data".to_owned(),
             Ok(Answer::Refused { why, .. }) => failed(why),
             Err(e) => failed(e.to_string()),
         };
         Err(TargetError::new(Class::Refused, format!("deleting {}", ledger.subject), format!("{cause}; {next}")))
     }
 
-    async fn restore(&self, saved: &Saved, value: &[u8]) -> Result<Answer> {
-        self.parents(&saved.path).await?;
+    async fn restore(&self, saved: &SavedLedger, value: &[u8]) -> Result<Answer> {
+        self.create_parents(&saved.path).await?;
         self.zk()?.commit(&[Write::Create { path: &saved.path, value, access: &saved.access }]).await
     }
 
@@ -113,18 +113,18 @@ impl LedgerAct {
         _permit: &Permit,
     ) -> Result<Effect> {
         let Some(decided) = decision.orphan.as_ref().filter(|_| decision.verdict == Verdict::DeleteOrphan) else {
-            let why = format!("a {} is nothing that is done to ledgers", decision.verdict);
-            return Err(TargetError::new(Class::Bug, format!("acting on {}", decision.subject), why));
+            let why = format!("action {} does not apply to ledgers", decision.verdict);
+            return Err(TargetError::new(Class::Bug, format!("executing an action on {}", decision.subject), why));
         };
         let path = &ledger.path;
         let (Some((value, stat)), Some(access)) = (self.zk()?.get_synced(path).await?, self.zk()?.access(path).await?)
         else {
-            return skipped("gone", "it does not exist any more");
+            return skipped("gone", "the ledger no longer exists");
         };
         if stat.seen() != ledger.seen || BASE64.encode(&value) != ledger.metadata {
-            return skipped("changed", format!("{path} was written since it was looked at"));
+            return skipped("changed", format!("{path} changed after it was revalidated"));
         }
-        let saved = Saved {
+        let saved = SavedLedger {
             cluster: self.identity().await?,
             path: path.clone(),
             metadata: ledger.metadata.clone(),
@@ -134,7 +134,7 @@ impl LedgerAct {
         };
         let evidence = serde_json::json!({ "ledger": saved });
         record.record(evidence).await?;
-        let stores = self.inventory.again();
+        let stores = self.inventory.revalidation();
         stores.check_migration().await?;
         let answer = if stores.separate_bookkeeper().is_some() {
             let Some(topic) = owner_for_unguarded_deletion(ledger) else {
@@ -142,9 +142,9 @@ impl LedgerAct {
             };
             self.delete_unguarded(ledger, topic, &saved, &value).await?
         } else {
-            let anybody = anybody();
-            let Some(mut writes) = conditions(stores.local(), &ledger.guards, &anybody).await? else {
-                return skipped("unknown", "a node that may name it is not known");
+            let open_acl = open_acl();
+            let Some(mut writes) = conditions(stores.local(), &ledger.guards, &open_acl).await? else {
+                return skipped("unknown", "the state of a node that may reference the ledger is unknown");
             };
             writes.push(Write::Delete { path, version: stat.version });
             stores.local().commit(&writes).await?
@@ -152,95 +152,100 @@ impl LedgerAct {
         match answer {
             Answer::Done => Ok(Effect {
                 notes: vec![format!(
-                    "its metadata is gone; bookies drop its data within {} s, and may do so at once: until then `trimtab undo {}` brings \
-                     it back, after that it is gone. They give the disk back later, when they compact their entry logs",
+                    "the ledger's metadata was deleted; bookies drop its data within {} s, possibly at once, \
+                         and until then `trimtab undo {}` restores it; disk space is freed later, when the bookies \
+                         compact their entry logs",
                     decided.collected_within_s, decision.id
                 )],
                 ..Effect::default()
             }),
             Answer::Refused { path: refused, why } if refused == *path => {
-                skipped("changed", format!("{path} was written in this moment: {why}"))
+                skipped("changed", format!("{path} changed just before the deletion: {why}"))
             }
             Answer::Refused { path, why } => {
-                skipped("changed", format!("{path}, which may name it, is not as it was read: {why}"))
+                skipped("changed", format!("{path} may reference the ledger and changed after it was read: {why}"))
             }
         }
     }
 
-    async fn put_back(&self, undo: &Undo, _permit: &Permit) -> Result<Effect> {
+    async fn undo_deletion(&self, undo: &Undo, _permit: &Permit) -> Result<Effect> {
         let subject = &undo.decision.subject;
-        let error = |why: String| TargetError::new(Class::Invalid, format!("bringing back {subject}"), why);
+        let error = |why: String| TargetError::new(Class::Invalid, format!("restoring {subject}"), why);
         let saved = undo.evidence.iter().rev().find_map(|evidence| evidence.get("ledger"));
-        let saved = saved.ok_or_else(|| error("the record does not have its metadata".to_owned()))?;
-        let saved: Saved = serde_json::from_value(saved.clone()).map_err(|e| error(e.to_string()))?;
+        let saved = saved.ok_or_else(|| error("the audit log does not contain the ledger's metadata".to_owned()))?;
+        let saved: SavedLedger = serde_json::from_value(saved.clone()).map_err(|e| error(e.to_string()))?;
         let value = BASE64.decode(&saved.metadata).map_err(|e| error(e.to_string()))?;
         let cluster = self.identity().await?;
         if cluster != saved.cluster {
-            return Err(error(format!("it was of the cluster {:?}, this is {cluster:?}", saved.cluster)));
+            return Err(error(format!(
+                "the ledger belonged to cluster {:?}, but this is cluster {cluster:?}",
+                saved.cluster
+            )));
         }
         if !saved.path.starts_with(&format!("{}/", self.inventory.root())) {
-            return Err(error(format!("{} is not below {}, where ledgers are", saved.path, self.inventory.root())));
+            return Err(error(format!("{} is outside the ledger root {}", saved.path, self.inventory.root())));
         }
         if self.zk()?.get_synced(&saved.path).await?.is_some() {
-            return skipped("there", format!("{} exists", saved.path));
+            return skipped("there", format!("{} already exists", saved.path));
         }
         let within_s = undo.decision.orphan.as_ref().map_or(0, |orphan| orphan.collected_within_s);
-        let passed_s = now_ms().saturating_sub(saved.at_ms) / 1000;
-        if passed_s >= within_s {
+        let elapsed_s = now_ms().saturating_sub(saved.at_ms) / 1000;
+        if elapsed_s >= within_s {
             return skipped(
                 "collected",
                 format!(
-                    "it was deleted {passed_s} s ago and bookies drop the data within {within_s} s: metadata without data would be worse \
-                     than none"
+                    "the ledger was deleted {elapsed_s} s ago and bookies drop its data within {within_s} s; \
+                         restoring metadata without data would create an unreadable ledger"
                 ),
             );
         }
-        self.inventory.again().check_migration().await?;
+        self.inventory.revalidation().check_migration().await?;
         if let Answer::Refused { path, why } = self.restore(&saved, &value).await? {
-            return skipped("changed", format!("{path} could not be made: {why}"));
+            return skipped("changed", format!("cannot create {path}: {why}"));
         }
         match self.zk()?.get_synced(&saved.path).await? {
             Some((now, _)) if now == value => Ok(Effect {
                 notes: vec![format!(
-                    "its metadata is back after {passed_s} s. If a collection of a bookie came in between, that copy of its data is gone: read it \
-                     to be sure"
+                    "the ledger's metadata was restored after {elapsed_s} s; a bookie that ran garbage \
+                         collection in that time has lost its copy, so read the ledger to check its data"
                 )],
                 ..Effect::default()
             }),
-            _ => Err(error("what was put back is not what was saved".to_owned())),
+            _ => Err(error("the restored metadata differs from the saved metadata".to_owned())),
         }
     }
 
-    /// Folders that were removed since: BookKeeper removes those that become empty.
-    async fn parents(&self, path: &str) -> Result<()> {
+    /// Recreates missing parent nodes. BookKeeper removes them when they become empty.
+    async fn create_parents(&self, path: &str) -> Result<()> {
         let root = self.inventory.root();
-        let access = self.zk()?.access(root).await?.unwrap_or_else(anybody);
+        let access = self.zk()?.access(root).await?.unwrap_or_else(open_acl);
         let below = &path[root.len() + 1..];
         for (at, _) in below.match_indices('/') {
-            let folder = &path[..root.len() + 1 + at];
-            if self.zk()?.get_synced(folder).await?.is_none() {
-                // Somebody else may make it in the same moment.
-                self.zk()?.commit(&[Write::Create { path: folder, value: &[], access: &access }]).await?;
+            let parent = &path[..root.len() + 1 + at];
+            if self.zk()?.get_synced(parent).await?.is_none() {
+                // A refusal is ignored, because another client may create the node at the same time.
+                self.zk()?.commit(&[Write::Create { path: parent, value: &[], access: &access }]).await?;
             }
         }
         Ok(())
     }
 }
 
-/// A transaction leaves nothing half done: there is nothing to tidy.
+/// A transaction leaves no partial state, so no cleanup is needed after a crash.
 impl Act for LedgerAct {
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
         async move {
-            let (name, root) = ("right to delete ledgers", self.inventory.root());
+            let (name, root) = ("permission to delete ledgers", self.inventory.root());
             let access = async { self.zk()?.access(root).await };
             vec![match access.await {
                 Ok(Some(access)) if access.iter().any(|one| one.id == "anyone" && one.permissions & DELETE != 0) => {
-                    Finding::good(name, format!("everybody may, below {root}"))
+                    Finding::good(name, format!("the ACL of {root} allows any client to delete"))
                 }
                 Ok(_) => Finding::doubtful(
                     name,
-                    format!("{root} has an access list"),
-                    "whether trimtab's identity may delete below it, only the first act tells; nothing is lost if it may not",
+                    format!("{root} has a restrictive ACL"),
+                    "only the first deletion can show whether trimtab has the permission; a denied deletion \
+                         changes nothing",
                 ),
                 Err(e) => Finding::failed(name, &e, ZK_RIGHTS),
             }]
@@ -257,8 +262,8 @@ impl Act for LedgerAct {
     ) -> BoxFuture<'a, Result<Effect>> {
         async move {
             let Candidate::Orphan(ledger) = seen else {
-                let why = "it is not a ledger";
-                return Err(TargetError::new(Class::Bug, format!("acting on {}", decision.subject), why));
+                let why = "the candidate is not a ledger";
+                return Err(TargetError::new(Class::Bug, format!("executing an action on {}", decision.subject), why));
             };
             self.delete(decision, ledger, record, permit).await
         }
@@ -273,7 +278,7 @@ impl Act for LedgerAct {
     ) -> BoxFuture<'a, Result<Effect>> {
         async move {
             match undo.decision.verdict {
-                Verdict::DeleteOrphan => self.put_back(undo, permit).await,
+                Verdict::DeleteOrphan => self.undo_deletion(undo, permit).await,
                 _ => Err(undo.impossible()),
             }
         }

@@ -1,7 +1,7 @@
-//! Writes a snapshot of everything that a survey reads, of a live cluster.
+//! Writes a snapshot of all the metadata that a survey of a live cluster reads.
 //!
-//! Ledgers come first and what names them afterwards, as in a live scan: what changes meanwhile makes counts differ, which keeps, or is a
-//! ledger that was not there yet.
+//! As in a live scan, ledgers are read before their references. A concurrent change therefore either makes child counts
+//! differ, which keeps the affected ledgers, or creates a ledger that is not in the snapshot.
 
 use std::path::Path;
 
@@ -10,17 +10,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::inventory::LedgerInventory;
-use super::snapshot::{POLICIES, needed};
+use super::snapshot::{POLICIES, required_trees};
 use super::topology::Topology;
 use crate::Inventory;
 use crate::snapshot::{Lines, Sink, SnapshotTotals, node, to_file};
 use crate::stores::Stores;
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Whose nodes tell the time.
+/// Brokers rewrite these nodes constantly, so their modification times serve as the cluster's clock.
 const CLOCK: &str = "/loadbalance/brokers";
 
-/// What the nodes of a snapshot do not show. It is stored in the first line.
+/// Facts about the cluster that the nodes of a snapshot do not show. They are stored in the first line.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Origin {
     pub(super) stores: Topology,
@@ -42,23 +42,23 @@ impl Origin {
     }
 }
 
-/// Writes a file for [`LedgerSnapshot`](super::LedgerSnapshot). It is complete, or the call fails. A node that goes away meanwhile is left
-/// out, which the counts of its parent tell.
+/// Writes a complete snapshot for [`LedgerSnapshot`](super::LedgerSnapshot). A node that is deleted during the read is
+/// omitted, which its parent's child count reveals.
 ///
 /// # Errors
-/// When anything could not be read or written.
-pub async fn write(inventory: &LedgerInventory, path: &Path, now_ms: i64) -> Result<SnapshotTotals> {
+/// If any node cannot be read, or the file cannot be written.
+pub async fn write_snapshot(inventory: &LedgerInventory, path: &Path, now_ms: i64) -> Result<SnapshotTotals> {
     to_file(path, async |sink| {
         let (stores, root) = (inventory.stores(), inventory.root());
         let topology = Topology::of(stores);
         let separate = [(topology.separate_bookkeeper, root), (topology.separate_configuration, POLICIES)];
         let separate = separate.into_iter().filter_map(|(separate, tree)| separate.then_some(tree)).collect();
         let dump = Dump { stores, root, trees: trees(inventory), separate };
-        let gone =
+        let missing_root =
             || TargetError::new(Class::Transient, "reading / in ZooKeeper", "the root of the chroot does not exist");
         stores.check_migration().await?;
         stores.sync_all().await?;
-        let (value, mut stat) = stores.local().get_full("/").await?.ok_or_else(gone)?;
+        let (value, mut stat) = stores.local().get_full("/").await?.ok_or_else(missing_root)?;
         if topology.separate_bookkeeper && stores.local().stat(root).await?.is_none() {
             // In the file, the root of the ledgers is one more child.
             stat.num_children += 1;
@@ -75,7 +75,7 @@ pub async fn write(inventory: &LedgerInventory, path: &Path, now_ms: i64) -> Res
 }
 
 fn trees(inventory: &LedgerInventory) -> Vec<String> {
-    let mut trees = needed(inventory.root(), inventory.others());
+    let mut trees = required_trees(inventory.root(), inventory.others());
     trees.push(CLOCK.to_owned());
     trees
 }
@@ -88,19 +88,19 @@ struct Dump<'a> {
     trees: Vec<String>,
 }
 
-fn inside(path: &str, tree: &str) -> bool {
+fn is_within(path: &str, tree: &str) -> bool {
     path == tree || path.strip_prefix(tree).is_some_and(|rest| rest.starts_with('/'))
 }
 
 impl Dump<'_> {
-    /// Whether the children of a node are wanted: it is in a tree, or above one.
-    fn open(&self, path: &str) -> bool {
-        self.trees.iter().any(|tree| inside(path, tree) || path == "/" || inside(tree, path))
+    /// Whether the node is in or above a required tree.
+    fn needs_children(&self, path: &str) -> bool {
+        self.trees.iter().any(|tree| is_within(path, tree) || path == "/" || is_within(tree, path))
     }
 
-    /// Whether a node belongs to the ledgers, which go first, or to the rest. What is above them goes with them.
-    fn ledgers(&self, path: &str) -> bool {
-        inside(path, self.root) || inside(self.root, path)
+    /// Whether the node is in or above the ledger root, and so is copied in the first pass.
+    fn in_ledger_pass(&self, path: &str) -> bool {
+        is_within(path, self.root) || is_within(self.root, path)
     }
 
     async fn copy_node(&self, path: &str, sink: &mut Sink) -> Result<()> {
@@ -111,7 +111,7 @@ impl Dump<'_> {
     /// Copies either the ledgers or the rest.
     async fn copy_trees(&self, ledgers: bool, sink: &mut Sink) -> Result<()> {
         let mut open = vec!["/".to_owned()];
-        for tree in self.separate.iter().filter(|tree| self.ledgers(tree) == ledgers) {
+        for tree in self.separate.iter().filter(|tree| self.in_ledger_pass(tree) == ledgers) {
             self.copy_node(tree, sink).await?;
             open.push((*tree).to_owned());
         }
@@ -132,12 +132,15 @@ impl Dump<'_> {
             let mut reads = stream::iter(wanted).map(read).buffered(zk.window());
             while let Some((child, got)) = reads.next().await {
                 let Some((value, stat)) = got? else { continue };
-                // Above the ledgers both rounds come by; each node is written by one of them.
-                if self.ledgers(&child) == ledgers {
+                // Both passes visit the ancestors of the ledger root. Only one of them writes each node.
+                if self.in_ledger_pass(&child) == ledgers {
                     sink.line(node(&child, &value, &stat), json!({}))?;
                 }
-                let both = inside(self.root, &child) && child != self.root;
-                if stat.num_children > 0 && self.open(&child) && (self.ledgers(&child) == ledgers || both) {
+                let above_root = is_within(self.root, &child) && child != self.root;
+                if stat.num_children > 0
+                    && self.needs_children(&child)
+                    && (self.in_ledger_pass(&child) == ledgers || above_root)
+                {
                     open.push(child);
                 }
             }

@@ -1,15 +1,17 @@
-//! Checks that a ledger's owner has not changed: inside the deleting transaction, or around it if the stores are separate.
+//! Checks that a ledger's owner has not changed: inside the deleting transaction, or around it if the stores are
+//! separate.
 
 use trimtab_events::{Evidence, Guard};
 
-use super::referrers::topic;
-use super::tree::{Tree, again};
+use super::referrers::read_topic;
+use super::tree::{Tree, retry_once};
 use crate::pulsar::metadata::{cursor_references, topic_references};
 use crate::zk::Zk;
 use crate::zk_writes::{Access, Write};
 use trimtab_target_api::Result;
 
-/// The conditions of a deletion, or `None` if a guard is unknown. Creating and deleting a node proves that it is absent.
+/// The conditions of a deletion, or `None` if a guard is unknown. Creating and deleting a node proves that it is
+/// absent.
 pub(super) async fn conditions<'a>(
     zk: &Zk,
     guards: &'a [Guard],
@@ -53,9 +55,9 @@ pub(super) async fn first_changed<'a>(zk: &Zk, guards: &'a [Guard]) -> Result<Op
 
 /// Fails if the topic at `path` or one of its cursors references the ledger or cannot be read.
 pub(super) async fn confirm_unreferenced(tree: &dyn Tree, path: &str, id: i64) -> std::result::Result<(), String> {
-    again(|| tree.sync()).await.map_err(|e| e.to_string())?;
+    retry_once(|| tree.sync()).await.map_err(|e| e.to_string())?;
     let generation = tree.generation();
-    let topic = topic(tree, path).await?.ok_or_else(|| format!("{path} no longer exists"))?;
+    let topic = read_topic(tree, path).await?.ok_or_else(|| format!("{path} no longer exists"))?;
     if tree.generation() != generation {
         return Err(format!("a session was lost while {path} was read"));
     }

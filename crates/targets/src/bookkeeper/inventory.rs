@@ -1,4 +1,4 @@
-//! Orphan ledgers as an inventory: of a live cluster, or of a snapshot file of its whole tree.
+//! Inventories of unreferenced ledgers, for a live cluster and for a snapshot of its whole metadata tree.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use futures::stream::{self, BoxStream, StreamExt};
 use trimtab_events::{Candidate, OrphanCandidate, Scope, ledger_of_subject};
 
 use super::ledgers::layout_of;
-use super::look::look_with;
-use super::referrers::Others;
+use super::referrers::ExternalRoots;
+use super::revalidate::read_candidate_with;
 use super::scan::{Surveyed, survey_with};
 use super::snapshot::survey_snapshot_with;
 use super::topology::Topology;
@@ -24,22 +24,22 @@ use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Result, TargetError};
 use trimtab_target_api::{Finding, ZK_RIGHTS};
 
-/// Items handed over at once between the thread that has the survey and the consumer.
+/// Items per batch from the survey thread to the consumer.
 const BATCH: usize = 64;
 pub use trimtab_target_api::ALL_LEDGERS;
 
-/// Where ledgers are, and where what names them is.
+/// The locations of ledger metadata and of the nodes that reference ledgers.
 #[derive(Debug, Clone)]
 pub struct LedgerOptions {
-    /// BookKeeper's root in the metadata.
+    /// BookKeeper's ledger root in the metadata store.
     pub root: String,
-    /// Other users of the same BookKeeper.
-    pub others: Others,
+    /// The roots of other systems that use the same BookKeeper.
+    pub others: ExternalRoots,
 }
 
 impl Default for LedgerOptions {
     fn default() -> Self {
-        LedgerOptions { root: "/ledgers".to_owned(), others: Others::default() }
+        LedgerOptions { root: "/ledgers".to_owned(), others: ExternalRoots::default() }
     }
 }
 
@@ -47,20 +47,27 @@ impl Default for LedgerOptions {
 pub struct LedgerInventory {
     matches: FilterMatches,
     stores: Stores,
-    again: Stores,
+    revalidation: Stores,
     options: LedgerOptions,
     topology: Topology,
 }
 
 impl LedgerInventory {
-    /// Over a reader for scans, and another one, with sessions of its own, for the look before an act.
-    pub fn new(zk: Zk, again: Zk, options: LedgerOptions) -> LedgerInventory {
-        LedgerInventory::with_stores(Stores::new(zk), Stores::new(again), options)
+    /// Creates an inventory. `zk` serves scans. `revalidation` has its own sessions and serves revalidation and
+    /// actions.
+    pub fn new(zk: Zk, revalidation: Zk, options: LedgerOptions) -> LedgerInventory {
+        LedgerInventory::with_stores(Stores::new(zk), Stores::new(revalidation), options)
     }
 
     /// As [`LedgerInventory::new`], with two sets of connections to the same stores.
-    pub fn with_stores(stores: Stores, again: Stores, options: LedgerOptions) -> LedgerInventory {
-        LedgerInventory { topology: Topology::of(&stores), stores, again, options, matches: FilterMatches::default() }
+    pub fn with_stores(stores: Stores, revalidation: Stores, options: LedgerOptions) -> LedgerInventory {
+        LedgerInventory {
+            topology: Topology::of(&stores),
+            stores,
+            revalidation,
+            options,
+            matches: FilterMatches::default(),
+        }
     }
 
     /// Declares that no other Pulsar cluster uses the BookKeeper, whatever the metadata suggests.
@@ -70,16 +77,16 @@ impl LedgerInventory {
         self
     }
 
-    /// The reader that looks again, which also acts.
-    pub(super) fn again(&self) -> &Stores {
-        &self.again
+    /// The connections for revalidation and actions.
+    pub(super) fn revalidation(&self) -> &Stores {
+        &self.revalidation
     }
 
     pub(super) fn stores(&self) -> &Stores {
         &self.stores
     }
 
-    pub(super) fn others(&self) -> &Others {
+    pub(super) fn others(&self) -> &ExternalRoots {
         &self.options.others
     }
 
@@ -93,19 +100,19 @@ pub(super) fn now_ms() -> i64 {
     i64::try_from(now).unwrap_or(i64::MAX)
 }
 
-/// Which candidates a scope has. Everything is read nevertheless.
+/// The scope only filters the candidates. A survey always reads the whole cluster.
 fn in_scope(filter: Option<&ScopeFilter>, candidate: &OrphanCandidate) -> bool {
     let Some(filter) = filter else { return true };
     let name = candidate.owner().and_then(|owner| TopicName::of_subject(&owner.topic));
     name.is_some_and(|name| filter.shard(&name.namespace) && filter.topic(&name))
 }
 
-fn filter_of(scope: &Scope, matches: &FilterMatches) -> Result<Option<ScopeFilter>> {
+fn scope_filter(scope: &Scope, matches: &FilterMatches) -> Result<Option<ScopeFilter>> {
     if scope.is_all() { Ok(None) } else { ScopeFilter::new(scope).map(|filter| Some(filter.recording(matches))) }
 }
 
-/// Hands over what a survey found, its report last.
-fn hand_over(surveyed: Surveyed, filter: Option<&ScopeFilter>, sink: Batches<'_>) -> Result<()> {
+/// Sends the candidates of a survey to `sink`, followed by its report.
+fn send_items(surveyed: Surveyed, filter: Option<&ScopeFilter>, sink: Batches<'_>) -> Result<()> {
     let mut batch = Vec::with_capacity(BATCH);
     let mut wanted = true;
     let report = surveyed.candidates(&mut |candidate| {
@@ -130,19 +137,19 @@ impl Inventory for LedgerInventory {
     }
 
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
-        cluster_identity(self.again.local()).boxed()
+        cluster_identity(self.revalidation.local()).boxed()
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
-        futures::future::ready(filter_of(scope, &self.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
+        futures::future::ready(scope_filter(scope, &self.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
     }
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let surveyed = async move {
-            let filter = filter_of(scope, &self.matches)?;
+            let filter = scope_filter(scope, &self.matches)?;
             let surveyed =
                 survey_with(&self.stores, &self.options.root, &self.options.others, self.topology, now_ms()).await?;
-            Ok::<_, TargetError>(items(move |sink| hand_over(surveyed, filter.as_ref(), sink)))
+            Ok::<_, TargetError>(items(move |sink| send_items(surveyed, filter.as_ref(), sink)))
         };
         stream::once(surveyed)
             .flat_map(|items| items.unwrap_or_else(|e| stream::once(futures::future::ready(Err(e))).boxed()))
@@ -151,8 +158,9 @@ impl Inventory for LedgerInventory {
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
         async move {
-            let id = id_of(subject)?;
-            let found = look_with(&self.again, &self.options.root, id, self.topology, now_ms()).await?;
+            let id = parse_ledger_id(subject)?;
+            let found =
+                read_candidate_with(&self.revalidation, &self.options.root, id, self.topology, now_ms()).await?;
             Ok(found.map(|ledger| Candidate::Orphan(Box::new(ledger))))
         }
         .boxed()
@@ -163,7 +171,7 @@ impl Inventory for LedgerInventory {
     }
 
     fn reachable(&self) -> BoxFuture<'_, Result<()>> {
-        self.again.reachable().boxed()
+        self.revalidation.reachable().boxed()
     }
 
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
@@ -176,8 +184,8 @@ impl Inventory for LedgerInventory {
             let missing = || {
                 Finding::bad(
                     &name,
-                    "there is no such node",
-                    "set pulsar.ledgers_root to where BookKeeper's ledgers are, below the address's chroot",
+                    "the node does not exist",
+                    "set pulsar.ledgers_root to BookKeeper's ledger root, relative to the chroot of the address",
                 )
             };
             let found = match self.stores.get(&format!("{root}/LAYOUT")).await {
@@ -188,25 +196,21 @@ impl Inventory for LedgerInventory {
                 return vec![missing()];
             }
             vec![match layout_of(found.as_deref()) {
-                Ok(_) => Finding::good(name, "ledgers are kept in a way that is understood"),
-                Err(why) => Finding::bad(name, why, "no ledger can be looked for here"),
+                Ok(_) => Finding::good(name, "the ledger layout is supported"),
+                Err(why) => Finding::bad(name, why, "trimtab cannot scan for unreferenced ledgers with this layout"),
             }]
         }
         .boxed()
     }
 }
 
-fn id_of(subject: &str) -> Result<i64> {
+fn parse_ledger_id(subject: &str) -> Result<i64> {
     ledger_of_subject(subject).ok_or_else(|| {
-        TargetError::new(
-            Class::Invalid,
-            format!("reading {subject:?}"),
-            "it is not a ledger's name; expected ledger/ID",
-        )
+        TargetError::new(Class::Invalid, format!("reading {subject:?}"), "invalid ledger name; expected ledger/ID")
     })
 }
 
-/// The ledgers of a snapshot file of the whole tree.
+/// The ledgers in a snapshot of the whole metadata tree.
 pub struct LedgerSnapshot {
     matches: FilterMatches,
     path: PathBuf,
@@ -218,10 +222,11 @@ pub struct LedgerSnapshot {
 }
 
 impl LedgerSnapshot {
-    /// Opens a file and reads its first line. Times later than `now_ms` are not believed; without it the file's own, or now.
+    /// Opens a snapshot and reads its header. Timestamps after `at_ms` are ignored. It defaults to the time of the
+    /// snapshot, or else to the current time.
     ///
     /// # Errors
-    /// When it cannot be read, or its first line is not a node.
+    /// If the file cannot be read, or its first line is not a node.
     pub fn open(path: &Path, options: LedgerOptions, at_ms: Option<i64>) -> Result<LedgerSnapshot> {
         let header = header(path)?;
         let now_ms = at_ms.or(header.taken_ms).unwrap_or_else(now_ms);
@@ -243,7 +248,7 @@ impl LedgerSnapshot {
         self
     }
 
-    /// What its first line says.
+    /// The header from the file's first line.
     pub fn header(&self) -> &Header {
         &self.header
     }
@@ -259,11 +264,11 @@ impl Inventory for LedgerSnapshot {
     }
 
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<String>>> {
-        futures::future::ready(filter_of(scope, &self.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
+        futures::future::ready(scope_filter(scope, &self.matches).map(|_| vec![ALL_LEDGERS.to_owned()])).boxed()
     }
 
     fn scan<'a>(&'a self, _shard: &'a str, scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
-        let filter = match filter_of(scope, &self.matches) {
+        let filter = match scope_filter(scope, &self.matches) {
             Ok(filter) => filter,
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
@@ -271,13 +276,13 @@ impl Inventory for LedgerSnapshot {
         let topology = self.topology;
         items(move |sink| {
             let surveyed = survey_snapshot_with(&path, &options.root, &options.others, topology, now_ms, &lines)?;
-            hand_over(surveyed, filter.as_ref(), sink)
+            send_items(surveyed, filter.as_ref(), sink)
         })
     }
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
         async move {
-            id_of(subject)?;
+            parse_ledger_id(subject)?;
             let scope = Scope::default();
             let mut items = self.scan(ALL_LEDGERS, &scope, &|_| crate::Reads::default());
             while let Some(item) = items.next().await {

@@ -1,4 +1,4 @@
-//! The values of ledger nodes.
+//! Decodes BookKeeper's ledger metadata.
 //!
 //! Sources: `DataFormats.proto` and `LedgerMetadataSerDe` of BookKeeper 4.17.
 
@@ -7,7 +7,7 @@ use trimtab_events::{LedgerContent, LedgerStage};
 
 use crate::Undecodable;
 
-fn bad(why: impl std::fmt::Display) -> Undecodable {
+fn undecodable(why: impl std::fmt::Display) -> Undecodable {
     Undecodable::new(why)
 }
 
@@ -46,9 +46,9 @@ struct RawLedger {
 /// A ledger's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LedgerMetadata {
-    /// How far it is, and what is in it.
+    /// The ledger's state and size.
     pub content: LedgerContent,
-    /// What its creator wrote of it, in the order stored. Keys need not be unique.
+    /// The custom metadata in stored order. Keys may repeat.
     pub custom: Vec<(String, Vec<u8>)>,
 }
 
@@ -59,9 +59,9 @@ pub enum LedgerState {
     Open,
     /// Closed.
     Closed {
-        /// Entries in it.
+        /// The number of entries.
         entries: i64,
-        /// Bytes of the entries, one replica.
+        /// The size of one replica, in bytes.
         bytes: i64,
     },
 }
@@ -77,37 +77,43 @@ impl From<LedgerContent> for LedgerState {
     }
 }
 
-/// Decodes the value of a ledger's node in any of its three versions: only whether it is closed, and what is in it.
+/// Decodes only the state and size from ledger metadata of format version 1, 2 or 3.
 ///
 /// # Errors
-/// When the value is damaged or of another version.
+/// If the value is corrupt or has another version.
 pub fn ledger_metadata(value: &[u8]) -> Result<LedgerState, Undecodable> {
     match version(value)? {
         (b"3", body) => {
-            let raw = RawState::decode_length_delimited(body).map_err(bad)?;
+            let raw = RawState::decode_length_delimited(body).map_err(undecodable)?;
             content(raw.state, raw.last_entry, raw.length, None).map(Into::into)
         }
         _ => full_metadata(value).map(|ledger| ledger.content.into()),
     }
 }
 
-/// Decodes the value of a ledger's node in any of its three versions.
+/// Decodes ledger metadata of format version 1, 2 or 3, including the custom metadata.
 ///
 /// # Errors
-/// When the value is damaged or of another version.
+/// If the value is corrupt or has another version.
 pub fn full_metadata(value: &[u8]) -> Result<LedgerMetadata, Undecodable> {
     match version(value)? {
-        (b"3", body) => version_3(body),
-        (b"2", body) => version_2(body),
-        (b"1", body) => version_1(body),
-        (other, _) => Err(bad(format!("metadata version {} is not known", String::from_utf8_lossy(other)))),
+        (b"3", body) => decode_v3(body),
+        (b"2", body) => decode_v2(body),
+        (b"1", body) => decode_v1(body),
+        (other, _) => {
+            Err(undecodable(format!("unsupported ledger metadata version {}", String::from_utf8_lossy(other))))
+        }
     }
 }
 
 fn version(value: &[u8]) -> Result<(&[u8], &[u8]), Undecodable> {
-    let rest =
-        value.strip_prefix(b"BookieMetadataFormatVersion\t").ok_or_else(|| bad("not the metadata of a ledger"))?;
-    let end = rest.iter().position(|byte| *byte == b'\n').ok_or_else(|| bad("the metadata ends in its first line"))?;
+    let rest = value
+        .strip_prefix(b"BookieMetadataFormatVersion\t")
+        .ok_or_else(|| undecodable("the value is not ledger metadata"))?;
+    let end = rest
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .ok_or_else(|| undecodable("the ledger metadata is truncated in its first line"))?;
     Ok((&rest[..end], &rest[end + 1..]))
 }
 
@@ -124,72 +130,73 @@ fn content(
         (Some(3), Some(last)) if (-1..i64::MAX).contains(&last) => {
             Ok(LedgerContent { state: LedgerStage::Closed, entries: Some(last + 1), bytes: Some(length), created_ms })
         }
-        (Some(3), _) => Err(bad("a closed ledger without a last entry")),
-        (other, _) => Err(bad(format!("ledger state {other:?} is not known"))),
+        (Some(3), _) => Err(undecodable("the ledger is closed but has no last entry")),
+        (other, _) => Err(undecodable(format!("unknown ledger state {other:?}"))),
     }
 }
 
-/// Version 3: a protobuf message after its length.
-fn version_3(body: &[u8]) -> Result<LedgerMetadata, Undecodable> {
-    let raw = RawLedger::decode_length_delimited(body).map_err(bad)?;
+/// Version 3 is a length-delimited protobuf message.
+fn decode_v3(body: &[u8]) -> Result<LedgerMetadata, Undecodable> {
+    let raw = RawLedger::decode_length_delimited(body).map_err(undecodable)?;
     let pair = |custom: RawCustom| match custom {
         RawCustom { key: Some(key), value } => Ok((key, value.unwrap_or_default())),
-        RawCustom { key: None, .. } => Err(bad("custom metadata without a key")),
+        RawCustom { key: None, .. } => Err(undecodable("custom metadata without a key")),
     };
     let custom = raw.custom.into_iter().map(pair).collect::<Result<_, _>>()?;
     Ok(LedgerMetadata { content: content(raw.state, raw.last_entry, raw.length, raw.created_ms)?, custom })
 }
 
-/// Version 2: the same message in protobuf's text format.
-fn version_2(body: &[u8]) -> Result<LedgerMetadata, Undecodable> {
-    let text = std::str::from_utf8(body).map_err(bad)?;
+/// Version 2 is the same message in protobuf's text format.
+fn decode_v2(body: &[u8]) -> Result<LedgerMetadata, Undecodable> {
+    let text = std::str::from_utf8(body).map_err(undecodable)?;
     let (mut state, mut last, mut length, mut created_ms) = (None, None, 0, None);
     let mut custom: Vec<(Option<String>, Vec<u8>)> = Vec::new();
-    let mut inside: Vec<&str> = Vec::new();
-    let number = |field: &str, value: &str| value.parse::<i64>().map_err(|e| bad(format!("{field}: {e}")));
+    let mut open_blocks: Vec<&str> = Vec::new();
+    let number = |field: &str, value: &str| value.parse::<i64>().map_err(|e| undecodable(format!("{field}: {e}")));
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(name) = line.strip_suffix('{') {
-            inside.push(name.trim().trim_end_matches(':'));
-            if inside == ["customMetadata"] {
+            open_blocks.push(name.trim().trim_end_matches(':'));
+            if open_blocks == ["customMetadata"] {
                 custom.push((None, Vec::new()));
             }
             continue;
         }
         if line == "}" {
-            inside.pop().ok_or_else(|| bad("a closing brace too many"))?;
+            open_blocks.pop().ok_or_else(|| undecodable("unmatched closing brace"))?;
             continue;
         }
-        let (field, value) = line.split_once(':').ok_or_else(|| bad(format!("{line:?} is no field")))?;
+        let (field, value) = line.split_once(':').ok_or_else(|| undecodable(format!("{line:?} is not a field")))?;
         let value = value.trim();
-        match (inside.as_slice(), field) {
+        match (open_blocks.as_slice(), field) {
             ([], "state") => state = ["OPEN", "IN_RECOVERY", "CLOSED"].iter().position(|s| *s == value),
             ([], "lastEntryId") => last = Some(number(field, value)?),
             ([], "length") => length = number(field, value)?,
             ([], "ctime") => created_ms = Some(number(field, value)?),
             (["customMetadata"], "key") => {
-                let key = String::from_utf8(unquoted(value)?).map_err(bad)?;
-                custom.last_mut().ok_or_else(|| bad("a key outside"))?.0 = Some(key);
+                let key = String::from_utf8(unquote(value)?).map_err(undecodable)?;
+                custom.last_mut().ok_or_else(|| undecodable("key outside a customMetadata block"))?.0 = Some(key);
             }
             (["customMetadata"], "value") => {
-                custom.last_mut().ok_or_else(|| bad("a value outside"))?.1 = unquoted(value)?;
+                custom.last_mut().ok_or_else(|| undecodable("value outside a customMetadata block"))?.1 =
+                    unquote(value)?;
             }
             _ => {}
         }
     }
-    if !inside.is_empty() {
-        return Err(bad("the metadata ends inside a field"));
+    if !open_blocks.is_empty() {
+        return Err(undecodable("the ledger metadata is truncated inside a field"));
     }
     let pair = |(key, value): (Option<String>, Vec<u8>)| {
-        key.map(|key| (key, value)).ok_or_else(|| bad("custom metadata without a key"))
+        key.map(|key| (key, value)).ok_or_else(|| undecodable("custom metadata without a key"))
     };
     let custom = custom.into_iter().map(pair).collect::<Result<_, _>>()?;
     let state = state.and_then(|index| i32::try_from(index + 1).ok());
     Ok(LedgerMetadata { content: content(state, last, length, created_ms)?, custom })
 }
 
-/// A quoted string of protobuf's text format.
-fn unquoted(text: &str) -> Result<Vec<u8>, Undecodable> {
-    let wrong = || bad(format!("{text} is no quoted string"));
+/// Unescapes a quoted string in protobuf's text format.
+fn unquote(text: &str) -> Result<Vec<u8>, Undecodable> {
+    let wrong = || undecodable(format!("{text} is not a valid quoted string"));
     let inner = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).ok_or_else(wrong)?;
     let mut out = Vec::with_capacity(inner.len());
     let mut bytes = inner.bytes().peekable();
@@ -218,16 +225,16 @@ fn unquoted(text: &str) -> Result<Vec<u8>, Undecodable> {
     Ok(out)
 }
 
-/// Version 1: lines of text. Quorum size, ensemble size, length, one line a segment; the last one, `<entry>\tCLOSED`, once it
-/// is closed, with -102 for a ledger in recovery. It has no room for custom metadata.
-fn version_1(body: &[u8]) -> Result<LedgerMetadata, Undecodable> {
-    let text = std::str::from_utf8(body).map_err(bad)?;
+/// Version 1 is lines of text: quorum size, ensemble size, length, and one line per segment. A closed ledger ends with
+/// `<entry>\tCLOSED`, where entry -102 means in recovery. The format has no custom metadata.
+fn decode_v1(body: &[u8]) -> Result<LedgerMetadata, Undecodable> {
+    let text = std::str::from_utf8(body).map_err(undecodable)?;
     let mut lines = text.lines().skip(2);
-    let length = lines.next().ok_or_else(|| bad("the metadata has no length"))?;
-    let length: i64 = length.trim().parse().map_err(|e| bad(format!("length: {e}")))?;
+    let length = lines.next().ok_or_else(|| undecodable("the metadata has no length"))?;
+    let length: i64 = length.trim().parse().map_err(|e| undecodable(format!("length: {e}")))?;
     let (mut state, mut last) = (1, None);
     if let Some(entry) = lines.find_map(|line| line.strip_suffix("\tCLOSED")) {
-        match entry.parse::<i64>().map_err(|e| bad(format!("last entry: {e}")))? {
+        match entry.parse::<i64>().map_err(|e| undecodable(format!("last entry: {e}")))? {
             -102 => state = 2,
             entry => (state, last) = (3, Some(entry)),
         }
@@ -241,12 +248,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn hex(text: &str) -> Vec<u8> {
-        let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-        digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+        hex::decode(text.replace(' ', "")).unwrap()
     }
 
     #[test]
-    fn ledgers_in_three_versions() {
+    fn state_is_decoded_in_all_three_versions() {
         let mut v3 = b"BookieMetadataFormatVersion\t3\n".to_vec();
         let body = hex("08011001 18c650 2009 2803");
         v3.push(body.len() as u8);
@@ -262,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn custom_metadata_in_versions_2_and_3() {
+    fn custom_metadata_is_decoded_in_versions_2_and_3() {
         let mut v3 = b"BookieMetadataFormatVersion\t3\n".to_vec();
         let raw = RawLedger {
             state: Some(1),
@@ -290,7 +296,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_a_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn decoders_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = (full_metadata(&bytes), ledger_metadata(&bytes));
             for version in ["1", "2", "3"] {
                 let mut ledger = format!("BookieMetadataFormatVersion\t{version}\n").into_bytes();

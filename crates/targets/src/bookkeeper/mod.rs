@@ -1,15 +1,20 @@
-//! BookKeeper with its metadata in ZooKeeper: all ledgers, everything that may name one, and what is left over.
+//! Finds and deletes unreferenced BookKeeper ledgers, using the metadata in ZooKeeper.
+//!
+//! A scan lists all ledgers (`ledgers`), reads every node that may reference one (`referrers`) and computes the
+//! difference (`survey`). A candidate is read again (`revalidate`) just before its deletion (`act`).
 
 mod act;
+mod compat;
 mod dump;
 mod guards;
 mod inventory;
 mod ledgers;
-mod look;
-mod marks;
+mod listing;
 mod metadata;
-mod references;
+mod owner;
+mod reference_formats;
 mod referrers;
+mod revalidate;
 mod scan;
 mod snapshot;
 mod survey;
@@ -18,15 +23,17 @@ mod topology;
 mod tree;
 
 pub use act::LedgerAct;
-pub use dump::write;
+#[allow(deprecated, reason = "released name")]
+pub use compat::{Named, Others, Owned, look, look_with, owned, write};
+pub use dump::write_snapshot;
 pub use inventory::{ALL_LEDGERS, LedgerInventory, LedgerOptions, LedgerSnapshot};
 pub(crate) use ledgers::{Layout, layout_of};
-pub use look::{look, look_with};
-pub use marks::{Owned, owned};
 pub use metadata::{LedgerMetadata, LedgerState, full_metadata, ledger_metadata};
-pub use references::{hedwig_ranges, log_allocation, log_segment, schema_locator};
-pub use referrers::Others;
+pub use owner::{Ownership, identify_owner};
+pub use reference_formats::{hedwig_ranges, log_allocation, log_segment, schema_locator};
+pub use referrers::ExternalRoots;
+pub use revalidate::{read_candidate, read_candidate_with};
 pub use scan::{Surveyed, survey, survey_with};
 pub use snapshot::{survey_snapshot, survey_snapshot_with};
 pub use topology::Topology;
-pub use tree::{Named, Tree, Valued};
+pub use tree::{Listing, Tree, Valued};

@@ -1,229 +1,139 @@
-//! Reads everything that may name a ledger, and proves that it was everything.
-//!
-//! The proof, for each node whose children matter: a listing agrees with its own count (the reader's part); every child that it names
-//! was read, or is gone from a newer listing; after the last read the node says that its children are still those of the listing; no
-//! session was lost in between. Otherwise it goes round again, and in the end its shard yields nothing.
-
-use std::collections::BTreeSet;
-use std::time::Duration;
+//! Reads every node that may reference a ledger. A namespace that cannot be read completely (see `listing`) yields no
+//! deletions.
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt};
 use trimtab_events::{Evidence, NamespaceState, ReferenceKind};
 
-use super::references::{hedwig_ranges, log_allocation, log_segment};
+use super::listing::{Incomplete, READ_ATTEMPTS, ReadChildren, ReadResult, read_all_children};
+use super::reference_formats::{hedwig_ranges, log_allocation, log_segment};
 use super::survey::Survey;
-use super::tree::{Named, Tree, Valued, again};
+use super::tree::{Tree, Valued, retry_once};
 use crate::stores::{MIGRATION, check_migration_flag};
 use trimtab_target_api::Result;
 
-/// Rounds over the children of one node.
-const ROUNDS: u32 = 5;
-/// Between two rounds, at first; doubled each time.
-const PAUSE: Duration = Duration::from_millis(50);
-/// Requests for the cursors of one topic that are in flight at once.
+/// The most concurrent cursor reads per topic.
 const CURSOR_WINDOW: usize = 16;
-/// No tree of a kind that nests freely is deeper.
-const DEPTH: u32 = 16;
+/// The depth limit for DistributedLog and Hedwig trees.
+const MAX_DEPTH: u32 = 16;
 
-/// Where other users of BookKeeper keep what names their ledgers.
+/// The metadata roots of other systems that use the same BookKeeper.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Others {
-    /// Roots of namespaces of DistributedLog.
+pub struct ExternalRoots {
+    /// The roots of DistributedLog namespaces.
     pub distributed_logs: Vec<String>,
-    /// `zk_prefix` of Hedwig.
+    /// Hedwig's `zk_prefix`.
     pub hedwig: String,
 }
 
-impl Default for Others {
+impl Default for ExternalRoots {
     fn default() -> Self {
-        Others {
+        ExternalRoots {
             distributed_logs: ["/pulsar/functions", "/pulsar/packages", "/stream"].map(str::to_owned).to_vec(),
             hedwig: "/hedwig".to_owned(),
         }
     }
 }
 
-/// Why something was not read completely. The text says what and why.
-type Incomplete = String;
-
-/// What came of reading one child.
 enum Child {
     Read,
-    /// A server said that it is not there.
+    /// A server reported that the node does not exist.
     Gone,
 }
 
-/// One run over the children that a listing named, given to whoever reads them. Returns those that were gone.
-trait ReadChildren: Send {
-    fn read<'a>(
-        &'a mut self,
-        names: Vec<String>,
-    ) -> BoxFuture<'a, Result<std::result::Result<Vec<String>, Incomplete>>>;
-}
-
-/// Reads all children of a node until a listing after the last of them shows the same ones. False when there is no such node.
-async fn all_children(
-    tree: &dyn Tree,
-    path: &str,
-    read: &mut dyn ReadChildren,
-) -> Result<std::result::Result<bool, Incomplete>> {
-    let mut done = BTreeSet::new();
-    let mut why = String::new();
-    for round in 0..ROUNDS {
-        if round > 0 {
-            tokio::time::sleep(PAUSE * 2_u32.pow(round - 1)).await;
-        }
-        let generation = tree.generation();
-        let (names, stat) = match there(tree, path).await {
-            Ok(Some(listed)) => listed,
-            Ok(None) => return Ok(Ok(false)),
-            Err(e) => {
-                why = e;
-                continue;
-            }
-        };
-        let todo: Vec<String> = names.into_iter().filter(|name| !done.contains(name)).collect();
-        // Whoever reads children has tried often enough.
-        let gone: BTreeSet<String> = match read.read(todo.clone()).await? {
-            Ok(gone) => gone.into_iter().collect(),
-            Err(incomplete) => return Ok(Err(incomplete)),
-        };
-        done.extend(todo.into_iter().filter(|name| !gone.contains(name)));
-        let after = match tree.stat(path).await {
-            Ok(after) => after,
-            Err(e) => {
-                why = e.to_string();
-                continue;
-            }
-        };
-        if tree.generation() != generation {
-            // What was read through a new session may be older than what was read before it.
-            done.clear();
-            why = match tree.sync().await {
-                Ok(()) => format!("a session was lost while {path} was read"),
-                Err(e) => e.to_string(),
-            };
-            continue;
-        }
-        if gone.is_empty() && after.is_some_and(|after| after.same_children(&stat)) {
-            return Ok(Ok(true));
-        }
-        why = match gone.first() {
-            Some(name) => format!("{path}/{name} is listed and not there"),
-            None => format!("the children of {path} kept changing while they were read"),
-        };
-    }
-    Ok(Err(why))
-}
-
-/// A listing of a node. That it is not there takes two looks, of two kinds.
-pub(super) async fn there(tree: &dyn Tree, path: &str) -> std::result::Result<Option<Named>, Incomplete> {
-    let generation = tree.generation();
-    if let Some(listed) = tree.children(path).await.map_err(|e| e.to_string())? {
-        return Ok(Some(listed));
-    }
-    match tree.stat(path).await {
-        Ok(None) if tree.generation() == generation => Ok(None),
-        Ok(_) => Err(format!("{path} was not there when it was listed, and is there")),
-        Err(e) => Err(e.to_string()),
-    }
-}
-
-/// Reads everything that may name a ledger into the survey.
+/// Records all ledger references in the survey.
 ///
 /// # Errors
-/// When the survey cannot be written. What cannot be read is told to the survey.
-pub(super) async fn read(tree: &dyn Tree, others: &Others, survey: &mut Survey) -> Result<()> {
-    Reading { tree, survey }.all(others).await
+/// If the survey cannot be written. Read failures are recorded in the survey instead.
+pub(super) async fn read_references(tree: &dyn Tree, others: &ExternalRoots, survey: &mut Survey) -> Result<()> {
+    ReferenceReader { tree, survey }.read_all(others).await
 }
 
-struct Reading<'a> {
+struct ReferenceReader<'a> {
     tree: &'a dyn Tree,
     survey: &'a mut Survey,
 }
 
-impl Reading<'_> {
-    async fn all(&mut self, others: &Others) -> Result<()> {
-        migration(self.tree, self.survey).await;
-        self.clocks().await;
-        for of in [Namespaces::Policies, Namespaces::Topics, Namespaces::Schemas] {
-            self.namespaces(of).await?;
+impl ReferenceReader<'_> {
+    async fn read_all(&mut self, others: &ExternalRoots) -> Result<()> {
+        check_migration(self.tree, self.survey).await;
+        self.sample_clock().await;
+        for kind in [NamespaceTree::Policies, NamespaceTree::Topics, NamespaceTree::Schemas] {
+            self.read_namespaces(kind).await?;
         }
         for root in &others.distributed_logs {
-            self.other(root, ReferenceKind::DistributedLog).await?;
+            self.read_external_tree(root, ReferenceKind::DistributedLog).await?;
         }
-        self.other(&others.hedwig, ReferenceKind::Hedwig).await
+        self.read_external_tree(&others.hedwig, ReferenceKind::Hedwig).await
     }
 
-    /// Nodes that are written all the time tell the time. What cannot be read tells none, which makes nothing older.
-    async fn clocks(&mut self) {
-        for folder in ["/loadbalance/brokers", "/ledgers/available"] {
-            let Ok(Some((names, _))) = self.tree.children(folder).await else { continue };
+    /// Samples nodes whose timestamps serve as the cluster's clock. Failures are ignored, because a missing sample
+    /// cannot make a ledger look older.
+    async fn sample_clock(&mut self) {
+        for directory in ["/loadbalance/brokers", "/ledgers/available"] {
+            let Ok(Some((names, _))) = self.tree.children(directory).await else { continue };
             for name in names.iter().take(16) {
-                if let Ok(Some(stat)) = self.tree.stat(&format!("{folder}/{name}")).await {
-                    self.survey.note(&stat);
+                if let Ok(Some(stat)) = self.tree.stat(&format!("{directory}/{name}")).await {
+                    self.survey.record_times(&stat);
                 }
             }
         }
     }
 
-    /// One of the trees with a node for each namespace, all of it.
-    async fn namespaces(&mut self, of: Namespaces) -> Result<()> {
-        let (tree, root) = (self.tree, of.root());
-        let read = all_children(tree, root, &mut Tenants { reading: self, of, tenant: None }).await?;
-        match (of, read) {
-            (_, Ok(true)) | (Namespaces::Schemas, Ok(false)) => {}
-            (Namespaces::Policies, Ok(false)) => {
-                self.survey.policies_unknown(format!("{root} does not exist here: policies may live in another store"))
+    /// Reads one whole tree that has a node per namespace.
+    async fn read_namespaces(&mut self, kind: NamespaceTree) -> Result<()> {
+        let (tree, root) = (self.tree, kind.root());
+        let read = read_all_children(tree, root, &mut TenantReader { reader: self, kind, tenant: None }).await?;
+        match (kind, read) {
+            (_, Ok(true)) | (NamespaceTree::Schemas, Ok(false)) => {}
+            (NamespaceTree::Policies, Ok(false)) => self.survey.mark_policies_unknown(format!(
+                "{root} does not exist; the policies may be in a separate configuration store"
+            )),
+            (NamespaceTree::Topics, Ok(false)) => {
+                self.survey.invalidate(format!("{root} does not exist; check that this is a Pulsar metadata store"))
             }
-            (Namespaces::Topics, Ok(false)) => {
-                self.survey.set_broken(format!("{root} does not exist: is this a Pulsar cluster?"))
-            }
-            (Namespaces::Policies, Err(why)) => self.survey.policies_unknown(why),
-            (_, Err(why)) => self.survey.set_broken(why),
+            (NamespaceTree::Policies, Err(why)) => self.survey.mark_policies_unknown(why),
+            (_, Err(why)) => self.survey.invalidate(why),
         }
         Ok(())
     }
 
-    /// A tree of somebody else. What cannot be read of it leaves everything undecided.
-    async fn other(&mut self, root: &str, kind: ReferenceKind) -> Result<()> {
-        if let Err(why) = self.nested(root.to_owned(), kind, 0).await? {
-            self.survey.set_broken(why);
+    /// Reads the tree of another system. Any failure invalidates the whole survey.
+    async fn read_external_tree(&mut self, root: &str, kind: ReferenceKind) -> Result<()> {
+        if let Err(why) = self.read_nested(root.to_owned(), kind, 0).await? {
+            self.survey.invalidate(why);
         }
         Ok(())
     }
 
-    fn nested(
+    fn read_nested(
         &mut self,
         path: String,
         kind: ReferenceKind,
         depth: u32,
     ) -> BoxFuture<'_, Result<std::result::Result<bool, Incomplete>>> {
         async move {
-            if depth > DEPTH {
-                return Ok(Err(format!("{path} lies deeper than any known tree")));
+            if depth > MAX_DEPTH {
+                return Ok(Err(format!("{path} is nested more than {MAX_DEPTH} levels deep")));
             }
             let tree = self.tree;
-            let mut nested = Nested { reading: self, path: path.clone(), kind, depth };
-            all_children(tree, &path, &mut nested).await
+            let mut nested = NestedReader { reader: self, path: path.clone(), kind, depth };
+            read_all_children(tree, &path, &mut nested).await
         }
         .boxed()
     }
 }
 
-/// While metadata moves to another store, and after it moved, this one does not tell the truth.
-pub(super) async fn migration(tree: &dyn Tree, survey: &mut Survey) {
-    match again(|| tree.get(MIGRATION)).await {
+/// Invalidates the survey during and after a metadata migration, because this store is then outdated.
+pub(super) async fn check_migration(tree: &dyn Tree, survey: &mut Survey) {
+    match retry_once(|| tree.get(MIGRATION)).await {
         Ok(None) => {}
-        Ok(Some((value, _))) => check_migration_flag(&value).unwrap_or_else(|why| survey.set_broken(why)),
-        Err(e) => survey.set_broken(e.to_string()),
+        Ok(Some((value, _))) => check_migration_flag(&value).unwrap_or_else(|why| survey.invalidate(why)),
+        Err(e) => survey.invalidate(e.to_string()),
     }
 }
 
-type ReadResult<'a> = BoxFuture<'a, Result<std::result::Result<Vec<String>, Incomplete>>>;
-
-/// What of a namespace's policies counts here.
+/// Decodes whether a namespace's policies mark it as deleted.
 pub(crate) fn namespace_state(value: &[u8]) -> Evidence<NamespaceState> {
     #[derive(serde::Deserialize)]
     struct Raw {
@@ -231,48 +141,48 @@ pub(crate) fn namespace_state(value: &[u8]) -> Evidence<NamespaceState> {
     }
     match serde_json::from_slice::<Raw>(value) {
         Ok(raw) => Evidence::Present(NamespaceState { deleted: raw.deleted.unwrap_or(false) }),
-        Err(e) => Evidence::Unknown(format!("the namespace's policies could not be decoded: {e}")),
+        Err(e) => Evidence::Unknown(format!("cannot decode the namespace policies: {e}")),
     }
 }
 
-/// The trees whose first two levels are tenant and namespace, by what a namespace has there.
+/// The trees whose first two levels are tenant and namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Namespaces {
+enum NamespaceTree {
     Policies,
     Topics,
     Schemas,
 }
 
-impl Namespaces {
+impl NamespaceTree {
     fn root(self) -> &'static str {
         match self {
-            Namespaces::Policies => "/admin/policies",
-            Namespaces::Topics => "/managed-ledgers",
-            Namespaces::Schemas => "/schemas",
+            NamespaceTree::Policies => "/admin/policies",
+            NamespaceTree::Topics => "/managed-ledgers",
+            NamespaceTree::Schemas => "/schemas",
         }
     }
 }
 
-/// The first two levels of such a tree: all tenants, or the namespaces of one.
-struct Tenants<'r, 'a> {
-    reading: &'r mut Reading<'a>,
-    of: Namespaces,
+/// Reads all tenants of a tree, or the namespaces of one tenant.
+struct TenantReader<'r, 'a> {
+    reader: &'r mut ReferenceReader<'a>,
+    kind: NamespaceTree,
     tenant: Option<String>,
 }
 
-impl ReadChildren for Tenants<'_, '_> {
+impl ReadChildren for TenantReader<'_, '_> {
     fn read<'a>(&'a mut self, names: Vec<String>) -> ReadResult<'a> {
         async move {
             let (mut gone, mut failed) = (Vec::new(), None);
             for name in names {
                 let read = match &self.tenant {
                     None => {
-                        let (tree, path) = (self.reading.tree, format!("{}/{name}", self.of.root()));
+                        let (tree, path) = (self.reader.tree, format!("{}/{name}", self.kind.root()));
                         let tenant = Some(name.clone());
-                        let mut below = Tenants { reading: self.reading, of: self.of, tenant };
-                        all_children(tree, &path, &mut below).await?
+                        let mut below = TenantReader { reader: self.reader, kind: self.kind, tenant };
+                        read_all_children(tree, &path, &mut below).await?
                     }
-                    Some(tenant) => Ok(self.namespace(&format!("{tenant}/{name}")).await?),
+                    Some(tenant) => Ok(self.read_namespace(&format!("{tenant}/{name}")).await?),
                 };
                 match read {
                     Ok(true) => {}
@@ -286,49 +196,50 @@ impl ReadChildren for Tenants<'_, '_> {
     }
 }
 
-impl Tenants<'_, '_> {
-    /// What one namespace has. False when it is not there. What cannot be read is told to the survey and is no concern of its neighbours.
-    async fn namespace(&mut self, shard: &str) -> Result<bool> {
-        let Reading { tree, survey } = &mut *self.reading;
-        let (tree, path) = (*tree, format!("{}/{shard}", self.of.root()));
-        let read = match self.of {
-            Namespaces::Policies => {
-                let state = match again(|| tree.get(&path)).await {
+impl TenantReader<'_, '_> {
+    /// Reads one namespace. Returns false if it does not exist. A failure is recorded in the survey and does not affect
+    /// other namespaces.
+    async fn read_namespace(&mut self, shard: &str) -> Result<bool> {
+        let ReferenceReader { tree, survey } = &mut *self.reader;
+        let (tree, path) = (*tree, format!("{}/{shard}", self.kind.root()));
+        let read = match self.kind {
+            NamespaceTree::Policies => {
+                let state = match retry_once(|| tree.get(&path)).await {
                     Ok(Some((value, stat))) => {
-                        survey.note_policies(&stat);
+                        survey.record_policy_times(&stat);
                         namespace_state(&value)
                     }
                     Ok(None) => return Ok(false),
                     Err(e) => Evidence::Unknown(e.to_string()),
                 };
-                survey.namespace(shard, state);
+                survey.record_namespace(shard, state);
                 return Ok(true);
             }
-            Namespaces::Topics => {
-                let mut namespace = Namespace { reading: self.reading, shard, path: path.clone() };
-                all_children(tree, &path, &mut namespace).await?
+            NamespaceTree::Topics => {
+                let mut namespace = NamespaceReader { reader: self.reader, shard, path: path.clone() };
+                read_all_children(tree, &path, &mut namespace).await?
             }
-            Namespaces::Schemas => {
-                let mut schemas = Schemas { reading: self.reading, shard, path: path.clone(), legacy: false };
-                all_children(tree, &path, &mut schemas).await?
+            NamespaceTree::Schemas => {
+                let mut schemas = SchemaReader { reader: self.reader, shard, path: path.clone(), legacy: false };
+                read_all_children(tree, &path, &mut schemas).await?
             }
         };
         Ok(read.unwrap_or_else(|why| {
-            self.reading.survey.incomplete(shard, why);
+            self.reader.survey.mark_incomplete(shard, why);
             true
         }))
     }
 }
 
-/// What is below a namespace: `persistent`, or one level down the `persistent` of a namespace from before Pulsar 2.0
-/// and the scalable topics in `segment`. Each of them holds managed ledgers.
-struct Namespace<'r, 'a> {
-    reading: &'r mut Reading<'a>,
+/// Reads the nodes below a namespace that hold managed ledgers: `persistent`, the scalable topics in `segment`, and,
+/// one level down, the `persistent` node of a namespace from before Pulsar 2.0.
+struct NamespaceReader<'r, 'a> {
+    reader: &'r mut ReferenceReader<'a>,
     shard: &'r str,
     path: String,
 }
 
-impl ReadChildren for Namespace<'_, '_> {
+impl ReadChildren for NamespaceReader<'_, '_> {
     fn read<'a>(&'a mut self, names: Vec<String>) -> ReadResult<'a> {
         async move {
             let mut gone = Vec::new();
@@ -336,13 +247,13 @@ impl ReadChildren for Namespace<'_, '_> {
                 let path = format!("{}/{name}", self.path);
                 let scalable = self.path.split('/').nth(4) == Some("segment");
                 let read = if name == "persistent" || scalable {
-                    let mut topics = Topics { reading: self.reading, shard: self.shard, path: path.clone() };
-                    all_children(topics.reading.tree, &path, &mut topics).await?
+                    let mut topics = TopicReader { reader: self.reader, shard: self.shard, path: path.clone() };
+                    read_all_children(topics.reader.tree, &path, &mut topics).await?
                 } else if self.path.matches('/').count() == 3 {
-                    let mut legacy = Namespace { reading: self.reading, shard: self.shard, path: path.clone() };
-                    all_children(legacy.reading.tree, &path, &mut legacy).await?
+                    let mut legacy = NamespaceReader { reader: self.reader, shard: self.shard, path: path.clone() };
+                    read_all_children(legacy.reader.tree, &path, &mut legacy).await?
                 } else {
-                    Err(format!("{path} is of no known form"))
+                    Err(format!("unexpected node {path}"))
                 };
                 match read {
                     Ok(true) => {}
@@ -356,22 +267,22 @@ impl ReadChildren for Namespace<'_, '_> {
     }
 }
 
-/// The topics of a namespace.
-struct Topics<'r, 'a> {
-    reading: &'r mut Reading<'a>,
+/// Reads the topics of a namespace.
+struct TopicReader<'r, 'a> {
+    reader: &'r mut ReferenceReader<'a>,
     shard: &'r str,
     path: String,
 }
 
-impl ReadChildren for Topics<'_, '_> {
+impl ReadChildren for TopicReader<'_, '_> {
     fn read<'a>(&'a mut self, names: Vec<String>) -> ReadResult<'a> {
         async move {
-            let Topics { reading, shard, path } = self;
-            let tree = reading.tree;
+            let TopicReader { reader, shard, path } = self;
+            let tree = reader.tree;
             let read = |name: String| {
                 let path = format!("{path}/{name}");
                 async move {
-                    let read = topic(tree, &path).await;
+                    let read = read_topic(tree, &path).await;
                     (name, path, read)
                 }
             };
@@ -380,10 +291,10 @@ impl ReadChildren for Topics<'_, '_> {
             while let Some((name, path, read)) = topics.next().await {
                 match read {
                     Ok(Some(topic)) => {
-                        // The others are still taken: one more thing that names a ledger never does harm.
-                        reading.survey.topic(shard, &path, &topic.node.0, &topic.node.1)?;
+                        // Topics are recorded even after a failure, because an extra reference is always safe.
+                        reader.survey.record_topic(shard, &path, &topic.node.0, &topic.node.1)?;
                         for (encoded, (value, stat)) in &topic.cursors {
-                            reading.survey.cursor(shard, &format!("{path}/{encoded}"), value, stat)?;
+                            reader.survey.record_cursor(shard, &format!("{path}/{encoded}"), value, stat)?;
                         }
                     }
                     Ok(None) => gone.push(name),
@@ -399,14 +310,14 @@ impl ReadChildren for Topics<'_, '_> {
 /// A topic with its cursors.
 pub(super) struct Topic {
     pub(super) node: Valued,
-    /// By the names of their nodes.
+    /// Keyed by node name.
     pub(super) cursors: Vec<(String, Valued)>,
 }
 
-/// A topic and all its cursors, which agree with each other. `None` when it is not there.
-pub(super) async fn topic(tree: &dyn Tree, path: &str) -> std::result::Result<Option<Topic>, Incomplete> {
+/// Reads a consistent view of a topic and all its cursors. Returns `None` if the topic does not exist.
+pub(super) async fn read_topic(tree: &dyn Tree, path: &str) -> std::result::Result<Option<Topic>, Incomplete> {
     let mut why = String::new();
-    for _ in 0..ROUNDS {
+    for _ in 0..READ_ATTEMPTS {
         let node = match tree.get(path).await {
             Ok(Some(node)) => node,
             Ok(None) => return Ok(None),
@@ -415,7 +326,7 @@ pub(super) async fn topic(tree: &dyn Tree, path: &str) -> std::result::Result<Op
                 continue;
             }
         };
-        // One that never had a cursor needs no listing; one that had and has none is asked for them nevertheless.
+        // Skip the listing only if the topic never had a cursor.
         if node.1.children == 0 && node.1.children_version == 0 {
             return Ok(Some(Topic { node, cursors: Vec::new() }));
         }
@@ -431,17 +342,17 @@ pub(super) async fn topic(tree: &dyn Tree, path: &str) -> std::result::Result<Op
             why = format!("the cursors of {path} kept changing while they were read");
             continue;
         }
-        match cursors(tree, path, names).await {
+        match read_cursors(tree, path, names).await {
             Ok(Some(cursors)) => return Ok(Some(Topic { node, cursors })),
-            Ok(None) => why = format!("a cursor of {path} is listed and not there"),
+            Ok(None) => why = format!("a cursor of {path} is listed but does not exist"),
             Err(e) => why = e,
         }
     }
     Err(why)
 }
 
-/// All these cursors. `None` when one of them is not there.
-async fn cursors(
+/// Returns `None` if one of the cursors does not exist.
+async fn read_cursors(
     tree: &dyn Tree,
     path: &str,
     names: Vec<String>,
@@ -455,7 +366,7 @@ async fn cursors(
     while let Some((name, got)) = reads.next().await {
         match got {
             Ok(Some((_, stat))) if stat.children > 0 => {
-                return Err(format!("{path}/{name} has children, as no cursor has"));
+                return Err(format!("cursor node {path}/{name} unexpectedly has children"));
             }
             Ok(Some(valued)) => all.push((name, valued)),
             Ok(None) => return Ok(None),
@@ -465,41 +376,43 @@ async fn cursors(
     Ok(Some(all))
 }
 
-/// The schemas of a namespace, or of namespaces from before Pulsar 2.0, which lie one level down.
-struct Schemas<'r, 'a> {
-    reading: &'r mut Reading<'a>,
+/// Reads the schemas of a namespace. Those of namespaces from before Pulsar 2.0 are one level further down.
+struct SchemaReader<'r, 'a> {
+    reader: &'r mut ReferenceReader<'a>,
     shard: &'r str,
     path: String,
     legacy: bool,
 }
 
-impl ReadChildren for Schemas<'_, '_> {
+impl ReadChildren for SchemaReader<'_, '_> {
     fn read<'a>(&'a mut self, names: Vec<String>) -> ReadResult<'a> {
         async move {
-            let Schemas { reading, shard, path, legacy } = self;
-            let tree = reading.tree;
+            let SchemaReader { reader, shard, path, legacy } = self;
+            let tree = reader.tree;
             let read = |name: String| {
                 let path = format!("{path}/{name}");
                 async move {
-                    let got = again(|| tree.get(&path)).await;
+                    let got = retry_once(|| tree.get(&path)).await;
                     (name, path.clone(), got)
                 }
             };
             let mut reads = stream::iter(names).map(read).buffer_unordered(tree.window());
-            let (mut gone, mut failed, mut folders) = (Vec::new(), None, Vec::new());
+            let (mut gone, mut failed, mut legacy_namespaces) = (Vec::new(), None, Vec::new());
             while let Some((name, path, got)) = reads.next().await {
                 match got {
-                    Ok(Some((value, stat))) if stat.children > 0 && value.is_empty() && !*legacy => folders.push(path),
-                    Ok(Some((_, stat))) if stat.children > 0 => failed = Some(format!("{path} is of no known form")),
-                    Ok(Some((value, stat))) => reading.survey.schema(shard, &path, &value, &stat)?,
+                    Ok(Some((value, stat))) if stat.children > 0 && value.is_empty() && !*legacy => {
+                        legacy_namespaces.push(path)
+                    }
+                    Ok(Some((_, stat))) if stat.children > 0 => failed = Some(format!("unexpected node {path}")),
+                    Ok(Some((value, stat))) => reader.survey.record_schema(shard, &path, &value, &stat)?,
                     Ok(None) => gone.push(name),
                     Err(e) => failed = Some(e.to_string()),
                 }
             }
             drop(reads);
-            for path in folders {
-                let mut below = Schemas { reading, shard, path: path.clone(), legacy: true };
-                if let Err(why) = all_children(tree, &path, &mut below).await? {
+            for path in legacy_namespaces {
+                let mut below = SchemaReader { reader, shard, path: path.clone(), legacy: true };
+                if let Err(why) = read_all_children(tree, &path, &mut below).await? {
                     failed = Some(why);
                 }
             }
@@ -509,24 +422,24 @@ impl ReadChildren for Schemas<'_, '_> {
     }
 }
 
-/// A tree that nests freely, with values that name ledgers at some of its nodes.
-struct Nested<'r, 'a> {
-    reading: &'r mut Reading<'a>,
+/// Reads a DistributedLog or Hedwig tree, in which references can be at any depth.
+struct NestedReader<'r, 'a> {
+    reader: &'r mut ReferenceReader<'a>,
     path: String,
     kind: ReferenceKind,
     depth: u32,
 }
 
-impl ReadChildren for Nested<'_, '_> {
+impl ReadChildren for NestedReader<'_, '_> {
     fn read<'a>(&'a mut self, names: Vec<String>) -> ReadResult<'a> {
         async move {
             let mut gone = Vec::new();
             for name in names {
-                // What subscribers of Hedwig have consumed names no ledgers.
+                // Hedwig's subscriber nodes reference no ledgers.
                 if self.kind == ReferenceKind::Hedwig && name == "subscribers" {
                     continue;
                 }
-                match self.child(&name).await? {
+                match self.read_child(&name).await? {
                     Ok(Child::Read) => {}
                     Ok(Child::Gone) => gone.push(name),
                     Err(why) => return Ok(Err(why)),
@@ -538,32 +451,32 @@ impl ReadChildren for Nested<'_, '_> {
     }
 }
 
-impl Nested<'_, '_> {
-    async fn child(&mut self, name: &str) -> Result<std::result::Result<Child, Incomplete>> {
+impl NestedReader<'_, '_> {
+    async fn read_child(&mut self, name: &str) -> Result<std::result::Result<Child, Incomplete>> {
         let path = format!("{}/{name}", self.path);
-        let (value, stat) = match again(|| self.reading.tree.get(&path)).await {
+        let (value, stat) = match retry_once(|| self.reader.tree.get(&path)).await {
             Ok(Some(got)) => got,
             Ok(None) => return Ok(Ok(Child::Gone)),
             Err(e) => return Ok(Err(e.to_string())),
         };
-        match other_references(self.kind, &path, &value) {
+        match external_references(self.kind, &path, &value) {
             Ok(ids) if ids.is_empty() => {}
-            Ok(ids) => self.reading.survey.other(self.kind, &path, &ids, &stat)?,
+            Ok(ids) => self.reader.survey.record_external(self.kind, &path, &ids, &stat)?,
             Err(why) => return Ok(Err(why)),
         }
         if stat.children == 0 && stat.children_version == 0 {
             return Ok(Ok(Child::Read));
         }
-        let below = self.reading.nested(path, self.kind, self.depth + 1).await?;
+        let below = self.reader.read_nested(path, self.kind, self.depth + 1).await?;
         Ok(below.map(|there| if there { Child::Read } else { Child::Gone }))
     }
 }
 
-/// The ledgers that a node of somebody else's tree names.
+/// Decodes the ledger IDs that a DistributedLog or Hedwig node references.
 ///
 /// # Errors
-/// When it is a node that names ledgers, and its value could not be decoded.
-pub(crate) fn other_references(
+/// If the node is of a kind that holds references and its value cannot be decoded.
+pub(crate) fn external_references(
     kind: ReferenceKind,
     path: &str,
     value: &[u8],
@@ -576,5 +489,5 @@ pub(crate) fn other_references(
         (ReferenceKind::Hedwig, "ledgers", _) => hedwig_ranges(value),
         _ => Ok(Vec::new()),
     };
-    ids.map_err(|e| format!("{path} could not be decoded: {e}"))
+    ids.map_err(|e| format!("cannot decode {path}: {e}"))
 }

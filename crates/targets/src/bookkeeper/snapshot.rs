@@ -1,9 +1,10 @@
-//! A survey from a snapshot file of the whole tree, in any order: two passes, one for what exists and what is named, one for the values
-//! of what nothing names.
+//! Surveys a snapshot of the whole metadata tree, with nodes in any order. The first pass reads ledger IDs and
+//! references. The second reads the metadata of the unreferenced ledgers.
 //!
-//! What a file lacks is not absent. A node says how many children it has; where the file has fewer, a range of ledgers, a namespace or
-//! everything is unknown. For namespaces that is told by a sum over hashes, so that no list of their nodes is kept: each node adds
-//! its hash times the number of its children, each child takes the hash of its parent away, and what is left is 0 when all are there.
+//! A node that the file lacks is not assumed to be absent. Each node records its child count; if the file has fewer
+//! children, an ID range, a namespace or the whole survey is unknown. For namespaces, a checksum avoids keeping a list
+//! of nodes: each node adds the hash of its path times its child count, and each child subtracts the hash of its
+//! parent's path. The sum is 0 if no node is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use trimtab_events::{Evidence, ReferenceKind, Unread};
 
 use super::dump::Origin;
-use super::ledgers::{Entry, Layout, entry, handed_out, layout_of, range_of};
-use super::referrers::{Others, namespace_state, other_references};
+use super::ledgers::{Entry, Layout, allocated_ids, classify, id_range, layout_of};
+use super::referrers::{ExternalRoots, external_references, namespace_state};
 use super::scan::Surveyed;
 use super::survey::Survey;
 use super::topology::{CLUSTERS, GLOBAL_CLUSTER, Topology, other_tree_sign, registered_clusters_sign};
@@ -27,14 +28,21 @@ use crate::snapshot::{Line, Lines, header, invalid, parse_line};
 const MANAGED: &str = "/managed-ledgers";
 const SCHEMAS: &str = "/schemas";
 pub(super) const POLICIES: &str = "/admin/policies";
-/// Ledgers handed to the survey at once.
+/// Ledger IDs inserted into the survey per batch.
 const BATCH: usize = 4096;
 
-/// Surveys a snapshot file. `root` is BookKeeper's, `now_ms` the moment that ages count from; `count` counts the lines read.
+/// Surveys a snapshot. `root` is BookKeeper's ledger root, `now_ms` is the reference time for ages, and `count` is
+/// incremented for each line read.
 ///
 /// # Errors
-/// When the file cannot be read, is damaged, or was not taken of the whole tree.
-pub fn survey_snapshot(file: &Path, root: &str, others: &Others, now_ms: i64, count: &AtomicU64) -> Result<Surveyed> {
+/// If the file cannot be read, is corrupt, or does not cover the whole tree.
+pub fn survey_snapshot(
+    file: &Path,
+    root: &str,
+    others: &ExternalRoots,
+    now_ms: i64,
+    count: &AtomicU64,
+) -> Result<Surveyed> {
     survey_snapshot_with(file, root, others, Topology::default(), now_ms, count)
 }
 
@@ -45,13 +53,14 @@ pub fn survey_snapshot(file: &Path, root: &str, others: &Others, now_ms: i64, co
 pub fn survey_snapshot_with(
     file: &Path,
     root: &str,
-    others: &Others,
+    others: &ExternalRoots,
     topology: Topology,
     now_ms: i64,
     count: &AtomicU64,
 ) -> Result<Surveyed> {
     if header(file)?.scan_order {
-        let why = "it was taken for trims and does not have all ledgers; take one of the whole tree";
+        let why =
+            "the snapshot was taken for trims and does not contain all ledgers; take a snapshot of the whole tree";
         return Err(invalid(file, why));
     }
     let origin = Origin::read(file)?;
@@ -59,32 +68,32 @@ pub fn survey_snapshot_with(
     let topology = Topology { exclusive: topology.exclusive, ..stores };
     let mut layout = Layout::default();
     let mut survey = loop {
-        let mut pass = Pass::new(root, others, topology, now_ms, layout)?;
-        each_line(file, count, &mut |line| pass.line(line))?;
+        let mut pass = FirstPass::new(root, others, topology, now_ms, layout)?;
+        for_each_line(file, count, &mut |line| pass.record_line(line))?;
         let sign = origin.as_ref().map_or_else(|| pass.clusters_sign(), |origin| origin.other_cluster.clone());
         pass.survey.note_other_cluster(sign);
-        // Where the layout stands behind the ledgers in the file and is not the usual one, they were misunderstood.
+        // The LAYOUT node can be anywhere in the file. If it differs from the assumed layout, repeat the pass.
         match pass.finish().map_err(|why| invalid(file, why))? {
             (survey, found) if found == layout => break survey,
             (_, found) => layout = found,
         }
     };
-    survey.difference()?;
+    survey.compute_difference()?;
     let mut value = Vec::new();
-    each_line(file, count, &mut |line| {
+    for_each_line(file, count, &mut |line| {
         let Some(relative) = below(&line.path, root) else { return Ok(()) };
-        if let Entry::Ledger(id) = entry(relative, layout)
-            && survey.is_lonely(id).map_err(|e| e.to_string())?
+        if let Entry::Ledger(id) = classify(relative, layout)
+            && survey.is_unreferenced(id).map_err(|e| e.to_string())?
         {
-            let stat = stat_of(line, &mut value)?;
-            survey.detail(id, Ok((&value, stat))).map_err(|e| e.to_string())?;
+            let stat = decode_line(line, &mut value)?;
+            survey.record_metadata(id, Ok((&value, stat))).map_err(|e| e.to_string())?;
         }
         Ok(())
     })?;
     Ok(Surveyed::new(survey))
 }
 
-fn each_line(
+fn for_each_line(
     file: &Path,
     count: &AtomicU64,
     take: &mut dyn FnMut(&Line<'_>) -> std::result::Result<(), String>,
@@ -98,11 +107,11 @@ fn each_line(
     Ok(())
 }
 
-fn stat_of(line: &Line<'_>, value: &mut Vec<u8>) -> std::result::Result<Stat, String> {
+fn decode_line(line: &Line<'_>, value: &mut Vec<u8>) -> std::result::Result<Stat, String> {
     line.decoded(value)
 }
 
-/// The part of a path below a root, without the slash between.
+/// The path relative to `root`, without a leading slash.
 fn below<'p>(path: &'p str, root: &str) -> Option<&'p str> {
     path.strip_prefix(root)?.strip_prefix('/')
 }
@@ -113,65 +122,71 @@ fn hash(path: &str) -> u64 {
     hasher.finish()
 }
 
-/// What a count of children is kept for.
+/// The set of nodes that one checksum covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Group<'p> {
-    /// Tenants and namespaces of managed ledgers or schemas: if one is missing, so is everything that may name ledgers.
+    /// Tenant and namespace nodes of managed ledgers and schemas. A missing one invalidates the whole survey.
     Upper,
-    /// Tenants and namespaces with policies.
+    /// The namespace policies.
     Policies,
-    /// Somebody else's trees.
-    Others,
-    /// Everything of one namespace.
+    /// The DistributedLog and Hedwig trees.
+    External,
+    /// All nodes of one namespace.
     Shard(&'p str),
 }
 
 /// The first pass.
-struct Pass<'o> {
+struct FirstPass<'o> {
     survey: Survey,
     root: String,
-    others: &'o Others,
+    others: &'o ExternalRoots,
     layout: Layout,
     found_layout: Option<std::result::Result<Layout, String>>,
-    /// Nodes above the trees that are read, with the number of children that each says it has and that the file has.
-    spine: BTreeMap<String, (Option<u64>, u64)>,
-    /// Trees and nodes that are in the file.
-    there: BTreeSet<String>,
-    /// ZooKeeper's own tree is in the file, or the file's root is not ZooKeeper's.
-    no_own_tree: bool,
+    /// The ancestors of the required trees, each with its recorded child count and the count found in the file.
+    ancestors: BTreeMap<String, (Option<u64>, u64)>,
+    /// The required trees and nodes that the file contains.
+    present: BTreeSet<String>,
+    /// The file contains `/zookeeper` or was taken of a chroot, so no child of its root may be missing.
+    root_count_exact: bool,
     /// The number of children of [`CLUSTERS`], and whether [`GLOBAL_CLUSTER`] is one.
     clusters: (Option<u64>, bool),
-    folders: BTreeMap<String, (Option<u64>, u64)>,
+    directories: BTreeMap<String, (Option<u64>, u64)>,
     sums: BTreeMap<String, u64>,
     upper: [u64; 3],
     ids: Vec<i64>,
     value: Vec<u8>,
 }
 
-impl Pass<'_> {
-    fn new<'o>(root: &str, others: &'o Others, topology: Topology, now_ms: i64, layout: Layout) -> Result<Pass<'o>> {
+impl FirstPass<'_> {
+    fn new<'o>(
+        root: &str,
+        others: &'o ExternalRoots,
+        topology: Topology,
+        now_ms: i64,
+        layout: Layout,
+    ) -> Result<FirstPass<'o>> {
         let mut survey = Survey::new(root, topology, now_ms)?;
         survey.set_layout(layout);
-        survey.set_handed_out(Evidence::Unknown(format!("the snapshot has no {root}/idgen")));
-        let mut spine = BTreeMap::new();
-        for tree in needed(root, others) {
+        survey.set_allocated(Evidence::Unknown(format!("the snapshot has no {root}/idgen")));
+        let mut ancestors = BTreeMap::new();
+        for tree in required_trees(root, others) {
             let mut path = tree.as_str();
             while let Some((parent, _)) = path.rsplit_once('/') {
                 path = parent;
-                spine.insert(if path.is_empty() { "/".to_owned() } else { path.to_owned() }, (None, 0));
+                ancestors.insert(if path.is_empty() { "/".to_owned() } else { path.to_owned() }, (None, 0));
             }
         }
-        Ok(Pass {
+        Ok(FirstPass {
             survey,
             root: root.to_owned(),
             others,
             layout,
             found_layout: None,
-            spine,
-            there: BTreeSet::new(),
-            no_own_tree: false,
+            ancestors,
+            present: BTreeSet::new(),
+            root_count_exact: false,
             clusters: (None, false),
-            folders: BTreeMap::new(),
+            directories: BTreeMap::new(),
             sums: BTreeMap::new(),
             upper: [0; 3],
             ids: Vec::with_capacity(BATCH),
@@ -179,43 +194,43 @@ impl Pass<'_> {
         })
     }
 
-    fn line(&mut self, line: &Line<'_>) -> std::result::Result<(), String> {
+    fn record_line(&mut self, line: &Line<'_>) -> std::result::Result<(), String> {
         let path = &*line.path;
         if let Some(relative) = below(path, &self.root) {
-            return self.below_ledgers(relative, line);
+            return self.record_ledger_node(relative, line);
         }
-        self.count_spine(path, line);
+        self.count_ancestor_child(path, line);
         self.survey.note_other_cluster(other_tree_sign(path, &self.root));
-        if path == MANAGED || path == SCHEMAS || path == POLICIES || self.is_other(path) || path == self.root {
-            self.there.insert(path.to_owned());
+        if path == MANAGED || path == SCHEMAS || path == POLICIES || self.is_external_root(path) || path == self.root {
+            self.present.insert(path.to_owned());
         }
         if path == self.root {
             let stat = line.stat();
-            self.folders.entry(String::new()).or_default().0 = Some(stat.children);
+            self.directories.entry(String::new()).or_default().0 = Some(stat.children);
             if self.layout.flat {
-                self.survey.set_handed_out(Evidence::Present(handed_out(stat.children_version, stat.children)));
+                self.survey.set_allocated(Evidence::Present(allocated_ids(stat.children_version, stat.children)));
             }
         }
         if below(path, MANAGED).is_some() || path == MANAGED {
-            self.managed(below(path, MANAGED).unwrap_or_default(), line)
+            self.record_managed_ledger_node(below(path, MANAGED).unwrap_or_default(), line)
         } else if below(path, SCHEMAS).is_some() || path == SCHEMAS {
-            self.schema(below(path, SCHEMAS).unwrap_or_default(), line)
+            self.record_schema_node(below(path, SCHEMAS).unwrap_or_default(), line)
         } else if below(path, POLICIES).is_some() || path == POLICIES {
-            self.policies(below(path, POLICIES).unwrap_or_default(), line)
-        } else if let Some((kind, top)) = self.other_of(path) {
-            self.other(kind, path, top, line)
+            self.record_policies_node(below(path, POLICIES).unwrap_or_default(), line)
+        } else if let Some((kind, top)) = self.external_tree_of(path) {
+            self.record_external_node(kind, path, top, line)
         } else {
             if path == CLUSTERS {
                 self.clusters.0 = Some(line.stat().children);
             }
             self.clusters.1 |= below(path, CLUSTERS) == Some(GLOBAL_CLUSTER);
             if path == MIGRATION {
-                stat_of(line, &mut self.value)?;
-                check_migration_flag(&self.value).unwrap_or_else(|why| self.survey.set_broken(why));
-                self.there.insert(path.to_owned());
+                decode_line(line, &mut self.value)?;
+                check_migration_flag(&self.value).unwrap_or_else(|why| self.survey.invalidate(why));
+                self.present.insert(path.to_owned());
             }
             if path.starts_with("/loadbalance/brokers/") {
-                self.survey.note(&line.stat());
+                self.survey.record_times(&line.stat());
             }
             Ok(())
         }
@@ -223,18 +238,18 @@ impl Pass<'_> {
 
     // ---- ledgers
 
-    fn below_ledgers(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+    fn record_ledger_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
         let parent = relative.rsplit_once('/').map_or("", |(parent, _)| parent);
-        match entry(relative, self.layout) {
-            Entry::Beside => {
+        match classify(relative, self.layout) {
+            Entry::Reserved => {
                 match relative {
                     "idgen" if !self.layout.flat => {
                         let stat = line.stat();
-                        let handed_out = handed_out(stat.children_version, stat.children);
-                        self.survey.set_handed_out(Evidence::Present(handed_out));
+                        let handed_out = allocated_ids(stat.children_version, stat.children);
+                        self.survey.set_allocated(Evidence::Present(handed_out));
                     }
                     "LAYOUT" => {
-                        stat_of(line, &mut self.value)?;
+                        decode_line(line, &mut self.value)?;
                         self.found_layout = Some(layout_of(Some(&self.value)));
                     }
                     _ => {}
@@ -244,54 +259,54 @@ impl Pass<'_> {
                 }
             }
             Entry::Ledger(id) => {
-                self.survey.note(&line.stat());
+                self.survey.record_times(&line.stat());
                 self.ids.push(id);
                 if self.ids.len() == BATCH {
                     self.flush()?;
                 }
             }
-            Entry::Folder => {
+            Entry::Directory => {
                 let children = line.stat().children;
-                self.folders.entry(relative.to_owned()).or_default().0 = Some(children);
+                self.directories.entry(relative.to_owned()).or_default().0 = Some(children);
             }
-            Entry::Stray => self.survey.stray(&line.path),
+            Entry::Stray => self.survey.record_stray(&line.path),
         }
-        match self.folders.get_mut(parent) {
+        match self.directories.get_mut(parent) {
             Some((_, seen)) => *seen += 1,
-            None => drop(self.folders.insert(parent.to_owned(), (None, 1))),
+            None => drop(self.directories.insert(parent.to_owned(), (None, 1))),
         }
         Ok(())
     }
 
     fn flush(&mut self) -> std::result::Result<(), String> {
-        self.survey.ledgers(&self.ids).map_err(|e| e.to_string())?;
+        self.survey.record_ledgers(&self.ids).map_err(|e| e.to_string())?;
         self.ids.clear();
         Ok(())
     }
 
-    // ---- what names them
+    // ---- references
 
-    /// Adds a node to the sums: `group` is what its own children are counted for, `of` what it is counted for itself.
-    fn sum(&mut self, group: Group<'_>, of: Option<Group<'_>>, line: &Line<'_>) {
+    /// Adds a node to the checksums. `group` covers its children, and `member_of` covers the node itself.
+    fn add_to_checksums(&mut self, group: Group<'_>, member_of: Option<Group<'_>>, line: &Line<'_>) {
         let children = line.stat().children;
         if children > 0 {
             let add = hash(&line.path).wrapping_mul(children);
-            let sum = self.sum_of(group);
+            let sum = self.checksum_mut(group);
             *sum = sum.wrapping_add(add);
         }
-        if let Some(of) = of {
+        if let Some(member_of) = member_of {
             let parent = line.path.rsplit_once('/').map_or("", |(parent, _)| parent);
             let take = hash(parent);
-            let sum = self.sum_of(of);
+            let sum = self.checksum_mut(member_of);
             *sum = sum.wrapping_sub(take);
         }
     }
 
-    fn sum_of(&mut self, group: Group<'_>) -> &mut u64 {
+    fn checksum_mut(&mut self, group: Group<'_>) -> &mut u64 {
         match group {
             Group::Upper => &mut self.upper[0],
             Group::Policies => &mut self.upper[1],
-            Group::Others => &mut self.upper[2],
+            Group::External => &mut self.upper[2],
             Group::Shard(shard) => {
                 if !self.sums.contains_key(shard) {
                     self.sums.insert(shard.to_owned(), 0);
@@ -301,23 +316,25 @@ impl Pass<'_> {
         }
     }
 
-    /// Counts a node of a tree whose first two levels are tenant and namespace. Tells the namespace.
-    fn sum_tenants<'p>(&mut self, relative: &'p str, line: &Line<'_>) -> Option<&'p str> {
+    /// Adds a node of a tenant/namespace tree to the checksums, and returns its namespace.
+    fn checksum_namespace_node<'p>(&mut self, relative: &'p str, line: &Line<'_>) -> Option<&'p str> {
         let mut slashes = relative.match_indices('/').map(|(at, _)| at);
         let shard = slashes.next().map(|_| slashes.next().map_or(relative, |end| &relative[..end]));
         match shard {
-            None => self.sum(Group::Upper, (!relative.is_empty()).then_some(Group::Upper), line),
-            Some(shard) if shard.len() == relative.len() => self.sum(Group::Shard(shard), Some(Group::Upper), line),
-            Some(shard) => self.sum(Group::Shard(shard), Some(Group::Shard(shard)), line),
+            None => self.add_to_checksums(Group::Upper, (!relative.is_empty()).then_some(Group::Upper), line),
+            Some(shard) if shard.len() == relative.len() => {
+                self.add_to_checksums(Group::Shard(shard), Some(Group::Upper), line)
+            }
+            Some(shard) => self.add_to_checksums(Group::Shard(shard), Some(Group::Shard(shard)), line),
         }
         shard
     }
 
-    fn managed(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
-        let Some(shard) = self.sum_tenants(relative, line) else { return Ok(()) };
+    fn record_managed_ledger_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+        let Some(shard) = self.checksum_namespace_node(relative, line) else { return Ok(()) };
         let parts: Vec<&str> = relative.split('/').skip(2).collect();
         let cursor = match parts.as_slice() {
-            // Namespaces, and those from before Pulsar 2.0 with what is below them.
+            // Namespace nodes, including the extra level of names from before Pulsar 2.0.
             [] | [_] => return Ok(()),
             ["persistent", _] => false,
             ["persistent", _, _] => true,
@@ -325,174 +342,178 @@ impl Pass<'_> {
             [_, "persistent", _] | ["segment", _, _] => false,
             [_, "persistent", _, _] | ["segment", _, _, _] => true,
             _ => {
-                self.survey.incomplete(shard, format!("{} is of no known form", line.path));
+                self.survey.mark_incomplete(shard, format!("unexpected node {}", line.path));
                 return Ok(());
             }
         };
-        let stat = stat_of(line, &mut self.value)?;
-        let took = if !cursor {
-            self.survey.topic(shard, &line.path, &self.value, &stat)
+        let stat = decode_line(line, &mut self.value)?;
+        let recorded = if !cursor {
+            self.survey.record_topic(shard, &line.path, &self.value, &stat)
         } else {
             if stat.children > 0 {
-                self.survey.incomplete(shard, format!("{} has children, as no cursor has", line.path));
+                self.survey.mark_incomplete(shard, format!("cursor node {} unexpectedly has children", line.path));
             }
-            self.survey.cursor(shard, &line.path, &self.value, &stat)
+            self.survey.record_cursor(shard, &line.path, &self.value, &stat)
         };
-        took.map_err(|e| e.to_string())
+        recorded.map_err(|e| e.to_string())
     }
 
-    fn schema(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
-        let Some(shard) = self.sum_tenants(relative, line) else { return Ok(()) };
+    fn record_schema_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+        let Some(shard) = self.checksum_namespace_node(relative, line) else { return Ok(()) };
         let depth = relative.split('/').count();
-        let stat = stat_of(line, &mut self.value)?;
+        let stat = decode_line(line, &mut self.value)?;
         match depth {
             2 => Ok(()),
             // A namespace from before Pulsar 2.0.
             3 if stat.children > 0 && self.value.is_empty() => Ok(()),
             3 | 4 if stat.children == 0 => {
-                self.survey.schema(shard, &line.path, &self.value, &stat).map_err(|e| e.to_string())
+                self.survey.record_schema(shard, &line.path, &self.value, &stat).map_err(|e| e.to_string())
             }
             _ => {
-                self.survey.incomplete(shard, format!("{} is of no known form", line.path));
+                self.survey.mark_incomplete(shard, format!("unexpected node {}", line.path));
                 Ok(())
             }
         }
     }
 
-    fn policies(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
-        self.sum(Group::Policies, (!relative.is_empty()).then_some(Group::Policies), line);
+    fn record_policies_node(&mut self, relative: &str, line: &Line<'_>) -> std::result::Result<(), String> {
+        self.add_to_checksums(Group::Policies, (!relative.is_empty()).then_some(Group::Policies), line);
         if relative.split('/').count() == 2 {
-            let stat = stat_of(line, &mut self.value)?;
-            self.survey.note_policies(&stat);
-            self.survey.namespace(relative, namespace_state(&self.value));
+            let stat = decode_line(line, &mut self.value)?;
+            self.survey.record_policy_times(&stat);
+            self.survey.record_namespace(relative, namespace_state(&self.value));
         }
         Ok(())
     }
 
-    fn other_roots(&self) -> impl Iterator<Item = (ReferenceKind, &str)> {
+    fn external_roots(&self) -> impl Iterator<Item = (ReferenceKind, &str)> {
         let logs = self.others.distributed_logs.iter().map(|root| (ReferenceKind::DistributedLog, root.as_str()));
         logs.chain([(ReferenceKind::Hedwig, self.others.hedwig.as_str())])
     }
 
-    fn is_other(&self, path: &str) -> bool {
-        self.other_roots().any(|(_, root)| root == path)
+    fn is_external_root(&self, path: &str) -> bool {
+        self.external_roots().any(|(_, root)| root == path)
     }
 
-    /// The kind of the tree that a path is in, and whether it is its root.
-    fn other_of(&self, path: &str) -> Option<(ReferenceKind, bool)> {
-        let found = self.other_roots().find(|(_, root)| *root == path || below(path, root).is_some());
+    /// The kind of the external tree that contains `path`, and whether `path` is its root.
+    fn external_tree_of(&self, path: &str) -> Option<(ReferenceKind, bool)> {
+        let found = self.external_roots().find(|(_, root)| *root == path || below(path, root).is_some());
         found.map(|(kind, root)| (kind, root == path))
     }
 
-    fn other(
+    fn record_external_node(
         &mut self,
         kind: ReferenceKind,
         path: &str,
         top: bool,
         line: &Line<'_>,
     ) -> std::result::Result<(), String> {
-        self.sum(Group::Others, (!top).then_some(Group::Others), line);
-        let stat = stat_of(line, &mut self.value)?;
-        match other_references(kind, path, &self.value) {
+        self.add_to_checksums(Group::External, (!top).then_some(Group::External), line);
+        let stat = decode_line(line, &mut self.value)?;
+        match external_references(kind, path, &self.value) {
             Ok(ids) if ids.is_empty() => Ok(()),
-            Ok(ids) => self.survey.other(kind, path, &ids, &stat).map_err(|e| e.to_string()),
+            Ok(ids) => self.survey.record_external(kind, path, &ids, &stat).map_err(|e| e.to_string()),
             Err(why) => {
-                self.survey.set_broken(why);
+                self.survey.invalidate(why);
                 Ok(())
             }
         }
     }
 
-    // ---- what is not there
+    // ---- missing nodes
 
-    fn count_spine(&mut self, path: &str, line: &Line<'_>) {
+    fn count_ancestor_child(&mut self, path: &str, line: &Line<'_>) {
         let stat = line.stat();
-        if let Some((says, _)) = self.spine.get_mut(path) {
-            *says = Some(stat.children);
+        if let Some((expected, _)) = self.ancestors.get_mut(path) {
+            *expected = Some(stat.children);
         }
         if path == "/" {
-            // The root of ZooKeeper itself was made by no transaction; that of a chroot was.
-            self.no_own_tree |= stat.created_zxid != 0;
+            // ZooKeeper's real root has creation zxid 0. The root of a chroot does not.
+            self.root_count_exact |= stat.created_zxid != 0;
             return;
         }
-        self.no_own_tree |= path == "/zookeeper";
+        self.root_count_exact |= path == "/zookeeper";
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-        if let Some((_, seen)) = self.spine.get_mut(if parent.is_empty() { "/" } else { parent }) {
+        if let Some((_, seen)) = self.ancestors.get_mut(if parent.is_empty() { "/" } else { parent }) {
             *seen += 1;
         }
     }
 
-    /// Whether all children of a node above the trees are in the file. ZooKeeper's own tree may be left out of it.
-    fn spine_complete(&self, path: &str) -> bool {
-        let Some((Some(says), seen)) = self.spine.get(path) else { return false };
-        *says == *seen || (path == "/" && !self.no_own_tree && *says == *seen + 1)
+    /// Whether the file has all children of an ancestor node. `/zookeeper` may be omitted.
+    fn has_all_children(&self, path: &str) -> bool {
+        let Some((Some(expected), seen)) = self.ancestors.get(path) else { return false };
+        *expected == *seen || (path == "/" && !self.root_count_exact && *expected == *seen + 1)
     }
 
-    /// Whether the file shows that a tree does not exist: the first node on the way to it that is not in the file would be a child of
-    /// one that has all its children there.
-    fn shown_absent(&self, tree: &str) -> bool {
+    /// Whether the file proves that a tree does not exist: the parent of the first missing node on its path has all its
+    /// children in the file.
+    fn is_proven_absent(&self, tree: &str) -> bool {
         let mut parent = "/".to_owned();
         for (at, _) in tree.match_indices('/').skip(1) {
             let path = &tree[..at];
-            if self.spine.get(path).is_none_or(|(says, _)| says.is_none()) {
-                return self.spine_complete(&parent);
+            if self.ancestors.get(path).is_none_or(|(expected, _)| expected.is_none()) {
+                return self.has_all_children(&parent);
             }
             path.clone_into(&mut parent);
         }
-        !self.there.contains(tree) && self.spine_complete(&parent)
+        !self.present.contains(tree) && self.has_all_children(&parent)
     }
 
     fn clusters_sign(&self) -> Option<String> {
         match self.clusters {
             (Some(count), global) => registered_clusters_sign(count.saturating_sub(global.into())),
-            (None, _) => (!self.shown_absent(CLUSTERS)).then(|| format!("the snapshot lacks {CLUSTERS}")),
+            (None, _) => (!self.is_proven_absent(CLUSTERS)).then(|| format!("the snapshot lacks {CLUSTERS}")),
         }
     }
 
     fn finish(mut self) -> std::result::Result<(Survey, Layout), String> {
         self.flush()?;
-        if !self.there.contains(&self.root) {
-            return Err(format!("it does not have {}, the root of BookKeeper's ledgers", self.root));
+        if !self.present.contains(&self.root) {
+            return Err(format!("the snapshot does not contain the ledger root {}", self.root));
         }
-        for (folder, (says, seen)) in &self.folders {
-            if *says != Some(*seen) {
-                let (from, to) = if folder.is_empty() { (0, i64::MAX) } else { range_of(folder) };
-                let says = says.map_or("nothing".to_owned(), |says| says.to_string());
-                let why = format!("the snapshot has {seen} nodes of {}/{folder}, which says {says}", self.root);
-                self.survey.unread(Unread { from, to, why });
+        for (directory, (expected, seen)) in &self.directories {
+            if *expected != Some(*seen) {
+                let (from, to) = if directory.is_empty() { (0, i64::MAX) } else { id_range(directory) };
+                let expected = expected.map_or("none".to_owned(), |expected| expected.to_string());
+                let why = format!(
+                    "child count mismatch for {}/{directory}: the snapshot has {seen}, but the node reports {expected}",
+                    self.root
+                );
+                self.survey.record_unread(Unread { from, to, why });
             }
         }
-        for tree in needed(&self.root, self.others) {
-            let absent = !self.there.contains(&tree);
+        for tree in required_trees(&self.root, self.others) {
+            let absent = !self.present.contains(&tree);
             match tree.as_str() {
-                POLICIES if absent => self.survey.policies_unknown(format!("the snapshot has no {POLICIES}")),
-                MANAGED if absent => self.survey.set_broken(format!("the snapshot has no {MANAGED}")),
-                tree if absent && !self.shown_absent(tree) => {
-                    self.survey.set_broken(format!("the snapshot has no {tree}, and does not show that there is none"));
+                POLICIES if absent => self.survey.mark_policies_unknown(format!("the snapshot has no {POLICIES}")),
+                MANAGED if absent => self.survey.invalidate(format!("the snapshot has no {MANAGED}")),
+                tree if absent && !self.is_proven_absent(tree) => {
+                    self.survey
+                        .invalidate(format!("the snapshot has no {tree} and does not prove that the node is absent"));
                 }
                 _ => {}
             }
         }
         let [upper, policies, others] = self.upper;
         if upper != 0 {
-            self.survey.set_broken(format!("the snapshot does not have all namespaces below {MANAGED} or {SCHEMAS}"));
+            self.survey.invalidate(format!("the snapshot lacks namespaces below {MANAGED} or {SCHEMAS}"));
         }
         if policies != 0 {
-            self.survey.policies_unknown(format!("the snapshot does not have everything below {POLICIES}"));
+            self.survey.mark_policies_unknown(format!("the snapshot lacks nodes below {POLICIES}"));
         }
         if others != 0 {
-            self.survey.set_broken("the snapshot does not have everything below the trees of other users");
+            self.survey.invalidate("the snapshot lacks nodes of the DistributedLog or Hedwig trees");
         }
         for shard in self.sums.iter().filter(|(_, sum)| **sum != 0).map(|(shard, _)| shard) {
-            self.survey.incomplete(shard, "the snapshot does not have all its nodes");
+            self.survey.mark_incomplete(shard, "the snapshot lacks nodes of this namespace");
         }
         let layout = self.found_layout.unwrap_or(Ok(Layout::default()))?;
         Ok((self.survey, layout))
     }
 }
 
-/// Every tree that must be in a snapshot, or be shown not to exist.
-pub(super) fn needed(root: &str, others: &Others) -> Vec<String> {
+/// The trees that a snapshot must contain or prove to be absent.
+pub(super) fn required_trees(root: &str, others: &ExternalRoots) -> Vec<String> {
     let fixed = [root, MANAGED, SCHEMAS, POLICIES, MIGRATION, &others.hedwig];
     fixed.iter().map(|tree| (*tree).to_owned()).chain(others.distributed_logs.iter().cloned()).collect()
 }

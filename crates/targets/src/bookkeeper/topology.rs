@@ -6,8 +6,8 @@ use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use trimtab_events::{Evidence, GuardKind, OrphanCandidate, OwnedKind};
 
-use super::referrers::there;
-use super::tree::{Tree, again};
+use super::listing::list_confirmed;
+use super::tree::{Tree, retry_once};
 use crate::stores::Stores;
 
 pub(super) const CLUSTERS: &str = "/admin/clusters";
@@ -73,7 +73,10 @@ async fn search(tree: &dyn Tree, root: &str) -> Result<Option<String>, String> {
                 "managed-ledgers" => format!("/{top}/{name}"),
                 _ => format!("/{top}/{name}/managed-ledgers"),
             };
-            async move { again(|| tree.stat(&path)).await.map(|stat| stat.and_then(|_| other_tree_sign(&path, root))) }
+            async move {
+                let stat = retry_once(|| tree.stat(&path)).await;
+                stat.map(|stat| stat.and_then(|_| other_tree_sign(&path, root)))
+            }
         };
         let mut probes = stream::iter(list(tree, &format!("/{top}")).await?).map(probe).buffered(tree.window());
         while let Some(probed) = probes.next().await {
@@ -87,9 +90,9 @@ async fn search(tree: &dyn Tree, root: &str) -> Result<Option<String>, String> {
 
 /// Retries once, because a failure restarts the grace period of every orphan.
 async fn list(tree: &dyn Tree, path: &str) -> Result<Vec<String>, String> {
-    let listed = match there(tree, path).await {
+    let listed = match list_confirmed(tree, path).await {
         Ok(listed) => listed,
-        Err(_) => there(tree, path).await?,
+        Err(_) => list_confirmed(tree, path).await?,
     };
     Ok(listed.map(|(names, _)| names).unwrap_or_default())
 }
@@ -111,8 +114,8 @@ pub(super) fn other_tree_sign(path: &str, root: &str) -> Option<String> {
 
 /// The path of the ledger's topic, if the ledger can be deleted without checking its owner in the same transaction.
 ///
-/// A broker lists data and cursor ledgers while they are open, so it never lists a closed one again. Every other kind is
-/// closed first and published later.
+/// A broker lists data and cursor ledgers while they are open, so it never lists a closed one again. Every other kind
+/// is closed first and published later.
 pub(super) fn owner_for_unguarded_deletion(ledger: &OrphanCandidate) -> Option<&str> {
     let topic = ledger.guards.iter().find(|guard| guard.kind == GuardKind::Topic)?;
     matches!((ledger.owner()?.kind, &topic.node), (OwnedKind::Data | OwnedKind::Cursor, Evidence::Present(_)))

@@ -1,4 +1,4 @@
-//! Reading a tree of nodes, whoever holds it.
+//! Read access to a ZooKeeper-like metadata tree.
 
 use futures::future::{BoxFuture, FutureExt};
 
@@ -6,31 +6,31 @@ use crate::stores::{MIGRATION, Stores, check_migration_flag};
 use crate::zk::{Stat, Zk};
 use trimtab_target_api::{Class, Result};
 
-/// A node's value with its stat.
+/// A node's value and stat.
 pub type Valued = (Vec<u8>, Stat);
-/// The names of a node's children, sorted, with its stat.
-pub type Named = (Vec<String>, Stat);
+/// The sorted names of a node's children, and the node's stat.
+pub type Listing = (Vec<String>, Stat);
 
-/// A tree of nodes as ZooKeeper has it. `None` is said only when a server answered that there is no such node.
+/// A ZooKeeper-like tree of nodes. Reads return `None` only if a server reported that the node does not exist.
 pub trait Tree: Send + Sync {
-    /// A node's value.
+    /// Reads a node's value.
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Valued>>>;
-    /// The names of a node's children. Fails when the listing does not agree with its own count.
-    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Named>>>;
-    /// A node's stat.
+    /// Lists a node's children. Fails if the listing disagrees with the node's child count.
+    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Listing>>>;
+    /// Reads a node's stat.
     fn stat<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Stat>>>;
-    /// Brings every server that is read from up to the present.
+    /// Brings every server in use up to date with the leader.
     fn sync(&self) -> BoxFuture<'_, Result<()>>;
-    /// Changes when a session is lost: what is read through another one may be older than what was read before.
+    /// A counter that changes when a session is lost. A new session may return older data than the previous one.
     fn generation(&self) -> u64;
-    /// Requests that may usefully be in flight at once.
+    /// The useful number of concurrent requests.
     fn window(&self) -> usize;
-    /// Requests made so far.
+    /// The number of requests made so far.
     fn operations(&self) -> u64;
 }
 
-/// Makes a request once more when it failed.
-pub(super) async fn again<'a, T>(request: impl Fn() -> BoxFuture<'a, Result<T>>) -> Result<T> {
+/// Retries a request once after a transient error.
+pub(super) async fn retry_once<'a, T>(request: impl Fn() -> BoxFuture<'a, Result<T>>) -> Result<T> {
     match request().await {
         Err(e) if e.class() == Class::Transient => request().await,
         done => done,
@@ -42,7 +42,7 @@ impl Tree for Zk {
         Zk::get(self, path).boxed()
     }
 
-    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Named>>> {
+    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Listing>>> {
         self.children_stat(path).boxed()
     }
 
@@ -85,7 +85,7 @@ impl Tree for Stores {
         .boxed()
     }
 
-    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Named>>> {
+    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Listing>>> {
         self.of(path).children(path)
     }
 

@@ -1,4 +1,4 @@
-//! Values outside `/managed-ledgers` that name ledgers: schema locators, segments of DistributedLog, ranges of Hedwig topics.
+//! Decodes ledger references outside `/managed-ledgers`: schema locators, DistributedLog segments and Hedwig ranges.
 //!
 //! Sources: `SchemaStorageFormat.proto` of Pulsar 4.2, `LogSegmentMetadata` of DistributedLog (in BookKeeper 4.17),
 //! `PubSubProtocol.proto` of Hedwig 4.3.
@@ -8,7 +8,7 @@ use prost::Message;
 use crate::Undecodable;
 use crate::pulsar::metadata::only_fields;
 
-fn bad(why: impl std::fmt::Display) -> Undecodable {
+fn undecodable(why: impl std::fmt::Display) -> Undecodable {
     Undecodable::new(why)
 }
 
@@ -32,17 +32,17 @@ struct RawSchemaLocator {
     index: Vec<RawSchemaEntry>,
 }
 
-/// The ledgers of a schema, one for each of its versions.
+/// Decodes a schema locator to the ledgers of all the schema's versions.
 ///
 /// # Errors
-/// When the value is damaged, or has something in it that is not known here.
+/// If the value is corrupt or has an unknown field.
 pub fn schema_locator(value: &[u8]) -> Result<Vec<i64>, Undecodable> {
     only_fields(value, 2)?;
-    let raw = RawSchemaLocator::decode(value).map_err(bad)?;
-    let info = raw.info.ok_or_else(|| bad("a schema without its newest version"))?;
+    let raw = RawSchemaLocator::decode(value).map_err(undecodable)?;
+    let info = raw.info.ok_or_else(|| undecodable("the schema locator has no latest version"))?;
     let id = |entry: RawSchemaEntry| {
         let ledger = entry.position.and_then(|position| position.ledger).filter(|id| *id >= 0);
-        ledger.ok_or_else(|| bad("a version of a schema without a ledger"))
+        ledger.ok_or_else(|| undecodable("a schema version has no ledger ID"))
     };
     let mut ids = raw.index.into_iter().chain([info]).map(id).collect::<Result<Vec<_>, _>>()?;
     ids.sort_unstable();
@@ -50,31 +50,31 @@ pub fn schema_locator(value: &[u8]) -> Result<Vec<i64>, Undecodable> {
     Ok(ids)
 }
 
-/// The ledger of a segment of a DistributedLog: numbers with semicolons between, the first one ending in the version (1 to 5), the
-/// second one the ledger.
+/// Decodes the ledger ID of a DistributedLog segment. The value is a list of numbers separated by semicolons. The low
+/// byte of the first is the format version (1 to 5), and the second is the ledger ID.
 ///
 /// # Errors
-/// When it is none.
+/// If the value is not a log segment.
 pub fn log_segment(value: &[u8]) -> Result<i64, Undecodable> {
-    let text = std::str::from_utf8(value).map_err(bad)?;
+    let text = std::str::from_utf8(value).map_err(undecodable)?;
     let mut parts = text.split(';').map(|part| part.trim().parse::<i64>());
     match (parts.next(), parts.next(), parts.next()) {
         (Some(Ok(first)), Some(Ok(ledger)), Some(Ok(_))) if (1..=5).contains(&(first & 0xff)) && ledger >= 0 => {
             Ok(ledger)
         }
-        _ => Err(bad(format!("{text:?} is no segment of a log"))),
+        _ => Err(undecodable(format!("{text:?} is not a DistributedLog segment"))),
     }
 }
 
-/// The ledger that an allocator of a DistributedLog has set aside, if any.
+/// Decodes the ID of the ledger that a DistributedLog allocator has reserved, if any.
 ///
 /// # Errors
-/// When it is none.
+/// If the value is neither empty nor a ledger ID.
 pub fn log_allocation(value: &[u8]) -> Result<Option<i64>, Undecodable> {
-    let text = std::str::from_utf8(value).map_err(bad)?.trim();
+    let text = std::str::from_utf8(value).map_err(undecodable)?.trim();
     match text {
         "" => Ok(None),
-        text => text.parse().map(Some).map_err(|_| bad(format!("{text:?} is no ledger"))),
+        text => text.parse().map(Some).map_err(|_| undecodable(format!("{text:?} is not a ledger ID"))),
     }
 }
 
@@ -90,15 +90,15 @@ struct RawRanges {
     ranges: Vec<RawRange>,
 }
 
-/// The ledgers of a Hedwig topic.
+/// Decodes the ledger IDs of a Hedwig topic.
 ///
 /// # Errors
-/// When the value is damaged.
+/// If the value is corrupt or has an unknown field.
 pub fn hedwig_ranges(value: &[u8]) -> Result<Vec<i64>, Undecodable> {
     only_fields(value, 1)?;
-    let raw = RawRanges::decode(value).map_err(bad)?;
+    let raw = RawRanges::decode(value).map_err(undecodable)?;
     let id = |range: RawRange| {
-        range.ledger.and_then(|id| i64::try_from(id).ok()).ok_or_else(|| bad("a range without a ledger"))
+        range.ledger.and_then(|id| i64::try_from(id).ok()).ok_or_else(|| undecodable("a ledger range has no ledger ID"))
     };
     raw.ranges.into_iter().map(id).collect()
 }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn every_version_of_a_schema_counts() {
+    fn every_schema_version_references_its_ledger() {
         let raw = RawSchemaLocator { info: Some(entry(Some(9))), index: vec![entry(Some(0)), entry(Some(9))] };
         assert_eq!(schema_locator(&raw.encode_to_vec()).unwrap(), [0, 9]);
         let without = RawSchemaLocator { info: Some(entry(Some(9))), index: vec![entry(None)] };
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_of_logs() {
+    fn log_segments_and_allocations_are_decoded() {
         assert_eq!(log_segment(b"5;17;1;1;0;0;0").unwrap(), 17);
         assert_eq!(log_segment(b"4294967298;17;1;20;1;1;3;0").unwrap(), 17);
         for other in [&b"6;17;1"[..], b"5;17", b"5;-1;1", b"5;x;1", b"", b"\xff"] {
@@ -134,14 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_hedwig() {
+    fn hedwig_range_needs_a_ledger_id() {
         assert_eq!(hedwig_ranges(&[0x0a, 0x04, 0x08, 0x05, 0x18, 0x01]).unwrap(), [5]);
         assert!(hedwig_ranges(&[0x0a, 0x02, 0x18, 0x01]).is_err());
     }
 
     proptest! {
         #[test]
-        fn no_bytes_make_a_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decoders_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = (schema_locator(&bytes), log_segment(&bytes), log_allocation(&bytes), hedwig_ranges(&bytes));
         }
     }

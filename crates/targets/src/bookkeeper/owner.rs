@@ -1,7 +1,7 @@
-//! Whose a ledger is, by the custom metadata that its creator wrote.
+//! Identifies a ledger's owner from its custom metadata.
 //!
-//! Source: `LedgerMetadataUtils` of Pulsar 4.2. A key, a component or a name that is not one of those makes it unknown: whoever
-//! wrote it may have plans for the ledger that nobody here knows of.
+//! Source: `LedgerMetadataUtils` of Pulsar 4.2. Any other key, component or name format makes the owner unknown,
+//! because its writer may use the ledger in a way that trimtab does not know.
 
 use trimtab_events::{GuardKind, LedgerOwner, Marks, OwnedKind, TopicClass};
 
@@ -19,21 +19,21 @@ const COMPACTED_TO: &str = "pulsar/compactedTo";
 const BUCKET_KEY: &str = "pulsar/delayedIndexBucketKey";
 const BUCKET_TOPIC: &str = "pulsar/delayedIndexTopic";
 const BUCKET_CURSOR: &str = "pulsar/delayedIndexCursor";
-/// Where the copies of a ledger are to lie: says nothing of whose it is.
+/// Controls replica placement and says nothing about the owner.
 const PLACEMENT: &str = "EnsemblePlacementPolicyConfig";
 
-/// The owner of a ledger, and the nodes that would name it, outermost first.
+/// The owner of a ledger and the nodes that would reference it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owned {
-    /// Who.
+pub struct Ownership {
+    /// The owning topic, cursor or schema.
     pub owner: LedgerOwner,
-    /// Full paths in the metadata store. Never empty.
+    /// Full paths in the metadata store, outermost first. Never empty.
     pub nodes: Vec<(GuardKind, String)>,
     /// The topic's path below `/managed-ledgers/`.
     pub managed_ledger: String,
 }
 
-impl Owned {
+impl Ownership {
     /// The nodes that show that the topic exists. A schema belongs to all partitions of a topic.
     pub(super) fn topic_paths(&self) -> Vec<String> {
         let path = format!("/managed-ledgers/{}", self.managed_ledger);
@@ -42,11 +42,11 @@ impl Owned {
     }
 }
 
-/// What a ledger's metadata says of its owner.
+/// Identifies the Pulsar resource that owns a ledger.
 ///
 /// # Errors
-/// Why it does not say that it is Pulsar's.
-pub fn owned(ledger: &LedgerMetadata) -> Result<Owned, Marks> {
+/// If the custom metadata is empty, belongs to another application or is not recognised.
+pub fn identify_owner(ledger: &LedgerMetadata) -> Result<Ownership, Marks> {
     let unknown = |why: String| Err(Marks::Unknown { why });
     let mut keys: Vec<&str> =
         ledger.custom.iter().map(|(key, _)| key.as_str()).filter(|key| *key != PLACEMENT).collect();
@@ -55,48 +55,56 @@ pub fn owned(ledger: &LedgerMetadata) -> Result<Owned, Marks> {
         return Err(Marks::None);
     }
     if let Some(pair) = keys.windows(2).find(|pair| pair[0] == pair[1]) {
-        return unknown(format!("{:?} is there twice", pair[0]));
+        return unknown(format!("duplicate custom metadata key {:?}", pair[0]));
     }
-    let Some(application) = text(ledger, APPLICATION)? else {
-        return unknown(format!("it has {keys:?} and does not name its application"));
+    let Some(application) = custom_text(ledger, APPLICATION)? else {
+        return unknown(format!("the custom metadata has the keys {keys:?} but no application"));
     };
     if application != "pulsar" {
         return Err(Marks::Other { application: application.to_owned() });
     }
-    let component = text(ledger, COMPONENT)?.unwrap_or_default();
+    let component = custom_text(ledger, COMPONENT)?.unwrap_or_default();
     let (kind, known): (_, &[&str]) = match component {
         "managed-ledger" if keys.contains(&CURSOR) => (OwnedKind::Cursor, &[MANAGED_LEDGER, CURSOR]),
         "managed-ledger" => (OwnedKind::Data, &[MANAGED_LEDGER]),
         "schema" => (OwnedKind::Schema, &[SCHEMA]),
         "compacted-ledger" => (OwnedKind::Compacted, &[COMPACTED_TOPIC, COMPACTED_TO]),
         "delayed-index-bucket" => (OwnedKind::DelayedBucket, &[BUCKET_KEY, BUCKET_TOPIC, BUCKET_CURSOR]),
-        other => return unknown(format!("component {other:?} of Pulsar is not known")),
+        other => return unknown(format!("unknown Pulsar component {other:?}")),
     };
     if let Some(key) = keys.iter().find(|key| ![APPLICATION, COMPONENT].contains(*key) && !known.contains(*key)) {
-        return unknown(format!("mark {key:?} of a {component} is not known"));
+        return unknown(format!("unknown custom metadata key {key:?} for component {component}"));
     }
-    let needed = |key| text(ledger, key)?.ok_or_else(|| Marks::Unknown { why: format!("{component} without {key:?}") });
+    let required = |key| {
+        custom_text(ledger, key)?.ok_or_else(|| Marks::Unknown {
+            why: format!("component {component} lacks the custom metadata key {key:?}"),
+        })
+    };
     match kind {
-        OwnedKind::Data => of_topic(kind, needed(MANAGED_LEDGER)?.to_owned(), None),
-        OwnedKind::Cursor => of_topic(kind, needed(MANAGED_LEDGER)?.to_owned(), Some(needed(CURSOR)?)),
-        OwnedKind::Schema => of_schema(needed(SCHEMA)?),
-        OwnedKind::Compacted => of_topic(kind, managed_ledger_of(needed(COMPACTED_TOPIC)?)?, Some("__compaction")),
+        OwnedKind::Data => topic_ownership(kind, required(MANAGED_LEDGER)?.to_owned(), None),
+        OwnedKind::Cursor => topic_ownership(kind, required(MANAGED_LEDGER)?.to_owned(), Some(required(CURSOR)?)),
+        OwnedKind::Schema => schema_ownership(required(SCHEMA)?),
+        OwnedKind::Compacted => {
+            topic_ownership(kind, managed_ledger_of(required(COMPACTED_TOPIC)?)?, Some("__compaction"))
+        }
         OwnedKind::DelayedBucket => {
-            needed(BUCKET_KEY)?;
-            of_topic(kind, managed_ledger_of(needed(BUCKET_TOPIC)?)?, Some(needed(BUCKET_CURSOR)?))
+            required(BUCKET_KEY)?;
+            topic_ownership(kind, managed_ledger_of(required(BUCKET_TOPIC)?)?, Some(required(BUCKET_CURSOR)?))
         }
     }
 }
 
-fn text<'l>(ledger: &'l LedgerMetadata, key: &str) -> Result<Option<&'l str>, Marks> {
+fn custom_text<'l>(ledger: &'l LedgerMetadata, key: &str) -> Result<Option<&'l str>, Marks> {
     let Some((_, value)) = ledger.custom.iter().find(|(known, _)| known == key) else { return Ok(None) };
-    std::str::from_utf8(value).map(Some).map_err(|_| Marks::Unknown { why: format!("{key:?} is not UTF-8") })
+    std::str::from_utf8(value)
+        .map(Some)
+        .map_err(|_| Marks::Unknown { why: format!("the value of custom metadata key {key:?} is not UTF-8") })
 }
 
-/// A topic's path below `/managed-ledgers/` from its full name. Only names with one possible meaning: a further `/` would make it
-/// either a name from before Pulsar 2.0 or a name of old with a slash in it.
+/// Converts a full topic name to its path below `/managed-ledgers/`. A name with a further `/` is rejected as
+/// ambiguous: it is either a name from before Pulsar 2.0 or an old local name that contains a slash.
 fn managed_ledger_of(topic: &str) -> Result<String, Marks> {
-    let unknown = || Marks::Unknown { why: format!("{topic:?} is not a topic's name of a known form") };
+    let unknown = || Marks::Unknown { why: format!("unrecognised topic name {topic:?}") };
     let rest = topic.strip_prefix("persistent://").ok_or_else(unknown)?;
     match rest.split('/').collect::<Vec<_>>().as_slice() {
         [tenant, namespace, local] => Ok(format!("{tenant}/{namespace}/persistent/{}", encode(local))),
@@ -104,8 +112,8 @@ fn managed_ledger_of(topic: &str) -> Result<String, Marks> {
     }
 }
 
-fn name_of(managed_ledger: &str) -> Result<TopicName, Marks> {
-    let unknown = || Marks::Unknown { why: format!("{managed_ledger:?} is not a topic's name of a known form") };
+fn parse_topic_name(managed_ledger: &str) -> Result<TopicName, Marks> {
+    let unknown = || Marks::Unknown { why: format!("unrecognised managed ledger name {managed_ledger:?}") };
     SegmentName::of_managed_ledger(managed_ledger)
         .map(|segment| segment.topic)
         .or_else(|| TopicName::of_managed_ledger(managed_ledger))
@@ -113,16 +121,16 @@ fn name_of(managed_ledger: &str) -> Result<TopicName, Marks> {
         .ok_or_else(unknown)
 }
 
-fn of_topic(kind: OwnedKind, managed_ledger: String, cursor: Option<&str>) -> Result<Owned, Marks> {
-    let name = name_of(&managed_ledger)?;
+fn topic_ownership(kind: OwnedKind, managed_ledger: String, cursor: Option<&str>) -> Result<Ownership, Marks> {
+    let name = parse_topic_name(&managed_ledger)?;
     let topic = format!("/managed-ledgers/{managed_ledger}");
     let mut nodes = vec![(GuardKind::Topic, topic.clone())];
     match cursor {
-        Some("") => return Err(Marks::Unknown { why: "the name of its cursor is empty".to_owned() }),
+        Some("") => return Err(Marks::Unknown { why: "the cursor name in the custom metadata is empty".to_owned() }),
         // A cursor ledger carries the name of the cursor's node, which is already encoded.
         Some(node) if kind == OwnedKind::Cursor => {
             if node.contains('/') {
-                return Err(Marks::Unknown { why: format!("{node:?} is not the name of a cursor's node") });
+                return Err(Marks::Unknown { why: format!("invalid cursor node name {node:?}") });
             }
             nodes.push((GuardKind::Cursor, format!("{topic}/{node}")));
         }
@@ -136,15 +144,15 @@ fn of_topic(kind: OwnedKind, managed_ledger: String, cursor: Option<&str>) -> Re
         class: name.class,
         cursor: cursor.map(str::to_owned),
     };
-    Ok(Owned { owner, nodes, managed_ledger })
+    Ok(Ownership { owner, nodes, managed_ledger })
 }
 
-/// `tenant/namespace/encoded-name`; before Pulsar 2.0 with a cluster between.
-fn of_schema(id: &str) -> Result<Owned, Marks> {
-    let unknown = || Marks::Unknown { why: format!("{id:?} is not a schema's name of a known form") };
+/// `id` is `tenant/namespace/encoded-name`. Before Pulsar 2.0, a cluster name follows the tenant.
+fn schema_ownership(id: &str) -> Result<Ownership, Marks> {
+    let unknown = || Marks::Unknown { why: format!("unrecognised schema ID {id:?}") };
     let (namespace, encoded) = id.rsplit_once('/').ok_or_else(unknown)?;
     let managed_ledger = format!("{namespace}/persistent/{encoded}");
-    let name = name_of(&managed_ledger)?;
+    let name = parse_topic_name(&managed_ledger)?;
     let nodes = vec![(GuardKind::Schema, format!("/schemas/{id}"))];
     let owner = LedgerOwner {
         kind: OwnedKind::Schema,
@@ -153,7 +161,7 @@ fn of_schema(id: &str) -> Result<Owned, Marks> {
         class: name.class,
         cursor: None,
     };
-    Ok(Owned { owner, nodes, managed_ledger })
+    Ok(Ownership { owner, nodes, managed_ledger })
 }
 
 #[cfg(test)]
@@ -168,18 +176,18 @@ mod tests {
         LedgerMetadata { content, custom }
     }
 
-    fn pulsar(component: &str, more: &[(&str, &str)]) -> Result<Owned, Marks> {
+    fn pulsar(component: &str, more: &[(&str, &str)]) -> Result<Ownership, Marks> {
         let mut all = vec![("component", component), ("application", "pulsar")];
         all.extend(more);
-        owned(&ledger(&all))
+        identify_owner(&ledger(&all))
     }
 
-    fn nodes(owned: &Owned) -> Vec<&str> {
+    fn nodes(owned: &Ownership) -> Vec<&str> {
         owned.nodes.iter().map(|(_, path)| path.as_str()).collect()
     }
 
     #[test]
-    fn the_five_kinds() {
+    fn all_five_ledger_kinds_are_identified() {
         let data = pulsar("managed-ledger", &[(MANAGED_LEDGER, "t/n/persistent/a%2Fb")]).unwrap();
         assert_eq!((data.owner.kind, data.owner.topic.as_str()), (OwnedKind::Data, "persistent://t/n/a/b"));
         assert_eq!(nodes(&data), ["/managed-ledgers/t/n/persistent/a%2Fb"]);
@@ -199,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_other_times() {
+    fn legacy_names_are_classified_and_malformed_names_rejected() {
         let class = |ml: &str| pulsar("managed-ledger", &[(MANAGED_LEDGER, ml)]).map(|owned| owned.owner.class);
         assert_eq!(class("p/c/n/persistent/x"), Ok(TopicClass::LegacyName));
         assert_eq!(class("pulsar/system/persistent/__transaction_log_0"), Ok(TopicClass::System));
@@ -211,14 +219,14 @@ mod tests {
     }
 
     #[test]
-    fn whatever_else_is_not_ours() {
-        assert_eq!(owned(&ledger(&[])), Err(Marks::None));
-        assert_eq!(owned(&ledger(&[(PLACEMENT, "{}")])), Err(Marks::None));
+    fn unrecognised_metadata_has_no_pulsar_owner() {
+        assert_eq!(identify_owner(&ledger(&[])), Err(Marks::None));
+        assert_eq!(identify_owner(&ledger(&[(PLACEMENT, "{}")])), Err(Marks::None));
         let other = Marks::Other { application: "backup".into() };
-        assert_eq!(owned(&ledger(&[("application", "backup"), ("component", "schema")])), Err(other));
-        let unknown = |result: Result<Owned, Marks>| matches!(result, Err(Marks::Unknown { .. }));
+        assert_eq!(identify_owner(&ledger(&[("application", "backup"), ("component", "schema")])), Err(other));
+        let unknown = |result: Result<Ownership, Marks>| matches!(result, Err(Marks::Unknown { .. }));
         let ml = (MANAGED_LEDGER, "t/n/persistent/x");
-        assert!(unknown(owned(&ledger(&[("component", "managed-ledger"), ml]))));
+        assert!(unknown(identify_owner(&ledger(&[("component", "managed-ledger"), ml]))));
         assert!(unknown(pulsar("managed-ledger", &[])));
         assert!(unknown(pulsar("managed-ledger", &[ml, ("mine", "1")])));
         assert!(unknown(pulsar("managed-ledger", &[ml, ml])));
@@ -228,6 +236,6 @@ mod tests {
         assert!(unknown(pulsar("compacted-ledger", &[(COMPACTED_TOPIC, "persistent://p/c/n/x")])));
         assert!(unknown(pulsar("delayed-index-bucket", &[(BUCKET_TOPIC, "persistent://t/n/x"), (BUCKET_CURSOR, "s")])));
         let binary = LedgerMetadata { custom: vec![("application".into(), vec![0xff])], ..ledger(&[]) };
-        assert!(unknown(owned(&binary)));
+        assert!(unknown(identify_owner(&binary)));
     }
 }

@@ -3,8 +3,8 @@
 use rusqlite::{OptionalExtension, params};
 use trimtab_events::{Evidence, LedgerContent, LedgerStage, OrphanCandidate, OwnedKind};
 
-use super::{Survey, failed, judged, shard_of};
-use crate::bookkeeper::marks::Owned;
+use super::{Survey, db_error, decode_ledger, shard_of};
+use crate::bookkeeper::owner::Ownership;
 use crate::bookkeeper::topology::owner_for_unguarded_deletion;
 use crate::pulsar::names::SegmentName;
 use trimtab_target_api::Result;
@@ -25,7 +25,7 @@ enum Untrimmed {
 }
 
 impl Untrimmed {
-    fn describe(self, id: i64, owned: &Owned) -> String {
+    fn describe(self, id: i64, owned: &Ownership) -> String {
         let position = match self {
             Untrimmed::InsideList => "lies between two listed ledgers",
             Untrimmed::AfterList => "is newer than every listed ledger",
@@ -56,10 +56,10 @@ impl Survey {
         let (mut recent, mut first_recent) = (0, i64::MAX);
         let select = "SELECT id, value, created_ms, max(created_ms, modified_ms) FROM detail JOIN lonely USING(id)
                       WHERE offloaded_by IS NULL ORDER BY id";
-        let mut select = self.db.prepare(select).map_err(failed)?;
-        for row in select.query_map([], |row| <(i64, Vec<u8>, i64, i64)>::try_from(row)).map_err(failed)? {
-            let (id, value, created_ms, written_ms) = row.map_err(failed)?;
-            let (content, _, Some(owned)) = judged(&value, None) else { continue };
+        let mut select = self.db.prepare(select).map_err(db_error)?;
+        for row in select.query_map([], |row| <(i64, Vec<u8>, i64, i64)>::try_from(row)).map_err(db_error)? {
+            let (id, value, created_ms, written_ms) = row.map_err(db_error)?;
+            let (content, _, Some(owned)) = decode_ledger(&value, None) else { continue };
             // Producers that race to create a schema each write a ledger, and only one is kept.
             let lost_race = owned.owner.kind == OwnedKind::Schema && self.seen(&owned.nodes[0].1)?.is_some();
             if !lost_race && (newest - DAY_MS..=newest - SETTLED_MS).contains(&written_ms) {
@@ -79,7 +79,7 @@ impl Survey {
             }
         }
         let count = "SELECT count(*) FROM ledger WHERE id >= ?";
-        let all: i64 = self.db.query_row(count, params![first_recent], |row| row.get(0)).map_err(failed)?;
+        let all: i64 = self.db.query_row(count, params![first_recent], |row| row.get(0)).map_err(db_error)?;
         if recent > CRASH_LEDGERS && recent as f64 > all as f64 * CRASH_SHARE {
             let sign = format!("{recent} of the {all} ledgers of the last day are unreferenced Pulsar ledgers");
             // An unknown writer is active, so the scan also counts as incomplete.
@@ -90,10 +90,11 @@ impl Survey {
     }
 
     /// Makes an unreferenced ledger report-only if it may still be needed or cannot be deleted safely.
-    pub(super) fn add_doubt(&self, ledger: &mut OrphanCandidate, owned: &Owned) -> Result<()> {
+    pub(super) fn apply_report_only(&self, ledger: &mut OrphanCandidate, owned: &Ownership) -> Result<()> {
         if let Some(found) = self.untrimmed(ledger.ledger, ledger.created_ms, &ledger.content, owned)? {
             let message = format!(
-                "{}, so it may be the only copy; check for a metadata restore or another cluster before you delete it by hand",
+                "{}, so it may be the only copy; check for a metadata restore or another cluster before you \
+                     delete it by hand",
                 found.describe(ledger.ledger, owned)
             );
             ledger.set_report_only(OrphanCandidate::UNLISTED_DATA, &message);
@@ -110,7 +111,7 @@ impl Survey {
         Ok(())
     }
 
-    fn other_cluster_sign(&self, owned: &Owned) -> Result<Option<String>> {
+    fn other_cluster_sign(&self, owned: &Ownership) -> Result<Option<String>> {
         if self.topology.exclusive {
             return Ok(None);
         }
@@ -133,16 +134,16 @@ impl Survey {
         id: i64,
         created_ms: i64,
         content: &Evidence<LedgerContent>,
-        owned: &Owned,
+        owned: &Ownership,
     ) -> Result<Option<Untrimmed>> {
         let has_entries = |content: &LedgerContent| content.state == LedgerStage::Closed && content.entries != Some(0);
         if owned.owner.kind != OwnedKind::Data || !content.present().is_some_and(has_entries) {
             return Ok(None);
         }
         let select = "SELECT first_listed, last_listed, created_ms FROM owner WHERE path = ? ORDER BY row DESC LIMIT 1";
-        let mut select = self.db.prepare_cached(select).map_err(failed)?;
+        let mut select = self.db.prepare_cached(select).map_err(db_error)?;
         let topic = select.query_row(params![owned.nodes[0].1], |row| <(Option<i64>, Option<i64>, i64)>::try_from(row));
-        Ok(topic.optional().map_err(failed)?.and_then(|topic| match topic {
+        Ok(topic.optional().map_err(db_error)?.and_then(|topic| match topic {
             // Times instead of zxids, because the two nodes may be in different stores.
             (Some(first), _, topic_ms) if id < first => (created_ms < topic_ms).then_some(Untrimmed::BeforeTopic),
             (_, Some(last), _) if id < last => Some(Untrimmed::InsideList),

@@ -1,0 +1,54 @@
+//! Deprecated names from earlier releases.
+
+use std::path::Path;
+
+use trimtab_events::{Marks, OrphanCandidate};
+use trimtab_target_api::Result;
+
+use super::{
+    ExternalRoots, LedgerInventory, LedgerMetadata, Listing, Ownership, Topology, Tree, identify_owner, read_candidate,
+    read_candidate_with, write_snapshot,
+};
+use crate::snapshot::SnapshotTotals;
+
+/// The former name of [`ExternalRoots`].
+#[deprecated(note = "renamed to `ExternalRoots`")]
+pub type Others = ExternalRoots;
+
+/// The former name of [`Ownership`].
+#[deprecated(note = "renamed to `Ownership`")]
+pub type Owned = Ownership;
+
+/// The former name of [`Listing`].
+#[deprecated(note = "renamed to `Listing`")]
+pub type Named = Listing;
+
+/// The former name of [`identify_owner`].
+#[deprecated(note = "renamed to `identify_owner`")]
+pub fn owned(ledger: &LedgerMetadata) -> std::result::Result<Ownership, Marks> {
+    identify_owner(ledger)
+}
+
+/// The former name of [`read_candidate`].
+#[deprecated(note = "renamed to `read_candidate`")]
+pub async fn look(tree: &dyn Tree, root: &str, id: i64, now_ms: i64) -> Result<Option<OrphanCandidate>> {
+    read_candidate(tree, root, id, now_ms).await
+}
+
+/// The former name of [`read_candidate_with`].
+#[deprecated(note = "renamed to `read_candidate_with`")]
+pub async fn look_with(
+    tree: &dyn Tree,
+    root: &str,
+    id: i64,
+    topology: Topology,
+    now_ms: i64,
+) -> Result<Option<OrphanCandidate>> {
+    read_candidate_with(tree, root, id, topology, now_ms).await
+}
+
+/// The former name of [`write_snapshot`].
+#[deprecated(note = "renamed to `write_snapshot`")]
+pub async fn write(inventory: &LedgerInventory, path: &Path, now_ms: i64) -> Result<SnapshotTotals> {
+    write_snapshot(inventory, path, now_ms).await
+}
