@@ -1,8 +1,10 @@
-//! Moves the pointer of a subscriber that is offline up to a fixed message: attach, see where the hub stands, read the ledgers again,
-//! consume and close in one write, and judge by the metadata.
+//! Advances the consume pointer of an offline subscriber to a fixed message.
 //!
-//! The order is what makes it safe. What can say no is asked before anything is attached; everything that was read before is read
-//! again while the subscriber is ours; and between the last look and the write nothing is waited for.
+//! The steps are: attach, learn the hub's position from the first delivery, read the ledgers again, consume and close
+//! in one write, and verify the result in the metadata.
+//!
+//! Safety depends on this order. Every check that can refuse the action runs before attaching. The metadata is read
+//! again while the attachment locks the subscriber out. Nothing waits between that revalidation and the write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,26 +12,28 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use trimtab_events::{Evidence, Position, Seen};
 
-use super::client::{AttachError, Attached, Ending, First, Hubs};
+use super::client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClient};
 use super::inventory::{HedwigInventory, Ownership, Release};
 use super::topic::{Ledgers, Settings, TopicSubscriber, signed};
 use super::znodes::{HubAddress, MessageId, Subscription};
 use crate::{Calls, Pace, Permit};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Times and rates of acts.
+/// Timeouts and rate limits of actions.
 #[derive(Debug, Clone)]
 pub struct ActOptions {
-    /// How long a topic must have had its owner, or none, before anything is attached. After a hub died, or gave a topic up, an online
-    /// subscriber comes back only with its client's next try (10 s with Hedwig's own), and until then anybody can attach in its place.
+    /// How long a topic's ownership must be unchanged before attaching. After a hub fails or releases a topic, an
+    /// online subscriber reconnects only on its client's next retry (10 s with Hedwig's own client). Until then, any
+    /// client can attach in its place.
     pub settle: Duration,
-    /// How long the first message may take once attached.
+    /// The timeout for the first delivery after attaching.
     pub first_delivery: Duration,
-    /// How long the metadata may take to show a move. Hubs write at once, and answer before it is written.
+    /// The timeout for the metadata to show a move. Hubs write immediately, but reply before the write completes.
     pub shown_within: Duration,
-    /// Attachments started per second on each hub; 0 is no limit.
+    /// The most attachments per second on each hub. 0 means unlimited.
     pub attach_rate: f64,
-    /// Attachments started per second, over all hubs, on topics that nobody owns: each makes a hub take the topic and start a ledger.
+    /// The most attachments per second, across all hubs, to topics without an owner. Each makes a hub acquire the topic
+    /// and open a ledger.
     pub acquire_rate: f64,
 }
 
@@ -45,64 +49,66 @@ impl Default for ActOptions {
     }
 }
 
-/// What is to be done.
+/// A request to advance a subscriber's pointer.
 #[derive(Debug, Clone, Copy)]
 pub struct Move<'a> {
-    /// The topic.
+    /// The topic name.
     pub topic: &'a str,
-    /// The subscriber.
+    /// The subscriber ID.
     pub subscriber: &'a str,
-    /// The version of its node that it was decided on.
+    /// The version of the subscriber's node on which the decision was based.
     pub seen: Seen,
-    /// The last message that may be consumed. Where the hub's ledgers allow less, less is consumed; never more.
+    /// The last message that may be consumed. The move ends earlier if the topic's closed ledgers require it.
     pub up_to: u64,
-    /// Where an earlier visit, long enough ago, found the hub standing with it. A hub that stands further than the node says has seen the
-    /// subscriber since the node was written, nobody knows when; the same place twice means that it was before the first visit.
+    /// The hub's position for the subscriber at a sufficiently old earlier attachment. If the hub is ahead of the node,
+    /// the subscriber was active at an unknown time. Finding the same position twice proves that this was before the
+    /// first attachment.
     pub stood_at: Option<u64>,
-    /// The hub that is likely to own the topic, for the limit of attachments on it.
+    /// The hub that probably owns the topic, which selects the rate limiter.
     pub hub: Option<&'a str>,
 }
 
-/// How it went.
+/// The result of a [`Move`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The metadata shows it.
+    /// The metadata shows the move.
     Consumed,
-    /// The hub took it and has not written it down: its `consume_interval` is larger than ours, or it goes on later.
+    /// The hub accepted the move but has not persisted it. Its `consume_interval` is larger than the configured one, or
+    /// the write is still to come.
     InMemoryOnly,
-    /// It was sent, and whether it was carried out is not known.
+    /// The request was sent, and its result is unknown.
     Uncertain(String),
-    /// Somebody is attached. A sign of life.
+    /// A client is attached, which counts as activity.
     Online(String),
-    /// The subscriber does not exist any more.
+    /// The subscriber no longer exists.
     Gone,
-    /// Its node has changed since the decision. A sign of life, or a release of the topic.
+    /// The subscriber's node changed after the decision, through activity or because the hub released the topic.
     MovedOn,
-    /// The hub has seen it take messages since its node was written. A sign of life, at a time that nobody knows.
+    /// The subscriber consumed messages after its node was written, which counts as activity at an unknown time.
     Ahead {
-        /// Where the hub stands with it.
+        /// The hub's position for the subscriber.
         stands: u64,
     },
-    /// The hub has nothing to give to it: it has consumed everything.
+    /// The hub has nothing to deliver, so the subscriber has consumed everything.
     CaughtUpInHub,
-    /// It would move by fewer messages than hubs write down.
+    /// The move is shorter than `consume_interval`, so the hub would not persist it.
     GapBelowInterval,
-    /// No closed range of messages ends within the bound and beyond where it stands.
+    /// No closed ledger ends between the subscriber's position and the limit.
     NothingToFree,
-    /// The topic changes its owner: it was another one after we had waited, or at the moment of attaching.
+    /// The topic's owner changed during the wait or while attaching.
     Settling,
-    /// The attachment ended before anything was sent.
+    /// The attachment ended without moving the pointer.
     Lost(String),
-    /// What is in the metadata cannot be read, so nothing is known.
+    /// The metadata cannot be decoded.
     Unreadable(String),
-    /// The owner has lost the topic. Nobody can publish or subscribe until that hub is restarted: somebody has to be told.
+    /// The owner no longer serves the topic. No client can publish or subscribe until an operator restarts that hub.
     Wedged(String),
-    /// Another region's hub: it stands for all subscribers there.
+    /// The subscriber is another region's hub, and represents all subscribers of that region.
     HubSubscriber,
 }
 
 impl Outcome {
-    /// Whether nothing was sent that could have changed anything.
+    /// Whether it is certain that no request changed the pointer.
     pub fn unsent(&self) -> bool {
         !matches!(self, Outcome::Consumed | Outcome::InMemoryOnly | Outcome::Uncertain(_))
     }
@@ -112,59 +118,64 @@ impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Outcome::Consumed => f.write_str("consumed"),
-            Outcome::InMemoryOnly => f.write_str("in memory only: the hub has taken it and not written it down"),
-            Outcome::Uncertain(why) => write!(f, "uncertain: {why}"),
-            Outcome::Online(why) => write!(f, "online: {why}"),
-            Outcome::Gone => f.write_str("gone: the subscriber does not exist any more"),
-            Outcome::MovedOn => f.write_str("moved on: its node has changed since the decision"),
+            Outcome::InMemoryOnly => f.write_str("the hub accepted the move but has not persisted it"),
+            Outcome::Uncertain(why) => write!(f, "the result is uncertain: {why}"),
+            Outcome::Online(why) | Outcome::Wedged(why) => f.write_str(why),
+            Outcome::Gone => f.write_str("the subscriber no longer exists"),
+            Outcome::MovedOn => f.write_str("the subscriber's node changed after the decision"),
             Outcome::Ahead { stands } => {
-                write!(f, "active: the hub stands at {stands} with it, further than its node, since nobody knows when")
+                write!(
+                    f,
+                    "the hub has the subscriber at message {stands}, ahead of its node, so it was active at an \
+                     unknown time"
+                )
             }
-            Outcome::CaughtUpInHub => f.write_str("caught up: the hub has nothing to give to it"),
+            Outcome::CaughtUpInHub => f.write_str("the subscriber is caught up: the hub has no message to deliver"),
             Outcome::GapBelowInterval => {
-                f.write_str("gap below interval: it would move by fewer messages than hubs write down")
+                f.write_str("the move is shorter than consume_interval, so the hub would not persist it")
             }
-            Outcome::NothingToFree => f.write_str("nothing to free: no closed range ends beyond where it stands"),
-            Outcome::Settling => f.write_str("settling: the topic has just changed its owner"),
-            Outcome::Lost(why) => write!(f, "lost: {why}"),
-            Outcome::Unreadable(why) => write!(f, "unreadable: {why}"),
-            Outcome::Wedged(why) => write!(f, "alarm: {why}"),
-            Outcome::HubSubscriber => f.write_str("another region's hub: never touched"),
+            Outcome::NothingToFree => {
+                f.write_str("nothing to free: no closed ledger ends after the subscriber's position")
+            }
+            Outcome::Settling => f.write_str("the topic's owner has just changed"),
+            Outcome::Lost(why) => write!(f, "the attachment ended before the move: {why}"),
+            Outcome::Unreadable(why) => write!(f, "cannot read the metadata: {why}"),
+            Outcome::HubSubscriber => f.write_str("the subscriber is another region's hub and is never moved"),
         }
     }
 }
 
-/// What was found on the way.
+/// Details of the attachment that a [`Move`] made.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Visit {
-    /// The hub that it attached to.
+    /// The hub that accepted the attachment.
     pub hub: Option<String>,
-    /// How long the subscriber was locked out by us.
+    /// How long the attachment locked the subscriber out.
     pub held: Option<Duration>,
-    /// Where the hub stood with it.
+    /// The hub's position for the subscriber.
     pub stood_at: Option<u64>,
-    /// Up to where it was asked to consume: the ledger, and the last message in it.
+    /// The target of the CONSUME request: a ledger and its last message.
     pub to: Option<Position>,
-    /// The version of its node that we caused, if it is certain that nobody else did.
+    /// The new version of the subscriber's node, if this move was certainly the only write.
     pub written: Option<Seen>,
-    /// What else a person should know.
+    /// Notes for the operator.
     pub notes: Vec<String>,
 }
 
-/// Whether the ledgers that were to go have gone.
+/// Whether the hub has deleted the ledgers that a move released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Collection {
-    /// All of them.
+    /// All of them are deleted.
     Collected,
-    /// Not yet, and the hub's timer may not have come round.
+    /// Some remain, and the hub's periodic collection may not have run yet.
     Pending,
-    /// Not, though the hub had the time. Somebody else pins them, or the hub has lost count of them and needs a restart. No reason to
-    /// consume again.
+    /// Some remain after two collection intervals. Another subscriber holds them, or the hub has lost track of them and
+    /// needs a restart. Consuming again does not help.
     NotCollected,
 }
 
-/// Judges whether ledgers were collected. `since` is how long ago they could have been, `interval` the hubs'
-/// `messages_consumed_thread_run_interval`.
+/// Checks whether the `expected` ledgers were deleted. `since` is the time since their release, and `interval` is the
+/// hubs' `messages_consumed_thread_run_interval`.
 pub fn collection(now: &Ledgers, expected: &[i64], since: Duration, interval: Duration) -> Collection {
     let left = now.ranges.iter().any(|range| expected.contains(&range.ledger));
     match (left, since > interval * 2) {
@@ -174,118 +185,117 @@ pub fn collection(now: &Ledgers, expected: &[i64], since: Duration, interval: Du
     }
 }
 
-/// Why an act ends before its end.
-enum Stop {
+/// Why an action ended early.
+enum EarlyExit {
     Outcome(Outcome),
     Error(TargetError),
 }
 
-impl From<TargetError> for Stop {
-    fn from(error: TargetError) -> Stop {
-        Stop::Error(error)
+impl From<TargetError> for EarlyExit {
+    fn from(error: TargetError) -> EarlyExit {
+        EarlyExit::Error(error)
     }
 }
 
-impl From<Outcome> for Stop {
-    fn from(outcome: Outcome) -> Stop {
-        Stop::Outcome(outcome)
+impl From<Outcome> for EarlyExit {
+    fn from(outcome: Outcome) -> EarlyExit {
+        EarlyExit::Outcome(outcome)
     }
 }
 
-/// Acts on a region.
+/// Executes actions in a Hedwig region.
 pub struct HedwigAct {
-    pub(super) hubs: Hubs,
+    pub(super) hubs: HubClient,
     pub(super) inventory: Arc<HedwigInventory>,
     options: ActOptions,
-    /// By hub, as it announces itself.
+    /// Rate limiters by the hub's announced address.
     attaches: Arc<Calls>,
-    /// Over all hubs.
+    /// The rate limiter for topics without an owner, shared by all hubs.
     acquires: Arc<Pace>,
 }
 
 impl HedwigAct {
-    /// Acts through hubs, looking at the metadata through `inventory`.
+    /// Creates an action that sends requests through `hubs` and reads metadata through `inventory`.
     ///
     /// # Errors
-    /// When a rate is not usable.
-    pub fn new(hubs: Hubs, inventory: Arc<HedwigInventory>, options: ActOptions) -> Result<HedwigAct> {
-        let unusable = |e| TargetError::new(Class::Invalid, "limiting attachments", e);
-        let attaches = Arc::new(Calls::new(options.attach_rate, None).map_err(unusable)?);
-        let acquires = Arc::new(Pace::new(options.acquire_rate).map_err(unusable)?);
+    /// If a rate limit is invalid.
+    pub fn new(hubs: HubClient, inventory: Arc<HedwigInventory>, options: ActOptions) -> Result<HedwigAct> {
+        let invalid_rate = |e| TargetError::new(Class::Invalid, "configuring the attachment rate limits", e);
+        let attaches = Arc::new(Calls::new(options.attach_rate, None).map_err(invalid_rate)?);
+        let acquires = Arc::new(Pace::new(options.acquire_rate).map_err(invalid_rate)?);
         Ok(HedwigAct { hubs, inventory, options, attaches, acquires })
     }
 
-    /// The limits on attachments, of which a part may be lent: for each hub, and over all hubs on topics that nobody owns.
+    /// The attachment rate limiters, whose quota can be leased: one per hub, and one for topics without an owner.
     pub fn limits(&self) -> (&Arc<Calls>, &Arc<Pace>) {
         (&self.attaches, &self.acquires)
     }
 
-    /// Looks again, and unless something speaks against it, attaches, consumes and closes.
+    /// Revalidates the move and, if it is still safe, attaches, consumes and closes.
     ///
     /// # Errors
-    /// When something failed before anything was sent: it may be tried again.
-    pub async fn carry_out(&self, what: &Move<'_>, _permit: &Permit) -> Result<(Outcome, Visit)> {
+    /// If a step failed before the CONSUME request was sent. The move can then be retried.
+    pub async fn execute(&self, request: &Move<'_>, _permit: &Permit) -> Result<(Outcome, Visit)> {
         let mut visit = Visit::default();
-        match self.steps(what, &mut visit).await {
-            Ok(outcome) | Err(Stop::Outcome(outcome)) => Ok((outcome, visit)),
-            Err(Stop::Error(error)) => Err(error),
+        match self.run_steps(request, &mut visit).await {
+            Ok(outcome) | Err(EarlyExit::Outcome(outcome)) => Ok((outcome, visit)),
+            Err(EarlyExit::Error(error)) => Err(error),
         }
     }
 
-    async fn steps(&self, what: &Move<'_>, visit: &mut Visit) -> std::result::Result<Outcome, Stop> {
+    async fn run_steps(&self, request: &Move<'_>, visit: &mut Visit) -> std::result::Result<Outcome, EarlyExit> {
         let settings = self.inventory.settings();
-        if settings.is_hub_subscriber(what.subscriber) && !settings.gone_regions.contains(what.subscriber) {
+        if settings.is_hub_subscriber(request.subscriber) && !settings.gone_regions.contains(request.subscriber) {
             return Ok(Outcome::HubSubscriber);
         }
         if self.inventory.release().await? == Release::Old {
-            let why = "only hubs before 4.2 ever ran here; they do not know how to close a subscription";
-            return Err(TargetError::new(Class::Refused, self.doing(what), why).into());
+            let why = "the region has only run hubs from before 4.2, which cannot close a subscription";
+            return Err(TargetError::new(Class::Refused, self.describe(request), why).into());
         }
-        self.wait_for_turn(what).await?;
-        let (hub, owner) = self.settled(what).await?;
-        // An attachment is not free: nothing is attached to where nothing could be freed.
-        self.target(what, None).await?;
-        let attached = self.attach(what, &hub, owner).await?;
+        self.wait_for_rate_limit(request).await?;
+        let (hub, owner) = self.wait_for_stable_owner(request).await?;
+        // Attaching locks the subscriber out, so check first that something can be freed.
+        self.target(request, None).await?;
+        let attached = self.attach(request, &hub, owner).await?;
         visit.hub = Some(attached.hub().to_string());
         let since = Instant::now();
-        let ended = self.hold(what, attached, visit).await;
+        let ended = self.hold(request, attached, visit).await;
         visit.held = Some(since.elapsed());
-        let (ending, target) = ended?;
-        let doubt = match ending {
-            Ending::Lost(why) | Ending::Refused(why) => return Ok(Outcome::Lost(why)),
-            Ending::Closed => None,
-            Ending::Uncertain(why) => Some(why),
+        let (result, target) = ended?;
+        let uncertainty = match result {
+            ConsumeResult::Lost(why) | ConsumeResult::Refused(why) => return Ok(Outcome::Lost(why)),
+            ConsumeResult::Closed => None,
+            ConsumeResult::Uncertain(why) => Some(why),
         };
         visit.to = Some(Position { ledger: target.ledger, entry: signed(target.end.local()) });
-        Ok(self.judged(what, target.end.local(), doubt, visit).await)
+        Ok(self.verify(request, target.end.local(), uncertainty, visit).await)
     }
 
     pub(super) fn settings(&self) -> &Settings {
         self.inventory.settings()
     }
 
-    fn doing(&self, what: &Move<'_>) -> String {
-        let topic = self.inventory.settings().subject(what.topic);
-        format!("consuming as {:?} of {topic} up to {}", what.subscriber, what.up_to)
+    fn describe(&self, request: &Move<'_>) -> String {
+        let topic = self.inventory.settings().subject(request.topic);
+        format!("consuming as {:?} of {topic} up to {}", request.subscriber, request.up_to)
     }
 
-    /// Waits until one more attachment may start.
-    async fn wait_for_turn(&self, what: &Move<'_>) -> Result<()> {
-        let Some(hub) = what.hub else {
+    async fn wait_for_rate_limit(&self, request: &Move<'_>) -> Result<()> {
+        let Some(hub) = request.hub else {
             self.acquires.one().await;
             return Ok(());
         };
-        let calls = self.attaches.to(hub).map_err(|e| TargetError::new(Class::Bug, self.doing(what), e))?;
+        let calls = self.attaches.to(hub).map_err(|e| TargetError::new(Class::Bug, self.describe(request), e))?;
         calls.pace.one().await;
         Ok(())
     }
 
-    /// Where to go, once the topic's ownership is old enough, and whether that is its owner.
-    async fn settled(&self, what: &Move<'_>) -> std::result::Result<(HubAddress, bool), Stop> {
-        let mut found = self.inventory.ownership(what.topic).await?;
+    /// Waits until the topic's ownership is stable. Returns the hub to contact, and whether it owns the topic.
+    async fn wait_for_stable_owner(&self, request: &Move<'_>) -> std::result::Result<(HubAddress, bool), EarlyExit> {
+        let mut found = self.inventory.ownership(request.topic).await?;
         if !self.inventory.committed_before(found.changed_zxid, self.options.settle) {
             sleep(self.options.settle).await;
-            let again = self.inventory.ownership(what.topic).await?;
+            let again = self.inventory.ownership(request.topic).await?;
             if again != found {
                 return Err(Outcome::Settling.into());
             }
@@ -296,29 +306,36 @@ impl HedwigAct {
             Evidence::Present(owner) if owner.alive => Ok((owner.info.address, true)),
             Evidence::Unknown(why) => Err(Outcome::Unreadable(why).into()),
             Evidence::Present(_) | Evidence::Absent => {
-                // Any hub will do: it takes the topic itself or names the least loaded one. They differ by topic, to spread the work.
+                // Any hub either acquires the topic or redirects to the least loaded one. Hashing spreads the work.
                 let hubs = self.inventory.hubs().await?;
-                let sum = what.topic.bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
+                let sum =
+                    request.topic.bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
                 let hub = hubs.get(sum % hubs.len().max(1)).cloned();
-                let why = "no hub of the region is registered; is any running?";
-                let hub = hub.ok_or_else(|| TargetError::new(Class::Transient, self.doing(what), why))?;
+                let why = "no hub is registered in the region; check that one is running";
+                let hub = hub.ok_or_else(|| TargetError::new(Class::Transient, self.describe(request), why))?;
                 Ok((hub, false))
             }
         }
     }
 
-    /// Looks at the subscriber and the ledgers, and says how far it may be moved from where the hub stands, if that is known yet.
-    async fn target(&self, what: &Move<'_>, stands: Option<u64>) -> std::result::Result<Target, Stop> {
-        let (ledgers, subscriber) = self.inventory.standing(what.topic, what.subscriber).await?;
+    /// Reads the subscriber and the ledgers, and returns the end of the move. `hub_position` is the hub's position, if known.
+    async fn target(&self, request: &Move<'_>, hub_position: Option<u64>) -> std::result::Result<Target, EarlyExit> {
+        let (ledgers, subscriber) =
+            self.inventory.read_ledgers_and_subscriber(request.topic, request.subscriber).await?;
         let interval = self.inventory.settings().consume_interval;
-        Ok(judge_target(what, &ledgers, subscriber, stands, interval)?)
+        Ok(choose_target(request, &ledgers, subscriber, hub_position, interval)?)
     }
 
-    async fn attach(&self, what: &Move<'_>, hub: &HubAddress, is_owner: bool) -> std::result::Result<Attached, Stop> {
-        // Nobody's topic goes to whatever hub its first visitor is sent to. Somebody's must still be theirs.
+    async fn attach(
+        &self,
+        request: &Move<'_>,
+        hub: &HubAddress,
+        is_owner: bool,
+    ) -> std::result::Result<Attached, EarlyExit> {
+        // Follow redirects only for a topic without an owner. Otherwise a redirect means that the owner changed.
         let attached = match is_owner {
-            true => self.hubs.attach_at_owner(hub, what.topic, what.subscriber).await,
-            false => self.hubs.attach(hub, what.topic, what.subscriber).await,
+            true => self.hubs.attach_at_owner(hub, request.topic, request.subscriber).await,
+            false => self.hubs.attach(hub, request.topic, request.subscriber).await,
         };
         match attached {
             Ok(attached) => Ok(attached),
@@ -326,36 +343,36 @@ impl HedwigAct {
             Err(e @ AttachError::Online { .. }) => Err(Outcome::Online(e.to_string()).into()),
             Err(AttachError::Gone { .. }) => Err(Outcome::Gone.into()),
             Err(e @ AttachError::Wedged { .. }) => Err(Outcome::Wedged(e.to_string()).into()),
-            Err(e) => Err(TargetError::new(e.class(), self.doing(what), e).into()),
+            Err(e) => Err(TargetError::new(e.class(), self.describe(request), e).into()),
         }
     }
 
-    /// What is done while the subscriber is ours.
+    /// Revalidates and consumes while the attachment locks the subscriber out.
     async fn hold(
         &self,
-        what: &Move<'_>,
+        request: &Move<'_>,
         attached: Attached,
         visit: &mut Visit,
-    ) -> std::result::Result<(Ending, Target), Stop> {
-        let (attached, stands) = match attached.first(self.options.first_delivery).await {
-            First::Delivered(attached, id) => (attached, Some(id - 1)),
-            First::Lost(why) => return Err(Outcome::Lost(why).into()),
-            // Behind a filter, and for what came from the region itself, silence says nothing of what there is.
-            First::Silent(attached)
-                if attached.filter().is_some() || self.inventory.settings().is_hub_subscriber(what.subscriber) =>
+    ) -> std::result::Result<(ConsumeResult, Target), EarlyExit> {
+        let (attached, hub_position) = match attached.first(self.options.first_delivery).await {
+            FirstDelivery::Delivered(attached, id) => (attached, Some(id - 1)),
+            FirstDelivery::Lost(why) => return Err(Outcome::Lost(why).into()),
+            // With a message filter, or for a hub subscriber, a lack of deliveries does not prove an empty backlog.
+            FirstDelivery::Silent(attached)
+                if attached.filter().is_some() || self.inventory.settings().is_hub_subscriber(request.subscriber) =>
             {
                 (attached, None)
             }
-            First::Silent(attached) => {
+            FirstDelivery::Silent(attached) => {
                 attached.detach().await;
                 return Err(Outcome::CaughtUpInHub.into());
             }
         };
-        visit.stood_at = stands;
+        visit.stood_at = hub_position;
         let left = self.hubs.options().hold.saturating_sub(attached.held());
-        let target = match timeout(left, self.target(what, stands)).await {
+        let target = match timeout(left, self.target(request, hub_position)).await {
             Ok(target) => target,
-            Err(_) => Err(Outcome::Lost("the metadata was not read in time".to_owned()).into()),
+            Err(_) => Err(Outcome::Lost("timed out while reading the metadata".to_owned()).into()),
         };
         match target {
             Ok(target) => Ok((attached.consume_and_close(&target.end).await, target)),
@@ -366,69 +383,68 @@ impl HedwigAct {
         }
     }
 
-    /// Judges by the subscriber's node what became of a request that was sent.
-    async fn judged(&self, what: &Move<'_>, to: u64, doubt: Option<String>, visit: &mut Visit) -> Outcome {
+    /// Polls the subscriber's node for the result of a request that was sent.
+    async fn verify(&self, request: &Move<'_>, to: u64, uncertainty: Option<String>, visit: &mut Visit) -> Outcome {
         let deadline = Instant::now() + self.options.shown_within;
         let mut wait = Duration::from_millis(5);
-        let (found, shown) = loop {
-            let found = self.inventory.subscriber(what.topic, what.subscriber).await;
+        let (found, change) = loop {
+            let found = self.inventory.subscriber(request.topic, request.subscriber).await;
             let late = Instant::now() + wait > deadline;
             let found = match found {
                 Ok(Some(found)) => found,
-                Ok(None) => return Outcome::Uncertain("it unsubscribed meanwhile".to_owned()),
+                Ok(None) => return Outcome::Uncertain("the subscriber unsubscribed during the action".to_owned()),
                 Err(_) if !late => {
                     sleep(wait).await;
                     continue;
                 }
-                Err(e) => return Outcome::Uncertain(format!("what came of it could not be read: {e}")),
+                Err(e) => return Outcome::Uncertain(format!("cannot read the subscriber's node: {e}")),
             };
-            match (&found.subscription, found.seen == what.seen) {
+            match (&found.subscription, found.seen == request.seen) {
                 (_, true) if !late => sleep(wait).await,
                 (_, true) => {
-                    let Some(doubt) = doubt else { return Outcome::InMemoryOnly };
-                    return Outcome::Uncertain(format!("{doubt}; its node has not changed"));
+                    let Some(uncertainty) = uncertainty else { return Outcome::InMemoryOnly };
+                    return Outcome::Uncertain(format!("{uncertainty}; the subscriber's node has not changed"));
                 }
-                (Evidence::Present(now), false) => break (found.seen, shown(what, to, now, found.seen)),
-                (_, false) => return Outcome::Uncertain("its node cannot be read any more".to_owned()),
+                (Evidence::Present(now), false) => break (found.seen, classify_change(request, to, now, found.seen)),
+                (_, false) => return Outcome::Uncertain("the subscriber's node can no longer be decoded".to_owned()),
             }
             wait = (wait * 2).min(Duration::from_millis(500));
         };
-        match shown {
-            Shown::Ours => visit.written = Some(found),
-            Shown::Further(says) => visit.notes.push(says),
-            Shown::Not(says) => {
-                let doubt = doubt.map_or_else(String::new, |doubt| format!("{doubt}; "));
-                return Outcome::Uncertain(format!("{doubt}{says}"));
+        match change {
+            NodeChange::AtTarget => visit.written = Some(found),
+            NodeChange::Overtaken(message) => visit.notes.push(message),
+            NodeChange::NotApplied(message) => {
+                let uncertainty = uncertainty.map_or_else(String::new, |uncertainty| format!("{uncertainty}; "));
+                return Outcome::Uncertain(format!("{uncertainty}{message}"));
             }
         }
-        visit.notes.extend(doubt);
+        visit.notes.extend(uncertainty);
         Outcome::Consumed
     }
 }
 
-/// The end of a closed range.
+/// The end of a closed ledger range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Target {
     ledger: i64,
     end: MessageId,
 }
 
-/// Judges what was read of a subscriber and its topic's ledgers: the end up to which it may be moved. `stands` is where the hub is
-/// with it, once it is attached.
-fn judge_target(
-    what: &Move<'_>,
+/// Returns the end to which a subscriber may be moved. `hub_position` is the hub's position, which is known after attaching.
+fn choose_target(
+    request: &Move<'_>,
     ledgers: &Evidence<Ledgers>,
     subscriber: Option<TopicSubscriber>,
-    stands: Option<u64>,
+    hub_position: Option<u64>,
     consume_interval: u64,
 ) -> std::result::Result<Target, Outcome> {
     let subscriber = subscriber.ok_or(Outcome::Gone)?;
-    if subscriber.seen != what.seen {
+    if subscriber.seen != request.seen {
         return Err(Outcome::MovedOn);
     }
     let pointer = match &subscriber.subscription {
         Evidence::Present(Subscription { pointer, .. }) => *pointer,
-        Evidence::Absent => return Err(Outcome::Unreadable("it has no position".to_owned())),
+        Evidence::Absent => return Err(Outcome::Unreadable("the subscriber has no position".to_owned())),
         Evidence::Unknown(why) => return Err(Outcome::Unreadable(why.clone())),
     };
     let ledgers = match ledgers {
@@ -436,16 +452,20 @@ fn judge_target(
         Evidence::Absent => return Err(Outcome::NothingToFree),
         Evidence::Unknown(why) => return Err(Outcome::Unreadable(why.clone())),
     };
-    let from = match stands {
-        // A hub delivers what follows its own pointer, which is never behind the one that it wrote.
-        Some(stands) if stands < pointer => {
-            return Err(Outcome::Lost(format!("the hub stands at {stands}, its node says {pointer}")));
+    let from = match hub_position {
+        // A hub delivers from its in-memory pointer, which is never behind the persisted one.
+        Some(hub_position) if hub_position < pointer => {
+            return Err(Outcome::Lost(format!(
+                "the hub has the subscriber at message {hub_position}, behind its node at {pointer}"
+            )));
         }
-        Some(stands) if stands > pointer && what.stood_at != Some(stands) => return Err(Outcome::Ahead { stands }),
-        Some(stands) => stands,
+        Some(hub_position) if hub_position > pointer && request.stood_at != Some(hub_position) => {
+            return Err(Outcome::Ahead { stands: hub_position });
+        }
+        Some(hub_position) => hub_position,
         None => pointer,
     };
-    let (range, end) = ledgers.closed_up_to(what.up_to).ok_or(Outcome::NothingToFree)?;
+    let (range, end) = ledgers.closed_up_to(request.up_to).ok_or(Outcome::NothingToFree)?;
     match end.local().checked_sub(from) {
         None | Some(0) => Err(Outcome::NothingToFree),
         Some(gap) if gap < consume_interval => Err(Outcome::GapBelowInterval),
@@ -453,26 +473,33 @@ fn judge_target(
     }
 }
 
-/// What a subscriber's node says after it changed.
-enum Shown {
-    /// It stands where we moved it, and nobody else wrote.
-    Ours,
-    /// It stands there or further, and somebody else wrote as well.
-    Further(String),
-    /// It does not stand there.
-    Not(String),
+/// The state of a subscriber's node after it changed.
+enum NodeChange {
+    /// The pointer is at the target, and this move was the only write.
+    AtTarget,
+    /// The pointer is at or past the target, and there was another write.
+    Overtaken(String),
+    /// The node does not show the move.
+    NotApplied(String),
 }
 
-fn shown(what: &Move<'_>, to: u64, now: &Subscription, seen: Seen) -> Shown {
-    if seen.created_zxid != what.seen.created_zxid {
-        return Shown::Not("it unsubscribed and subscribed again meanwhile".to_owned());
+fn classify_change(request: &Move<'_>, to: u64, now: &Subscription, seen: Seen) -> NodeChange {
+    if seen.created_zxid != request.seen.created_zxid {
+        return NodeChange::NotApplied("the subscriber unsubscribed and subscribed again during the action".to_owned());
     }
     if now.pointer < to {
-        return Shown::Not(format!("its node has changed, and says {}", now.pointer));
+        return NodeChange::NotApplied(format!(
+            "the subscriber's node changed, but its pointer is only at message {}",
+            now.pointer
+        ));
     }
-    if now.pointer == to && seen.version == what.seen.version.wrapping_add(1) {
-        return Shown::Ours;
+    if now.pointer == to && seen.version == request.seen.version.wrapping_add(1) {
+        return NodeChange::AtTarget;
     }
-    let by = if now.pointer > to { "it is back" } else { "somebody else wrote its node as well" };
-    Shown::Further(format!("{by}: it stands at {}, version {}", now.pointer, seen.version))
+    let by = if now.pointer > to {
+        "the subscriber is active again"
+    } else {
+        "another client also wrote the subscriber's node"
+    };
+    NodeChange::Overtaken(format!("{by}: the pointer is at message {}, version {}", now.pointer, seen.version))
 }

@@ -1,9 +1,10 @@
-//! A client of the hub's protocol that can do one thing: attach to a subscriber that exists and is offline, see where the hub stands
-//! with it, and either move its pointer and let go in one write, or let go.
+//! A minimal Hedwig client. It attaches to an existing offline subscriber, learns the hub's position, and then either
+//! consumes and closes in one write or disconnects.
 //!
-//! A hub checks no connection: whoever sends CONSUME or CLOSESUBSCRIPTION moves or cuts off a subscriber that is online elsewhere. So
-//! both exist only on [`Attached`], which is made from a SUCCESS on its own connection, and which each of its ends takes by value.
-//! UNSUBSCRIBE, CREATE, preferences and force do not exist here at all.
+//! A hub does not check which connection sends CONSUME or CLOSESUBSCRIPTION, so either can move or disconnect a
+//! subscriber that is online elsewhere. Both are therefore available only on [`Attached`], which requires a SUCCESS on
+//! its own connection and is consumed by each method that ends it. UNSUBSCRIBE, CREATE, preferences and forced
+//! attachment are not implemented.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,43 +12,46 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 
+#[allow(deprecated, reason = "released name")]
+pub use super::compat::{Ending, First, Hubs};
 use super::tls::{self, Trust};
-use super::wire::{self, About, Event, Garbled, Incoming, MAX_FRAME, Status};
+use super::wire::{self, Event, FrameError, Incoming, MAX_FRAME, RequestContext, Status};
 use super::znodes::{HubAddress, MessageId};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Redirects that are followed. One is normal, two happen while a topic moves.
+/// One redirect is normal, and two occur while a topic moves.
 const MAX_REDIRECTS: usize = 3;
-/// How long what has arrived is read before the write that cannot be taken back, in search of a reason not to send it. A hub that goes on
-/// delivering would be read for ever; what it says after that is judged by the answer to the close.
-const LAST_LOOK: Duration = Duration::from_millis(20);
-/// Without anything arriving for so long, everything that had arrived was read.
-const QUIET: Duration = Duration::from_millis(1);
+/// How long pending frames are checked for a lost attachment before the irreversible write. The limit is needed because
+/// a hub may deliver indefinitely. Later events are handled while waiting for the close response.
+const DRAIN_LIMIT: Duration = Duration::from_millis(20);
+/// After this long without data, all pending frames have been read.
+const DRAIN_IDLE: Duration = Duration::from_millis(1);
 
 const SUBSCRIBE: u64 = 1;
 const CONSUME: u64 = 2;
 const CLOSE: u64 = 3;
 
-/// How hubs are reached.
+/// Connection settings for hubs.
 #[derive(Debug, Clone)]
 pub struct HubOptions {
-    /// How long connecting may take, TLS included.
+    /// The timeout for connecting, including the TLS handshake.
     pub connect_timeout: Duration,
-    /// How long attaching may take, all redirects included. A hub that has to take the topic first recovers a ledger.
+    /// The timeout for attaching, including redirects. A hub that must first acquire the topic recovers a ledger.
     pub attach_timeout: Duration,
-    /// How long anything may stay attached. Its subscriber is locked out meanwhile.
+    /// The longest time that an attachment may lock its subscriber out.
     pub hold: Duration,
-    /// The largest frame that is read, in bytes.
+    /// The largest accepted frame, in bytes.
     pub max_frame: usize,
-    /// Hubs announce numbers of hosts that may not be reachable from here: `host:port` or `host` as announced, and what to use instead.
+    /// Replacement addresses, keyed by the announced `host:port` or `host`. Hubs announce IP addresses, which may be
+    /// unreachable from this machine.
     pub addresses: BTreeMap<String, String>,
-    /// TLS, on the hubs' TLS ports.
+    /// If set, connections use TLS on the hubs' TLS ports.
     pub tls: Option<Trust>,
 }
 
@@ -64,76 +68,79 @@ impl Default for HubOptions {
     }
 }
 
-/// Why attaching did not succeed. Nothing but SUBSCRIBE was sent.
+/// Why attaching failed. Only SUBSCRIBE was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AttachError {
     /// Another connection serves this subscriber.
-    #[error("the subscriber is online: hub {hub} says {said:?}")]
+    #[error("the subscriber is online: hub {hub} reports {said:?}")]
     Online {
-        /// Who says so.
+        /// The hub that responded.
         hub: String,
-        /// In its words.
+        /// The hub's status message.
         said: String,
     },
-    /// There is no such subscriber, and none was made.
-    #[error("there is no such subscriber any more: hub {hub} says {said:?}")]
+    /// The subscriber does not exist, and was not created.
+    #[error("the subscriber no longer exists: hub {hub} reports {said:?}")]
     Gone {
-        /// Who says so.
+        /// The hub that responded.
         hub: String,
-        /// In its words.
+        /// The hub's status message.
         said: String,
     },
-    /// The hub owns the topic and does not serve it: its persistence layer has dropped it. Nobody can publish or subscribe until
-    /// the topic is released or the hub is restarted.
-    #[error("hub {hub} owns the topic and has lost it: nobody can publish or subscribe until that hub is restarted")]
+    /// The hub owns the topic, but its persistence layer has dropped it. No client can publish or subscribe until the
+    /// topic is released or the hub is restarted.
+    #[error(
+        "hub {hub} owns the topic but does not serve it; no client can publish or subscribe until that hub is \
+         restarted"
+    )]
     Wedged {
-        /// Which.
+        /// The hub that owns the topic.
         hub: String,
     },
-    /// Who was to be the topic's owner names another hub: the topic has just moved.
-    #[error("hub {hub} does not own the topic any more, {to} does")]
+    /// The expected owner redirected to another hub, so the topic has just moved.
+    #[error("the topic moved from hub {hub} to hub {to}")]
     Moved {
-        /// Which.
+        /// The expected owner.
         hub: String,
-        /// The owner, by its word.
+        /// The new owner, according to the redirect.
         to: String,
     },
-    /// Hubs name each other, or too many of them.
-    #[error("hubs send each other's clients round and round: {}", .tried.join(" to "))]
+    /// The redirects form a loop or exceed the limit.
+    #[error("redirect loop or too many redirects between hubs: {}", .tried.join(" to "))]
     Redirected {
-        /// The hubs, in order; the last one was not asked.
+        /// The hubs in order. The last one was not contacted.
         tried: Vec<String>,
     },
-    /// No connection, or none that lasted until an answer.
+    /// The connection failed, closed or timed out before a response.
     #[error("hub {hub} cannot be reached: {why}")]
     Unreachable {
-        /// Which.
+        /// The hub's address.
         hub: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// Any other answer.
-    #[error("hub {hub} answers {status}: {said:?}")]
+    /// The hub responded with any other error status.
+    #[error("hub {hub} responded with {status}: {said:?}")]
     Answered {
-        /// Which.
+        /// The hub that responded.
         hub: String,
-        /// What.
+        /// The status code.
         status: Status,
-        /// In its words.
+        /// The hub's status message.
         said: String,
     },
-    /// What came back is not this protocol.
+    /// The response violates the Hedwig protocol.
     #[error("hub {hub}: {why}")]
     Garbled {
-        /// Which.
+        /// The hub's address.
         hub: String,
-        /// What it was.
+        /// The violation.
         why: String,
     },
 }
 
 impl AttachError {
-    /// What a caller should do about it, where it is not an answer to act on.
+    /// The error class, which tells a caller whether to retry.
     pub fn class(&self) -> Class {
         match self {
             AttachError::Online { .. } | AttachError::Wedged { .. } => Class::Refused,
@@ -154,22 +161,28 @@ impl AttachError {
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// Why nothing more comes from a connection.
-#[derive(Debug)]
-enum Broken {
+/// Why no more frames can be read from a connection.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error("the hub closed the connection")]
     Closed,
-    Io(io::Error),
-    Garbled(Garbled),
+    #[error("the connection failed: {0}")]
+    Io(#[source] io::Error),
+    #[error(transparent)]
+    Garbled(FrameError),
 }
 
-impl std::fmt::Display for Broken {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Broken::Closed => f.write_str("the hub closed the connection"),
-            Broken::Io(e) => write!(f, "the connection failed: {e}"),
-            Broken::Garbled(e) => write!(f, "{e}"),
-        }
-    }
+/// Why a connection to a hub could not be opened.
+#[derive(Debug, thiserror::Error)]
+enum ConnectError {
+    #[error("{0} has no TLS port")]
+    NoTlsPort(HubAddress),
+    #[error("{source} at {address}")]
+    Tcp { address: String, source: io::Error },
+    #[error("{address} is not a valid TLS server name: {source}")]
+    ServerName { address: String, source: InvalidDnsNameError },
+    #[error("TLS handshake with {address} failed: {source}; check the TLS port and the trusted certificates")]
+    Handshake { address: String, source: io::Error },
 }
 
 struct Connection {
@@ -179,82 +192,82 @@ struct Connection {
 }
 
 impl Connection {
-    /// The next thing that comes. Nothing is lost when it is not waited for to the end.
-    async fn next(&mut self) -> std::result::Result<Incoming, Broken> {
+    /// Reads the next frame. Cancellation loses no data.
+    async fn next(&mut self) -> std::result::Result<Incoming, ReadError> {
         loop {
-            if let Some(frame) = wire::take_frame(&mut self.received, self.limit).map_err(Broken::Garbled)? {
-                return wire::incoming(&frame).map_err(Broken::Garbled);
+            if let Some(frame) = wire::take_frame(&mut self.received, self.limit).map_err(ReadError::Garbled)? {
+                return wire::incoming(&frame).map_err(ReadError::Garbled);
             }
             self.received.reserve(16 * 1024);
-            if self.stream.read_buf(&mut self.received).await.map_err(Broken::Io)? == 0 {
-                return Err(Broken::Closed);
+            if self.stream.read_buf(&mut self.received).await.map_err(ReadError::Io)? == 0 {
+                return Err(ReadError::Closed);
             }
         }
     }
 
-    /// Writes all of it at once.
+    /// Sends the frames in one write.
     async fn send(&mut self, frames: &[u8]) -> io::Result<()> {
         self.stream.write_all(frames).await?;
         self.stream.flush().await
     }
 
-    /// Closes the connection, which ends what is attached to it. Waits for nothing.
-    async fn end(mut self) {
-        // It goes anyway when it is dropped; this is for TLS, and for hubs that would take a reset for an error.
+    /// Closes the connection, which ends its attachment. Does not wait for the hub.
+    async fn close(mut self) {
+        // Dropping would close it too. A clean shutdown is for TLS, and for hubs that treat a reset as an error.
         let _ = timeout(Duration::from_millis(100), self.stream.shutdown()).await;
     }
 }
 
-/// A client of a region's hubs.
-pub struct Hubs {
+/// A client for the hubs of one region.
+pub struct HubClient {
     options: HubOptions,
     tls: Option<TlsConnector>,
 }
 
-impl Hubs {
-    /// A client. Nothing is connected before it is needed.
+impl HubClient {
+    /// Creates a client without connecting.
     ///
     /// # Errors
-    /// When the certificates to trust cannot be used.
-    pub fn new(options: HubOptions) -> Result<Hubs> {
+    /// If the trusted certificates are invalid.
+    pub fn new(options: HubOptions) -> Result<HubClient> {
         let tls = options.tls.as_ref().map(tls::config).transpose()?;
-        Ok(Hubs { tls: tls.map(|config| TlsConnector::from(Arc::new(config))), options })
+        Ok(HubClient { tls: tls.map(|config| TlsConnector::from(Arc::new(config))), options })
     }
 
-    /// How hubs are reached.
+    /// The connection settings.
     pub fn options(&self) -> &HubOptions {
         &self.options
     }
 
-    /// Attaches to a subscriber that exists, at the topic's owner and nowhere else: a topic that has just moved is one whose online
-    /// subscribers have not come back yet.
+    /// Attaches to an existing subscriber without following redirects. If the topic has just moved, its online
+    /// subscribers may not have reconnected yet.
     ///
     /// # Errors
-    /// As [`Hubs::attach`], and when the hub does not own the topic.
+    /// As [`HubClient::attach`], and if the hub does not own the topic.
     pub async fn attach_at_owner(
         &self,
         owner: &HubAddress,
         topic: &str,
         subscriber: &str,
     ) -> std::result::Result<Attached, AttachError> {
-        self.attach_within(owner, topic, subscriber, 0).await
+        self.attach_with_redirects(owner, topic, subscriber, 0).await
     }
 
-    /// Attaches to a subscriber that exists, beginning at a hub and following redirects to the topic's owner.
+    /// Attaches to an existing subscriber, following redirects from `first` to the topic's owner.
     ///
     /// # Errors
-    /// When it is online, gone, or the hubs do not say. It was not attached then; if an answer did not come in time it may have been
-    /// for as long as the hub took to see the connection go.
+    /// If the subscriber is online or does not exist, or no hub accepts the request. After a timeout, the subscriber
+    /// may stay attached until the hub notices the closed connection.
     pub async fn attach(
         &self,
         first: &HubAddress,
         topic: &str,
         subscriber: &str,
     ) -> std::result::Result<Attached, AttachError> {
-        self.attach_within(first, topic, subscriber, MAX_REDIRECTS).await
+        self.attach_with_redirects(first, topic, subscriber, MAX_REDIRECTS).await
     }
 
-    async fn attach_within(
+    async fn attach_with_redirects(
         &self,
         first: &HubAddress,
         topic: &str,
@@ -265,14 +278,14 @@ impl Hubs {
         let mut tried: Vec<HubAddress> = Vec::new();
         let mut hub = first.clone();
         loop {
-            let about = About { txn: SUBSCRIBE, topic, subscriber };
-            let asked = self.subscribe(&hub, about, &tried);
-            let asked = timeout_at(deadline, asked).await.unwrap_or_else(|_| {
+            let context = RequestContext { txn: SUBSCRIBE, topic, subscriber };
+            let reply = self.subscribe(&hub, context, &tried);
+            let reply = timeout_at(deadline, reply).await.unwrap_or_else(|_| {
                 let why = format!("no answer within {} s", self.options.attach_timeout.as_secs_f32());
                 Err(AttachError::Unreachable { hub: hub.to_string(), why })
             });
-            match asked? {
-                Asked::Attached(connection, preferences) => {
+            match reply? {
+                SubscribeReply::Attached(connection, preferences) => {
                     let now = Instant::now();
                     return Ok(Attached {
                         connection,
@@ -284,13 +297,13 @@ impl Hubs {
                         deadline: now + self.options.hold,
                     });
                 }
-                Asked::Elsewhere(next) if redirects == 0 => {
+                SubscribeReply::Redirect(next) if redirects == 0 => {
                     return Err(AttachError::Moved { hub: hub.to_string(), to: next.to_string() });
                 }
-                Asked::Elsewhere(next) => {
+                SubscribeReply::Redirect(next) => {
                     tried.push(hub);
-                    let again = tried.iter().any(|hub| hub.plain() == next.plain());
-                    if again || tried.len() > redirects {
+                    let looped = tried.iter().any(|hub| hub.plain() == next.plain());
+                    if looped || tried.len() > redirects {
                         let tried = tried.iter().chain([&next]).map(HubAddress::plain).collect();
                         return Err(AttachError::Redirected { tried });
                     }
@@ -300,17 +313,17 @@ impl Hubs {
         }
     }
 
-    /// Asks one hub on a connection of its own.
+    /// Sends SUBSCRIBE to one hub on a new connection.
     async fn subscribe(
         &self,
         hub: &HubAddress,
-        about: About<'_>,
+        context: RequestContext<'_>,
         tried: &[HubAddress],
-    ) -> std::result::Result<Asked, AttachError> {
+    ) -> std::result::Result<SubscribeReply, AttachError> {
         let name = || hub.to_string();
         let unreachable = |why: String| AttachError::Unreachable { hub: name(), why };
         let stream = match timeout(self.options.connect_timeout, self.connect(hub)).await {
-            Ok(stream) => stream.map_err(unreachable)?,
+            Ok(stream) => stream.map_err(|e| unreachable(e.to_string()))?,
             Err(_) => {
                 let seconds = self.options.connect_timeout.as_secs_f32();
                 return Err(unreachable(format!("no connection within {seconds} s")));
@@ -318,44 +331,44 @@ impl Hubs {
         };
         let mut connection = Connection { stream, received: BytesMut::new(), limit: self.options.max_frame };
         let mut frame = Vec::new();
-        wire::put_frame(&about.attach(tried), &mut frame);
+        wire::put_frame(&context.attach(tried), &mut frame);
         connection.send(&frame).await.map_err(|e| unreachable(format!("the connection failed: {e}")))?;
         let (status, said, preferences) = match connection.next().await {
-            Ok(Incoming::Answer { txn, status, said, preferences, .. }) if txn == about.txn => {
+            Ok(Incoming::Answer { txn, status, said, preferences, .. }) if txn == context.txn => {
                 (status, said, preferences)
             }
             Ok(other) => {
-                let why = format!("the first thing it sends is {other:?}, not the answer to what it was asked");
+                let why = format!("expected the response to SUBSCRIBE, but received {other:?}");
                 return Err(AttachError::Garbled { hub: name(), why });
             }
-            Err(Broken::Garbled(why)) => return Err(AttachError::Garbled { hub: name(), why: why.to_string() }),
-            Err(broken) => return Err(unreachable(format!("{broken} before it answered"))),
+            Err(ReadError::Garbled(why)) => return Err(AttachError::Garbled { hub: name(), why: why.to_string() }),
+            Err(error) => return Err(unreachable(format!("{error} before the response arrived"))),
         };
         match status {
-            Status::SUCCESS => Ok(Asked::Attached(connection, preferences)),
+            Status::SUCCESS => Ok(SubscribeReply::Attached(connection, preferences)),
             Status::TOPIC_BUSY => Err(AttachError::Online { hub: name(), said }),
             Status::CLIENT_NOT_SUBSCRIBED => Err(AttachError::Gone { hub: name(), said }),
             Status::NOT_RESPONSIBLE_FOR_TOPIC if said.trim().is_empty() => Err(AttachError::Wedged { hub: name() }),
             Status::NOT_RESPONSIBLE_FOR_TOPIC => match said.trim().parse() {
-                Ok(next) => Ok(Asked::Elsewhere(next)),
-                Err(e) => Err(AttachError::Garbled { hub: name(), why: format!("it sends us elsewhere: {e}") }),
+                Ok(next) => Ok(SubscribeReply::Redirect(next)),
+                Err(e) => Err(AttachError::Garbled { hub: name(), why: format!("invalid redirect: {e}") }),
             },
             status => Err(AttachError::Answered { hub: name(), status, said }),
         }
     }
 
-    /// Whether a hub can be reached; why not, if not. Asks it nothing.
-    pub(super) async fn listens(&self, hub: &HubAddress) -> std::result::Result<(), String> {
+    /// Checks that a hub accepts connections, without sending a request.
+    pub(super) async fn check_reachable(&self, hub: &HubAddress) -> std::result::Result<(), String> {
         match tokio::time::timeout(self.options.connect_timeout, self.connect(hub)).await {
-            Ok(connected) => connected.map(drop),
+            Ok(connected) => connected.map(drop).map_err(|e| e.to_string()),
             Err(_) => Err(format!("no answer within {} s", self.options.connect_timeout.as_secs())),
         }
     }
 
-    async fn connect(&self, hub: &HubAddress) -> std::result::Result<Box<dyn Stream>, String> {
+    async fn connect(&self, hub: &HubAddress) -> std::result::Result<Box<dyn Stream>, ConnectError> {
         let port = match &self.tls {
             None => hub.port,
-            Some(_) => hub.tls_port.ok_or_else(|| format!("{hub} has no TLS port"))?,
+            Some(_) => hub.tls_port.ok_or_else(|| ConnectError::NoTlsPort(hub.clone()))?,
         };
         let announced = format!("{}:{port}", hub.host);
         let addresses = &self.options.addresses;
@@ -364,27 +377,26 @@ impl Hubs {
             (None, Some(host)) => format!("{host}:{port}"),
             (None, None) => announced,
         };
-        let failed = |e: io::Error| format!("{e} at {address}");
+        let failed = |source| ConnectError::Tcp { address: address.clone(), source };
         let tcp = TcpStream::connect(&address).await.map_err(failed)?;
-        // The two frames that end an attachment are one small write, and must not wait for more.
+        // CONSUME and CLOSESUBSCRIPTION are one small write, which must not be delayed.
         tcp.set_nodelay(true).map_err(failed)?;
         let Some(connector) = &self.tls else { return Ok(Box::new(tcp)) };
         let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host).trim_matches(['[', ']']).to_owned();
-        let name = ServerName::try_from(host).map_err(|e| format!("{address} is no name for TLS: {e}"))?;
+        let name = ServerName::try_from(host)
+            .map_err(|source| ConnectError::ServerName { address: address.clone(), source })?;
         let secured = connector.connect(name, tcp).await;
-        Ok(Box::new(secured.map_err(|e| {
-            format!("TLS with {address}: {e}; is that its TLS port, and its certificate among those that are trusted?")
-        })?))
+        Ok(Box::new(secured.map_err(|source| ConnectError::Handshake { address, source })?))
     }
 }
 
-enum Asked {
+enum SubscribeReply {
     Attached(Connection, Option<super::proto::SubscriptionPreferences>),
-    Elsewhere(HubAddress),
+    Redirect(HubAddress),
 }
 
-/// A subscriber that is ours: the hub said SUCCESS on this very connection. Its subscriber is locked out meanwhile, so this is held for as
-/// short as can be. Dropping it closes the connection, which ends it.
+/// An attachment that the hub confirmed on this connection. It locks the real subscriber out, so hold it as briefly as
+/// possible. Dropping it closes the connection and ends the attachment.
 pub struct Attached {
     connection: Connection,
     hub: HubAddress,
@@ -402,27 +414,28 @@ impl std::fmt::Debug for Attached {
     }
 }
 
-/// The first thing that a hub sends to who attached.
+/// The result of waiting for the first delivery after attaching.
 #[derive(Debug)]
-pub enum First {
-    /// A message. The hub stands right before it.
+pub enum FirstDelivery {
+    /// A message with this ID arrived. The hub's pointer is just before it.
     Delivered(Attached, u64),
-    /// Nothing, so far.
+    /// No message arrived in time.
     Silent(Attached),
-    /// The attachment is over: the topic moved, the connection went, or what came made no sense. Nothing was sent.
+    /// The attachment ended: the topic moved, the connection closed or a frame was invalid. No further request was
+    /// sent.
     Lost(String),
 }
 
-/// How the write that consumes and closes ended.
+/// The result of [`Attached::consume_and_close`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ending {
-    /// The hub answered the close, so it had taken the CONSUME before.
+pub enum ConsumeResult {
+    /// The hub confirmed the close, so it had accepted the preceding CONSUME.
     Closed,
-    /// Nothing was sent: the attachment was over before.
+    /// The attachment had already ended, and nothing was sent.
     Lost(String),
     /// The hub refused the CONSUME.
     Refused(String),
-    /// It may have been carried out or not, by this hub or after the topic had moved.
+    /// The CONSUME may have been applied, possibly after the topic moved.
     Uncertain(String),
 }
 
@@ -432,109 +445,115 @@ impl Attached {
         &self.hub
     }
 
-    /// The Java class that picks what is delivered, if there is one: then nothing may be delivered, whatever there is.
+    /// The Java class of the subscriber's message filter. With a filter, the hub may deliver nothing despite a backlog.
     pub fn filter(&self) -> Option<&str> {
         self.filter.as_deref()
     }
 
-    /// How long it has been attached.
+    /// The time since attaching.
     pub fn held(&self) -> Duration {
         self.since.elapsed()
     }
 
-    fn about(&self, txn: u64) -> About<'_> {
-        About { txn, topic: &self.topic, subscriber: &self.subscriber }
+    fn context(&self, txn: u64) -> RequestContext<'_> {
+        RequestContext { txn, topic: &self.topic, subscriber: &self.subscriber }
     }
 
-    /// Waits for the first message, at most this long.
-    pub async fn first(mut self, within: Duration) -> First {
+    /// Waits up to `within` for the first message.
+    pub async fn first(mut self, within: Duration) -> FirstDelivery {
         let deadline = self.deadline.min(Instant::now() + within);
         match timeout_at(deadline, self.connection.next()).await {
-            Err(_) => First::Silent(self),
-            Ok(Ok(Incoming::Delivery(id))) => First::Delivered(self, id),
-            Ok(other) => First::Lost(unexpected(other)),
+            Err(_) => FirstDelivery::Silent(self),
+            Ok(Ok(Incoming::Delivery(id))) => FirstDelivery::Delivered(self, id),
+            Ok(other) => FirstDelivery::Lost(describe_unexpected(other)),
         }
     }
 
-    /// Reads what has arrived. Says why the attachment is over, if it is.
-    async fn last_look(&mut self) -> std::result::Result<(), String> {
-        let until = Instant::now() + LAST_LOOK;
+    /// Discards pending deliveries. Fails with the reason if the attachment has ended.
+    async fn drain(&mut self) -> std::result::Result<(), String> {
+        let until = Instant::now() + DRAIN_LIMIT;
         while Instant::now() < until {
-            match timeout(QUIET, self.connection.next()).await {
+            match timeout(DRAIN_IDLE, self.connection.next()).await {
                 Err(_) => return Ok(()),
                 Ok(Ok(Incoming::Delivery(_))) => {}
-                Ok(other) => return Err(unexpected(other)),
+                Ok(other) => return Err(describe_unexpected(other)),
             }
         }
         Ok(())
     }
 
-    /// Consumes up to and including `to` and closes the attachment, in one write, and waits for the answer to the close.
-    pub async fn consume_and_close(mut self, to: &MessageId) -> Ending {
+    /// Consumes up to and including `to` and closes the subscription in one write, then waits for the close response.
+    pub async fn consume_and_close(mut self, to: &MessageId) -> ConsumeResult {
         if Instant::now() >= self.deadline {
-            return Ending::Lost("it was attached for too long".to_owned());
+            return ConsumeResult::Lost("the attachment exceeded its time limit".to_owned());
         }
-        if let Err(why) = self.last_look().await {
-            return Ending::Lost(why);
+        if let Err(why) = self.drain().await {
+            return ConsumeResult::Lost(why);
         }
         let mut frames = Vec::new();
-        wire::put_frame(&self.about(CONSUME).consume(to), &mut frames);
-        wire::put_frame(&self.about(CLOSE).close_subscription(), &mut frames);
+        wire::put_frame(&self.context(CONSUME).consume(to), &mut frames);
+        wire::put_frame(&self.context(CLOSE).close_subscription(), &mut frames);
         match timeout_at(self.deadline, self.connection.send(&frames)).await {
             Ok(Ok(())) => {}
-            Ok(Err(e)) => return Ending::Uncertain(format!("the connection failed in the middle of the request: {e}")),
-            Err(_) => return Ending::Uncertain("the hub did not take the request in time".to_owned()),
+            Ok(Err(e)) => {
+                return ConsumeResult::Uncertain(format!("the connection failed while sending the request: {e}"));
+            }
+            Err(_) => return ConsumeResult::Uncertain("timed out while sending the request".to_owned()),
         }
-        let ending = timeout_at(self.deadline, self.closing()).await;
-        self.connection.end().await;
-        ending.unwrap_or_else(|_| Ending::Uncertain("the hub did not answer the close in time".to_owned()))
+        let result = timeout_at(self.deadline, self.wait_for_close()).await;
+        self.connection.close().await;
+        result
+            .unwrap_or_else(|_| ConsumeResult::Uncertain("the hub did not answer the close request in time".to_owned()))
     }
 
-    /// Throws deliveries away until the close is answered: a reader that stops can wedge the topic for everybody.
-    async fn closing(&mut self) -> Ending {
+    /// Discards deliveries until the close response arrives. A client that stops reading can block the whole topic.
+    async fn wait_for_close(&mut self) -> ConsumeResult {
         let mut moved = None;
         loop {
             match self.connection.next().await {
                 Ok(Incoming::Delivery(_)) => {}
                 Ok(Incoming::Event(event)) => moved = Some(event),
                 Ok(Incoming::Answer { txn: CONSUME, status, said, .. }) => {
-                    return Ending::Refused(format!("{status} {said:?} to the CONSUME"));
+                    return ConsumeResult::Refused(format!("the hub rejected CONSUME with {status} {said:?}"));
                 }
                 Ok(Incoming::Answer { txn: CLOSE, status, said, .. }) => {
                     return match (status, moved) {
-                        (Status::SUCCESS, None) => Ending::Closed,
-                        // After it gave the topic up the same hub may take it back, and answers as if somebody were attached.
+                        (Status::SUCCESS, None) => ConsumeResult::Closed,
+                        // The hub may have reacquired the topic after releasing it, and then responds as if still
+                        // attached.
                         (Status::SUCCESS, Some(event)) => {
-                            Ending::Uncertain(format!("{} before it answered", told(event)))
+                            ConsumeResult::Uncertain(format!("{} before the response arrived", describe_event(event)))
                         }
-                        (status, _) => Ending::Uncertain(format!("{status} {said:?} to the CLOSESUBSCRIPTION")),
+                        (status, _) => ConsumeResult::Uncertain(format!(
+                            "the hub rejected CLOSESUBSCRIPTION with {status} {said:?}"
+                        )),
                     };
                 }
-                other => return Ending::Uncertain(unexpected(other)),
+                other => return ConsumeResult::Uncertain(describe_unexpected(other)),
             }
         }
     }
 
-    /// Lets go without having done anything, by closing the connection: unlike a request this cannot cut off somebody else, should the
-    /// topic have moved meanwhile.
+    /// Ends the attachment by closing the connection. Unlike CLOSESUBSCRIPTION, this cannot disconnect another client
+    /// if the topic has moved.
     pub async fn detach(self) {
-        self.connection.end().await;
+        self.connection.close().await;
     }
 }
 
-fn told(event: Event) -> String {
+fn describe_event(event: Event) -> String {
     match event {
-        Event::TopicMoved => "the hub gave the topic up".to_owned(),
-        Event::ForcedClosed => "somebody else attached by force".to_owned(),
-        Event::Unknown(number) => format!("the hub told of event {number}, which is not known"),
+        Event::TopicMoved => "the hub released the topic".to_owned(),
+        Event::ForcedClosed => "another client attached by force".to_owned(),
+        Event::Unknown(number) => format!("the hub sent unknown event {number}"),
     }
 }
 
-fn unexpected(got: std::result::Result<Incoming, Broken>) -> String {
+fn describe_unexpected(got: std::result::Result<Incoming, ReadError>) -> String {
     match got {
-        Ok(Incoming::Event(event)) => told(event),
-        Ok(other) => format!("the hub sends {other:?}, which nobody asked for"),
-        Err(broken) => broken.to_string(),
+        Ok(Incoming::Event(event)) => describe_event(event),
+        Ok(other) => format!("the hub sent an unexpected {other:?}"),
+        Err(error) => error.to_string(),
     }
 }
 

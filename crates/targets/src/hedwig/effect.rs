@@ -1,4 +1,4 @@
-//! Decisions become moves, and what comes of a move becomes what the workers want to know.
+//! Implements [`Act`] for Hedwig: converts a decision to a [`Move`], and its [`Outcome`] to an [`Effect`].
 
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Consume, Decision, Log, Position, Verdict};
@@ -9,35 +9,39 @@ use trimtab_target_api::{Class, Result, TargetError};
 use trimtab_target_api::{Finding, ZK_RIGHTS};
 
 impl HedwigAct {
-    async fn decided(&self, decision: &Decision, seen: &Candidate, permit: &Permit) -> Result<Effect> {
-        let what = || format!("carrying out {} on {}", decision.verdict, decision.subject);
+    async fn execute_decision(&self, decision: &Decision, seen: &Candidate, permit: &Permit) -> Result<Effect> {
+        let what = || format!("executing {} on {}", decision.verdict, decision.subject);
         let invalid = |why: &str| TargetError::new(Class::Invalid, what(), why);
         let consume = decision.consume.as_ref().filter(|_| decision.verdict == Verdict::Consume);
-        let consume = consume.ok_or_else(|| invalid("a hub can only be asked to consume"))?;
-        let topic = self.settings().topic_of(&consume.log).ok_or_else(|| invalid("it is no topic of this region"))?;
-        let up_to = u64::try_from(consume.to.entry).map_err(|_| invalid("it names no message to consume up to"))?;
-        let what = Move {
+        let consume = consume.ok_or_else(|| invalid("Hedwig supports only the consume action"))?;
+        let topic = self
+            .settings()
+            .topic_of(&consume.log)
+            .ok_or_else(|| invalid("the topic is not in the configured region"))?;
+        let up_to = u64::try_from(consume.to.entry)
+            .map_err(|_| invalid("the decision has no valid message ID to consume up to"))?;
+        let request = Move {
             topic,
             subscriber: &consume.subscription,
             seen: decision.seen,
             up_to,
-            stood_at: stood_before(consume, seen),
+            stood_at: earlier_hub_position(consume, seen),
             hub: owner_of(seen),
         };
-        let (outcome, visit) = self.carry_out(&what, permit).await?;
-        effect(decision, &outcome, visit)
+        let (outcome, visit) = self.execute(&request, permit).await?;
+        to_effect(decision, &outcome, visit)
     }
 }
 
-/// Where an earlier visit found the hub standing with the subscriber, if the decision counts only what happened since.
-fn stood_before(consume: &Consume, seen: &Candidate) -> Option<u64> {
+/// The hub's position at an earlier attachment, if that attachment predates the inactivity that the decision counts.
+fn earlier_hub_position(consume: &Consume, seen: &Candidate) -> Option<u64> {
     let Candidate::Subscriber(log) = seen else { return None };
     let stood = log.subscribers.iter().find(|subscriber| subscriber.name == consume.subscription)?.stood?;
     let stale = consume.stale.iter().find(|stale| stale.subscription == consume.subscription)?;
     (stood.since_ms <= stale.history.since_ms).then_some(stood.at)
 }
 
-/// The hub that serves the topic, as far as was seen.
+/// The live hub that owned the topic when it was read.
 fn owner_of(seen: &Candidate) -> Option<&str> {
     match seen {
         Candidate::Subscriber(log) => match &log.log {
@@ -48,18 +52,18 @@ fn owner_of(seen: &Candidate) -> Option<&str> {
     }
 }
 
-fn effect(decision: &Decision, outcome: &Outcome, visit: Visit) -> Result<Effect> {
+fn to_effect(decision: &Decision, outcome: &Outcome, visit: Visit) -> Result<Effect> {
     let says = outcome.to_string();
     let skipped =
         |rule, alive| Effect { skipped: Some(Skipped { rule, says: says.clone(), alive }), ..Effect::default() };
-    let visited = visit.hub.as_ref().map(|hub| {
+    let attachment_note = visit.hub.as_ref().map(|hub| {
         let held = visit.held.unwrap_or_default().as_millis();
-        let stood = visit.stood_at.map_or_else(String::new, |at| format!(", which stood at {at} with it,"));
+        let stood = visit.stood_at.map_or_else(String::new, |at| format!(" (subscriber at message {at})"));
         format!("attached on hub {hub}{stood} for {held} ms")
     });
     let mut effect = match outcome {
         Outcome::Consumed => Effect { aim: visit.to, left_at: visit.to, ..Effect::default() },
-        // The metadata may show it later, or never: what it shows is what counts.
+        // The metadata may show the move later or never. Only the metadata counts.
         Outcome::InMemoryOnly | Outcome::Uncertain(_) => {
             Effect { pending: true, aim: visit.to, left_at: visit.to, notes: vec![says.clone()], ..Effect::default() }
         }
@@ -74,24 +78,24 @@ fn effect(decision: &Decision, outcome: &Outcome, visit: Visit) -> Result<Effect
         | Outcome::NothingToFree
         | Outcome::Lost(_)
         | Outcome::Unreadable(_) => skipped("changed", false),
-        // Not a reason to pass over in silence.
+        // An operator must restart the hub, so this is an error instead of a skip.
         Outcome::Wedged(_) => {
-            let what = format!("carrying out {} on {}", decision.verdict, decision.subject);
+            let what = format!("executing {} on {}", decision.verdict, decision.subject);
             return Err(TargetError::new(Class::Refused, what, says));
         }
     };
     let decided = decision.consume.as_ref().map(|consume| consume.to);
     if let (Some(Position { entry, .. }), true) = (visit.to, effect.aim.is_some() && visit.to != decided) {
-        effect
-            .notes
-            .push(format!("only up to {entry}: that is where the last closed range within the decision ends now"));
+        effect.notes.push(format!(
+            "consumed only up to message {entry}, where the last closed ledger covered by the decision now ends"
+        ));
     }
-    effect.notes.extend(visited);
+    effect.notes.extend(attachment_note);
     effect.notes.extend(visit.notes);
     Ok(effect)
 }
 
-/// An attachment ends with its connection, so nothing is left to put back: there is nothing to tidy.
+/// An attachment ends with its connection, so no cleanup is needed after a crash.
 impl Act for HedwigAct {
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
         async move {
@@ -100,18 +104,19 @@ impl Act for HedwigAct {
                 Err(e) => return vec![Finding::failed("hubs", &e, ZK_RIGHTS)],
             };
             if hubs.is_empty() {
-                let advice = "planning works without hubs; to act, start one, or check hedwig.region";
-                return vec![Finding::bad("hubs", "none is registered", advice)];
+                let advice = "a dry run needs no hub; to execute actions, start a hub or check hedwig.region";
+                return vec![Finding::bad("hubs", "no hub is registered", advice)];
             }
             let mut found = Vec::new();
             for hub in &hubs {
                 let name = format!("hub {}", hub.plain());
-                found.push(match self.hubs.listens(hub).await {
-                    Ok(()) => Finding::good(name, "can be reached"),
+                found.push(match self.hubs.check_reachable(hub).await {
+                    Ok(()) => Finding::good(name, "reachable"),
                     Err(why) => Finding::bad(
                         name,
                         why,
-                        "hubs announce addresses that may not be reachable from here: say what to use instead in hedwig.addresses",
+                        "if the hub's announced address is unreachable from this machine, map it in \
+                             hedwig.addresses",
                     ),
                 });
             }
@@ -127,7 +132,7 @@ impl Act for HedwigAct {
         _record: &'a dyn Record,
         permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
-        self.decided(decision, seen, permit).boxed()
+        self.execute_decision(decision, seen, permit).boxed()
     }
 
     fn undo<'a>(
@@ -138,9 +143,9 @@ impl Act for HedwigAct {
     ) -> BoxFuture<'a, Result<Effect>> {
         let mut error = undo.impossible();
         if undo.decision.verdict == Verdict::Consume {
-            error.why = "a hub moves pointers forward only: a CONSUME of less than it has written down is ignored, and once every \
-                         subscriber has passed a closed ledger the hub deletes it within a minute. Whoever still needs the messages \
-                         has to get them from the publisher; `trimtab protect` keeps the subscriber from being acted on again"
+            error.why = "a hub moves pointers forward only, and deletes a closed ledger within a minute after every \
+                 subscriber has passed it; get any needed messages from the publisher again, and use `trimtab \
+                 protect` to prevent further actions on the subscriber"
                 .to_owned();
         }
         futures::future::ready(Err(error)).boxed()

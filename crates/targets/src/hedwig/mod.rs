@@ -1,10 +1,11 @@
-//! Hedwig with its metadata in ZooKeeper: reads the metadata directly; acts by attaching to a subscriber that is offline, and moving
-//! its pointer.
+//! Hedwig with its metadata in ZooKeeper. Scans read the metadata directly. An action attaches to an offline subscriber
+//! and advances its consume pointer.
 //!
-//! Formats and protocol: Hedwig 4.3.2, the last release.
+//! Formats and protocol follow Hedwig 4.3.2, the last release.
 
 mod act;
 pub mod client;
+mod compat;
 mod effect;
 mod inventory;
 pub mod proto;
@@ -12,11 +13,14 @@ mod scope;
 mod snapshot;
 mod tls;
 mod topic;
+mod walk;
 pub mod wire;
 pub mod znodes;
 
 pub use act::{ActOptions, Collection, HedwigAct, Move, Outcome, Visit, collection};
-pub use client::{AttachError, Attached, Ending, First, HubOptions, Hubs};
+pub use client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClient, HubOptions};
+#[allow(deprecated, reason = "released name")]
+pub use compat::{Ending, First, Hubs};
 pub use inventory::{HedwigInventory, Release};
 pub use scope::check_scope;
 pub use snapshot::HedwigSnapshot;
@@ -26,6 +30,5 @@ pub use znodes::HubAddress;
 
 #[cfg(test)]
 fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-    digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    hex::decode(text.replace(' ', "")).unwrap()
 }

@@ -1,7 +1,7 @@
-//! Hedwig's protobuf messages, field by field.
+//! Hedwig's protobuf messages.
 //!
-//! Source: `PubSubProtocol.proto` of Hedwig 4.3.2 (proto2). Whatever upstream calls required is optional here: whether it is there
-//! is checked where a message is used, so that a message without it can be told from one that has zero.
+//! Source: `PubSubProtocol.proto` of Hedwig 4.3.2 (proto2). Required fields are optional here and are checked where
+//! they are used, so that a missing field can be distinguished from zero.
 
 use bytes::Bytes;
 use prost::Message;
@@ -9,10 +9,10 @@ use prost::Message;
 /// Position of a message within a topic.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MessageSeqId {
-    /// Number within this region; counts from 1, without gaps.
+    /// The sequence number in this region. It starts at 1 and has no gaps.
     #[prost(uint64, optional, tag = "1")]
     pub local: Option<u64>,
-    /// How far the messages of other regions had come.
+    /// The positions reached in other regions.
     #[prost(message, repeated, tag = "2")]
     pub remote: Vec<RegionSpecificSeqId>,
 }
@@ -23,15 +23,15 @@ pub struct RegionSpecificSeqId {
     /// The region's name.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub region: Option<Bytes>,
-    /// The number there.
+    /// The sequence number in that region.
     #[prost(uint64, optional, tag = "2")]
     pub seq_id: Option<u64>,
 }
 
-/// Keys and values.
+/// A list of key-value pairs.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Map {
-    /// The entries, in the order of the writer.
+    /// The entries in written order.
     #[prost(message, repeated, tag = "1")]
     pub entries: Vec<MapEntry>,
 }
@@ -50,7 +50,7 @@ pub struct MapEntry {
 /// The value of a topic's `ledgers` node.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LedgerRanges {
-    /// In the order of their messages; only the last one may be open.
+    /// The ranges in message order. Only the last one may be open.
     #[prost(message, repeated, tag = "1")]
     pub ranges: Vec<LedgerRange>,
 }
@@ -58,14 +58,14 @@ pub struct LedgerRanges {
 /// The messages that one ledger holds.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LedgerRange {
-    /// The ledger.
+    /// The ledger ID.
     #[prost(uint64, optional, tag = "1")]
     pub ledger_id: Option<u64>,
-    /// `endSeqIdIncluded`, a [`MessageSeqId`] in the very bytes of its writer, because they are sent back like this. Absent while the
-    /// ledger is open.
+    /// `endSeqIdIncluded`, an encoded [`MessageSeqId`]. It is kept as bytes because CONSUME sends it back unchanged.
+    /// Absent while the ledger is open.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub end_seq_id_included: Option<Bytes>,
-    /// Absent in what releases before 4.2 wrote.
+    /// The first message. Releases before 4.2 do not write it.
     #[prost(uint64, optional, tag = "3")]
     pub start_seq_id_included: Option<u64>,
 }
@@ -73,38 +73,38 @@ pub struct LedgerRange {
 /// The value of a subscriber's node.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SubscriptionData {
-    /// Where it stands.
+    /// The subscriber's position.
     #[prost(message, optional, tag = "1")]
     pub state: Option<SubscriptionState>,
-    /// How it wants to be served.
+    /// The subscriber's delivery preferences.
     #[prost(message, optional, tag = "2")]
     pub preferences: Option<SubscriptionPreferences>,
 }
 
-/// Where a subscriber stands. Before 4.2 this was the whole value of its node.
+/// A subscriber's position. Before 4.2, this was the whole value of its node.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SubscriptionState {
-    /// Consumed up to and including this.
+    /// The last consumed message.
     #[prost(message, optional, tag = "1")]
     pub msg_id: Option<MessageSeqId>,
-    /// The bound, before it moved into the preferences.
+    /// The message bound, in its location from before preferences existed.
     #[prost(uint32, optional, tag = "2")]
     pub message_bound: Option<u32>,
 }
 
-/// How a subscriber wants to be served.
+/// A subscriber's delivery preferences.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SubscriptionPreferences {
-    /// For the filter.
+    /// Options for the message filter.
     #[prost(message, optional, tag = "1")]
     pub options: Option<Map>,
-    /// At most so many messages are kept for it; 0 is no bound.
+    /// The most messages that the hub keeps for the subscriber. 0 means unlimited.
     #[prost(uint32, optional, tag = "2")]
     pub message_bound: Option<u32>,
-    /// A Java class that picks what is delivered.
+    /// The Java class of the message filter.
     #[prost(string, optional, tag = "3")]
     pub message_filter: Option<String>,
-    /// At most so many messages are delivered ahead of what is consumed.
+    /// The most delivered but unconsumed messages.
     #[prost(uint32, optional, tag = "4")]
     pub message_window_size: Option<u32>,
 }
@@ -112,16 +112,16 @@ pub struct SubscriptionPreferences {
 /// A message.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PubSubMessage {
-    /// Its body.
+    /// The payload.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub body: Option<Bytes>,
-    /// The region it was published in.
+    /// The region in which the message was published.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub src_region: Option<Bytes>,
-    /// Its position.
+    /// The message's position.
     #[prost(message, optional, tag = "3")]
     pub msg_id: Option<MessageSeqId>,
-    /// What filters look at.
+    /// The header, which filters evaluate.
     #[prost(message, optional, tag = "4")]
     pub header: Option<MessageHeader>,
 }
@@ -129,15 +129,15 @@ pub struct PubSubMessage {
 /// A message's header.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MessageHeader {
-    /// Properties.
+    /// Application-defined properties.
     #[prost(message, optional, tag = "1")]
     pub properties: Option<Map>,
-    /// A type.
+    /// An application-defined type.
     #[prost(string, optional, tag = "2")]
     pub message_type: Option<String>,
 }
 
-/// What a client sends.
+/// A request from a client to a hub.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PubSubRequest {
     /// Always 1.
@@ -146,37 +146,37 @@ pub struct PubSubRequest {
     /// One of `wire::op`.
     #[prost(int32, optional, tag = "2")]
     pub r#type: Option<i32>,
-    /// Hubs that a redirected request has been to, as `ip:port`. Hubs do not look at it.
+    /// The hubs that have redirected this request, as `ip:port`. Hubs ignore it.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub tried_servers: Vec<Bytes>,
-    /// Comes back in the answer. Never 0, which marks what a hub sends unasked.
+    /// Echoed in the response. Never 0, which marks deliveries and events.
     #[prost(uint64, optional, tag = "4")]
     pub txn_id: Option<u64>,
-    /// The hub that gets it is to take the topic if nobody owns it.
+    /// Asks the hub to acquire the topic if it has no owner.
     #[prost(bool, optional, tag = "5")]
     pub should_claim: Option<bool>,
     /// The topic.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub topic: Option<Bytes>,
-    /// With PUBLISH.
+    /// The body of PUBLISH.
     #[prost(message, optional, tag = "52")]
     pub publish: Option<PublishRequest>,
-    /// With SUBSCRIBE.
+    /// The body of SUBSCRIBE.
     #[prost(message, optional, tag = "53")]
     pub subscribe: Option<SubscribeRequest>,
-    /// With CONSUME.
+    /// The body of CONSUME.
     #[prost(message, optional, tag = "54")]
     pub consume: Option<ConsumeRequest>,
-    /// With UNSUBSCRIBE.
+    /// The body of UNSUBSCRIBE.
     #[prost(message, optional, tag = "55")]
     pub unsubscribe: Option<SubscriberRequest>,
-    /// With STOP_DELIVERY.
+    /// The body of STOP_DELIVERY.
     #[prost(message, optional, tag = "56")]
     pub stop_delivery: Option<SubscriberRequest>,
-    /// With START_DELIVERY.
+    /// The body of START_DELIVERY.
     #[prost(message, optional, tag = "57")]
     pub start_delivery: Option<SubscriberRequest>,
-    /// With CLOSESUBSCRIPTION.
+    /// The body of CLOSESUBSCRIPTION.
     #[prost(message, optional, tag = "58")]
     pub close_subscription: Option<SubscriberRequest>,
 }
@@ -184,7 +184,7 @@ pub struct PubSubRequest {
 /// The body of PUBLISH.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PublishRequest {
-    /// What to publish.
+    /// The message to publish.
     #[prost(message, optional, tag = "2")]
     pub msg: Option<PubSubMessage>,
 }
@@ -198,16 +198,16 @@ pub struct SubscribeRequest {
     /// 0 CREATE, 1 ATTACH, 2 CREATE_OR_ATTACH. **Absent means CREATE_OR_ATTACH.**
     #[prost(int32, optional, tag = "3")]
     pub create_or_attach: Option<i32>,
-    /// Not looked at any more.
+    /// Ignored by hubs.
     #[prost(bool, optional, tag = "4")]
     pub synchronous: Option<bool>,
-    /// The bound, before it moved into the preferences.
+    /// The message bound, in its location from before preferences existed.
     #[prost(uint32, optional, tag = "5")]
     pub message_bound: Option<u32>,
-    /// Stored when they differ from what is stored.
+    /// The hub stores these if they differ from the stored preferences.
     #[prost(message, optional, tag = "6")]
     pub preferences: Option<SubscriptionPreferences>,
-    /// Throws off whoever is attached.
+    /// Disconnects any client that is attached.
     #[prost(bool, optional, tag = "7")]
     pub force_attach: Option<bool>,
 }
@@ -218,7 +218,7 @@ pub struct ConsumeRequest {
     /// The subscriber.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub subscriber_id: Option<Bytes>,
-    /// A [`MessageSeqId`] in the bytes of whoever wrote it first; everything up to and including it is consumed.
+    /// The last message to consume, as a [`MessageSeqId`] in its original encoding.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub msg_id: Option<Bytes>,
 }
@@ -231,7 +231,7 @@ pub struct SubscriberRequest {
     pub subscriber_id: Option<Bytes>,
 }
 
-/// What a hub sends: the answer to a request, or with transaction 0 something unasked.
+/// A frame from a hub: a response, or a delivery or event with transaction ID 0.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PubSubResponse {
     /// Always 1.
@@ -240,49 +240,49 @@ pub struct PubSubResponse {
     /// See `wire::Status`.
     #[prost(int32, optional, tag = "2")]
     pub status_code: Option<i32>,
-    /// That of the request, or 0.
+    /// The transaction ID of the request, or 0.
     #[prost(uint64, optional, tag = "3")]
     pub txn_id: Option<u64>,
-    /// What a person is told; with NOT_RESPONSIBLE_FOR_TOPIC the owner's address.
+    /// A human-readable message. With NOT_RESPONSIBLE_FOR_TOPIC, it is the owner's address.
     #[prost(string, optional, tag = "4")]
     pub status_msg: Option<String>,
     /// A delivered message.
     #[prost(message, optional, tag = "5")]
     pub message: Option<PubSubMessage>,
-    /// The topic it is from.
+    /// The topic of the delivery or event.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub topic: Option<Bytes>,
-    /// The subscriber it is for.
+    /// The subscriber of the delivery or event.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub subscriber_id: Option<Bytes>,
-    /// What an answer carries.
+    /// The response body.
     #[prost(message, optional, tag = "8")]
     pub response_body: Option<ResponseBody>,
 }
 
-/// What an answer carries.
+/// The body of a response or event.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ResponseBody {
-    /// To PUBLISH.
+    /// The response to PUBLISH.
     #[prost(message, optional, tag = "1")]
     pub publish: Option<PublishResponse>,
-    /// To SUBSCRIBE.
+    /// The response to SUBSCRIBE.
     #[prost(message, optional, tag = "2")]
     pub subscribe: Option<SubscribeResponse>,
-    /// Not an answer: something happened to a subscription.
+    /// An unsolicited subscription event.
     #[prost(message, optional, tag = "3")]
     pub event: Option<SubscriptionEvent>,
 }
 
-/// The answer to PUBLISH.
+/// The response to PUBLISH.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PublishResponse {
-    /// Where the message stands.
+    /// The position of the published message.
     #[prost(message, optional, tag = "1")]
     pub published_msg_id: Option<MessageSeqId>,
 }
 
-/// The answer to SUBSCRIBE.
+/// The response to SUBSCRIBE.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SubscribeResponse {
     /// The preferences in force.
@@ -290,7 +290,7 @@ pub struct SubscribeResponse {
     pub preferences: Option<SubscriptionPreferences>,
 }
 
-/// Something happened to a subscription.
+/// A notification that the hub has ended an attachment.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SubscriptionEvent {
     /// 1 TOPIC_MOVED, 2 SUBSCRIPTION_FORCED_CLOSED.

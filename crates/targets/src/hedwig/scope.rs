@@ -15,7 +15,7 @@ pub fn check_scope(scope: &Scope, settings: &Settings) -> Result<()> {
     TopicFilter::new(scope, settings).map(|_| ())
 }
 
-/// A scope that was found to be valid.
+/// A validated scope.
 #[derive(Debug, Clone)]
 pub(super) struct TopicFilter {
     region: String,
@@ -25,15 +25,15 @@ pub(super) struct TopicFilter {
 
 impl TopicFilter {
     /// # Errors
-    /// When it names what Hedwig does not have, or a glob is not valid.
+    /// As [`check_scope`].
     pub(super) fn new(scope: &Scope, settings: &Settings) -> Result<TopicFilter> {
         let invalid = |why: String| TargetError::new(Class::Invalid, "reading the scope", why);
         if scope.tenant.is_some() || scope.namespace.is_some() {
-            return Err(invalid("Hedwig has no tenants and namespaces; name a topic or give globs".to_owned()));
+            return Err(invalid("Hedwig has no tenants or namespaces; specify a topic or glob patterns".to_owned()));
         }
         if !scope.topics.is_empty() {
             return Err(invalid(
-                "several topics by name are looked at in Pulsar only; name one, or give globs".to_owned(),
+                "a list of topics is supported only for Pulsar; specify one topic or glob patterns".to_owned(),
             ));
         }
         let topic = scope.topic.as_deref().map(|subject| {
@@ -58,12 +58,12 @@ impl TopicFilter {
         self
     }
 
-    /// The one topic that it covers, if it names one.
+    /// The single topic that the scope names, if any.
     pub(super) fn only(&self) -> Option<&str> {
         self.topic.as_deref()
     }
 
-    /// Whether it covers a topic. Globs are matched against `region/topic`, as those of rules are.
+    /// Whether the scope covers a topic. As in rules, globs match against `region/topic`.
     pub(super) fn topic(&self, name: &str) -> bool {
         if self.topic.as_deref().is_some_and(|only| only != name) {
             return false;
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scopes() {
+    fn scope_selects_topics_and_rejects_invalid_names() {
         let settings = Settings { region: "r".to_owned(), ..Settings::default() };
         let covers = |scope: &Scope, name: &str| TopicFilter::new(scope, &settings).unwrap().topic(name);
         assert!(covers(&Scope::default(), "ns/t"));
@@ -86,14 +86,14 @@ mod tests {
         let globs =
             Scope { include: vec!["r/ns/*".to_owned()], exclude: vec!["r/ns/x*".to_owned()], ..Scope::default() };
         assert!(covers(&globs, "ns/t") && !covers(&globs, "ns/x1") && !covers(&globs, "t"));
-        for odd in [
+        for invalid_scope in [
             Scope { tenant: Some("t".to_owned()), ..Scope::default() },
             Scope { topic: Some("t".to_owned()), ..Scope::default() },
             Scope { topic: Some("hedwig://other/t".to_owned()), ..Scope::default() },
             Scope { include: vec!["[".to_owned()], ..Scope::default() },
             Scope { topics: vec!["hedwig://r/ns/t".to_owned()], ..Scope::default() },
         ] {
-            assert!(TopicFilter::new(&odd, &settings).is_err(), "{odd:?}");
+            assert!(TopicFilter::new(&invalid_scope, &settings).is_err(), "{invalid_scope:?}");
         }
     }
 }

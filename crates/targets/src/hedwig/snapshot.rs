@@ -1,6 +1,7 @@
-//! A region's metadata in a file, see [`crate::snapshot`]. A file in *scan order* has the region's own nodes first, then the topics in the
-//! order of their names, each with its parts behind it; one pass suffices and memory stays flat. Files in another order are sorted
-//! first, on disk.
+//! Reads a region's metadata from a snapshot; see [`crate::snapshot`].
+//!
+//! A file in *scan order* has the region's own nodes first, then the topics sorted by name, each followed by its child
+//! nodes. It is read in one pass with constant memory. Other files are first sorted on disk.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ use crate::{Inventory, Item, ReadsOf};
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Items handed over at once between the reading thread and the consumer.
+/// Items per batch from the reading thread to the consumer.
 const BATCH: usize = 256;
 
 /// A snapshot file as an inventory. It has one shard, the whole file.
@@ -32,15 +33,15 @@ pub struct HedwigSnapshot {
     lines: Arc<AtomicU64>,
 }
 
-/// What a path below the region is.
+/// The role of a node in a region's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place<'p> {
+enum NodeRole<'p> {
     Elsewhere,
     Layout,
     Hosts,
     Host(&'p str),
     Topics,
-    /// A name, of a topic or of what others are below.
+    /// A topic, or a prefix of topic names.
     Name(&'p str),
     Hub(&'p str),
     Ledgers(&'p str),
@@ -48,19 +49,21 @@ enum Place<'p> {
     Subscriber(&'p str, &'p str),
 }
 
-fn place<'p>(path: &'p str, root: &str) -> Place<'p> {
-    let Some(rest) = path.strip_prefix(root).and_then(|rest| rest.strip_prefix('/')) else { return Place::Elsewhere };
+fn place<'p>(path: &'p str, root: &str) -> NodeRole<'p> {
+    let Some(rest) = path.strip_prefix(root).and_then(|rest| rest.strip_prefix('/')) else {
+        return NodeRole::Elsewhere;
+    };
     match rest {
-        "managers/METADATA/LAYOUT" => return Place::Layout,
-        "hosts" => return Place::Hosts,
-        "topics" => return Place::Topics,
+        "managers/METADATA/LAYOUT" => return NodeRole::Layout,
+        "hosts" => return NodeRole::Hosts,
+        "topics" => return NodeRole::Topics,
         _ => {}
     }
     if let Some(host) = rest.strip_prefix("hosts/") {
-        return if host.contains('/') { Place::Elsewhere } else { Place::Host(host) };
+        return if host.contains('/') { NodeRole::Elsewhere } else { NodeRole::Host(host) };
     }
-    let Some(name) = rest.strip_prefix("topics/") else { return Place::Elsewhere };
-    // The first name is always one; below it, the parts of a topic end the name.
+    let Some(name) = rest.strip_prefix("topics/") else { return NodeRole::Elsewhere };
+    // The first segment is always a name. After it, `hub`, `ledgers` or `subscribers` ends the topic name.
     let mut at = name.find('/').unwrap_or(name.len());
     while at < name.len() {
         let part = &name[at + 1..];
@@ -69,53 +72,53 @@ fn place<'p>(path: &'p str, root: &str) -> Place<'p> {
             let topic = &name[..at];
             let below = part[end..].strip_prefix('/');
             return match (&part[..end], below) {
-                ("hub", None) => Place::Hub(topic),
-                ("ledgers", None) => Place::Ledgers(topic),
-                ("subscribers", None) => Place::Subscribers(topic),
-                ("subscribers", Some(id)) if !id.contains('/') => Place::Subscriber(topic, id),
-                // Below a subscriber: what a slash in an id made, and no hub will ever read again.
-                _ => Place::Elsewhere,
+                ("hub", None) => NodeRole::Hub(topic),
+                ("ledgers", None) => NodeRole::Ledgers(topic),
+                ("subscribers", None) => NodeRole::Subscribers(topic),
+                ("subscribers", Some(id)) if !id.contains('/') => NodeRole::Subscriber(topic, id),
+                // A slash in a subscriber ID creates such nodes, and no hub reads them again.
+                _ => NodeRole::Elsewhere,
             };
         }
         at += 1 + end;
     }
-    Place::Name(name)
+    NodeRole::Name(name)
 }
 
-/// Where a node stands in scan order: region before topics, then by topic, part, and name.
-fn order<'p>(place: Place<'p>) -> Option<(i64, &'p str, i64, &'p str)> {
+/// The sort key for scan order: the region's nodes first, then by topic, part and name.
+fn order<'p>(place: NodeRole<'p>) -> Option<(i64, &'p str, i64, &'p str)> {
     Some(match place {
-        Place::Elsewhere => return None,
-        Place::Layout => (0, "", 0, ""),
-        Place::Hosts => (0, "", 1, ""),
-        Place::Host(host) => (0, "", 2, host),
-        Place::Topics => (0, "", 3, ""),
-        Place::Name(topic) => (1, topic, 0, ""),
-        Place::Hub(topic) => (1, topic, 1, ""),
-        Place::Ledgers(topic) => (1, topic, 2, ""),
-        Place::Subscribers(topic) => (1, topic, 3, ""),
-        Place::Subscriber(topic, id) => (1, topic, 4, id),
+        NodeRole::Elsewhere => return None,
+        NodeRole::Layout => (0, "", 0, ""),
+        NodeRole::Hosts => (0, "", 1, ""),
+        NodeRole::Host(host) => (0, "", 2, host),
+        NodeRole::Topics => (0, "", 3, ""),
+        NodeRole::Name(topic) => (1, topic, 0, ""),
+        NodeRole::Hub(topic) => (1, topic, 1, ""),
+        NodeRole::Ledgers(topic) => (1, topic, 2, ""),
+        NodeRole::Subscribers(topic) => (1, topic, 3, ""),
+        NodeRole::Subscriber(topic, id) => (1, topic, 4, id),
     })
 }
 
-/// Puts topics together from nodes in scan order.
+/// Assembles topics from nodes in scan order.
 struct Assembler<'f> {
     root: String,
     settings: &'f Settings,
     filter: &'f TopicFilter,
-    /// Transactions that registered hubs; none when the file does not have them.
+    /// Each hub's registration zxid, or `None` if the file has no `hosts` node.
     hosts: Option<HashMap<String, i64>>,
-    /// First names: as many as their parent says, and as many as there were.
+    /// The child count that the `topics` node reports, and the count found in the file.
     names: (Option<u64>, u64),
-    topic: Option<Open>,
+    topic: Option<PartialTopic>,
     wanted: bool,
 }
 
-/// A topic whose parts are still coming.
-struct Open {
+/// A topic whose nodes are still being read.
+struct PartialTopic {
     topic: Topic,
-    /// As many subscribers as their parent says.
-    says: Option<u64>,
+    /// The child count that the `subscribers` node reports.
+    expected: Option<u64>,
 }
 
 type Emit<'e> = &'e mut dyn FnMut(Item) -> bool;
@@ -126,52 +129,53 @@ impl<'f> Assembler<'f> {
         Assembler { root, settings, filter, wanted: true, hosts: None, names: (None, 0), topic: None }
     }
 
-    /// The topic of a part, which becomes the present one.
-    fn open(&mut self, name: &str, emit: Emit<'_>) -> &mut Open {
+    /// Returns the current topic. If `name` is a different topic, finishes the current one first.
+    fn open(&mut self, name: &str, emit: Emit<'_>) -> &mut PartialTopic {
         if self.topic.as_ref().is_some_and(|open| open.topic.name != name) {
             self.close(emit);
         }
-        self.topic.get_or_insert_with(|| Open {
+        self.topic.get_or_insert_with(|| PartialTopic {
             topic: Topic {
                 name: name.to_owned(),
                 owner: Evidence::Absent,
                 ledgers: Evidence::Absent,
                 subscribers: Vec::new(),
             },
-            says: None,
+            expected: None,
         })
     }
 
-    /// Takes one node. False when no more are wanted.
+    /// Processes one node. Returns false if the consumer has stopped.
     fn node(&mut self, node: Node<'_>, emit: Emit<'_>) -> std::result::Result<bool, String> {
         let root = std::mem::take(&mut self.root);
         let place = place(node.path, &root);
         self.root = root;
         match place {
-            Place::Elsewhere => {}
-            Place::Layout => {
+            NodeRole::Elsewhere => {}
+            NodeRole::Layout => {
                 let layout = znodes::layout(node.value).map_err(|e| format!("{}: {e}", node.path))?;
                 if layout.manager != ZK_MANAGER || layout.version != 1 {
                     let (manager, version) = (layout.manager, layout.version);
                     return Err(format!(
-                        "{manager} version {version} keeps the metadata; only {ZK_MANAGER} 1 is understood"
+                        "unsupported metadata manager {manager} version {version}; only {ZK_MANAGER} version 1 \
+                             is supported"
                     ));
                 }
             }
-            Place::Hosts => drop(self.hosts.get_or_insert_default()),
-            Place::Host(host) => {
+            NodeRole::Hosts => drop(self.hosts.get_or_insert_default()),
+            NodeRole::Host(host) => {
                 self.hosts.get_or_insert_default().insert(host.to_owned(), node.stat.created_zxid);
             }
-            Place::Topics => self.names.0 = Some(node.stat.children),
-            Place::Name(name) => {
+            NodeRole::Topics => self.names.0 = Some(node.stat.children),
+            NodeRole::Name(name) => {
                 self.names.1 += u64::from(!name.contains('/'));
                 self.open(name, emit);
             }
-            Place::Hub(name) => {
+            NodeRole::Hub(name) => {
                 let owner = match znodes::hub_info(node.value) {
-                    Err(e) => Evidence::Unknown(format!("its hub node: {e}")),
+                    Err(e) => Evidence::Unknown(format!("cannot decode the topic's hub node: {e}")),
                     Ok(info) => match &self.hosts {
-                        None => Evidence::Unknown("the snapshot has no hosts".to_owned()),
+                        None => Evidence::Unknown("the snapshot has no hosts node".to_owned()),
                         Some(hosts) => {
                             let registered = hosts.get(&info.address.to_string()).copied();
                             Evidence::Present(topic::owner(info, node.stat, registered))
@@ -180,9 +184,9 @@ impl<'f> Assembler<'f> {
                 };
                 self.open(name, emit).topic.owner = owner;
             }
-            Place::Ledgers(name) => self.open(name, emit).topic.ledgers = topic::ledgers(node.value, node.stat),
-            Place::Subscribers(name) => self.open(name, emit).says = Some(node.stat.children),
-            Place::Subscriber(name, id) => {
+            NodeRole::Ledgers(name) => self.open(name, emit).topic.ledgers = topic::ledgers(node.value, node.stat),
+            NodeRole::Subscribers(name) => self.open(name, emit).expected = Some(node.stat.children),
+            NodeRole::Subscriber(name, id) => {
                 let subscriber = topic::subscriber(id, node.value, node.stat);
                 self.open(name, emit).topic.subscribers.push(subscriber);
             }
@@ -195,20 +199,23 @@ impl<'f> Assembler<'f> {
     }
 
     fn close(&mut self, emit: Emit<'_>) {
-        let Some(Open { topic, says }) = self.topic.take() else { return };
+        let Some(PartialTopic { topic, expected }) = self.topic.take() else { return };
         if !self.filter.topic(&topic.name) {
             return;
         }
-        let has = topic.subscribers.len() as u64;
-        match says {
-            // Whoever is missing may stand before everybody else.
-            Some(says) if says != has => {
-                let says = format!("the snapshot has {has} subscribers of {}, their node says {says}", topic.name);
-                self.send(Item::Problem(says), emit);
+        let found = topic.subscribers.len() as u64;
+        match expected {
+            // A missing subscriber may be the one that is furthest behind.
+            Some(expected) if expected != found => {
+                let message = format!(
+                    "subscriber count mismatch for {}: the snapshot has {found}, but the node reports {expected}",
+                    topic.name
+                );
+                self.send(Item::Problem(message), emit);
             }
-            None if has > 0 => {
-                let says = format!("the snapshot does not say how many subscribers {} has", topic.name);
-                self.send(Item::Problem(says), emit);
+            None if found > 0 => {
+                let message = format!("the snapshot has no subscriber count for {}", topic.name);
+                self.send(Item::Problem(message), emit);
             }
             _ => {
                 if let Some(candidate) = topic::candidate(&topic, self.settings) {
@@ -222,13 +229,15 @@ impl<'f> Assembler<'f> {
         self.close(emit);
         let root = format!("{}/topics", self.root);
         match self.names {
-            (Some(says), has) if says != has && self.filter.only().is_none() => {
-                let says = format!("the snapshot has {has} nodes below {root}, which says {says}");
-                self.send(Item::Problem(says), emit);
+            (Some(expected), found) if expected != found && self.filter.only().is_none() => {
+                let message = format!(
+                    "child count mismatch for {root}: the snapshot has {found}, but the node reports {expected}"
+                );
+                self.send(Item::Problem(message), emit);
             }
             (None, 0) => {
-                let says = format!("the snapshot has no {root}; are zk_prefix and region right?");
-                self.send(Item::Problem(says), emit);
+                let message = format!("the snapshot has no {root}; check zk_prefix and region");
+                self.send(Item::Problem(message), emit);
             }
             _ => {}
         }
@@ -236,10 +245,10 @@ impl<'f> Assembler<'f> {
 }
 
 impl HedwigSnapshot {
-    /// Opens a file and reads its first line.
+    /// Opens a snapshot and reads its header.
     ///
     /// # Errors
-    /// When it cannot be read, or its first line is not a node.
+    /// If the file cannot be read, or its first line is not a node.
     pub fn open(path: &Path, settings: Settings) -> Result<HedwigSnapshot> {
         let header = header(path)?;
         Ok(HedwigSnapshot {
@@ -251,7 +260,7 @@ impl HedwigSnapshot {
         })
     }
 
-    /// What its first line says.
+    /// The header from the file's first line.
     pub fn header(&self) -> &Header {
         &self.header
     }
@@ -273,13 +282,13 @@ impl HedwigSnapshot {
             while let Some(node) = lines.next_node()? {
                 let order = order(place(node.path, &assembler.root))
                     .map(|(group, topic, rank, name)| (group, topic.to_owned(), rank, name.to_owned()));
-                let behind = order.is_none() || order >= last;
+                let in_order = order.is_none() || order >= last;
                 if order.is_some() {
                     last = order;
                 }
-                let taken = match behind {
+                let taken = match in_order {
                     true => assembler.node(node, &mut emit),
-                    false => Err(format!("{} does not stand where scan order has it", node.path)),
+                    false => Err(format!("node {} is out of scan order", node.path)),
                 };
                 if !taken.map_err(|why| lines.error(why))? {
                     return Ok(());
@@ -288,7 +297,7 @@ impl HedwigSnapshot {
             }
             lines.finish()?;
         } else {
-            self.sorted(&mut |node| assembler.node(node, &mut emit))?;
+            self.read_sorted(&mut |node| assembler.node(node, &mut emit))?;
         }
         assembler.finish(&mut emit);
         if !batch.is_empty() {
@@ -297,14 +306,14 @@ impl HedwigSnapshot {
         Ok(())
     }
 
-    /// Reads a file in any order and hands its nodes over in scan order. Memory stays within the cache of a temporary database.
-    fn sorted(&self, take: &mut dyn FnMut(Node<'_>) -> std::result::Result<bool, String>) -> Result<()> {
+    /// Passes the nodes of an unsorted file to `take` in scan order. A temporary database's cache bounds memory use.
+    fn read_sorted(&self, take: &mut dyn FnMut(Node<'_>) -> std::result::Result<bool, String>) -> Result<()> {
         let failed = |e: rusqlite::Error| {
             let what = format!("sorting snapshot {}", self.path.display());
-            TargetError::new(Class::Transient, what, format!("{e}; is there room in the folder for temporary files?"))
+            TargetError::new(Class::Transient, what, format!("{e}; check the free space in the temporary directory"))
         };
         let root = self.settings.root();
-        // An empty name is a temporary database: on disk where it does not fit the cache, removed when it is closed.
+        // An empty name opens a temporary database, which spills to disk and is removed when it is closed.
         let mut db = Connection::open("").map_err(failed)?;
         let setup = "PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; PRAGMA cache_size=-32768; PRAGMA temp_store=FILE;
             CREATE TABLE node (part INT, topic TEXT, rank INT, name TEXT, line BLOB,
@@ -393,25 +402,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places() {
+    fn paths_are_classified_by_role() {
         let of = |path| place(path, "/hedwig/r");
-        assert_eq!(of("/hedwig/r/managers/METADATA/LAYOUT"), Place::Layout);
-        assert_eq!(of("/hedwig/r/hosts"), Place::Hosts);
-        assert_eq!(of("/hedwig/r/hosts/127.0.0.1:1:2"), Place::Host("127.0.0.1:1:2"));
-        assert_eq!(of("/hedwig/r/topics"), Place::Topics);
-        assert_eq!(of("/hedwig/r/topics/t"), Place::Name("t"));
-        assert_eq!(of("/hedwig/r/topics/ns/t"), Place::Name("ns/t"));
-        assert_eq!(of("/hedwig/r/topics/ns/t/hub"), Place::Hub("ns/t"));
-        assert_eq!(of("/hedwig/r/topics/t/ledgers"), Place::Ledgers("t"));
-        assert_eq!(of("/hedwig/r/topics/ns/t/subscribers"), Place::Subscribers("ns/t"));
-        assert_eq!(of("/hedwig/r/topics/ns/t/subscribers/s"), Place::Subscriber("ns/t", "s"));
-        assert_eq!(of("/hedwig/r/topics/t/subscribers/a/b"), Place::Elsewhere);
-        // A topic may be called like a part, but only where no other topic is above it.
-        assert_eq!(of("/hedwig/r/topics/hub"), Place::Name("hub"));
-        assert_eq!(of("/hedwig/r/topics/hub/ledgers"), Place::Ledgers("hub"));
-        assert_eq!(of("/hedwig/r/topics/t/ledgers/x"), Place::Elsewhere);
+        assert_eq!(of("/hedwig/r/managers/METADATA/LAYOUT"), NodeRole::Layout);
+        assert_eq!(of("/hedwig/r/hosts"), NodeRole::Hosts);
+        assert_eq!(of("/hedwig/r/hosts/127.0.0.1:1:2"), NodeRole::Host("127.0.0.1:1:2"));
+        assert_eq!(of("/hedwig/r/topics"), NodeRole::Topics);
+        assert_eq!(of("/hedwig/r/topics/t"), NodeRole::Name("t"));
+        assert_eq!(of("/hedwig/r/topics/ns/t"), NodeRole::Name("ns/t"));
+        assert_eq!(of("/hedwig/r/topics/ns/t/hub"), NodeRole::Hub("ns/t"));
+        assert_eq!(of("/hedwig/r/topics/t/ledgers"), NodeRole::Ledgers("t"));
+        assert_eq!(of("/hedwig/r/topics/ns/t/subscribers"), NodeRole::Subscribers("ns/t"));
+        assert_eq!(of("/hedwig/r/topics/ns/t/subscribers/s"), NodeRole::Subscriber("ns/t", "s"));
+        assert_eq!(of("/hedwig/r/topics/t/subscribers/a/b"), NodeRole::Elsewhere);
+        // Only a top-level topic can have the name of a part.
+        assert_eq!(of("/hedwig/r/topics/hub"), NodeRole::Name("hub"));
+        assert_eq!(of("/hedwig/r/topics/hub/ledgers"), NodeRole::Ledgers("hub"));
+        assert_eq!(of("/hedwig/r/topics/t/ledgers/x"), NodeRole::Elsewhere);
         for other in ["/hedwig/r", "/hedwig/remote/topics/t", "/ledgers/L1", "/", ""] {
-            assert_eq!(of(other), Place::Elsewhere, "{other}");
+            assert_eq!(of(other), NodeRole::Elsewhere, "{other}");
         }
     }
 }

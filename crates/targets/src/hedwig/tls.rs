@@ -1,5 +1,8 @@
-//! TLS to hubs. Hubs present certificates that name nothing and have often expired, so a certificate is trusted because it is in a
-//! given file, or because an authority in that file signed it for that host; or everything is trusted, as Hedwig's own clients do.
+//! TLS connections to hubs.
+//!
+//! Hub certificates typically name no host and have often expired. A certificate is therefore trusted if it is in the
+//! configured file, or if a CA in that file issued it for the host. Verification can also be disabled, as in Hedwig's
+//! own clients.
 
 use std::sync::Arc;
 
@@ -12,13 +15,12 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Which hubs are believed to be hubs.
+/// Which hub certificates are trusted.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Trust {
-    /// Those that present a certificate of this PEM text, whatever it says of names and dates, or one that an authority of it signed
-    /// for their host.
+    /// The certificates in this PEM text, regardless of names and dates, and those that a CA in it issued for the host.
     Certificates(Vec<u8>),
-    /// Whoever answers. Keeps listeners out, not impostors.
+    /// Any certificate. This prevents eavesdropping but not impersonation.
     Anything,
 }
 
@@ -31,9 +33,9 @@ impl std::fmt::Debug for Trust {
     }
 }
 
-/// The side of TLS that connects to hubs.
+/// Builds the TLS client configuration.
 pub(super) fn config(trust: &Trust) -> Result<ClientConfig> {
-    let what = || "preparing TLS to hubs";
+    let what = || "configuring TLS for hubs";
     let invalid = |why: String| TargetError::new(Class::Invalid, what(), why);
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = match trust {
@@ -41,19 +43,19 @@ pub(super) fn config(trust: &Trust) -> Result<ClientConfig> {
         Trust::Certificates(pem) => {
             let pinned: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem)
                 .collect::<std::result::Result<_, _>>()
-                .map_err(|e| invalid(format!("the certificates are not PEM: {e}")))?;
+                .map_err(|e| invalid(format!("the trusted certificates are not valid PEM: {e}")))?;
             if pinned.is_empty() {
-                return Err(invalid("the file of trusted certificates has none; it must hold PEM".to_owned()));
+                return Err(invalid("the trusted certificates file contains no PEM certificate".to_owned()));
             }
             let mut roots = RootCertStore::empty();
-            // One that cannot be an authority can still be the hub's own.
+            // A certificate that is unusable as a CA can still be pinned.
             roots.add_parsable_certificates(pinned.iter().cloned());
             let authorities = match roots.is_empty() {
                 true => None,
                 false => Some(
                     WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
                         .build()
-                        .map_err(|e| invalid(format!("the certificates are of no use: {e}")))?,
+                        .map_err(|e| invalid(format!("cannot use the trusted certificates: {e}")))?,
                 ),
             };
             Verifier { provider: provider.clone(), pinned: Some(pinned), authorities }
@@ -70,7 +72,7 @@ pub(super) fn config(trust: &Trust) -> Result<ClientConfig> {
 #[derive(Debug)]
 struct Verifier {
     provider: Arc<CryptoProvider>,
-    /// None trusts everything.
+    /// `None` trusts any certificate.
     pinned: Option<Vec<CertificateDer<'static>>>,
     authorities: Option<Arc<WebPkiServerVerifier>>,
 }
@@ -88,7 +90,7 @@ impl ServerCertVerifier for Verifier {
             (None, _) => Ok(ServerCertVerified::assertion()),
             (Some(pinned), _) if pinned.contains(certificate) => Ok(ServerCertVerified::assertion()),
             (_, Some(authorities)) => authorities.verify_server_cert(certificate, intermediates, name, ocsp, now),
-            _ => Err(Error::General("the hub's certificate is none of those that are trusted".to_owned())),
+            _ => Err(Error::General("the hub's certificate is not trusted".to_owned())),
         }
     }
 
@@ -110,7 +112,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> std::result::Result<HandshakeSignatureValid, Error> {
-        // With everything trusted a signature proves nothing, and the certificate in Hedwig's own jar is too old to check one with.
+        // Without certificate checks a signature proves nothing, and the certificate in Hedwig's jar is too old to
+        // verify one.
         if self.pinned.is_none() {
             return Ok(HandshakeSignatureValid::assertion());
         }

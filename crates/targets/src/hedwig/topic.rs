@@ -1,5 +1,4 @@
-//! From nodes to topics, and from topics to candidates: the one place where what was read becomes evidence, for live metadata and
-//! snapshots alike.
+//! Converts ZooKeeper nodes to topics, and topics to candidates, for both live metadata and snapshots.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +14,17 @@ use crate::zk::Stat;
 /// Children of a topic's node that are not topics themselves.
 pub(super) const PARTS: [&str; 3] = ["hub", "ledgers", "subscribers"];
 
-/// Where a region is, and what only its hubs' configuration says. The defaults are Hedwig's own.
+/// A region's location and the hub settings that the metadata does not show. The defaults are Hedwig's own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// `zk_prefix`.
     pub prefix: String,
     /// `region`.
     pub region: String,
-    /// `consume_interval`: a hub writes a move of fewer messages nowhere but into its memory.
+    /// `consume_interval`. A hub keeps a move of fewer messages only in memory.
     pub consume_interval: u64,
-    /// Subscribers of other regions' hubs (`__` and the region's name) whose region is gone for good. All others stand for a whole
-    /// region, and are never touched.
+    /// The hub subscribers (`__` plus the region name) of permanently removed regions. Every other hub subscriber
+    /// represents a whole region and is never moved.
     pub gone_regions: BTreeSet<String>,
 }
 
@@ -41,7 +40,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The region's node.
+    /// The path of the region's node.
     pub(super) fn root(&self) -> String {
         format!("{}/{}", self.prefix.trim_end_matches('/'), self.region)
     }
@@ -51,7 +50,7 @@ impl Settings {
         format!("hedwig://{}/{topic}", self.region)
     }
 
-    /// The topic of a canonical name; none when it is not one of this region.
+    /// Extracts the topic from a canonical name. Returns `None` if it is not a topic of this region.
     pub fn topic_of<'s>(&self, subject: &'s str) -> Option<&'s str> {
         let topic = subject.strip_prefix("hedwig://")?.strip_prefix(&self.region)?.strip_prefix('/')?;
         is_topic(topic).then_some(topic)
@@ -63,34 +62,34 @@ impl Settings {
     }
 }
 
-/// Whether ZooKeeper could have a topic of this name.
+/// Whether the name is a valid relative ZooKeeper path.
 fn is_topic(name: &str) -> bool {
     !name.is_empty() && !name.contains('\0') && name.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
-/// A topic, as its nodes have it.
+/// A topic's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name; may have slashes.
+    /// The topic name, which may contain slashes.
     pub name: String,
-    /// Who owns it.
+    /// The hub that owns the topic.
     pub owner: Evidence<Owner>,
-    /// Its ledgers; absent when no hub ever took it.
+    /// The topic's ledgers. Absent if no hub ever acquired it.
     pub ledgers: Evidence<Ledgers>,
-    /// Its subscribers, in order of name.
+    /// The subscribers, sorted by ID.
     pub subscribers: Vec<TopicSubscriber>,
 }
 
 /// The hub that a topic's `hub` node names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
-    /// What the node says.
+    /// The decoded value of the node.
     pub info: HubInfo,
-    /// The transaction that made the node: another one is another acquisition.
+    /// The zxid that created the node. It changes with every acquisition.
     pub acquired_zxid: i64,
-    /// When it was made, milliseconds since 1970 by ZooKeeper's clock.
+    /// The node's creation time by ZooKeeper's clock, in milliseconds since the Unix epoch.
     pub since_ms: i64,
-    /// The hub is registered, and is the one that took the topic.
+    /// Whether the hub process that acquired the topic is still registered.
     pub alive: bool,
 }
 
@@ -104,38 +103,38 @@ pub struct Ledgers {
 }
 
 impl Ledgers {
-    /// The last closed range that ends at this message or before it, with its end.
+    /// The last closed range that ends at or before message `bound`, and its end.
     pub fn closed_up_to(&self, bound: u64) -> Option<(&LedgerRange, &MessageId)> {
         let closed = self.ranges.iter().filter_map(|range| Some((range, range.end.as_ref()?)));
         closed.filter(|(_, end)| end.local() <= bound).last()
     }
 }
 
-/// A subscriber, as its node has it.
+/// A subscriber's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicSubscriber {
-    /// Its id.
+    /// The subscriber ID.
     pub id: String,
-    /// Version of its node.
+    /// The version of the subscriber's node.
     pub seen: Seen,
-    /// Where it stands and how it wants to be served.
+    /// The subscriber's position and preferences.
     pub subscription: Evidence<Subscription>,
-    /// Of everything in its node: the same digest is the same value, written at the same time.
+    /// A digest of the node's creation zxid, version and value. It changes with every write.
     progress: String,
 }
 
 pub(super) fn ledgers(value: &[u8], stat: Stat) -> Evidence<Ledgers> {
     match znodes::ledger_ranges(value) {
         Ok(ranges) => Evidence::Present(Ledgers { seen: stat.seen(), ranges }),
-        Err(e) => Evidence::Unknown(format!("its ledgers node: {e}")),
+        Err(e) => Evidence::Unknown(format!("cannot decode the topic's ledgers node: {e}")),
     }
 }
 
-/// `registered` is the transaction that made the node of a hub below `hosts`, if there is one.
+/// `registered` is the creation zxid of the hub's node below `hosts`, if that node exists.
 pub(super) fn owner(info: HubInfo, stat: Stat, registered: Option<i64>) -> Owner {
     let alive = match (info.registered_zxid, registered) {
-        (Some(says), Some(is)) => says == is,
-        // Older releases do not say which registration they were; their node goes with their session.
+        (Some(recorded), Some(current)) => recorded == current,
+        // Older releases do not record their registration, but their ephemeral node ends with their session.
         (None, Some(_)) => stat.ephemeral,
         (_, None) => false,
     };
@@ -152,18 +151,18 @@ pub(super) fn subscriber(id: &str, value: &[u8], stat: Stat) -> TopicSubscriber 
         seen: stat.seen(),
         subscription: match znodes::subscription(value) {
             Ok(subscription) => Evidence::Present(subscription),
-            Err(e) => Evidence::Unknown(format!("its node: {e}")),
+            Err(e) => Evidence::Unknown(format!("cannot decode the subscriber's node: {e}")),
         },
-        progress: hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}")).collect(),
+        progress: hex::encode(&hash.finalize()[..8]),
     }
 }
 
-/// Numbers of messages are at most [`znodes::MAX_ID`].
+/// Converts a message ID. It cannot overflow, because IDs are at most [`znodes::MAX_ID`].
 pub(super) fn signed(id: u64) -> i64 {
     i64::try_from(id).unwrap_or(i64::MAX)
 }
 
-/// A topic's subscribers as a candidate; none when it has none.
+/// Builds the candidate for a topic. Returns `None` if the topic has no subscribers.
 pub(super) fn candidate(topic: &Topic, settings: &Settings) -> Option<Candidate> {
     if topic.subscribers.is_empty() {
         return None;
@@ -212,7 +211,7 @@ pub(super) fn candidate(topic: &Topic, settings: &Settings) -> Option<Candidate>
         seen: subscriber.seen,
         progress: Evidence::Present(subscriber.progress.clone()),
         stored_ms: subscriber.seen.modified_ms,
-        // A release of the topic writes pointers too, so a fresh time is no sign of life; whoever took messages has another progress.
+        // Releasing a topic also writes its pointers, so a recent write is not activity. Consuming changes `progress`.
         alive_ms: 0,
         connected: Evidence::not_read(),
         history: None,
@@ -233,12 +232,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn subjects_round_trip_and_invalid_ones_are_rejected() {
         let settings = Settings { region: "r".to_owned(), ..Settings::default() };
         for topic in ["t", "ns/t", "t?subscription=x", "zażółć"] {
             assert_eq!(settings.topic_of(&settings.subject(topic)), Some(topic));
         }
-        for odd in [
+        for invalid in [
             "hedwig://r/",
             "hedwig://r",
             "hedwig://other/t",
@@ -246,7 +245,7 @@ mod tests {
             "hedwig://r/a//b",
             "hedwig://r/../x",
         ] {
-            assert_eq!(settings.topic_of(odd), None, "{odd}");
+            assert_eq!(settings.topic_of(invalid), None, "{invalid}");
         }
     }
 }

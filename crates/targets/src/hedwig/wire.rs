@@ -1,30 +1,33 @@
-//! The hub's protocol: frames, what is sent, and what comes back.
+//! Hedwig's wire protocol: framing, requests and responses.
 //!
-//! A frame is a length of four bytes, big-endian, and one message. There is no hello and no login; a frame that a hub cannot read
-//! makes it close the connection without a word. Source: Hedwig 4.3.2's `PubSubProtocol.proto` and its Netty pipeline.
+//! A frame is a 4-byte big-endian length followed by one message. There is no handshake or authentication. A hub closes
+//! the connection without a response if it cannot decode a frame. Source: Hedwig 4.3.2's `PubSubProtocol.proto` and its
+//! Netty pipeline.
 
 use std::fmt;
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 
+#[allow(deprecated, reason = "released name")]
+pub use super::compat::{About, Garbled};
 use super::proto::{self, PubSubRequest, PubSubResponse, SubscriptionPreferences};
 use super::znodes::{HubAddress, MessageId, local};
 
-/// The one version of the protocol.
+/// The only protocol version.
 pub const VERSION: i32 = 1;
 
-/// The largest frame that is read. Hubs take 1,258,291 bytes unless told otherwise, and what they deliver is a little larger than what
-/// they took; Java's client reads up to 2 MiB.
+/// The largest accepted frame. Hubs accept 1,258,291 bytes by default, and a delivery is slightly larger than the
+/// published message. The Java client accepts 2 MiB.
 pub const MAX_FRAME: usize = 2 * 1024 * 1024;
 
-/// Types of requests.
+/// Request types.
 pub mod op {
     /// Publish a message.
     pub const PUBLISH: i32 = 0;
     /// Attach, or create and attach.
     pub const SUBSCRIBE: i32 = 1;
-    /// Move the pointer. No answer.
+    /// Advance the pointer. There is no response.
     pub const CONSUME: i32 = 2;
     /// Delete the subscriber.
     pub const UNSUBSCRIBE: i32 = 3;
@@ -34,57 +37,59 @@ pub mod op {
 
 /// Values of `createOrAttach`.
 pub mod attach {
-    /// Must not exist yet.
+    /// The subscriber must not exist yet.
     pub const CREATE: i32 = 0;
-    /// Must exist.
+    /// The subscriber must exist.
     pub const ATTACH: i32 = 1;
-    /// Either.
+    /// The subscriber is created if it does not exist.
     pub const CREATE_OR_ATTACH: i32 = 2;
 }
 
-/// Bytes that are no frame of this protocol.
+/// A frame that violates the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Garbled {
-    /// A length beyond the limit.
-    #[error("a frame says it has {length} bytes, more than {limit}{}", tls_hint(*.length))]
+pub enum FrameError {
+    /// The frame's length exceeds the limit.
+    #[error("the frame announces {length} bytes, more than the limit of {limit}{}", tls_hint(*.length))]
     Oversized {
-        /// What the frame says.
+        /// The announced length in bytes.
         length: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// A frame that holds no response.
-    #[error("a frame of {length} bytes is no response of a hub: {why}")]
+    /// The frame does not contain a valid response.
+    #[error("invalid response frame of {length} bytes: {why}")]
     NoResponse {
-        /// Bytes of the frame.
+        /// The frame's length in bytes.
         length: usize,
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
-    /// Another version of the protocol.
-    #[error("the other side speaks version {0} of the protocol, and 1 is the only one known")]
+    /// The peer uses another protocol version.
+    #[error("unsupported protocol version {0}; only version 1 is supported")]
     Version(i32),
 }
 
-/// The first bytes of a TLS alert or handshake, taken as a length.
+/// Recognises the first bytes of a TLS alert, a TLS handshake or an HTTP response that were read as a length.
 fn tls_hint(length: usize) -> &'static str {
     match length >> 8 {
-        0x0015_0300..=0x0015_0304 | 0x0016_0300..=0x0016_0304 => "; these bytes are TLS: is this the hub's TLS port?",
-        0x0048_5454 => "; these bytes are HTTP: is this a hub at all?",
+        0x0015_0300..=0x0015_0304 | 0x0016_0300..=0x0016_0304 => {
+            "; the peer speaks TLS, so this may be the hub's TLS port"
+        }
+        0x0048_5454 => "; the peer speaks HTTP, so this is probably not a hub",
         _ => "",
     }
 }
 
-/// Takes the next whole frame off what was received; none while it is not complete. What is incomplete is never longer than the
-/// limit, so memory stays within it.
+/// Removes the next frame from `received`. Returns `None` while the frame is incomplete. The limit is checked first, so
+/// it also bounds the buffer.
 ///
 /// # Errors
-/// When its length is beyond `limit`.
-pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>, Garbled> {
+/// If the frame's length exceeds `limit`.
+pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>, FrameError> {
     let Some(length) = received.first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_be_bytes(*length) as usize;
     if length > limit {
-        return Err(Garbled::Oversized { length, limit });
+        return Err(FrameError::Oversized { length, limit });
     }
     if received.len() - 4 < length {
         received.reserve(length + 4 - received.len());
@@ -97,17 +102,17 @@ pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>
 /// Appends a request as a frame.
 pub fn put_frame(request: &PubSubRequest, out: &mut Vec<u8>) {
     let length = request.encoded_len();
-    // No request of ours comes near four gigabytes; one that did would be refused by the hub for its length.
+    // No request comes near 4 GiB, and the hub would reject one that did.
     out.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
     out.reserve(length);
-    // Writing to a Vec cannot run out of room.
+    // Encoding into a Vec cannot fail.
     let _ = request.encode(out);
 }
 
-/// What a request is about: the transaction, the topic, the subscriber.
+/// The transaction ID, topic and subscriber of a request.
 #[derive(Debug, Clone, Copy)]
-pub struct About<'a> {
-    /// Comes back in the answer; never 0.
+pub struct RequestContext<'a> {
+    /// Echoed in the response. Never 0.
     pub txn: u64,
     /// The topic.
     pub topic: &'a str,
@@ -119,7 +124,7 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-impl About<'_> {
+impl RequestContext<'_> {
     fn request(self, kind: i32) -> PubSubRequest {
         PubSubRequest {
             protocol_version: Some(VERSION),
@@ -134,9 +139,10 @@ impl About<'_> {
         Some(proto::SubscriberRequest { subscriber_id: Some(bytes(self.subscriber)) })
     }
 
-    /// SUBSCRIBE that attaches and never creates: the mode is written out, since a missing one would mean "or create". Nothing else
-    /// is asked for: preferences would be stored, and force would throw off whoever is attached. After a redirect the hubs tried
-    /// so far are named and the hub is told to claim the topic; two hubs could otherwise send a client back and forth.
+    /// Builds a SUBSCRIBE that only attaches. The mode is explicit, because the default would also create the
+    /// subscriber. Preferences are omitted because the hub would store them, and `force_attach` because it would
+    /// disconnect an online client. After a redirect, the request lists the hubs tried and asks the hub to claim the
+    /// topic; otherwise two hubs could redirect to each other.
     pub fn attach(self, tried: &[HubAddress]) -> PubSubRequest {
         PubSubRequest {
             tried_servers: tried.iter().map(|hub| bytes(&hub.plain())).collect(),
@@ -150,7 +156,7 @@ impl About<'_> {
         }
     }
 
-    /// CONSUME up to and including a message.
+    /// Builds a CONSUME up to and including a message.
     pub fn consume(self, to: &MessageId) -> PubSubRequest {
         PubSubRequest {
             consume: Some(proto::ConsumeRequest {
@@ -161,37 +167,38 @@ impl About<'_> {
         }
     }
 
-    /// CLOSESUBSCRIPTION.
+    /// Builds a CLOSESUBSCRIPTION.
     pub fn close_subscription(self) -> PubSubRequest {
         PubSubRequest { close_subscription: self.subscriber(), ..self.request(op::CLOSE_SUBSCRIPTION) }
     }
 }
 
-/// What a hub says to a request.
+/// The status code of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Status(pub i32);
 
 impl Status {
-    /// Done.
+    /// The request succeeded.
     pub const SUCCESS: Status = Status(0);
-    /// A body is missing, or the type is not for hubs.
+    /// The body is missing, or hubs do not handle the request type.
     pub const MALFORMED_REQUEST: Status = Status(401);
-    /// Only with metadata in a table store.
+    /// Sent only by hubs that keep their metadata in a table store.
     pub const NO_SUCH_TOPIC: Status = Status(402);
-    /// It was to be created, and exists.
+    /// The subscriber to create already exists.
     pub const CLIENT_ALREADY_SUBSCRIBED: Status = Status(403);
-    /// It does not exist.
+    /// The subscriber does not exist.
     pub const CLIENT_NOT_SUBSCRIBED: Status = Status(404);
     /// Another connection serves this subscriber: it is online.
     pub const TOPIC_BUSY: Status = Status(406);
-    /// Another hub owns the topic. The message is its address; an empty one means that the hub has lost the topic it owns.
+    /// Another hub owns the topic, and the message is its address. An empty message means that this hub owns the topic
+    /// but no longer serves it.
     pub const NOT_RESPONSIBLE_FOR_TOPIC: Status = Status(501);
     /// The hub lost ZooKeeper or its bookies.
     pub const SERVICE_DOWN: Status = Status(502);
     /// The subscriber's filter cannot be loaded.
     pub const INVALID_MESSAGE_FILTER: Status = Status(504);
 
-    /// Its name in the protocol.
+    /// The status name in the protocol definition.
     pub fn name(self) -> &'static str {
         match self.0 {
             0 => "SUCCESS",
@@ -215,7 +222,7 @@ impl Status {
             526 => "TOPIC_OWNER_INFO_EXISTS",
             600 => "UNEXPECTED_CONDITION",
             700 => "COMPOSITE",
-            _ => "a status that is not known",
+            _ => "unknown status",
         }
     }
 }
@@ -232,59 +239,59 @@ impl fmt::Debug for Status {
     }
 }
 
-/// Something that happened to a subscription.
+/// A subscription event from a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// The hub gave the topic up: nobody is attached any more, though the connection stays open.
+    /// The hub released the topic. The attachment has ended, although the connection stays open.
     TopicMoved,
-    /// Somebody else attached by force.
+    /// Another client attached by force.
     ForcedClosed,
-    /// Another.
+    /// An event with an unknown number.
     Unknown(i32),
 }
 
-/// What came from a hub.
+/// A decoded frame from a hub.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Incoming {
-    /// The answer to a request.
+    /// The response to a request.
     Answer {
-        /// The request.
+        /// The request's transaction ID.
         txn: u64,
-        /// What the hub says.
+        /// The status code.
         status: Status,
-        /// With words.
+        /// The status message.
         said: String,
-        /// The subscription's preferences, with the answer to SUBSCRIBE.
+        /// The subscription's preferences, in a response to SUBSCRIBE.
         preferences: Option<SubscriptionPreferences>,
-        /// Where the message stands, with the answer to PUBLISH.
+        /// The new message's ID, in a response to PUBLISH.
         published: Option<u64>,
     },
-    /// A delivered message: its number.
+    /// The ID of a delivered message.
     Delivery(u64),
-    /// Something happened to the subscription.
+    /// A subscription event.
     Event(Event),
 }
 
-/// Reads a frame's content.
+/// Decodes a frame.
 ///
 /// # Errors
-/// When it is not a response, or one that makes no sense.
-pub fn incoming(frame: &Bytes) -> Result<Incoming, Garbled> {
-    let odd = |why: String| Garbled::NoResponse { length: frame.len(), why };
-    let response = PubSubResponse::decode(frame.clone()).map_err(|e| odd(e.to_string()))?;
+/// If the frame is not a valid response, delivery or event.
+pub fn incoming(frame: &Bytes) -> Result<Incoming, FrameError> {
+    let invalid = |why: String| FrameError::NoResponse { length: frame.len(), why };
+    let response = PubSubResponse::decode(frame.clone()).map_err(|e| invalid(e.to_string()))?;
     match response.protocol_version {
         Some(VERSION) => {}
-        Some(other) => return Err(Garbled::Version(other)),
-        None => return Err(odd("it has no version".to_owned())),
+        Some(other) => return Err(FrameError::Version(other)),
+        None => return Err(invalid("no protocol version".to_owned())),
     }
-    let status = Status(response.status_code.ok_or_else(|| odd("it has no status".to_owned()))?);
-    let txn = response.txn_id.ok_or_else(|| odd("it has no transaction".to_owned()))?;
+    let status = Status(response.status_code.ok_or_else(|| invalid("no status code".to_owned()))?);
+    let txn = response.txn_id.ok_or_else(|| invalid("no transaction ID".to_owned()))?;
     let body = response.response_body.unwrap_or_default();
-    let number = |seq: &proto::MessageSeqId| local(seq).map_err(|e| odd(e.to_string()));
+    let number = |seq: &proto::MessageSeqId| local(seq).map_err(|e| invalid(e.to_string()));
     if let Some(message) = response.message {
-        let seq = message.msg_id.ok_or_else(|| odd("a delivered message has no id".to_owned()))?;
+        let seq = message.msg_id.ok_or_else(|| invalid("a delivered message has no ID".to_owned()))?;
         return match number(&seq)? {
-            0 => Err(odd("a delivered message has the id 0".to_owned())),
+            0 => Err(invalid("a delivered message has ID 0".to_owned())),
             id => Ok(Incoming::Delivery(id)),
         };
     }
@@ -296,7 +303,7 @@ pub fn incoming(frame: &Bytes) -> Result<Incoming, Garbled> {
         }));
     }
     if txn == 0 {
-        return Err(odd("it answers no request, and is neither a message nor an event".to_owned()));
+        return Err(invalid("not a response, a delivery or an event".to_owned()));
     }
     let published = body.publish.and_then(|publish| publish.published_msg_id);
     Ok(Incoming::Answer {

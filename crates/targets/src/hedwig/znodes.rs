@@ -1,7 +1,7 @@
-//! The values of Hedwig's nodes in ZooKeeper.
+//! Decodes the values of Hedwig's ZooKeeper nodes.
 //!
-//! Source: Hedwig 4.3.2's `ZkMetadataManagerFactory`, `HubInfo`, `HubLoad`, `FactoryLayout` and `SubscriptionStateUtils`. What a hub
-//! could not read either, or could read in two ways, is not decoded.
+//! Source: Hedwig 4.3.2's `ZkMetadataManagerFactory`, `HubInfo`, `HubLoad`, `FactoryLayout` and
+//! `SubscriptionStateUtils`. Values that are ambiguous, or that a hub could not read, are rejected.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,14 +12,14 @@ use prost::Message;
 use super::proto;
 use crate::Undecodable;
 
-fn bad(why: impl fmt::Display) -> Undecodable {
+fn undecodable(why: impl fmt::Display) -> Undecodable {
     Undecodable::new(why)
 }
 
-/// The largest number of a message: hubs count with signed 64 bit.
+/// The largest message ID. Hubs use signed 64-bit integers.
 pub const MAX_ID: u64 = i64::MAX as u64;
 
-/// A message's id in the very bytes of its writer, because it carries the positions of other regions too and is sent back as it is.
+/// A message ID with its original encoding, which includes the positions of other regions and is sent back unchanged.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MessageId {
     local: u64,
@@ -27,21 +27,21 @@ pub struct MessageId {
 }
 
 impl MessageId {
-    /// From a `MessageSeqId`. A number that is missing counts as 0.
+    /// Decodes a `MessageSeqId`. A missing local component counts as 0.
     ///
     /// # Errors
-    /// When it is damaged, or its number is none a hub could have written.
+    /// If the value is corrupt, or the ID exceeds [`MAX_ID`].
     pub fn decode(raw: Bytes) -> Result<MessageId, Undecodable> {
-        let seq = proto::MessageSeqId::decode(raw.clone()).map_err(|e| bad(format!("message id: {e}")))?;
+        let seq = proto::MessageSeqId::decode(raw.clone()).map_err(|e| undecodable(format!("message id: {e}")))?;
         Ok(MessageId { local: local(&seq)?, raw })
     }
 
-    /// Its number in this region: 1 is the first message, 0 stands before it.
+    /// The sequence number in this region. The first message is 1, and 0 is the position before it.
     pub fn local(&self) -> u64 {
         self.local
     }
 
-    /// The bytes it was read from.
+    /// The original encoding.
     pub fn raw(&self) -> &Bytes {
         &self.raw
     }
@@ -53,10 +53,10 @@ impl fmt::Debug for MessageId {
     }
 }
 
-/// The number in a message id.
+/// The validated local component of a message ID.
 pub(super) fn local(seq: &proto::MessageSeqId) -> Result<u64, Undecodable> {
     match seq.local.unwrap_or(0) {
-        id if id > MAX_ID => Err(bad(format!("message id {id} is larger than any a hub counts to"))),
+        id if id > MAX_ID => Err(undecodable(format!("message ID {id} is out of range"))),
         id => Ok(id),
     }
 }
@@ -64,85 +64,89 @@ pub(super) fn local(seq: &proto::MessageSeqId) -> Result<u64, Undecodable> {
 /// The messages that one ledger of a topic holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LedgerRange {
-    /// The ledger.
+    /// The ledger ID.
     pub ledger: i64,
-    /// Its first message, unless a release before 4.2 wrote it.
+    /// The first message. Releases before 4.2 do not write it.
     pub start: Option<u64>,
-    /// Its last message; absent while it is open.
+    /// The last message. Absent while the ledger is open.
     pub end: Option<MessageId>,
 }
 
-/// Decodes the value of a topic's `ledgers` node: its ledgers in the order of their messages, each but the last with an end.
+/// Decodes a topic's `ledgers` node. The ranges are in message order, and all but the last have an end.
 ///
 /// # Errors
-/// When it is damaged, an open range is not the last, ranges are not in order, or a ledger is there twice.
+/// If the value is corrupt, an open range is not the last, the ranges are out of order, or a ledger is listed twice.
 pub fn ledger_ranges(value: &[u8]) -> Result<Vec<LedgerRange>, Undecodable> {
-    let raw = proto::LedgerRanges::decode(value).map_err(bad)?;
+    let raw = proto::LedgerRanges::decode(value).map_err(undecodable)?;
     let count = raw.ranges.len();
     let mut ranges = Vec::with_capacity(count);
-    let mut before = 0;
+    let mut previous_end = 0;
     for (index, range) in raw.ranges.into_iter().enumerate() {
-        let id = range.ledger_id.ok_or_else(|| bad(format!("range {index} has no ledger")))?;
-        let ledger = i64::try_from(id).map_err(|_| bad(format!("range {index} has ledger {id}")))?;
+        let id = range.ledger_id.ok_or_else(|| undecodable(format!("range {index} has no ledger ID")))?;
+        let ledger =
+            i64::try_from(id).map_err(|_| undecodable(format!("range {index} has the invalid ledger ID {id}")))?;
         let end = range.end_seq_id_included.map(MessageId::decode).transpose()?;
         if end.is_none() && index + 1 < count {
-            return Err(bad(format!("ledger {ledger} has no end and is not the last")));
+            return Err(undecodable(format!("ledger {ledger} has no end and is not the last")));
         }
         let start = range.start_seq_id_included;
-        if let Some(start) = start.filter(|start| *start <= before || *start > MAX_ID) {
-            return Err(bad(format!("ledger {ledger} starts at {start}, the one before it ends at {before}")));
+        if let Some(start) = start.filter(|start| *start <= previous_end || *start > MAX_ID) {
+            return Err(undecodable(format!(
+                "ledger {ledger} starts at message {start}, but the previous ledger ends at {previous_end}"
+            )));
         }
         if let Some(end) = &end {
-            if end.local < start.unwrap_or(before + 1) {
-                return Err(bad(format!("ledger {ledger} ends at {}, before it starts", end.local)));
+            if end.local < start.unwrap_or(previous_end + 1) {
+                return Err(undecodable(format!("ledger {ledger} ends at {}, before it starts", end.local)));
             }
-            before = end.local;
+            previous_end = end.local;
         }
         ranges.push(LedgerRange { ledger, start, end });
     }
     let mut ids: Vec<i64> = ranges.iter().map(|range| range.ledger).collect();
     ids.sort_unstable();
     if let Some(pair) = ids.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(bad(format!("ledger {} is there twice", pair[0])));
+        return Err(undecodable(format!("ledger {} is listed twice", pair[0])));
     }
     Ok(ranges)
 }
 
-/// A subscriber, as its node has it.
+/// The decoded value of a subscriber's node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
-    /// Consumed up to and including this.
+    /// The last consumed message.
     pub pointer: u64,
-    /// The hub keeps at most so many messages for it; 0 is no bound.
+    /// The most messages that the hub keeps for the subscriber. 0 means unlimited.
     pub bound: u32,
-    /// At most so many messages are delivered ahead of what is consumed; 0 is the hub's own limit.
+    /// The most delivered but unconsumed messages. 0 means the hub's own limit.
     pub window: u32,
-    /// The Java class that picks what is delivered.
+    /// The Java class of the message filter.
     pub filter: Option<String>,
 }
 
-/// Decodes the value of a subscriber's node, also in the form that releases before 4.2 wrote.
+/// Decodes a subscriber's node, in the current format or the one from before 4.2.
 ///
 /// # Errors
-/// When it is damaged, or has no position. An empty value is one: a subscriber with a slash in its name leaves such a node behind.
+/// If the value is corrupt or has no position. A subscriber with a slash in its name leaves an empty node, which is
+/// also an error.
 pub fn subscription(value: &[u8]) -> Result<Subscription, Undecodable> {
     if value.is_empty() {
-        return Err(bad("it is empty; a subscriber with a slash in its name leaves such a node behind"));
+        return Err(undecodable("the value is empty; a subscriber with a slash in its name leaves such a node behind"));
     }
-    let present = proto::SubscriptionData::decode(value);
-    let (state, preferences) = match present {
+    let current = proto::SubscriptionData::decode(value);
+    let (state, preferences) = match current {
         Ok(proto::SubscriptionData { state: Some(state), preferences }) if state.msg_id.is_some() => {
             (state, preferences.unwrap_or_default())
         }
-        present => {
-            let state = proto::SubscriptionState::decode(value).map_err(|old| match present {
-                Ok(_) => bad("it has no position"),
-                Err(e) => bad(format!("{e}; as releases before 4.2 wrote it: {old}")),
+        current => {
+            let state = proto::SubscriptionState::decode(value).map_err(|old| match current {
+                Ok(_) => undecodable("the value has no position"),
+                Err(e) => undecodable(format!("{e}; in the format from before 4.2: {old}")),
             })?;
             (state, proto::SubscriptionPreferences::default())
         }
     };
-    let position = state.msg_id.ok_or_else(|| bad("it has no position"))?;
+    let position = state.msg_id.ok_or_else(|| undecodable("the value has no position"))?;
     Ok(Subscription {
         pointer: local(&position)?,
         bound: preferences.message_bound.or(state.message_bound).unwrap_or(0),
@@ -151,19 +155,19 @@ pub fn subscription(value: &[u8]) -> Result<Subscription, Undecodable> {
     })
 }
 
-/// Where a hub listens, as hubs write it: `host:port:sslport`.
+/// A hub's address, written as `host:port:sslport`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct HubAddress {
-    /// Name or number of the host; hubs announce numbers.
+    /// The host name or IP address. Hubs announce IP addresses.
     pub host: String,
-    /// The port without TLS.
+    /// The plaintext port.
     pub port: u16,
-    /// The port with TLS. Announced even where TLS is off.
+    /// The TLS port. Hubs announce it even if TLS is disabled.
     pub tls_port: Option<u16>,
 }
 
 impl HubAddress {
-    /// `host:port`, what identifies the hub.
+    /// `host:port`, which identifies the hub.
     pub fn plain(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
@@ -173,16 +177,16 @@ impl FromStr for HubAddress {
     type Err = Undecodable;
 
     fn from_str(text: &str) -> Result<HubAddress, Undecodable> {
-        let odd = || bad(format!("{text:?} is not a hub's address, host:port:sslport"));
+        let invalid = || undecodable(format!("invalid hub address {text:?}; expected host:port:sslport"));
         let mut parts = text.split(':');
         let (host, port, tls, more) = (parts.next(), parts.next(), parts.next(), parts.next());
         let host =
             host.filter(|host| !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || c.is_control()));
-        let (Some(host), Some(port), None) = (host, port, more) else { return Err(odd()) };
+        let (Some(host), Some(port), None) = (host, port, more) else { return Err(invalid()) };
         Ok(HubAddress {
             host: host.to_owned(),
-            port: port.parse().map_err(|_| odd())?,
-            tls_port: tls.map(|port| port.parse().map_err(|_| odd())).transpose()?,
+            port: port.parse().map_err(|_| invalid())?,
+            tls_port: tls.map(|port| port.parse().map_err(|_| invalid())).transpose()?,
         })
     }
 }
@@ -194,19 +198,19 @@ impl fmt::Display for HubAddress {
     }
 }
 
-/// Who owns a topic, as the topic's `hub` node says.
+/// The decoded value of a topic's `hub` node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HubInfo {
-    /// The hub.
+    /// The owner's address.
     pub address: HubAddress,
-    /// The transaction that made the hub's own node below `hosts`; older releases do not say.
+    /// The creation zxid of the hub's node below `hosts`. Older releases do not write it.
     pub registered_zxid: Option<i64>,
 }
 
-/// Decodes the value of a topic's `hub` node, also in the form of a bare address.
+/// Decodes a topic's `hub` node, in protobuf's text format or as a bare address.
 ///
 /// # Errors
-/// When it is neither.
+/// If the value has neither format.
 pub fn hub_info(value: &[u8]) -> Result<HubInfo, Undecodable> {
     let text = utf8(value)?;
     if !text.starts_with("hostname") {
@@ -222,40 +226,41 @@ pub fn hub_info(value: &[u8]) -> Result<HubInfo, Undecodable> {
     }
     match info {
         (Some(address), Some(registered)) => Ok(HubInfo { address, registered_zxid: Some(registered) }),
-        _ => Err(bad("hostname and czxid are needed, one is missing")),
+        _ => Err(undecodable("hostname or czxid is missing")),
     }
 }
 
-/// Decodes the value of a hub's node below `hosts`, the number of its topics; also in the form of a bare number.
+/// Decodes the topic count in a hub's node below `hosts`, in protobuf's text format or as a bare number.
 ///
 /// # Errors
-/// When it is neither.
+/// If the value has neither format.
 pub fn hub_load(value: &[u8]) -> Result<u64, Undecodable> {
     let text = utf8(value)?;
     if !text.starts_with("numTopics") {
-        return text.trim().parse().map_err(|e| bad(format!("load {:?}: {e}", text.trim())));
+        return text.trim().parse().map_err(|e| undecodable(format!("load {:?}: {e}", text.trim())));
     }
     let fields = text_fields(text)?;
-    let found = fields.iter().find(|(field, _)| *field == "numTopics").ok_or_else(|| bad("numTopics is missing"))?;
-    found.1.parse().map_err(|e| bad(format!("numTopics {:?}: {e}", found.1)))
+    let found =
+        fields.iter().find(|(field, _)| *field == "numTopics").ok_or_else(|| undecodable("numTopics is missing"))?;
+    found.1.parse().map_err(|e| undecodable(format!("numTopics {:?}: {e}", found.1)))
 }
 
-/// What keeps a region's metadata.
+/// The metadata manager of a region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
     /// The Java class of the metadata manager's factory.
     pub manager: String,
-    /// Its version.
+    /// The manager's version.
     pub version: i64,
 }
 
-/// The manager that is understood, at version 1: everything is in ZooKeeper.
+/// The supported metadata manager, at version 1. It keeps everything in ZooKeeper.
 pub const ZK_MANAGER: &str = "org.apache.hedwig.server.meta.ZkMetadataManagerFactory";
 
-/// Decodes the value of a region's `LAYOUT` node.
+/// Decodes a region's `LAYOUT` node.
 ///
 /// # Errors
-/// When it is damaged.
+/// If the value is corrupt.
 pub fn layout(value: &[u8]) -> Result<Layout, Undecodable> {
     let mut layout = (None, None);
     for (field, value) in text_fields(utf8(value)?)? {
@@ -267,31 +272,31 @@ pub fn layout(value: &[u8]) -> Result<Layout, Undecodable> {
     }
     match layout {
         (Some(manager), Some(version)) => Ok(Layout { manager, version }),
-        _ => Err(bad("managerImpl and managerVersion are needed, one is missing")),
+        _ => Err(undecodable("managerImpl or managerVersion is missing")),
     }
 }
 
 fn utf8(value: &[u8]) -> Result<&str, Undecodable> {
-    std::str::from_utf8(value).map_err(|e| bad(format!("it is not text: {e}")))
+    std::str::from_utf8(value).map_err(|e| undecodable(format!("the value is not UTF-8: {e}")))
 }
 
 fn number(field: &str, value: &str) -> Result<i64, Undecodable> {
-    value.parse().ok().filter(|n| *n >= 0).ok_or_else(|| bad(format!("{field} {value:?} is not a number")))
+    value.parse().ok().filter(|n| *n >= 0).ok_or_else(|| undecodable(format!("{field} {value:?} is not a number")))
 }
 
-/// The fields of a flat message in protobuf's text format: `name: value` each, the value a token or a quoted string.
+/// Parses a flat message in protobuf's text format: `name: value` pairs, where a value is a token or a quoted string.
 fn text_fields(text: &str) -> Result<Vec<(&str, String)>, Undecodable> {
     let mut fields = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (name, after) = rest.split_once(':').ok_or_else(|| bad("a field without a value"))?;
+        let (name, after) = rest.split_once(':').ok_or_else(|| undecodable("a field without a value"))?;
         let name = name.trim_end();
         if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_') {
-            return Err(bad(format!("{name:?} is not the name of a field")));
+            return Err(undecodable(format!("invalid field name {name:?}")));
         }
         let after = after.trim_start();
         let value = if after.starts_with('"') {
-            let (value, end) = quoted(after)?;
+            let (value, end) = parse_quoted(after)?;
             rest = &after[end..];
             value
         } else {
@@ -305,8 +310,9 @@ fn text_fields(text: &str) -> Result<Vec<(&str, String)>, Undecodable> {
     Ok(fields)
 }
 
-/// A quoted string at the beginning of `text`, and where it ends. Java writes octal escapes for all that is not printable ASCII.
-fn quoted(text: &str) -> Result<(String, usize), Undecodable> {
+/// Parses the quoted string at the start of `text`, and returns it with its end offset. Java writes octal escapes for
+/// everything except printable ASCII.
+fn parse_quoted(text: &str) -> Result<(String, usize), Undecodable> {
     let bytes = text.as_bytes();
     let mut out = Vec::new();
     let mut at = 1;
@@ -314,31 +320,34 @@ fn quoted(text: &str) -> Result<(String, usize), Undecodable> {
         at += 1;
         match byte {
             b'"' => {
-                let value = String::from_utf8(out).map_err(|e| bad(format!("a string is not text: {e}")))?;
+                let value = String::from_utf8(out).map_err(|e| undecodable(format!("a string is not UTF-8: {e}")))?;
                 return Ok((value, at));
             }
             b'\\' => {
                 let digits = bytes[at..].iter().take(3).take_while(|b| matches!(b, b'0'..=b'7')).count();
                 if digits > 0 {
                     let code = bytes[at..at + digits].iter().fold(0_u32, |code, b| code * 8 + u32::from(b - b'0'));
-                    out.push(u8::try_from(code).map_err(|_| bad(format!("escape {code:o} is no byte")))?);
+                    out.push(
+                        u8::try_from(code)
+                            .map_err(|_| undecodable(format!("octal escape {code:o} is out of range")))?,
+                    );
                     at += digits;
                     continue;
                 }
-                let escaped = *bytes.get(at).ok_or_else(|| bad("a string ends in its escape"))?;
+                let escaped = *bytes.get(at).ok_or_else(|| undecodable("a string ends inside an escape sequence"))?;
                 out.push(match escaped {
                     b'n' => b'\n',
                     b'r' => b'\r',
                     b't' => b'\t',
                     b'"' | b'\\' | b'\'' => escaped,
-                    other => return Err(bad(format!("escape \\{} is not known", char::from(other)))),
+                    other => return Err(undecodable(format!("unknown escape sequence \\{}", char::from(other)))),
                 });
                 at += 1;
             }
             other => out.push(*other),
         }
     }
-    Err(bad("a string does not end"))
+    Err(undecodable("unterminated string"))
 }
 
 #[cfg(test)]
@@ -349,7 +358,7 @@ mod tests {
     use crate::hedwig::hex;
 
     #[test]
-    fn golden_subscribers() {
+    fn subscriber_values_are_decoded_in_both_formats() {
         let at = |pointer, bound| Subscription { pointer, bound, window: 0, filter: None };
         for (bytes, expected) in [
             ("0a 04 0a 02 08 00 12 00", at(0, 0)),
@@ -374,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn subscribers_that_cannot_be_read() {
+    fn invalid_subscriber_values_are_rejected() {
         for bytes in [
             "",
             "12 00",
@@ -389,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_ranges() {
+    fn ledger_ranges_round_trip() {
         let value = hex("0a 04 08 05 18 01");
         let range = LedgerRange { ledger: 5, start: Some(1), end: None };
         assert_eq!(ledger_ranges(&value), Ok(vec![range]));
@@ -398,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_keeps_its_bytes_with_other_regions() {
+    fn range_end_keeps_its_original_encoding() {
         // local 9, region "r" at 4, and a field that this version does not know
         let end = hex("08 09 12 05 0a 01 72 10 04 78 01");
         let mut value = vec![0x0a, 4 + end.len() as u8, 0x08, 0x05, 0x12, end.len() as u8];
@@ -419,10 +428,10 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_make_no_sense_are_not_read() {
+    fn inconsistent_ranges_are_rejected() {
         assert!(ledger_ranges(&ranges(&[(1, None, Some(20)), (2, None, Some(40)), (3, None, None)])).is_ok());
         assert!(ledger_ranges(&ranges(&[(1, Some(21), Some(40)), (2, Some(41), None)])).is_ok());
-        for odd in [
+        for invalid in [
             // open, and not the last
             ranges(&[(1, Some(1), None), (2, Some(21), None)]),
             // not in order
@@ -435,26 +444,26 @@ mod tests {
             ranges(&[(1, None, Some(0))]),
             // twice
             ranges(&[(1, Some(1), Some(20)), (1, Some(21), None)]),
-            // no hub counts so far
+            // out of range
             ranges(&[(1, Some(1), Some(MAX_ID + 1))]),
             ranges(&[(u64::MAX, Some(1), Some(2))]),
             // no ledger
             hex("0a 02 18 01"),
             b"\xff\xfe not a protobuf".to_vec(),
         ] {
-            assert!(ledger_ranges(&odd).is_err(), "{odd:02x?}");
+            assert!(ledger_ranges(&invalid).is_err(), "{invalid:02x?}");
         }
         assert!(ledger_ranges(&ranges(&[(1, Some(1), Some(MAX_ID)), (2, None, None)])).is_ok());
     }
 
     #[test]
-    fn hubs() {
+    fn hub_info_and_load_are_decoded_in_both_formats() {
         let info = hub_info(b"hostname: \"127.0.0.1:17021:17041\"\nczxid: 29\n").unwrap();
         assert_eq!(info.address.to_string(), "127.0.0.1:17021:17041");
         assert_eq!((info.address.plain(), info.registered_zxid), ("127.0.0.1:17021".to_owned(), Some(29)));
         let old = hub_info(b"10.0.0.1:4080:9876").unwrap();
         assert_eq!((old.address.tls_port, old.registered_zxid), (Some(9876), None));
-        for odd in [
+        for invalid in [
             "",
             "hostname: \"a:1:2\"\n",
             "czxid: 1\n",
@@ -466,7 +475,7 @@ mod tests {
             "hostname: \"a:1:2",
             "a b:1",
         ] {
-            assert!(hub_info(odd.as_bytes()).is_err(), "{odd}");
+            assert!(hub_info(invalid.as_bytes()).is_err(), "{invalid}");
         }
         assert_eq!(hub_load(b"numTopics: 3\n"), Ok(3));
         assert_eq!(hub_load(b"17"), Ok(17));
@@ -474,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn layouts() {
+    fn layout_needs_manager_and_version() {
         let value = b"managerImpl: \"org.apache.hedwig.server.meta.ZkMetadataManagerFactory\"\nmanagerVersion: 1\n";
         assert_eq!(layout(value), Ok(Layout { manager: ZK_MANAGER.to_owned(), version: 1 }));
         assert!(layout(b"managerVersion: 1\n").is_err() && layout(b"").is_err() && layout(b"{}").is_err());
@@ -484,19 +493,19 @@ mod tests {
     fn text_strings_are_unescaped() {
         let text = r#"a: "q\"\\\303\251\n" b_2:7"#;
         assert_eq!(text_fields(text).unwrap(), [("a", "q\"\\é\n".to_owned()), ("b_2", "7".to_owned())]);
-        for odd in [r#"a: "\"#, r#"a: "\777""#, r#"a: "\q""#, r#"a: "\377""#, "a", ": 1", "a b: 1"] {
-            assert!(text_fields(odd).is_err(), "{odd}");
+        for invalid in [r#"a: "\"#, r#"a: "\777""#, r#"a: "\q""#, r#"a: "\377""#, "a", ": 1", "a b: 1"] {
+            assert!(text_fields(invalid).is_err(), "{invalid}");
         }
     }
 
     proptest! {
         #[test]
-        fn no_bytes_make_a_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn decoders_never_panic_on_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = (ledger_ranges(&bytes), subscription(&bytes), hub_info(&bytes), hub_load(&bytes), layout(&bytes));
         }
 
         #[test]
-        fn no_text_makes_a_decoder_panic(text in "(hostname|czxid|numTopics|managerImpl)?[:\" \\\\0-9a-z\n]{0,40}") {
+        fn decoders_never_panic_on_text(text in "(hostname|czxid|numTopics|managerImpl)?[:\" \\\\0-9a-z\n]{0,40}") {
             let _ = (hub_info(text.as_bytes()), hub_load(text.as_bytes()), layout(text.as_bytes()));
         }
     }
