@@ -1,21 +1,23 @@
-//! Acts. JetStream's servers carry out RESET, DELETE and PURGE whether somebody is back or not, so the look that they do not take is ours:
+//! Resets and deletes consumers, and purges streams.
 //!
-//! 1. check: the consumer is as it was decided on, and nobody can be seen using it;
-//! 2. hold: pause it for half a minute. What is sent to clients stops, their pulls wait, and are seen to wait;
-//! 3. probe: for some seconds, look again and again. Any pull that waits, any subscriber, any acknowledgement, any change: let it go on,
-//!    and do nothing;
-//! 4. act, in the same breath as the last look;
-//! 5. let go, and see what is free now.
+//! The server executes RESET, DELETE and PURGE even if a client has returned, so trimtab checks for clients itself:
 //!
-//! From before the check to behind the call we also listen to what clients say to the consumer, where we may: who asks for an instant only
-//! is heard, and not seen.
+//! 1. Check that the consumer is unchanged since the decision and shows no client.
+//! 2. Pause it for 30 s. Deliveries stop, so pull requests wait and become visible.
+//! 3. Poll it for a few seconds. On any waiting pull, subscriber, acknowledgement or change, resume it and skip the
+//!    action.
+//! 4. Send the request immediately after the final check.
+//! 5. Resume the consumer and measure the freed space.
 //!
-//! What remains is the time between the last look and the call (`docs/jetstream.md` has it measured): who comes back within it waits for
-//! the end of the hold and goes on behind. It is told afterwards where it was heard. A crash between any two steps leaves a pause, which
-//! ends by itself.
+//! From before step 1 until after step 4, trimtab also subscribes to the consumer's pull and acknowledgement subjects,
+//! if it has the permission. This detects pulls that are too short to appear in the consumer's state.
 //!
-//! A call that is not answered may still be carried out. It is not repeated, the hold is not ended, and the connection that it was made on
-//! is given up: whatever still comes of it comes while the hold lasts.
+//! A race remains between the final check and the request (measured in `docs/jetstream.md`). A client that returns then
+//! waits for the pause to end and continues after the skipped messages. If its traffic was seen, the outcome says so. A
+//! crash at any step leaves only a pause, which expires.
+//!
+//! A request without a response may still be executed. It is not retried, the pause is not lifted, and its connection
+//! is dropped, so any late effect happens while the consumer is paused.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,32 +27,33 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use trimtab_events::{Candidate, Consume, Decision, JetStreamStream, Log, Position, SubscriberCandidate, Verdict};
 
-use super::hands::{Hands, Signs};
+use super::admin::{ClientTraffic, ConsumerAdmin};
 use super::inventory::JetStreamInventory;
 use super::names::StreamName;
 use super::purge;
-use super::wire::ConsumerInfo;
+use super::responses::ConsumerInfo;
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Times of an act.
+/// The timeouts and intervals of an action.
 #[derive(Debug, Clone, Copy)]
-pub struct Times {
-    /// How long a consumer is paused at most.
+pub struct ActionTimings {
+    /// The longest time that a consumer is paused.
     pub hold: Duration,
-    /// How long it is watched while it is paused.
+    /// How long the paused consumer is watched for clients.
     pub probe: Duration,
-    /// How often it is looked at meanwhile.
+    /// The polling interval during the probe.
     pub look_every: Duration,
-    /// The call is made within this time of the pause, or not at all: what is late in coming must come while the hold lasts.
+    /// The deadline for sending the request, counted from the pause. A delayed request must arrive before the pause
+    /// ends.
     pub within: Duration,
-    /// How long the stream may take to show what is free.
+    /// How long to wait for the stream to report the freed space.
     pub settle: Duration,
 }
 
-impl Default for Times {
+impl Default for ActionTimings {
     fn default() -> Self {
-        Times {
+        ActionTimings {
             hold: Duration::from_secs(30),
             probe: Duration::from_secs(3),
             look_every: Duration::from_millis(200),
@@ -60,77 +63,77 @@ impl Default for Times {
     }
 }
 
-/// How far an act is.
+/// The step that an action has completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
-    /// The consumer is as it was decided on.
+pub enum ActionPhase {
+    /// The consumer is unchanged since the decision.
     Checked,
-    /// It is paused.
+    /// The consumer is paused.
     Held,
-    /// The last look is over, the call comes next.
+    /// The final check has passed, and the request is next.
     Looked,
-    /// The call was answered.
+    /// The server has responded to the request.
     Called,
-    /// The pause is over.
+    /// The consumer is resumed.
     LetGo,
 }
 
-/// Is told how far each act is, and holds it up until it is done: for tests, and to measure.
-pub type Watch = Arc<dyn Fn(Moment) -> BoxFuture<'static, ()> + Send + Sync>;
+/// A hook for tests and benchmarks. An action calls it after each phase and waits for it.
+pub type PhaseHook = Arc<dyn Fn(ActionPhase) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// What acts on one stream are kept apart by, so that each sees what it freed itself.
-const TURNS: usize = 64;
+/// The number of locks that serialise actions by stream, so that each action measures only the space that it freed.
+const STREAM_LOCKS: usize = 64;
 
-/// Moves, deletes and purges.
+/// Resets and deletes consumers, and purges streams.
 pub struct JetStreamAct {
     inventory: Arc<JetStreamInventory>,
-    times: Times,
-    watch: Option<Watch>,
-    turns: Vec<Mutex<()>>,
+    times: ActionTimings,
+    hook: Option<PhaseHook>,
+    stream_locks: Vec<Mutex<()>>,
 }
 
-/// A consumer that is held, or about to be.
-struct Party {
+/// A consumer that is paused for an action, or is about to be.
+struct PausedConsumer {
     name: String,
-    /// What it was decided on.
+    /// The progress digest on which the decision was based.
     progress: String,
     info: ConsumerInfo,
-    signs: Signs,
-    /// When the pause ends, by its servers' clock.
+    traffic: ClientTraffic,
+    /// The end of the pause by the server's clock, or 0 before pausing.
     until_ns: i64,
 }
 
-/// What is to be done, and since when those that it is about are held.
-struct Case<'a> {
+/// The parameters of an action in flight.
+struct Action<'a> {
     decision: &'a Decision,
     /// The stream's canonical name.
     log: &'a str,
-    /// The last sequence that goes.
+    /// The last sequence to release.
     to: u64,
-    /// When the stream was made that it was decided about.
+    /// The creation time of the stream on which the decision was based.
     created_ns: i64,
     since: Instant,
 }
 
-fn skipped(rule: &'static str, says: impl Into<String>, alive: bool) -> Skipped {
-    Skipped { rule, says: says.into(), alive }
+fn skipped(rule: &'static str, message: impl Into<String>, alive: bool) -> Skipped {
+    Skipped { rule, says: message.into(), alive }
 }
 
 impl JetStreamAct {
-    /// Acts on the streams of this inventory.
-    pub fn new(inventory: Arc<JetStreamInventory>, times: Times) -> JetStreamAct {
-        let turns = (0..TURNS).map(|_| Mutex::new(())).collect();
-        JetStreamAct { inventory, times, watch: None, turns }
+    /// Creates an action for the streams of `inventory`.
+    pub fn new(inventory: Arc<JetStreamInventory>, times: ActionTimings) -> JetStreamAct {
+        let stream_locks = (0..STREAM_LOCKS).map(|_| Mutex::new(())).collect();
+        JetStreamAct { inventory, times, hook: None, stream_locks }
     }
 
-    /// The same, with somebody who is told how far each act is.
-    pub fn watched(self, watch: Watch) -> JetStreamAct {
-        JetStreamAct { watch: Some(watch), ..self }
+    /// Sets a hook that is called after each phase of an action.
+    pub fn with_phase_hook(self, hook: PhaseHook) -> JetStreamAct {
+        JetStreamAct { hook: Some(hook), ..self }
     }
 
-    pub(super) async fn reached(&self, moment: Moment) {
-        if let Some(watch) = &self.watch {
-            watch(moment).await;
+    pub(super) async fn notify_phase(&self, phase: ActionPhase) {
+        if let Some(hook) = &self.hook {
+            hook(phase).await;
         }
     }
 
@@ -138,112 +141,117 @@ impl JetStreamAct {
         &self.inventory
     }
 
-    /// Acts on one stream come one after the other from the last look on.
-    fn turn(&self, stream: &str) -> &Mutex<()> {
+    /// The lock that serialises actions on a stream from the final check on.
+    fn stream_lock(&self, stream: &str) -> &Mutex<()> {
         let hash = stream.bytes().fold(0_usize, |hash, byte| hash.wrapping_mul(31).wrapping_add(usize::from(byte)));
-        &self.turns[hash % TURNS]
+        &self.stream_locks[hash % STREAM_LOCKS]
     }
 
-    async fn carry_out(
+    async fn execute(
         &self,
         decision: &Decision,
         consume: &Consume,
         seen: (&SubscriberCandidate, &JetStreamStream),
         record: &dyn Record,
     ) -> Result<Effect> {
-        let invalid = |why: &str| TargetError::new(Class::Invalid, format!("acting on {:?}", decision.subject), why);
-        let name = StreamName::of_subject(&consume.log).ok_or_else(|| invalid("it is not a stream's name"))?;
-        let to = u64::try_from(consume.to.entry).map_err(|_| invalid("its end is no sequence"))?;
-        let hands = Hands::open(self.inventory.account(&name.account)?, self.inventory.pace(), &name).await?;
-        let mut parties = Vec::new();
-        for (name, progress) in to_hold(decision.verdict, consume, seen, to) {
-            hands.pace.one().await;
-            let signs = hands.listen(name).await?;
-            match checked(hands.info(name).await?, name, progress) {
+        let invalid =
+            |why: &str| TargetError::new(Class::Invalid, format!("executing an action on {:?}", decision.subject), why);
+        let name = StreamName::of_subject(&consume.log).ok_or_else(|| invalid("invalid stream name"))?;
+        let to = u64::try_from(consume.to.entry).map_err(|_| invalid("the decision has no valid end sequence"))?;
+        let admin = ConsumerAdmin::open(self.inventory.account(&name.account)?, self.inventory.pace(), &name).await?;
+        let mut consumers = Vec::new();
+        for (name, progress) in consumers_to_pause(decision.verdict, consume, seen, to) {
+            admin.pace.one().await;
+            let traffic = admin.watch_clients(name).await?;
+            match check_unchanged(admin.info(name).await?, name, progress) {
                 Ok(info) => {
                     let (name, progress) = (name.to_owned(), progress.to_owned());
-                    parties.push(Party { name, progress, info, signs, until_ns: 0 });
+                    consumers.push(PausedConsumer { name, progress, info, traffic, until_ns: 0 });
                 }
                 Err(why) => return Ok(Effect { skipped: Some(why), ..Effect::default() }),
             }
         }
-        let evidence: Vec<Value> = parties.iter().map(|party| party.info.evidence()).collect();
+        let evidence: Vec<Value> = consumers.iter().map(|consumer| consumer.info.evidence()).collect();
         record.record(json!({ "stream_created_ns": seen.1.created_ns, "consumers": evidence })).await?;
-        self.reached(Moment::Checked).await;
-        let case = Case { decision, log: &consume.log, to, created_ns: seen.1.created_ns, since: Instant::now() };
+        self.notify_phase(ActionPhase::Checked).await;
+        let action = Action { decision, log: &consume.log, to, created_ns: seen.1.created_ns, since: Instant::now() };
         let (mut effect, mut unanswered) = (Effect::default(), false);
-        let done = match self.hold(&hands, &mut parties).await {
-            Ok(()) => self.held(&hands, &mut parties, &case, &mut effect, &mut unanswered).await,
+        let done = match self.pause_all(&admin, &mut consumers).await {
+            Ok(()) => self.probe_and_send(&admin, &mut consumers, &action, &mut effect, &mut unanswered).await,
             Err(e) => Err(e),
         };
         if !unanswered {
-            self.let_go(&hands, &parties, &mut effect).await;
+            self.resume_all(&admin, &consumers, &mut effect).await;
         }
         done.map(|()| effect)
     }
 
-    /// Pauses all of them.
-    async fn hold(&self, hands: &Hands<'_>, parties: &mut [Party]) -> Result<()> {
+    async fn pause_all(&self, admin: &ConsumerAdmin<'_>, consumers: &mut [PausedConsumer]) -> Result<()> {
         let hold_ns = i64::try_from(self.times.hold.as_nanos()).unwrap_or(i64::MAX);
-        for party in parties {
-            // Their clock, not ours.
-            let lost = || {
-                TargetError::new(Class::Invalid, format!("pausing {}", party.name), "its servers do not tell the time")
+        for consumer in consumers {
+            // The server evaluates the pause, so its clock is used.
+            let no_clock = || {
+                TargetError::new(
+                    Class::Invalid,
+                    format!("pausing {}", consumer.name),
+                    "the server did not report its time",
+                )
             };
-            let until_ns = party.info.read_ns().ok_or_else(lost)?.saturating_add(hold_ns);
-            party.until_ns = until_ns;
-            hands.pace.one().await;
-            hands.pause(&party.name, until_ns).await?;
+            let until_ns = consumer.info.read_ns().ok_or_else(no_clock)?.saturating_add(hold_ns);
+            consumer.until_ns = until_ns;
+            admin.pace.one().await;
+            admin.pause(&consumer.name, until_ns).await?;
         }
-        self.reached(Moment::Held).await;
+        self.notify_phase(ActionPhase::Held).await;
         Ok(())
     }
 
-    /// Watches those that are held, and acts if nobody comes. `unanswered` says whether a call was made that may still be carried out.
-    async fn held(
+    /// Watches the paused consumers, and sends the request if no client appears. Sets `unanswered` if a request without
+    /// a response may still be executed.
+    async fn probe_and_send(
         &self,
-        hands: &Hands<'_>,
-        parties: &mut [Party],
-        case: &Case<'_>,
+        admin: &ConsumerAdmin<'_>,
+        consumers: &mut [PausedConsumer],
+        action: &Action<'_>,
         effect: &mut Effect,
         unanswered: &mut bool,
     ) -> Result<()> {
-        // Where a stream is purged below everybody, there is nobody to watch.
-        while case.since.elapsed() < self.times.probe && !parties.is_empty() {
+        // A purge of messages that no consumer needs has no consumer to watch.
+        while action.since.elapsed() < self.times.probe && !consumers.is_empty() {
             tokio::time::sleep(self.times.look_every).await;
-            for party in parties.iter_mut() {
-                hands.pace.one().await;
-                if let Err(why) = party.watched(hands.info(&party.name).await?, false) {
+            for consumer in consumers.iter_mut() {
+                admin.pace.one().await;
+                if let Err(why) = consumer.check_still_idle(admin.info(&consumer.name).await?, false) {
                     effect.skipped = Some(why);
                     return Ok(());
                 }
             }
         }
-        let turn = self.turn(case.log).lock().await;
-        // What the last look and the call cost is waited for before them, not between them.
-        hands.pace.several(parties.len() + 2).await;
-        let (before, filter) = match self.last_look(hands, parties, case).await? {
+        let guard = self.stream_lock(action.log).lock().await;
+        // Take the rate limit permits now, so that nothing waits between the final check and the request.
+        admin.pace.several(consumers.len() + 2).await;
+        let (before, filter) = match self.final_check(admin, consumers, action).await? {
             Ok(checked) => checked,
             Err(why) => {
                 effect.skipped = Some(why);
                 return Ok(());
             }
         };
-        self.reached(Moment::Looked).await;
-        let mut end = case.to.min(before.last);
-        if end < case.to {
-            effect.notes.push(format!("the stream ends at {end}, not at {} or beyond", case.to));
+        self.notify_phase(ActionPhase::Looked).await;
+        let mut end = action.to.min(before.last);
+        if end < action.to {
+            effect.notes.push(format!("the stream ends at sequence {end}, before the planned sequence {}", action.to));
         }
-        let subject = parties.first().map(|party| party.name.clone());
-        let called = match (case.decision.verdict, subject.as_deref()) {
-            (Verdict::Consume, Some(subject)) => hands.reset(subject, end + 1).await,
-            (Verdict::DeleteSubscription, Some(subject)) => hands.delete(subject).await,
-            _ => match case.decision.bytes_to_keep() {
-                None => hands.purge(end + 1, filter.as_deref()).await,
+        let subject = consumers.first().map(|consumer| consumer.name.clone());
+        let called = match (action.decision.verdict, subject.as_deref()) {
+            (Verdict::Consume, Some(subject)) => admin.reset(subject, end + 1).await,
+            (Verdict::DeleteSubscription, Some(subject)) => admin.delete(subject).await,
+            _ => match action.decision.bytes_to_keep() {
+                None => admin.purge(end + 1, filter.as_deref()).await,
                 Some(keep_bytes) => {
                     // Steps take long, and other streams share the lock.
-                    drop(turn);
-                    purge::in_steps(hands, &before, end, keep_bytes).await.map(|(purged, note)| {
+                    drop(guard);
+                    purge::in_steps(admin, &before, end, keep_bytes).await.map(|(purged, note)| {
                         end = purged;
                         effect.notes.extend(note);
                     })
@@ -252,78 +260,83 @@ impl JetStreamAct {
         };
         *unanswered = called.as_ref().is_err_and(|e| e.class == Class::Transient);
         called?;
-        self.reached(Moment::Called).await;
-        for party in parties.iter_mut() {
-            if let Some(what) = party.signs.heard() {
+        self.notify_phase(ActionPhase::Called).await;
+        for consumer in consumers.iter_mut() {
+            if let Some(what) = consumer.traffic.take_activity() {
                 effect.notes.push(format!(
-                    "somebody {what} since the last look at {:?}: who was there before the call misses what was given up",
-                    party.name
+                    "a client {what} on consumer {:?} after the final check; if it returned before the action, \
+                         it misses the released messages",
+                    consumer.name
                 ));
             }
         }
         effect.aim = Some(Position::of_sequence(end));
-        effect.freed_bytes = self.freed(hands, &before).await;
-        if case.decision.verdict != Verdict::DeleteSubscription
+        effect.freed_bytes = self.measure_freed_bytes(admin, &before).await;
+        if action.decision.verdict != Verdict::DeleteSubscription
             && let Some(subject) = subject
-            && let Ok(Some(info)) = hands.info(&subject).await
+            && let Ok(Some(info)) = admin.info(&subject).await
         {
             effect.left_at = Some(Position::of_sequence(info.floor()));
         }
         Ok(())
     }
 
-    /// The last check before the call. Returns the current stream and the filter of a purge, or why the action is skipped.
+    /// The last check before the request. Returns the current stream and the filter of a purge, or why the action is
+    /// skipped.
     ///
     /// Listing the readers can take long, so the stream is read after them. The consumer itself is read last.
-    async fn last_look(
+    async fn final_check(
         &self,
-        hands: &Hands<'_>,
-        parties: &mut [Party],
-        case: &Case<'_>,
+        admin: &ConsumerAdmin<'_>,
+        consumers: &mut [PausedConsumer],
+        action: &Action<'_>,
     ) -> Result<std::result::Result<(JetStreamStream, Option<String>), Skipped>> {
         let mut filter = None;
-        if case.decision.verdict == Verdict::Purge {
-            let released: Vec<&str> = parties.iter().map(|party| party.name.as_str()).collect();
-            match purge::check_readers(hands, &released, case.to).await? {
+        if action.decision.verdict == Verdict::Purge {
+            let released: Vec<&str> = consumers.iter().map(|consumer| consumer.name.as_str()).collect();
+            match purge::check_readers(admin, &released, action.to).await? {
                 Ok(safe) => filter = safe,
                 Err(why) => return Ok(Err(skipped("changed", why, false))),
             }
         }
-        let stream = hands.stream_info().await?;
-        if stream.created_ns != case.created_ns {
-            return Ok(Err(skipped("changed", "the stream was deleted and made anew", false)));
+        let stream = admin.stream_info().await?;
+        if stream.created_ns != action.created_ns {
+            return Ok(Err(skipped("changed", "the stream was recreated", false)));
         }
-        let stands = parties.first().map_or(stream.first.saturating_sub(1), |party| party.info.floor());
-        if case.to.min(stream.last) <= stands {
-            let says = format!("the stream goes from {} to {} by now", stream.first, stream.last);
-            return Ok(Err(skipped("changed", says, false)));
+        let position = consumers.first().map_or(stream.first.saturating_sub(1), |consumer| consumer.info.floor());
+        if action.to.min(stream.last) <= position {
+            let message = format!(
+                "the stream now holds sequences {} to {}, so nothing is left to release",
+                stream.first, stream.last
+            );
+            return Ok(Err(skipped("changed", message, false)));
         }
-        if case.decision.bytes_to_keep().is_some_and(|bytes| stream.last_removable(bytes) <= stands) {
+        if action.decision.bytes_to_keep().is_some_and(|bytes| stream.last_removable(bytes) <= position) {
             return Ok(Err(skipped("changed", "the stream has shrunk to the size that its rule keeps", false)));
         }
-        if case.since.elapsed() > self.times.within {
-            let says = format!("it took longer than {} s to get this far", self.times.within.as_secs());
-            return Ok(Err(skipped("slow", says, false)));
+        if action.since.elapsed() > self.times.within {
+            let message = format!("the checks took longer than {} s", self.times.within.as_secs());
+            return Ok(Err(skipped("slow", message, false)));
         }
-        for party in parties.iter_mut().rev() {
-            if let Err(why) = party.watched(hands.info(&party.name).await?, true) {
+        for consumer in consumers.iter_mut().rev() {
+            if let Err(why) = consumer.check_still_idle(admin.info(&consumer.name).await?, true) {
                 return Ok(Err(why));
             }
         }
         Ok(Ok((stream, filter)))
     }
 
-    /// How many bytes the stream gave back, as far as it shows in time.
-    async fn freed(&self, hands: &Hands<'_>, before: &JetStreamStream) -> Option<i64> {
-        let begun = Instant::now();
+    /// The bytes that the stream freed, as far as it reports them within the timeout.
+    async fn measure_freed_bytes(&self, admin: &ConsumerAdmin<'_>, before: &JetStreamStream) -> Option<i64> {
+        let started = Instant::now();
         let mut wait = Duration::from_millis(10);
         let mut last: Option<JetStreamStream> = None;
         loop {
-            let now = hands.stream_info().await.ok();
+            let now = admin.stream_info().await.ok();
             let settled = |now: &JetStreamStream| {
                 now.messages < before.messages && last.as_ref().is_some_and(|last| last.messages == now.messages)
             };
-            if begun.elapsed() > self.times.settle || now.as_ref().is_some_and(settled) {
+            if started.elapsed() > self.times.settle || now.as_ref().is_some_and(settled) {
                 let bytes = before.bytes.saturating_sub(now.or(last)?.bytes);
                 return Some(i64::try_from(bytes).unwrap_or(i64::MAX));
             }
@@ -333,81 +346,96 @@ impl JetStreamAct {
         }
     }
 
-    /// Ends the pauses that are ours. One that cannot be ended ends by itself.
-    async fn let_go(&self, hands: &Hands<'_>, parties: &[Party], effect: &mut Effect) {
-        for party in parties.iter().filter(|party| party.until_ns > 0) {
-            hands.pace.one().await;
-            if let Err(e) = hands.resume(&party.name, party.until_ns).await {
+    /// Lifts the pauses that this action set. A pause that cannot be lifted expires.
+    async fn resume_all(&self, admin: &ConsumerAdmin<'_>, consumers: &[PausedConsumer], effect: &mut Effect) {
+        for consumer in consumers.iter().filter(|consumer| consumer.until_ns > 0) {
+            admin.pace.one().await;
+            if let Err(e) = admin.resume(&consumer.name, consumer.until_ns).await {
                 let hold = self.times.hold.as_secs();
-                effect
-                    .notes
-                    .push(format!("{} stays paused for up to {hold} s, then goes on by itself: {e}", party.name));
+                effect.notes.push(format!(
+                    "cannot resume consumer {}, so it stays paused for up to {hold} s: {e}",
+                    consumer.name
+                ));
             }
         }
-        self.reached(Moment::LetGo).await;
+        self.notify_phase(ActionPhase::LetGo).await;
     }
 }
 
-/// Who is held for an act: the consumer itself first; for a purge also every other stale one that stands before its end.
-fn to_hold<'a>(
+/// The consumers to pause, with their progress digests: the target consumer first, and for a purge every other stale
+/// consumer that needs a purged message.
+fn consumers_to_pause<'a>(
     verdict: Verdict,
     consume: &'a Consume,
     (log, stream): (&SubscriberCandidate, &JetStreamStream),
     to: u64,
 ) -> Vec<(&'a str, &'a str)> {
-    let stands_before = |name: &str| {
+    let needs_purged_messages = |name: &str| {
         let place = log.subscribers.iter().position(|subscriber| subscriber.name == name);
         let state = place.and_then(|place| stream.consumers.get(place)).and_then(|state| state.present());
         state.is_none_or(|state| state.needs() && state.floor < to)
     };
     let itself = |name: &str| name == consume.subscription;
     let (own, others): (Vec<_>, Vec<_>) = consume.stale.iter().partition(|stale| itself(&stale.subscription));
-    let others = others.into_iter().filter(|stale| verdict == Verdict::Purge && stands_before(&stale.subscription));
+    let others =
+        others.into_iter().filter(|stale| verdict == Verdict::Purge && needs_purged_messages(&stale.subscription));
     own.into_iter().chain(others).map(|stale| (stale.subscription.as_str(), stale.progress.as_str())).collect()
 }
 
-/// A consumer that is as it was decided on.
-fn checked(info: Option<ConsumerInfo>, name: &str, progress: &str) -> std::result::Result<ConsumerInfo, Skipped> {
+/// Checks that a consumer exists, is not paused and is unchanged since the decision.
+fn check_unchanged(
+    info: Option<ConsumerInfo>,
+    name: &str,
+    progress: &str,
+) -> std::result::Result<ConsumerInfo, Skipped> {
     let Some(info) = info else {
-        return Err(skipped("gone", format!("consumer {name:?} does not exist any more"), false));
+        return Err(skipped("gone", format!("consumer {name:?} no longer exists"), false));
     };
     if info.paused {
-        return Err(skipped("paused", format!("somebody paused {name:?}"), false));
+        return Err(skipped("paused", format!("consumer {name:?} is already paused"), false));
     }
-    still(&info, name, progress)?;
+    check_idle(&info, name, progress)?;
     Ok(info)
 }
 
-/// Nobody uses it, and it has not moved.
-fn still(info: &ConsumerInfo, name: &str, progress: &str) -> std::result::Result<(), Skipped> {
-    if info.used() {
-        return Err(skipped("online", format!("somebody is there for {name:?}: it came back"), true));
+/// Checks that a consumer has no client and has made no progress.
+fn check_idle(info: &ConsumerInfo, name: &str, progress: &str) -> std::result::Result<(), Skipped> {
+    if info.has_client() {
+        return Err(skipped("online", format!("consumer {name:?} is active again: a client is connected"), true));
     }
     if info.progress().as_deref() != Some(progress) {
-        return Err(skipped("changed", format!("{name:?} has taken or acknowledged something: it came back"), true));
+        return Err(skipped(
+            "changed",
+            format!("consumer {name:?} is active again: its position or configuration changed"),
+            true,
+        ));
     }
     Ok(())
 }
 
-impl Party {
-    /// Whether it is as still as it should be. `paused`: our pause must be seen by now.
-    fn watched(&mut self, info: Option<ConsumerInfo>, paused: bool) -> std::result::Result<(), Skipped> {
+impl PausedConsumer {
+    /// Checks that the consumer is still idle. With `paused`, this action's pause must already be visible.
+    fn check_still_idle(&mut self, info: Option<ConsumerInfo>, paused: bool) -> std::result::Result<(), Skipped> {
         let name = &self.name;
-        if let Some(what) = self.signs.heard() {
-            return Err(skipped("online", format!("somebody {what}: {name:?} came back"), true));
+        if let Some(what) = self.traffic.take_activity() {
+            return Err(skipped("online", format!("consumer {name:?} is active again: a client {what}"), true));
         }
         let Some(info) = info else {
-            return Err(skipped("gone", format!("consumer {name:?} does not exist any more"), false));
+            return Err(skipped("gone", format!("consumer {name:?} no longer exists"), false));
         };
-        still(&info, name, &self.progress)?;
+        check_idle(&info, name, &self.progress)?;
         let ours = info.paused && info.pause_until() == Some(self.until_ns);
-        // In a cluster it takes a moment until a pause is seen everywhere.
-        let coming = !info.paused && !paused;
-        if ours || coming { Ok(()) } else { Err(skipped("paused", format!("{name:?} is not paused by us"), false)) }
+        // In a cluster, a pause takes a moment to reach every server.
+        let propagating = !info.paused && !paused;
+        if ours || propagating {
+            Ok(())
+        } else {
+            Err(skipped("paused", format!("trimtab's pause of consumer {name:?} is not in effect"), false))
+        }
     }
 }
 
-/// There is nothing to tidy: a pause that was left ends by itself, and one that is not ours is somebody's wish.
+/// No cleanup is needed after a crash: trimtab's pause expires, and any other pause is an operator's.
 impl Act for JetStreamAct {
     fn act<'a>(
         &'a self,
@@ -417,20 +445,21 @@ impl Act for JetStreamAct {
         _permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
         async move {
-            let bug = |why: &str| TargetError::new(Class::Bug, format!("acting on {:?}", decision.subject), why);
-            let Candidate::Subscriber(log) = seen else { return Err(bug("it is not a log with subscribers")) };
+            let bug =
+                |why: &str| TargetError::new(Class::Bug, format!("executing an action on {:?}", decision.subject), why);
+            let Candidate::Subscriber(log) = seen else { return Err(bug("the candidate has no subscribers")) };
             let (Log::JetStream(stream), Some(consume)) = (&log.log, &decision.consume) else {
-                return Err(bug("it is not a stream, or says nothing of a consumer"));
+                return Err(bug("the candidate is not a stream, or the decision names no consumer"));
             };
             if !matches!(decision.verdict, Verdict::Consume | Verdict::DeleteSubscription | Verdict::Purge) {
-                return Err(bug("it is no act on a consumer"));
+                return Err(bug("the action does not apply to consumers"));
             }
             if decision.verdict != Verdict::Purge
                 && consume.stale.iter().all(|s| s.subscription != consume.subscription)
             {
-                return Err(bug("nothing says that the consumer is stale"));
+                return Err(bug("the decision does not list the consumer as stale"));
             }
-            self.carry_out(decision, consume, (log, stream), record).await
+            self.execute(decision, consume, (log, stream), record).await
         }
         .boxed()
     }

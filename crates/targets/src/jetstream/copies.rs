@@ -12,14 +12,15 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use trimtab_events::{ImpliedReader, JetStreamStream};
 
-use super::account::{Account, asking, checked, parsed};
-use super::wire::{Found, ServerVersion};
+use super::account::Account;
+use super::api::{check_name, describe_request, parse_response};
+use super::responses::{MessageResponse, ServerVersion};
 use trimtab_target_api::Pace;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// How long a scan reuses the list of an account's streams. An action always reads it again.
 const SCAN_CACHE: Duration = Duration::from_secs(30);
-/// The origin sends a heartbeat every second. After a longer silence the reported lag is outdated.
+/// The origin sends a heartbeat every second. After this long without one, the reported lag is outdated.
 const SILENT_NS: i64 = 5_000_000_000;
 const LIST_ATTEMPTS: u32 = 10;
 
@@ -109,7 +110,7 @@ struct Link {
     lag: u64,
     /// The last stored sequence of the origin. Sources report it from 2.15 on.
     seq: u64,
-    /// Nanoseconds since the origin was last heard, or -1.
+    /// Nanoseconds since the last contact with the origin, or -1.
     active: Option<i64>,
     error: Option<Value>,
 }
@@ -213,8 +214,8 @@ impl Account {
     }
 
     async fn copy_info(&self, pace: &Pace, stream: &str) -> Result<Info> {
-        let tail = format!("STREAM.INFO.{}", checked(stream)?);
-        parsed(&tail, &self.read(pace, &tail, &Value::Null).await?)
+        let tail = format!("STREAM.INFO.{}", check_name(stream)?);
+        parse_response(&tail, &self.read(pace, &tail, &Value::Null).await?)
     }
 
     /// How far one stream has copied the origin, over all its links to it.
@@ -236,7 +237,9 @@ impl Account {
             };
             let filters = link.filters();
             let copied = match stored {
-                Some(stored) if stored >= origin.last => self.beyond_the_end(pace, name, origin, link, stored).await,
+                Some(stored) if stored >= origin.last => {
+                    self.position_past_origin(pace, name, origin, link, stored).await
+                }
                 Some(stored) if !filters.is_empty() => {
                     self.before_next_match(pace, name, origin, &filters, stored).await
                 }
@@ -250,9 +253,16 @@ impl Account {
         if lagging.is_empty() { current } else { lagging }.into_iter().reduce(StreamCopy::merged)
     }
 
-    /// The position of a copy at or past the origin's end. It is ahead if messages arrived since the origin was read. If it
-    /// is still ahead of a local origin, the origin was recreated and the position says nothing.
-    async fn beyond_the_end(&self, pace: &Pace, name: &str, origin: &JetStreamStream, link: &Link, stored: u64) -> u64 {
+    /// The position of a copy at or past the origin's end. It is ahead if messages arrived since the origin was read.
+    /// If it is still ahead of a local origin, the origin was recreated and the position says nothing.
+    async fn position_past_origin(
+        &self,
+        pace: &Pace,
+        name: &str,
+        origin: &JetStreamStream,
+        link: &Link,
+        stored: u64,
+    ) -> u64 {
         let plausible = stored == origin.last
             || link.external.is_some()
             || self.copy_info(pace, name).await.is_ok_and(|now| stored <= now.state.last_seq);
@@ -272,7 +282,7 @@ impl Account {
         let mut copied = origin.last;
         for filter in filters {
             let next = self.read(pace, &tail, &json!({ "seq": stored + 1, "next_by_subj": filter })).await;
-            match next.and_then(|answer| parsed::<Found>(&tail, &answer)) {
+            match next.and_then(|response| parse_response::<MessageResponse>(&tail, &response)) {
                 Ok(found) => copied = copied.min(found.message.seq.saturating_sub(1)),
                 Err(e) if e.class == Class::Gone => {}
                 // Without the permission to read messages, the copy needs everything after its position.
@@ -303,7 +313,7 @@ impl Account {
                 other => return other,
             }
         }
-        // Release 0.1.0 did not need the permission for STREAM.LIST.
+        // STREAM.LIST is an optional permission. Without it, each stream is read separately.
         let mut topology = Topology::default();
         for name in self.streams(pace).await? {
             match self.copy_info(pace, &name).await {
@@ -321,7 +331,7 @@ impl Account {
         'attempt: for _ in 0..LIST_ATTEMPTS {
             let (mut topology, mut offset, mut last) = (Topology::default(), 0, None::<String>);
             loop {
-                let page: Page = parsed(TAIL, &self.read(pace, TAIL, &json!({ "offset": offset })).await?)?;
+                let page: Page = parse_response(TAIL, &self.read(pace, TAIL, &json!({ "offset": offset })).await?)?;
                 let (streams, missing) = (page.streams.unwrap_or_default(), page.missing.unwrap_or_default());
                 let names = || streams.iter().map(|info| &info.config.name).chain(&missing);
                 if last.is_some() && names().min().is_none_or(|first| Some(first) > last.as_ref()) {
@@ -339,7 +349,7 @@ impl Account {
         }
         Err(TargetError::new(
             Class::Transient,
-            asking(TAIL),
+            describe_request(TAIL),
             "the list of streams kept changing; the next scan tries again",
         ))
     }

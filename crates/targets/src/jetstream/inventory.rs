@@ -1,4 +1,4 @@
-//! Streams and their consumers. A shard is one stream: a scan goes on behind the last one that it finished.
+//! The inventory of streams and their consumers. Each stream is a shard, so a scan resumes after the last finished one.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use trimtab_events::names::Alias;
 use trimtab_events::{Candidate, JetStreamStream, Log, Scope, SubscriberCandidate, split_subscriber};
 
-use super::account::{Account, Listed};
+use super::account::{Account, Reader};
 use super::copies::Freshness;
 use super::fingerprint;
 use super::names::StreamName;
@@ -18,74 +18,80 @@ use trimtab_target_api::Pace;
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Says of a stream, by its canonical name, at which age its messages may go, seconds; none where no rule says so.
-pub type AgesOut = Arc<dyn Fn(&str) -> Option<i64> + Send + Sync>;
+/// Maps a stream's canonical name to the age in seconds at which its messages may be removed, if a rule sets one.
+pub type MaxAgeLookup = Arc<dyn Fn(&str) -> Option<i64> + Send + Sync>;
 
-/// The streams of some accounts.
+/// The streams of one or more accounts.
 pub struct JetStreamInventory {
     matches: FilterMatches,
     accounts: Vec<Account>,
     pace: Arc<Pace>,
-    ages_out: AgesOut,
+    max_age: MaxAgeLookup,
 }
 
 impl JetStreamInventory {
-    /// Of these accounts, at this pace: each request counts as one operation.
+    /// Creates an inventory. Each request counts as one operation against the rate limiter.
     ///
     /// # Errors
-    /// When there is none, or two have the same name.
+    /// If there is no account, or two accounts have the same name.
     pub fn new(mut accounts: Vec<Account>, pace: Arc<Pace>) -> Result<JetStreamInventory> {
         accounts.sort_by(|one, other| one.name().cmp(other.name()));
         let invalid = |why: String| Err(TargetError::new(Class::Invalid, "reading the list of accounts", why));
         if accounts.is_empty() {
-            return invalid("there is none".to_owned());
+            return invalid("no account is configured".to_owned());
         }
         match accounts.windows(2).find(|two| two[0].name() == two[1].name()) {
-            Some(two) => invalid(format!("two are called {:?}; give them names", two[0].name())),
+            Some(two) => invalid(format!(
+                "two accounts are named {:?}; give them distinct names in jetstream.accounts",
+                two[0].name()
+            )),
             None => Ok(JetStreamInventory {
                 accounts,
                 pace,
-                ages_out: Arc::new(|_| None),
+                max_age: Arc::new(|_| None),
                 matches: FilterMatches::default(),
             }),
         }
     }
 
-    /// The same, where it is asked of each stream where its old messages end. That reads one message of it.
-    pub fn with_ages(self, ages_out: AgesOut) -> JetStreamInventory {
-        JetStreamInventory { ages_out, ..self }
+    /// Makes scans find the age limit's position in each stream, which reads up to one message per stream.
+    pub fn with_ages(self, max_age: MaxAgeLookup) -> JetStreamInventory {
+        JetStreamInventory { max_age, ..self }
     }
 
     pub(super) fn pace(&self) -> &Pace {
         &self.pace
     }
 
-    /// The account of this name.
     pub(super) fn account(&self, name: &str) -> Result<&Account> {
         self.accounts.iter().find(|account| account.name() == name).ok_or_else(|| {
-            TargetError::new(Class::Invalid, format!("reaching the account {name:?}"), "it is not in the configuration")
+            TargetError::new(
+                Class::Invalid,
+                format!("looking up account {name:?}"),
+                "the account is not in the configuration",
+            )
         })
     }
 
     async fn read(&self, name: &StreamName, freshness: Freshness) -> Result<Option<SubscriberCandidate>> {
-        let age_s = (self.ages_out)(&name.subject());
+        let age_s = (self.max_age)(&name.subject());
         let read = self.account(&name.account)?.stream(&self.pace, &name.stream, age_s, freshness).await?;
         Ok(read.map(|(stream, consumers)| candidate(name, stream, consumers)))
     }
 }
 
-/// A stream as two answers of its servers describe it, without asking them: of `STREAM.INFO`, and of `CONSUMER.LIST` with all consumers on
-/// one page. For tests of what may come.
+/// Builds a candidate from a `STREAM.INFO` response and a `CONSUMER.LIST` response that has all consumers on one page.
+/// It needs no server, and is meant for tests and fuzzing.
 ///
 /// # Errors
-/// When one of them cannot be read, or is something else.
-pub fn stream_of_answers(name: &StreamName, stream: &[u8], consumers: &[u8]) -> Result<SubscriberCandidate> {
-    let (stream, consumers) = super::account::answers(stream, consumers)?;
+/// If either response is invalid.
+pub fn parse_stream_responses(name: &StreamName, stream: &[u8], consumers: &[u8]) -> Result<SubscriberCandidate> {
+    let (stream, consumers) = super::account::parse_responses(stream, consumers)?;
     Ok(candidate(name, stream, consumers))
 }
 
-/// A stream with its consumers, as the rules judge it.
-pub(super) fn candidate(name: &StreamName, mut stream: JetStreamStream, consumers: Vec<Listed>) -> SubscriberCandidate {
+/// Builds the candidate that the rules evaluate.
+pub(super) fn candidate(name: &StreamName, mut stream: JetStreamStream, consumers: Vec<Reader>) -> SubscriberCandidate {
     let (subscribers, states) = consumers.into_iter().unzip();
     stream.consumers = states;
     SubscriberCandidate { subject: name.subject(), log: Log::JetStream(stream), subscribers }
@@ -128,7 +134,7 @@ impl Inventory for JetStreamInventory {
                     }
                 }
             }
-            // In the order in which a scan is resumed: account by account.
+            // Account by account, which is the order in which a scan resumes.
             shards.sort_by(|one: &Shard, other| one.split('/').cmp(other.split('/')));
             Ok(shards)
         }
@@ -137,7 +143,13 @@ impl Inventory for JetStreamInventory {
 
     fn scan<'a>(&'a self, shard: &'a str, _scope: &'a Scope, _reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
         let read = async move {
-            let invalid = || TargetError::new(Class::Invalid, format!("reading {shard:?}"), "it is no account/stream");
+            let invalid = || {
+                TargetError::new(
+                    Class::Invalid,
+                    format!("reading {shard:?}"),
+                    "invalid shard name; expected account/stream",
+                )
+            };
             let name = StreamName::of_plain(shard).ok_or_else(invalid)?;
             self.read(&name, Freshness::Scan).await
         };
@@ -151,8 +163,13 @@ impl Inventory for JetStreamInventory {
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
         async move {
             let log = split_subscriber(subject).map_or(subject, |(log, _)| log);
-            let invalid =
-                || TargetError::new(Class::Invalid, format!("observing {subject:?}"), "it is not a stream's name");
+            let invalid = || {
+                TargetError::new(
+                    Class::Invalid,
+                    format!("observing {subject:?}"),
+                    "invalid stream name; expected jetstream://account/stream",
+                )
+            };
             let name = StreamName::of_subject(log).ok_or_else(invalid)?;
             Ok(self.read(&name, Freshness::Now).await?.map(|log| Candidate::Subscriber(Box::new(log))))
         }
@@ -168,11 +185,14 @@ impl Inventory for JetStreamInventory {
             let mut found = Vec::new();
             for account in &self.accounts {
                 let name = format!("account {}", account.name());
-                let rights = "let trimtab's user publish to $JS.API.> in this account and subscribe to its inboxes; docs/jetstream.md has the \
-                              least that it needs";
+                let advice = "allow trimtab's user to publish to $JS.API.> in this account and to subscribe to its inboxes; \
+                     docs/jetstream.md lists the minimum permissions";
                 found.push(match account.streams(&self.pace).await {
-                    Ok(streams) => Finding::good(name, format!("{} streams, in {}", streams.len(), account.cluster())),
-                    Err(e) => Finding::failed(name, &e, rights),
+Ok(streams) => {
+let noun = if streams.len() == 1 { "stream" } else { "streams" };
+Finding::good(name, format!("{} {noun}, in {}", streams.len(), account.cluster()))
+}
+                    Err(e) => Finding::failed(name, &e, advice),
                 });
             }
             found
@@ -185,8 +205,8 @@ impl Inventory for JetStreamInventory {
         let found = match lost {
             None => Ok(()),
             Some(account) => {
-                let what = format!("reaching account {} of the NATS servers", account.name());
-                Err(TargetError::new(Class::Transient, what, "the connection is lost; it is being opened anew"))
+                let what = format!("connecting to NATS account {}", account.name());
+                Err(TargetError::new(Class::Transient, what, "the connection was lost; reconnecting"))
             }
         };
         futures::future::ready(found).boxed()

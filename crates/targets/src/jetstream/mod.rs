@@ -1,24 +1,30 @@
-//! NATS JetStream: streams and their consumers, of one account or of several; reads them by pages of the servers' own lists, and acts by the
-//! same interface (`$JS.API.…`).
+//! NATS JetStream streams and consumers, in one or more accounts. Scans and actions use the JetStream API
+//! (`$JS.API.…`).
 //!
-//! Forms and behaviour: nats-server 2.15.3. What the servers guard, and what not: `act.rs`.
+//! Formats and behaviour follow nats-server 2.15.3. The `act` module describes the checks that the server leaves to its
+//! clients.
 
 mod account;
 mod act;
+mod admin;
+mod api;
+mod compat;
 mod copies;
 mod fingerprint;
-mod hands;
 mod inventory;
 mod names;
 mod options;
 mod purge;
 mod readers;
+mod responses;
 mod scope;
 mod undo;
-mod wire;
 
-pub use account::{Account, Dial, Refusal, Wire};
-pub use act::{JetStreamAct, Moment, Times, Watch};
-pub use inventory::{AgesOut, JetStreamInventory, stream_of_answers};
+pub use account::Account;
+pub use act::{ActionPhase, ActionTimings, JetStreamAct, PhaseHook};
+pub use api::{Connector, NatsConnection, RefusalLookup};
+#[allow(deprecated, reason = "released name")]
+pub use compat::{AgesOut, Dial, Moment, Refusal, Times, Watch, Wire, stream_of_answers};
+pub use inventory::{JetStreamInventory, MaxAgeLookup, parse_stream_responses};
 pub use names::StreamName;
 pub use scope::check_scope;

@@ -1,18 +1,18 @@
-//! Names: `jetstream://account/stream`, each part percent-encoded where it has to be.
+//! Canonical stream names: `jetstream://account/stream`, with each part percent-encoded where necessary.
 
 /// A stream of an account.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamName {
-    /// The account, as the configuration or the servers name it.
+    /// The account name, from the configuration or the server.
     pub account: String,
-    /// The stream.
+    /// The stream name.
     pub stream: String,
 }
 
 const SCHEME: &str = "jetstream://";
 
 impl StreamName {
-    /// Of these.
+    /// Creates a name from unencoded parts.
     pub fn new(account: impl Into<String>, stream: impl Into<String>) -> StreamName {
         StreamName { account: account.into(), stream: stream.into() }
     }
@@ -22,31 +22,32 @@ impl StreamName {
         format!("{SCHEME}{}", self.plain())
     }
 
-    /// `account/stream`, as shards and globs have it.
+    /// `account/stream`, the form that shards and globs use.
     pub fn plain(&self) -> String {
-        format!("{}/{}", encoded(&self.account), encoded(&self.stream))
+        format!("{}/{}", encode(&self.account), encode(&self.stream))
     }
 
-    /// The stream of a canonical name, or none if it is another thing's, or not written in the one way that it is.
+    /// Parses a canonical name. Returns `None` for any other name or encoding.
     pub fn of_subject(subject: &str) -> Option<StreamName> {
         StreamName::of_plain(subject.strip_prefix(SCHEME)?)
     }
 
-    /// The same of `account/stream`.
+    /// Parses `account/stream`. Returns `None` unless the encoding is canonical.
     pub fn of_plain(plain: &str) -> Option<StreamName> {
         let (account, stream) = plain.split_once('/')?;
-        let name = StreamName { account: decoded(account)?, stream: decoded(stream)? };
+        let name = StreamName { account: decode(account)?, stream: decode(stream)? };
         (is_token(&name.stream) && !name.account.is_empty() && name.plain() == plain).then_some(name)
     }
 }
 
-/// Whether it can be the name of a stream or of a consumer: one token of a subject, so that no name leads to another one's.
+/// Whether this is a valid stream or consumer name: one subject token, which cannot address another resource.
 pub(super) fn is_token(name: &str) -> bool {
     // The server's own rule, `isValidAssetName`.
     !name.is_empty() && !name.contains(['.', '*', '>', '/', '\\', ' ', '\t', '\r', '\n', '\x0c'])
 }
 
-fn encoded(part: &str) -> String {
+/// Leaves non-ASCII characters unencoded, which `percent_encoding` cannot do. Stored names depend on this.
+fn encode(part: &str) -> String {
     let mut text = String::with_capacity(part.len());
     for c in part.chars() {
         match c {
@@ -58,17 +59,8 @@ fn encoded(part: &str) -> String {
     text
 }
 
-fn decoded(part: &str) -> Option<String> {
-    let mut text = String::with_capacity(part.len());
-    let mut rest = part;
-    while let Some((before, after)) = rest.split_once('%') {
-        text.push_str(before);
-        let code = u8::from_str_radix(after.get(..2)?, 16).ok().filter(u8::is_ascii)?;
-        text.push(char::from(code));
-        rest = &after[2..];
-    }
-    text.push_str(rest);
-    Some(text)
+fn decode(part: &str) -> Option<String> {
+    percent_encoding::percent_decode_str(part).decode_utf8().ok().map(String::from)
 }
 
 #[cfg(test)]
@@ -76,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_has_one_name() {
+    fn only_the_canonical_encoding_is_accepted() {
         for (account, stream, plain) in [
             ("$G", "ORDERS", "$G/ORDERS"),
             ("a/b", "x?y#z%", "a%2Fb/x%3Fy%23z%25"),

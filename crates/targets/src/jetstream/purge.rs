@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use trimtab_events::subjects::overlap;
 use trimtab_events::{ImpliedReader, JetStreamStream};
 
-use super::hands::Hands;
+use super::admin::ConsumerAdmin;
 use trimtab_target_api::Result;
 
 /// How long one action purges in steps. The next scan continues.
@@ -17,11 +17,11 @@ const RECHECK_EVERY: Duration = Duration::from_secs(1);
 ///
 /// `released` are the paused stale consumers that give up their messages, starting with the one that the purge is for.
 pub(super) async fn check_readers(
-    hands: &Hands<'_>,
+    admin: &ConsumerAdmin<'_>,
     released: &[&str],
     to: u64,
 ) -> Result<std::result::Result<Option<String>, String>> {
-    let (mut stream, readers) = hands.readers().await?;
+    let (mut stream, readers) = admin.readers().await?;
     let (subscribers, states): (Vec<_>, Vec<_>) = readers.into_iter().unzip();
     stream.consumers = states;
     let readers = || subscribers.iter().map(|subscriber| subscriber.name.as_str()).zip(&stream.consumers);
@@ -40,7 +40,7 @@ pub(super) async fn check_readers(
 ///
 /// Returns the last purged sequence, and a note if the purge stopped before `to`.
 pub(super) async fn in_steps(
-    hands: &Hands<'_>,
+    admin: &ConsumerAdmin<'_>,
     before: &JetStreamStream,
     to: u64,
     keep_bytes: u64,
@@ -57,17 +57,17 @@ pub(super) async fn in_steps(
         } else if started.elapsed() > STEPS_FOR {
             break format!("one action purges for at most {} s, and the next scan continues", STEPS_FOR.as_secs());
         }
-        hands.purge(next + 1, None).await?;
+        admin.purge(next + 1, None).await?;
         purged = next;
         if checked.elapsed() > RECHECK_EVERY {
-            if let Err(why) = check_readers(hands, &[], to).await? {
+            if let Err(why) = check_readers(admin, &[], to).await? {
                 break why;
             }
             checked = Instant::now();
         }
         // The second permit is for the next purge, so that nothing waits between this check and that call.
-        hands.pace.several(2).await;
-        stream = hands.stream_info().await?;
+        admin.pace.several(2).await;
+        stream = admin.stream_info().await?;
         if stream.created_ns != before.created_ns {
             break "the stream was recreated".to_owned();
         }

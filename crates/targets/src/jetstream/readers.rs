@@ -7,16 +7,16 @@ use trimtab_events::{
     SubscriberClass,
 };
 
-use super::account::Listed;
+use super::account::Reader;
 use super::copies::StreamCopy;
-use super::wire::{self, Described};
+use super::responses::{self, StreamDetails};
 
 /// The most copies that are listed by name. The last one then also stands for those that are further ahead.
 const LISTED_COPIES: usize = 32;
 
 /// A consumer from the server's list.
 pub(super) struct Consumer {
-    pub(super) listed: Listed,
+    pub(super) listed: Reader,
     /// `max_deliver`; zero or negative means unlimited.
     pub(super) max_deliver: i64,
     /// `num_redelivered`, which includes the messages past `max_deliver`.
@@ -27,7 +27,7 @@ pub(super) struct Consumer {
 
 impl Consumer {
     pub(super) fn unknown(name: &str, why: impl Into<String>) -> Consumer {
-        Consumer { listed: wire::unknown(name, why), max_deliver: 0, redelivered: 0, restricting: Vec::new() }
+        Consumer { listed: responses::unknown(name, why), max_deliver: 0, redelivered: 0, restricting: Vec::new() }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -36,26 +36,30 @@ impl Consumer {
 
     /// An entry for the stored messages that may have reached `max_deliver`.
     ///
-    /// The server does not say which they are, and the acknowledgement floor moves past them. A purge of any overlapping
-    /// subject also makes the server forget them. So the entry needs all messages on the consumer's subjects.
-    fn dead_letters(&self, stream: &JetStreamStream) -> Option<Listed> {
+    /// The server does not say which they are, and the acknowledgement floor moves past them. A purge of any
+    /// overlapping subject also makes the server forget them. So the entry needs all messages on the consumer's
+    /// subjects.
+    fn dead_letters(&self, stream: &JetStreamStream) -> Option<Reader> {
         let state = self.listed.1.present()?;
-        // The server does not count them with a single delivery. Before 2.14, it also forgets them at a restart or leader
-        // change: an interest stream then drops them, and a limits stream keeps them.
+        // The server does not count them with a single delivery. Before 2.14, it also forgets them at a restart or
+        // leader change: an interest stream then drops them, and a limits stream keeps them.
         let uncounted = self.max_deliver == 1 || (!stream.can_reset && stream.retention == StreamRetention::Limits);
         // They also remain after `max_deliver` is removed from the consumer.
         let possible =
             (self.max_deliver > 0 && (uncounted || self.redelivered > 0)) || self.redelivered > state.ack_pending;
         let stored_and_delivered = state.delivered.saturating_sub(stream.first.saturating_sub(1));
-        let entry =
-            JetStreamConsumer { delivered: state.delivered, ack_pending: self.redelivered, ..state_of(stream, 0, 0) };
+        let entry = JetStreamConsumer {
+            delivered: state.delivered,
+            ack_pending: self.redelivered,
+            ..implied_state(stream, 0, 0)
+        };
         let entry = JetStreamConsumer { filters: state.filters.clone(), ..entry };
         (possible && stream.messages > 0 && stored_and_delivered > state.ack_pending)
-            .then(|| implied(ImpliedReader::DeadLetters(self.name()), entry))
+            .then(|| implied_reader(ImpliedReader::DeadLetters(self.name()), entry))
     }
 }
 
-fn state_of(stream: &JetStreamStream, floor: u64, pending: u64) -> JetStreamConsumer {
+fn implied_state(stream: &JetStreamStream, floor: u64, pending: u64) -> JetStreamConsumer {
     JetStreamConsumer {
         created_ns: stream.created_ns,
         floor,
@@ -73,8 +77,8 @@ fn state_of(stream: &JetStreamStream, floor: u64, pending: u64) -> JetStreamCons
     }
 }
 
-fn implied(reader: ImpliedReader<'_>, state: JetStreamConsumer) -> Listed {
-    let (mut subscriber, _) = wire::unknown(&reader.name(), "it is not a consumer");
+fn implied_reader(reader: ImpliedReader<'_>, state: JetStreamConsumer) -> Reader {
+    let (mut subscriber, _) = responses::unknown(&reader.name(), "an implied reader has no consumer state");
     subscriber.class = SubscriberClass::System;
     subscriber.progress = Evidence::Present(state.floor.to_string());
     (subscriber, Evidence::Present(state))
@@ -92,7 +96,7 @@ pub(super) fn may_overtake_copies(stream: &JetStreamStream, consumers: &[Consume
     stream.retention == StreamRetention::Interest && (!stream.can_reset || consumers.iter().any(immovable))
 }
 
-fn of_copies(stream: &JetStreamStream, mut copies: Vec<StreamCopy>) -> Vec<Listed> {
+fn copy_readers(stream: &JetStreamStream, mut copies: Vec<StreamCopy>) -> Vec<Reader> {
     // A copy with several filters affects the choice of a purge's filter even if it needs nothing.
     copies.retain(|copy| copy.copied < stream.last || copy.filters.len() > 1);
     copies.sort_by_key(|copy| copy.copied);
@@ -101,24 +105,24 @@ fn of_copies(stream: &JetStreamStream, mut copies: Vec<StreamCopy>) -> Vec<Liste
         copies[LISTED_COPIES - 1].filters.clear();
     }
     let entry = |copy: &StreamCopy| {
-        let state = state_of(stream, copy.copied, stream.last.saturating_sub(copy.copied));
-        implied(copy.reader(), JetStreamConsumer { filters: copy.filters.clone(), ..state })
+        let state = implied_state(stream, copy.copied, stream.last.saturating_sub(copy.copied));
+        implied_reader(copy.reader(), JetStreamConsumer { filters: copy.filters.clone(), ..state })
     };
     copies.iter().map(entry).collect()
 }
 
 /// All readers of a stream, sorted by name.
-pub(super) fn list(described: &Described, consumers: Vec<Consumer>, copies: Vec<StreamCopy>) -> Vec<Listed> {
-    let stream = &described.stream;
+pub(super) fn list(details: &StreamDetails, consumers: Vec<Consumer>, copies: Vec<StreamCopy>) -> Vec<Reader> {
+    let stream = &details.stream;
     let mut all = Vec::new();
     if is_reclaimable(stream) && stream.messages > 0 {
         let options: BTreeSet<&String> =
-            consumers.iter().flat_map(|consumer| &consumer.restricting).chain(&described.restricting).collect();
-        let old_server = described.is_old_server().then_some(ImpliedReader::OldServer);
+            consumers.iter().flat_map(|consumer| &consumer.restricting).chain(&details.restricting).collect();
+        let old_server = details.is_old_server().then_some(ImpliedReader::OldServer);
         let restrictions = options.into_iter().map(|option| ImpliedReader::Option(option)).chain(old_server);
-        all.extend(restrictions.map(|reader| implied(reader, state_of(stream, 0, stream.messages))));
+        all.extend(restrictions.map(|reader| implied_reader(reader, implied_state(stream, 0, stream.messages))));
         all.extend(consumers.iter().filter_map(|consumer| consumer.dead_letters(stream)));
-        all.extend(of_copies(stream, copies));
+        all.extend(copy_readers(stream, copies));
     }
     all.extend(consumers.into_iter().map(|consumer| consumer.listed));
     all.sort_by(|one, other| one.0.name.cmp(&other.0.name));

@@ -1,4 +1,4 @@
-//! Which accounts and streams a scope covers: a tenant is an account, a namespace or a topic a stream.
+//! Selects the accounts and streams in a scope. A tenant means an account, and a namespace or topic means a stream.
 
 use trimtab_events::Scope;
 use trimtab_events::names::Naming;
@@ -7,15 +7,15 @@ use super::names::StreamName;
 use trimtab_target_api::filter::{FilterMatches, NameFilter};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// Says what is wrong with a scope, before anybody scans it.
+/// Validates a scope.
 ///
 /// # Errors
-/// When it names what is no stream, or a glob is not valid.
+/// If the scope has an invalid stream name, a list of topics or a malformed pattern.
 pub fn check_scope(scope: &Scope) -> Result<()> {
     ScopeFilter::new(scope).map(|_| ())
 }
 
-/// A scope that was found to be valid.
+/// A validated scope.
 pub(super) struct ScopeFilter {
     account: Option<String>,
     stream: Option<StreamName>,
@@ -27,14 +27,14 @@ impl ScopeFilter {
         let invalid = |why: String| TargetError::new(Class::Invalid, "reading the scope", why);
         if !scope.topics.is_empty() {
             return Err(invalid(
-                "several topics by name are looked at in Pulsar only; name one, or give globs".to_owned(),
+                "a list of topics is supported only for Pulsar; specify one stream or glob patterns".to_owned(),
             ));
         }
         let stream = scope.topic.as_deref().or(scope.namespace.as_deref()).map(|text| {
             Naming::JetStream
                 .path(text)
                 .and_then(StreamName::of_plain)
-                .ok_or_else(|| invalid(format!("{text:?} is not a stream's name; expected jetstream://account/stream")))
+                .ok_or_else(|| invalid(format!("invalid stream name {text:?}; expected jetstream://account/stream")))
         });
         Ok(ScopeFilter {
             account: scope.tenant.clone(),

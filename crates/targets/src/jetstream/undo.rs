@@ -1,25 +1,25 @@
-//! The way back: a consumer that was moved is moved back, one that was deleted is made again from its recorded configuration, where it
-//! stood. Messages that went are gone; it gets what is left of those that it had not taken.
+//! Undoes an action. A reset consumer is moved back, and a deleted one is recreated at its old position from the
+//! configuration in the audit log. Removed messages cannot be restored, so the consumer gets only those that remain.
 
 use serde_json::{Map, Value};
 use trimtab_events::{Consume, Decision, JetStreamStream, Log, SubscriberCandidate, Verdict};
 
 use super::act::JetStreamAct;
-use super::hands::Hands;
+use super::admin::ConsumerAdmin;
 use super::names::StreamName;
 use crate::{Effect, Skipped, Undo};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// How a consumer was, from the record.
-struct Was {
+/// A consumer's state before the action, from the audit log.
+struct SavedConsumer {
     created: String,
     config: Map<String, Value>,
     floor: u64,
 }
 
-impl Was {
-    /// The next message that it gets: the first that it had not taken, or what the stream begins with by now. Servers refuse to move one
-    /// that began at a time to before the stream's beginning.
+impl SavedConsumer {
+    /// The next sequence to deliver: the first unacknowledged one, or the stream's first if that is later. The server
+    /// refuses to reset a `by_start_time` consumer to before the stream's first sequence.
     fn next(&self, stream: &JetStreamStream) -> u64 {
         self.floor.saturating_add(1).max(stream.first)
     }
@@ -27,95 +27,104 @@ impl Was {
 
 pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
     let Decision { verdict, subject, consume, .. } = &undo.decision;
-    let failed = |class, why: &str| TargetError::new(class, format!("taking back {verdict} on {subject}"), why);
-    let consume = consume.as_ref().ok_or_else(|| failed(Class::Invalid, "it says nothing of a consumer"))?;
+    let failed = |class, why: &str| TargetError::new(class, format!("undoing {verdict} on {subject}"), why);
+    let consume = consume.as_ref().ok_or_else(|| failed(Class::Invalid, "the decision names no consumer"))?;
     match verdict {
         Verdict::Consume | Verdict::DeleteSubscription => {}
         Verdict::Mark => return Err(undo.impossible()),
         _ => return Err(failed(Class::Invalid, "purged messages cannot be restored")),
     }
-    let name =
-        StreamName::of_subject(&consume.log).ok_or_else(|| failed(Class::Invalid, "it is not a stream's name"))?;
-    let was = undo.evidence.iter().rev().find_map(|evidence| recorded(evidence, &consume.subscription));
-    let was = was.ok_or_else(|| failed(Class::Invalid, "the record does not say how the consumer was"))?;
+    let name = StreamName::of_subject(&consume.log).ok_or_else(|| failed(Class::Invalid, "invalid stream name"))?;
+    let saved = undo.evidence.iter().rev().find_map(|evidence| find_saved_consumer(evidence, &consume.subscription));
+    let saved =
+        saved.ok_or_else(|| failed(Class::Invalid, "the audit log does not contain the consumer's previous state"))?;
     let inventory = act.inventory();
-    let hands = Hands::open(inventory.account(&name.account)?, inventory.pace(), &name).await?;
-    hands.pace.one().await;
-    let stream = hands.stream_info().await?;
+    let admin = ConsumerAdmin::open(inventory.account(&name.account)?, inventory.pace(), &name).await?;
+    admin.pace.one().await;
+    let stream = admin.stream_info().await?;
     if undo.evidence.iter().find_map(stream_created_ns).is_some_and(|created_ns| created_ns != stream.created_ns) {
         let why = "the stream has another creation time than in the audit log, so this is another cluster or the stream \
                    was recreated; check --from";
         return Err(failed(Class::Invalid, why));
     }
     let mut effect = Effect::default();
-    effect.notes.push(match stream.first.checked_sub(was.floor + 1) {
+    effect.notes.push(match stream.first.checked_sub(saved.floor + 1) {
         None | Some(0) => "the stream still starts at or before the consumer's old position".to_owned(),
         Some(gone) => {
+            let noun = if gone == 1 { "sequence" } else { "sequences" };
             format!(
-                "the stream now starts at {}; {gone} sequences after the consumer's old position cannot be restored",
+                "the stream now starts at {}; {gone} {noun} after the consumer's old position cannot be \
+                     restored",
                 stream.first
             )
         }
     });
     match verdict {
-        Verdict::Consume => move_back(&hands, &was, was.next(&stream), consume, &mut effect).await?,
-        _ => make_again(&hands, was, &stream, consume, &mut effect).await?,
+        Verdict::Consume => move_back(&admin, &saved, saved.next(&stream), consume, &mut effect).await?,
+        _ => recreate(&admin, saved, &stream, consume, &mut effect).await?,
     }
     Ok(effect)
 }
 
-async fn move_back(hands: &Hands<'_>, was: &Was, next: u64, consume: &Consume, effect: &mut Effect) -> Result<()> {
+async fn move_back(
+    admin: &ConsumerAdmin<'_>,
+    saved: &SavedConsumer,
+    next: u64,
+    consume: &Consume,
+    effect: &mut Effect,
+) -> Result<()> {
     let name = &consume.subscription;
     let changed = |says: String, alive| Some(Skipped { rule: "changed", says, alive });
-    let Some(info) = hands.info(name).await? else {
-        effect.skipped = changed(format!("consumer {name:?} does not exist any more"), false);
+    let Some(info) = admin.info(name).await? else {
+        effect.skipped = changed(format!("consumer {name:?} no longer exists"), false);
         return Ok(());
     };
-    if info.created() != was.created {
-        effect.skipped = changed(format!("consumer {name:?} was deleted and made anew since"), false);
+    if info.created() != saved.created {
+        effect.skipped = changed(format!("consumer {name:?} was recreated after the action"), false);
     } else if i64::try_from(info.floor()) != Ok(consume.to.entry) {
-        let says = format!("consumer {name:?} stands at {} by now: it went on by itself", info.floor());
+        let says = format!("consumer {name:?} has moved to sequence {} since the action", info.floor());
         effect.skipped = changed(says, true);
     } else {
-        hands.reset(name, next).await?;
+        admin.reset(name, next).await?;
     }
     Ok(())
 }
 
-async fn make_again(
-    hands: &Hands<'_>,
-    was: Was,
+async fn recreate(
+    admin: &ConsumerAdmin<'_>,
+    saved: SavedConsumer,
     stream: &JetStreamStream,
     consume: &Consume,
     effect: &mut Effect,
 ) -> Result<()> {
-    let (name, next) = (&consume.subscription, was.next(stream));
-    if hands.info(name).await?.is_some() {
-        let says = format!("there is a consumer {name:?} again");
+    let (name, next) = (&consume.subscription, saved.next(stream));
+    if admin.info(name).await?.is_some() {
+        let says = format!("consumer {name:?} already exists");
         effect.skipped = Some(Skipped { rule: "changed", says, alive: true });
         return Ok(());
     }
-    let mut config = was.config;
+    let mut config = saved.config;
     config.remove("pause_until");
     if let Some(Value::Object(labels)) = config.get_mut("metadata") {
         labels.retain(|key, _| !key.starts_with("_nats."));
     }
-    // Only what began at a place that stays the same can be moved back to where it stood. Another one gets that place as its beginning.
+    // Only a consumer with a fixed start can be reset. Any other gets its old position as its start.
     let text = |key: &str| config.get(key).and_then(Value::as_str).unwrap_or_default();
-    let moves = stream.can_reset && matches!(text("deliver_policy"), "all" | "by_start_sequence" | "by_start_time");
+    let can_reset_back =
+        stream.can_reset && matches!(text("deliver_policy"), "all" | "by_start_sequence" | "by_start_time");
     let starts_there = text("deliver_policy") == "all" && next == stream.first;
-    if !moves && !starts_there {
+    if !can_reset_back && !starts_there {
         effect.notes.push(format!(
-            "it began with deliver_policy = {:?}; now it begins by_start_sequence, which is where it stood",
+            "the consumer had deliver_policy = {:?}; it now uses by_start_sequence to start at its old position",
             text("deliver_policy")
         ));
         config.insert("deliver_policy".to_owned(), "by_start_sequence".into());
         config.insert("opt_start_seq".to_owned(), next.into());
         config.remove("opt_start_time");
     }
-    hands.create(name, &config).await?;
-    if moves {
-        hands.reset(name, next).await?;
+    admin.create(name, &config).await?;
+    if can_reset_back {
+        admin.reset(name, next).await?;
     }
     Ok(())
 }
@@ -126,10 +135,10 @@ fn stream_created_ns(evidence: &Value) -> Option<i64> {
     Some(stream.created_ns)
 }
 
-fn recorded(evidence: &Value, name: &str) -> Option<Was> {
+fn find_saved_consumer(evidence: &Value, name: &str) -> Option<SavedConsumer> {
     let consumers = evidence["consumers"].as_array()?;
     let one = consumers.iter().find(|one| one["name"] == name)?;
-    Some(Was {
+    Some(SavedConsumer {
         created: one["created"].as_str()?.to_owned(),
         config: one["config"].as_object()?.clone(),
         floor: one["floor"].as_u64()?,

@@ -1,5 +1,7 @@
-//! Answers of the JetStream interface, as far as they are needed. What a newer server adds is passed over; what it says differently is not
-//! known, and one consumer that cannot be read leaves the others of its page readable.
+//! The parts of JetStream API responses that trimtab needs.
+//!
+//! Unknown fields are ignored, and a value in an unexpected format becomes unknown. One invalid consumer does not
+//! affect the others on its page.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,14 +20,15 @@ use trimtab_events::{
 use super::options;
 use super::readers::Consumer;
 
-/// The label that keeps a stream or a consumer.
-const KEEP: &str = "trimtab.keep";
-/// What a stored message takes beside its payload at most: its head, and a subject, which servers allow 4 KiB of control line for.
+/// The metadata label that protects a stream or consumer.
+const KEEP_LABEL: &str = "trimtab.keep";
+/// The most bytes that a stored message takes besides its payload: the record header and a subject, which the server's
+/// 4 KiB control line limits.
 const MESSAGE_OVERHEAD: u64 = 30 + 4_096;
-/// Where servers keep notes of their own in labels.
-const SERVERS_OWN: &str = "_nats.";
+/// The prefix of the labels that the server sets.
+const SERVER_LABEL_PREFIX: &str = "_nats.";
 
-/// Why a request was refused.
+/// The error in an API response.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct ApiError {
     pub(super) code: i64,
@@ -35,9 +38,9 @@ pub(super) struct ApiError {
     pub(super) description: String,
 }
 
-/// What any answer may be instead.
+/// The error field that any response may have.
 #[derive(Debug, Deserialize)]
-pub(super) struct Head {
+pub(super) struct ErrorEnvelope {
     #[serde(default)]
     pub(super) error: Option<ApiError>,
 }
@@ -51,7 +54,7 @@ pub(super) struct NamesPage {
     pub(super) streams: Option<Vec<String>>,
 }
 
-/// `CONSUMER.LIST`: pages of whole descriptions, by name.
+/// `CONSUMER.LIST`: one page of consumer details, sorted by name.
 #[derive(Debug, Deserialize)]
 pub(super) struct ListPage<'a> {
     #[serde(default)]
@@ -60,7 +63,7 @@ pub(super) struct ListPage<'a> {
     pub(super) limit: usize,
     #[serde(borrow, default)]
     pub(super) consumers: Option<Vec<&'a RawValue>>,
-    /// Consumers whose servers did not answer.
+    /// Consumers whose servers did not respond.
     #[serde(default)]
     pub(super) missing: Option<Vec<String>>,
 }
@@ -112,26 +115,26 @@ struct StreamState {
 
 /// `STREAM.MSG.GET`
 #[derive(Debug, Deserialize)]
-pub(super) struct Found {
-    pub(super) message: FoundMessage,
+pub(super) struct MessageResponse {
+    pub(super) message: StoredMessage,
 }
 
-/// A message, apart from what is in it.
+/// A stored message without its content.
 #[derive(Debug, Deserialize)]
-pub(super) struct FoundMessage {
+pub(super) struct StoredMessage {
     pub(super) seq: u64,
 }
 
-/// What a look at one age needs of a stream.
+/// The timestamps needed to find an age limit in a stream, in nanoseconds since the Unix epoch.
 pub(super) struct Ages {
-    /// What the servers' clock said, nanoseconds since 1970.
+    /// The server's time at the read.
     pub(super) read_ns: i64,
-    /// When its first and its last message came.
+    /// The times of the first and last message.
     pub(super) first_ns: i64,
     pub(super) last_ns: i64,
 }
 
-/// The major and minor version of the server that leads a stream. It can differ from the server that we are connected to.
+/// The major and minor version of the server that leads a stream. It can differ from that of the connected server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ServerVersion(u32, u32);
 
@@ -148,7 +151,7 @@ impl ServerVersion {
 }
 
 /// A stream without its readers.
-pub(super) struct Described {
+pub(super) struct StreamDetails {
     pub(super) stream: JetStreamStream,
     pub(super) ages: Option<Ages>,
     /// Its options that make it report-only.
@@ -156,36 +159,36 @@ pub(super) struct Described {
     version: Option<ServerVersion>,
 }
 
-impl Described {
+impl StreamDetails {
     /// Whether the server is older than 2.11.
     pub(super) fn is_old_server(&self) -> bool {
         self.version.is_none()
     }
 
     /// Assumes a server that can reset consumers, if the answer does not name a version.
-    pub(super) fn or_current_server(mut self) -> Described {
+    pub(super) fn or_current_server(mut self) -> StreamDetails {
         self.stream.can_reset |= self.version.is_none();
-        Described { version: self.version.or(Some(ServerVersion::RESET)), ..self }
+        StreamDetails { version: self.version.or(Some(ServerVersion::RESET)), ..self }
     }
 }
 
 impl StreamInfo {
-    /// When it was read, and when its messages came; none where it does not say, or has none.
+    /// Returns `None` if the stream is empty or the response lacks a timestamp.
     fn ages(&self) -> Option<Ages> {
-        let moment = |text: &Option<String>| text.as_deref().and_then(nanoseconds);
+        let parse_time = |text: &Option<String>| text.as_deref().and_then(nanoseconds);
         (self.state.messages > 0).then_some(())?;
         Some(Ages {
-            read_ns: moment(&self.ts)?,
-            first_ns: moment(&self.state.first_ts)?,
-            last_ns: moment(&self.state.last_ts)?,
+            read_ns: parse_time(&self.ts)?,
+            first_ns: parse_time(&self.state.first_ts)?,
+            last_ns: parse_time(&self.state.last_ts)?,
         })
     }
 
-    /// The stream without its readers, or why the answer is unusable.
-    pub(super) fn read(self, max_payload: u64) -> Result<Described, String> {
+    /// Converts the response to a stream without its readers, or says why it is invalid.
+    pub(super) fn read(self, max_payload: u64) -> Result<StreamDetails, String> {
         let ages = self.ages();
         let StreamInfo { config, created, state, mirror, ts } = self;
-        let unreadable = |e: serde_json::Error| format!("the stream's configuration cannot be read: {e}");
+        let unreadable = |e: serde_json::Error| format!("cannot parse the stream's configuration: {e}");
         let restricting =
             options::restricting_stream(&serde_json::from_str::<Config<'_>>(config.get()).map_err(unreadable)?.0);
         let config: StreamConfig = serde_json::from_str(config.get()).map_err(unreadable)?;
@@ -201,7 +204,7 @@ impl StreamInfo {
             StreamOwner::User
         };
         let stream = JetStreamStream {
-            created_ns: nanoseconds(&created).ok_or("the answer does not say when the stream was made")?,
+            created_ns: nanoseconds(&created).ok_or("the response has no valid creation time for the stream")?,
             read_ms: ts.as_deref().and_then(nanoseconds).map_or(0, |ns| ns / 1_000_000),
             retention: match config.retention.as_str() {
                 "limits" => StreamRetention::Limits,
@@ -210,7 +213,7 @@ impl StreamInfo {
                 _ => StreamRetention::Unknown,
             },
             owner,
-            keep: label(KEEP),
+            keep: label(KEEP_LABEL),
             first: state.first_seq,
             last: state.last_seq,
             messages: state.messages,
@@ -222,24 +225,24 @@ impl StreamInfo {
             can_reset: version >= Some(ServerVersion::RESET),
             consumers: Vec::new(),
             rest: Vec::new(),
-            // With its subject, its headers and what the store adds, as the servers count it.
+            // Includes the subject, headers and storage overhead, as the server counts them.
             largest: u64::try_from(config.max_msg_size).ok().filter(|size| *size > 0).unwrap_or(max_payload)
                 + MESSAGE_OVERHEAD,
             aged: None,
             until: None,
         };
-        Ok(Described { stream, ages, restricting, version })
+        Ok(StreamDetails { stream, ages, restricting, version })
     }
 }
 
 /// `CONSUMER.INFO`, and each entry of `CONSUMER.LIST`.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct ConsumerInfo {
-    /// Empty for one whose servers are all away; its name is among the missing then.
+    /// Empty if all of the consumer's servers are down. The page then lists the name in `missing`.
     #[serde(default)]
     pub(super) name: String,
     created: String,
-    /// As it came: there may be thousands of these, of which a part is looked at once.
+    /// Kept as raw JSON, because there may be thousands of consumers and only a few fields are read.
     config: Box<RawValue>,
     #[serde(default)]
     delivered: Sequence,
@@ -271,7 +274,7 @@ struct Sequence {
     last_active: Option<String>,
 }
 
-/// A stream's or consumer's configuration: its fields, and each one's text.
+/// A stream's or consumer's configuration as raw JSON values, sorted by key.
 struct Config<'a>(Vec<(&'a str, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Config<'de> {
@@ -289,10 +292,10 @@ impl<'de> Deserialize<'de> for Config<'de> {
                 while let Some(field) = map.next_entry()? {
                     fields.push(field);
                 }
-                // One that is there twice has no meaning; the order has none either.
+                // A duplicate key is ambiguous, and the order of keys must not affect the digest.
                 fields.sort_unstable_by_key(|(key, _): &(&str, _)| *key);
                 match fields.windows(2).find(|two| two[0].0 == two[1].0) {
-                    Some(two) => Err(serde::de::Error::custom(format!("{:?} is there twice", two[0].0))),
+                    Some(two) => Err(serde::de::Error::custom(format!("duplicate key {:?}", two[0].0))),
                     None => Ok(Config(fields)),
                 }
             }
@@ -307,9 +310,9 @@ impl<'a> Config<'a> {
         Some(self.0[place].1.get()).filter(|text| *text != "null")
     }
 
-    /// One of its fields, if it is there.
+    /// Parses a field, if it is present and not null.
     fn get<T: Deserialize<'a>>(&self, key: &str) -> Result<Option<T>, String> {
-        let read = |text| serde_json::from_str(text).map_err(|e| format!("its {key} cannot be read: {e}"));
+        let read = |text| serde_json::from_str(text).map_err(|e| format!("cannot parse the consumer's {key}: {e}"));
         self.raw(key).map(read).transpose()
     }
 
@@ -321,7 +324,7 @@ impl<'a> Config<'a> {
         }
     }
 
-    fn is(&self, key: &str) -> Result<bool, String> {
+    fn flag(&self, key: &str) -> Result<bool, String> {
         Ok(self.get(key)?.unwrap_or(false))
     }
 
@@ -329,41 +332,41 @@ impl<'a> Config<'a> {
         Ok(self.get("metadata")?.unwrap_or_default())
     }
 
-    /// Belongs to a mirror or a source, in this account or another one, rather than to a user.
-    fn is_of_a_stream(&self, name: &str, labels: &BTreeMap<String, &RawValue>) -> Result<bool, String> {
+    /// Whether the consumer belongs to a mirror or source, in any account, rather than to a user.
+    fn is_mirror_or_source(&self, name: &str, labels: &BTreeMap<String, &RawValue>) -> Result<bool, String> {
         let named = ["JS_MIRROR_", "JS_SRC_"].iter().any(|prefix| name.starts_with(prefix));
         let noted = labels.keys().any(|key| key.starts_with("_nats.mirror.") || key.starts_with("_nats.src."));
-        let used = self.is("direct")? || self.is("sourcing")? || self.text("ack_policy")? == "flow_control";
+        let used = self.flag("direct")? || self.flag("sourcing")? || self.text("ack_policy")? == "flow_control";
         Ok(named || noted || used || self.text("deliver_subject")?.starts_with("$JS."))
     }
 }
 
 impl ConsumerInfo {
     fn config(&self) -> Result<Config<'_>, String> {
-        serde_json::from_str(self.config.get()).map_err(|e| format!("its configuration cannot be read: {e}"))
+        serde_json::from_str(self.config.get()).map_err(|e| format!("cannot parse the consumer's configuration: {e}"))
     }
 
-    /// When it was made, as its servers write it.
+    /// The creation time, exactly as the server wrote it.
     pub(super) fn created(&self) -> &str {
         &self.created
     }
 
-    /// What the servers' clock says.
+    /// The server's time at the read.
     pub(super) fn read_ns(&self) -> Option<i64> {
         self.ts.as_deref().and_then(nanoseconds)
     }
 
-    /// The end of a pause, as its configuration has it.
+    /// The configured end of the pause.
     pub(super) fn pause_until(&self) -> Option<i64> {
         nanoseconds(&self.config().ok()?.text("pause_until").ok()?)
     }
 
-    /// Where it stands.
+    /// The acknowledgement floor, as a stream sequence.
     pub(super) fn floor(&self) -> u64 {
         self.ack_floor.stream_seq
     }
 
-    /// What taking an act back needs of it.
+    /// The state that an undo needs, for the audit log.
     pub(super) fn evidence(&self) -> Value {
         json!({
             "name": self.name, "created": self.created, "config": self.config,
@@ -371,13 +374,13 @@ impl ConsumerInfo {
         })
     }
 
-    /// Whether somebody can be seen using it.
-    pub(super) fn used(&self) -> bool {
+    /// Whether a pull request is waiting or a push subscriber is bound.
+    pub(super) fn has_client(&self) -> bool {
         self.num_waiting > 0 || self.push_bound
     }
 
-    /// A digest of everything that changes when somebody takes or acknowledges messages, in order or not, or changes what it is. A pause is
-    /// none of that, nor is what servers note for themselves. None when its configuration cannot be read.
+    /// A digest that changes with any delivery, acknowledgement (in order or not) or configuration change. Pauses and
+    /// the server's own labels are excluded. Returns `None` if the configuration cannot be parsed.
     pub(super) fn progress(&self) -> Option<String> {
         let config = self.config().ok()?;
         Some(self.digest(&config, &config.labels().ok()?))
@@ -396,7 +399,7 @@ impl ConsumerInfo {
             add([key, value.get()]);
         }
         add(["metadata", ""]);
-        for (key, value) in labels.iter().filter(|(key, _)| !key.starts_with(SERVERS_OWN)) {
+        for (key, value) in labels.iter().filter(|(key, _)| !key.starts_with(SERVER_LABEL_PREFIX)) {
             add([key, value.get()]);
         }
         let (delivered, floor) = (&self.delivered, &self.ack_floor);
@@ -409,11 +412,12 @@ impl ConsumerInfo {
         format!("{first:016x}")
     }
 
-    /// Why it cannot be judged, or it.
+    /// Converts the response to a consumer, or says why it is invalid.
     pub(super) fn read(&self) -> Result<Consumer, String> {
         let config = self.config()?;
         let labels = config.labels()?;
-        let created_ns = nanoseconds(&self.created).ok_or("it does not say when it was made")?;
+        let created_ns =
+            nanoseconds(&self.created).ok_or("the response has no valid creation time for the consumer")?;
         let read_ms = self.read_ns().unwrap_or(0) / 1_000_000;
         let milliseconds = |text: &Option<String>| text.as_deref().and_then(nanoseconds).map(|ns| ns / 1_000_000);
         let last_active_ms = milliseconds(&self.delivered.last_active).max(milliseconds(&self.ack_floor.last_active));
@@ -442,14 +446,14 @@ impl ConsumerInfo {
             },
             filters,
             last_active_ms,
-            keep: label(labels.get(KEEP).copied()),
+            keep: label(labels.get(KEEP_LABEL).copied()),
         };
-        let of_a_stream = config.is_of_a_stream(&self.name, &labels)?;
+        let internal = config.is_mirror_or_source(&self.name, &labels)?;
         let used = u32::try_from(consumer.waiting).unwrap_or(u32::MAX).saturating_add(u32::from(self.push_bound));
         let subscriber = Subscriber {
             name: self.name.clone(),
-            class: if of_a_stream { SubscriberClass::System } else { SubscriberClass::User },
-            // JetStream has no transactions: what tells versions apart is when it was made and how far it is.
+            class: if internal { SubscriberClass::System } else { SubscriberClass::User },
+            // JetStream has no transaction IDs. The creation time and acknowledgement floor identify a version.
             seen: Seen {
                 version: 0,
                 created_zxid: created_ns,
@@ -460,7 +464,7 @@ impl ConsumerInfo {
             stored_ms: last_active_ms.unwrap_or(0),
             alive_ms: last_active_ms.unwrap_or(0),
             connected: match used {
-                0 => Evidence::Unknown("nobody waits at this moment, which proves nothing".to_owned()),
+                0 => Evidence::Unknown("no pull request is waiting, but a client may be between requests".to_owned()),
                 some => Evidence::Present(some),
             },
             history: None,
@@ -478,7 +482,7 @@ impl ConsumerInfo {
     }
 }
 
-/// A consumer of which nothing but its name is known.
+/// A consumer of which only the name is known.
 pub(super) fn unknown(name: &str, why: impl Into<String>) -> (Subscriber, Evidence<JetStreamConsumer>) {
     let why = why.into();
     let subscriber = Subscriber {
@@ -498,19 +502,19 @@ pub(super) fn unknown(name: &str, why: impl Into<String>) -> (Subscriber, Eviden
     (subscriber, Evidence::Unknown(why))
 }
 
-/// What the label says, whatever it is: somebody put it there.
+/// A label's value as text. Any JSON type counts, because a user set the label on purpose.
 fn label(value: Option<&RawValue>) -> Option<String> {
     let text = value?.get();
     Some(serde_json::from_str(text).unwrap_or_else(|_| text.to_owned()))
 }
 
-/// Nanoseconds since 1970 of a time as Go writes it; none for Go's zero time, or what is no time.
+/// Parses a Go timestamp to nanoseconds since the Unix epoch. Returns `None` for Go's zero time or invalid text.
 pub(super) fn nanoseconds(text: &str) -> Option<i64> {
     let at: jiff::Timestamp = text.parse().ok()?;
     i64::try_from(at.as_nanosecond()).ok().filter(|ns| *ns > 0)
 }
 
-/// A time as the servers read it.
+/// Formats nanoseconds since the Unix epoch as a timestamp that the server accepts.
 pub(super) fn timestamp(nanoseconds: i64) -> Option<String> {
     jiff::Timestamp::from_nanosecond(i128::from(nanoseconds)).ok().map(|at| at.to_string())
 }

@@ -1,0 +1,169 @@
+//! The JetStream requests of one action. They are never retried and use a dedicated connection that is abandoned when
+//! it is lost, so no request can reach the server at a later time.
+
+use std::sync::Arc;
+
+use async_nats::Subscriber;
+use futures::future::FutureExt;
+use futures::stream::StreamExt;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
+use trimtab_events::JetStreamStream;
+
+use super::account::{Account, Reader};
+use super::api::{Api, NatsConnection, check_name};
+use super::copies::Freshness;
+use super::names::StreamName;
+use super::responses::{self, ConsumerInfo, StreamDetails};
+use trimtab_target_api::Pace;
+use trimtab_target_api::{Class, Result, TargetError};
+
+/// Administers one stream and its consumers over a dedicated connection.
+pub(super) struct ConsumerAdmin<'a> {
+    pub(super) account: &'a Account,
+    pub(super) pace: &'a Pace,
+    stream: &'a str,
+    connection: NatsConnection,
+    prefix: Arc<str>,
+}
+
+/// Subscriptions to a consumer's pull requests and acknowledgements. They detect pulls that are too short to appear in
+/// the consumer's state. A lack of traffic proves nothing: none arrives without the subscribe permission, or from other
+/// accounts.
+pub(super) struct ClientTraffic {
+    pulls: Vec<Subscriber>,
+    acks: Vec<Subscriber>,
+}
+
+impl ClientTraffic {
+    /// Describes the client traffic since the last call, if there was any.
+    pub(super) fn take_activity(&mut self) -> Option<&'static str> {
+        let drain = |from: &mut Vec<Subscriber>| {
+            from.iter_mut().map(|one| std::iter::from_fn(|| one.next().now_or_never().flatten()).count()).sum::<usize>()
+                > 0
+        };
+        let (pulled, acknowledged) = (drain(&mut self.pulls), drain(&mut self.acks));
+        if pulled { Some("requested messages") } else { acknowledged.then_some("acknowledged messages") }
+    }
+}
+
+/// `CONSUMER.PAUSE`
+#[derive(Deserialize)]
+struct PauseResponse {
+    #[serde(default)]
+    paused: bool,
+}
+
+impl<'a> ConsumerAdmin<'a> {
+    pub(super) async fn open(account: &'a Account, pace: &'a Pace, name: &'a StreamName) -> Result<ConsumerAdmin<'a>> {
+        let (connection, prefix) = account.connect().await?;
+        Ok(ConsumerAdmin { account, pace, stream: check_name(&name.stream)?, connection, prefix })
+    }
+
+    fn api(&self) -> Api<'_> {
+        Api { connection: &self.connection, prefix: &self.prefix }
+    }
+
+    fn tail(&self, what: &str, consumer: &str) -> Result<String> {
+        Ok(format!("{what}.{}.{}", self.stream, check_name(consumer)?))
+    }
+
+    /// Subscribes to every form of a consumer's pull and acknowledgement subjects.
+    pub(super) async fn watch_clients(&self, consumer: &str) -> Result<ClientTraffic> {
+        let one = format!("{}.{}", self.stream, check_name(consumer)?);
+        let subscribe = async |subjects: [String; 2]| {
+            let mut subscriptions = Vec::new();
+            for subject in subjects {
+                let what = format!("subscribing to {subject}");
+                let subscriber = self.connection.client.subscribe(subject).await;
+                subscriptions.push(subscriber.map_err(|e| TargetError::new(Class::Transient, what, e))?);
+            }
+            Ok::<_, TargetError>(subscriptions)
+        };
+        // With and without the JetStream domain.
+        let pulls = ["$JS.API", "$JS.*.API"].map(|api| format!("{api}.CONSUMER.MSG.NEXT.{one}"));
+        // The original format, and the one with domain and account before the stream.
+        let acks = ["$JS.ACK", "$JS.ACK.*.*"].map(|ack| format!("{ack}.{one}.>"));
+        Ok(ClientTraffic { pulls: subscribe(pulls).await?, acks: subscribe(acks).await? })
+    }
+
+    /// Reads a consumer's current state. Returns `None` if it does not exist.
+    pub(super) async fn info(&self, consumer: &str) -> Result<Option<ConsumerInfo>> {
+        match self.api().request_json::<ConsumerInfo>(&self.tail("CONSUMER.INFO", consumer)?, &Value::Null).await {
+            Ok(info) => Ok(Some(info)),
+            Err(e) if e.class == Class::Gone => Ok(None),
+            Err(e) => Err(e),
+        }
+    }
+
+    async fn read_stream(&self) -> Result<StreamDetails> {
+        let tail = format!("STREAM.INFO.{}", self.stream);
+        self.account.parse_stream_info(&tail, &self.api().request(&tail, &Value::Null).await?)
+    }
+
+    /// Reads the stream's current state.
+    pub(super) async fn stream_info(&self) -> Result<JetStreamStream> {
+        Ok(self.read_stream().await?.stream)
+    }
+
+    /// Reads the stream and all readers whose messages a purge must keep.
+    pub(super) async fn readers(&self) -> Result<(JetStreamStream, Vec<Reader>)> {
+        self.pace.one().await;
+        let details = self.read_stream().await?;
+        let readers = self.account.readers(self.pace, self.stream, &details, true, Freshness::Now).await?;
+        Ok((details.stream, readers))
+    }
+
+    /// Pauses a consumer until a time on the server's clock, in nanoseconds since the Unix epoch.
+    pub(super) async fn pause(&self, consumer: &str, until_ns: i64) -> Result<()> {
+        let tail = self.tail("CONSUMER.PAUSE", consumer)?;
+        let out_of_range =
+            || TargetError::new(Class::Bug, format!("pausing {consumer}"), "the end of the pause is out of range");
+        let until = responses::timestamp(until_ns).ok_or_else(out_of_range)?;
+        let response: PauseResponse = self.api().request_json(&tail, &json!({ "pause_until": until })).await?;
+        let late = || {
+            TargetError::new(
+                Class::Transient,
+                format!("pausing {consumer}"),
+                "the server did not pause the consumer, because the end of the pause has already passed",
+            )
+        };
+        if response.paused { Ok(()) } else { Err(late()) }
+    }
+
+    /// Lifts the pause that ends at `until_ns`. Any other pause is an operator's and is kept.
+    pub(super) async fn resume(&self, consumer: &str, until_ns: i64) -> Result<()> {
+        let Some(info) = self.info(consumer).await? else { return Ok(()) };
+        if info.pause_until() != Some(until_ns) {
+            return Ok(());
+        }
+        self.api().request(&self.tail("CONSUMER.PAUSE", consumer)?, &json!({})).await.map(drop)
+    }
+
+    /// Resets a consumer so that delivery continues at sequence `next` or later. The server does not check for clients.
+    pub(super) async fn reset(&self, consumer: &str, next: u64) -> Result<()> {
+        self.api().request(&self.tail("CONSUMER.RESET", consumer)?, &json!({ "seq": next })).await.map(drop)
+    }
+
+    /// Deletes a consumer. The server does not check for clients.
+    pub(super) async fn delete(&self, consumer: &str) -> Result<()> {
+        self.api().request(&self.tail("CONSUMER.DELETE", consumer)?, &Value::Null).await.map(drop)
+    }
+
+    /// Removes the messages before this sequence for all readers: those that match the filter, or all of them.
+    pub(super) async fn purge(&self, before: u64, filter: Option<&str>) -> Result<()> {
+        if before < 2 {
+            // The server takes sequence 0 or 1 as no limit.
+            return Ok(());
+        }
+        let body = filter.map_or_else(|| json!({ "seq": before }), |filter| json!({ "seq": before, "filter": filter }));
+        self.api().request(&format!("STREAM.PURGE.{}", self.stream), &body).await.map(drop)
+    }
+
+    /// Creates a consumer that does not exist yet.
+    pub(super) async fn create(&self, consumer: &str, config: &Map<String, Value>) -> Result<()> {
+        let body = json!({ "stream_name": self.stream, "config": config, "action": "create" });
+        self.api().request_json::<IgnoredAny>(&self.tail("CONSUMER.CREATE", consumer)?, &body).await.map(drop)
+    }
+}
