@@ -2,7 +2,7 @@
 # up is no lag: trimtab_events_dead_total counts it, and `trimtab dead list` shows it.
 #
 # More processes than a consumer hands out events to would stand idle: what one process takes at once, times the most of them, is at most
-# max_ack_pending of its consumer (docs/operating.md has the numbers).
+# max_ack_pending of its consumer (docs/operations.md has the numbers).
 # All of them read the shards of one scan. Never none: scanners have the timer. A request that waits for the end of a scan is lag as well.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject

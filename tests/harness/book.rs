@@ -95,13 +95,13 @@ pub enum Scenario {
 pub const PAGES: &[(&str, Scenario)] = &[
     ("docs/installing.md", Scenario::Installing),
     ("docs/jetstream.md", Scenario::JetStream),
-    ("docs/orphans.md", Scenario::Orphans),
-    ("docs/operating.md", Scenario::Pulsar),
+    ("docs/bookkeeper.md", Scenario::Orphans),
+    ("docs/operations.md", Scenario::Pulsar),
     ("README.md", Scenario::Pulsar),
     ("docs/subscribers.md", Scenario::Pulsar),
     ("docs/runbook.md", Scenario::Pulsar),
     ("docs/console.md", Scenario::Console),
-    ("docs/recovery.md", Scenario::Recovery),
+    ("docs/kafka.md", Scenario::Recovery),
 ];
 
 /// The commands of a scenario's pages, one list per page. Pass each list to `Typist::types`.

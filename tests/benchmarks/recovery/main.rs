@@ -1,4 +1,4 @@
-//! Compares `trimtab recover` with Kafka's own log recovery. `docs/benchmarks-recovery.md` describes the method.
+//! Compares `trimtab recover` with Kafka's own log recovery. `docs/benchmarks.md` describes the method.
 
 use std::path::PathBuf;
 

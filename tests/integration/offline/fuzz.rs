@@ -1,5 +1,5 @@
 //! A short run of every fuzz target on the stable compiler: kept seeds, mutated. The long runs, which are guided by coverage, are those
-//! of `cargo fuzz` (`docs/benchmarks-recovery.md`); this one is here so that no change breaks a target or what it promises unseen.
+//! of `cargo fuzz` (`docs/benchmarks.md`); this one is here so that no change breaks a target or what it promises unseen.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 //! models. `README.md` lists the tests that check the model's assumptions against that code.
 //!
 //! Three kinds of tests: that the promises hold in all states; that each guard that is taken away breaks one; and what guards that are
-//! often trusted (a lease, a fencing number, a second look) do not do. `docs/reliability.md` has the results.
+//! often trusted (a lease, a fencing number, a second look) do not do. `docs/safety.md` has the results.
 
 #[cfg(test)]
 mod attach;

@@ -119,7 +119,7 @@ fn each_document_fits_the_schema_of_its_kind() {
 fn every_name_that_is_mentioned_exists() {
     // Made by the command that nats.yaml names.
     assert!(read("deploy/kubernetes/nats.yaml").contains("create configmap nats-config --from-file=deploy/nats"));
-    assert!(read("docs/operating.md").contains("create configmap nats-config --from-file=deploy/nats"));
+    assert!(read("docs/operations.md").contains("create configmap nats-config --from-file=deploy/nats"));
     for (name, pod) in pods() {
         let container = container(pod);
         let mut volumes: BTreeSet<&str> = list(&pod["spec"]["volumes"]).iter().map(|v| text(&v["name"])).collect();

@@ -29,7 +29,7 @@ impl Worker for Hangs {
     }
 }
 
-/// docs/operating.md says 25 s for what was begun, and 30 s in all.
+/// docs/operations.md says 25 s for what was begun, and 30 s in all.
 #[tokio::test(start_paused = true)]
 async fn what_does_not_end_is_cut_off_in_time_and_comes_again() {
     let bus: Arc<dyn Bus> = Arc::new(InProcess::new(BusOptions::default()));

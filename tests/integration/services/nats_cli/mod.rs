@@ -279,7 +279,7 @@ fn a_worker_ends_when_idle_and_not_before() {
     assert_eq!(worker.wait().code, 0);
 }
 
-/// Prints how long a worker takes from its start until the first event is settled; with `--release`, as docs/reliability.md has it.
+/// Prints how long a worker takes from its start until the first event is settled; with `--release`, as docs/safety.md has it.
 #[test]
 #[ignore = "needs nats-server"]
 fn from_the_start_of_a_worker_to_its_first_event() {
