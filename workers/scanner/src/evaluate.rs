@@ -140,7 +140,7 @@ impl<'a> Evaluator<'a> {
 
     async fn add_history(&mut self, candidate: &mut Candidate, context: &Context<'_>) -> Result<(), Failure> {
         match (candidate, &mut self.history, &mut self.sightings) {
-            (Candidate::Subscriber(log), Some(history), _) => history.see(log, context.now_ms).await?,
+            (Candidate::Subscriber(log), Some(history), _) => history.observe_log(log, context.now_ms).await?,
             (Candidate::Orphan(ledger), _, Some(sightings)) => {
                 sightings.recall(ledger).await?;
                 sightings.note(ledger, &decide_orphan(ledger, &self.policy.configured, context), context.now_ms);
@@ -153,7 +153,7 @@ impl<'a> Evaluator<'a> {
     fn count(&mut self, candidate: &Candidate, decisions: &[Decision], report: &mut ScanReport) {
         let (user_topics, modified_ms) = match candidate {
             Candidate::Ledger(topic) => {
-                decisions.iter().for_each(|decision| counts::count(report, topic, decision));
+                decisions.iter().for_each(|decision| counts::count_topic(report, topic, decision));
                 (u64::from(topic.class == TopicClass::User), topic.seen.modified_ms)
             }
             Candidate::Subscriber(log) => {

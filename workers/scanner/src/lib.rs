@@ -1,12 +1,35 @@
-//! The scanner: reads the metadata of a target and publishes candidates. [`plan`] does the same without a bus.
+//! The scanner: reads the metadata of a target and publishes candidates.
+//!
+//! One scan of a target runs at a time, and any number of scanners share its shards. Its progress is stored, so a scan
+//! survives the crash of any scanner. A scan passes through these files:
+//!
+//! 1. [`triggers`] requests it: on a timer, on demand, for [`follow`] or for [`once`].
+//! 2. `worker.rs` takes the request, and later each shard, from the bus.
+//! 3. `coordinator.rs` lists the shards and publishes an event for each.
+//! 4. `shard.rs` leases one shard, has it read and merges its totals into the scan.
+//! 5. `candidates.rs` reads the shard's resources, and `evaluate.rs` applies the rules to each.
+//! 6. `batch.rs` publishes those that need an action to the deciders.
+//! 7. `report.rs` ends the scan after the last shard: it checks the safety limits and stores the executors' gate.
+//!
+//! `scanner.rs` holds the shared state, `lease.rs` renews leases, `defer.rs` postpones events, and `due.rs` stores when
+//! topics need another scan. [`plan`] uses `evaluate.rs` without a bus.
 
+mod batch;
+mod candidates;
+mod compat;
+mod coordinator;
+mod defer;
 mod due;
 mod evaluate;
 pub mod follow;
+mod lease;
 pub mod once;
 pub mod plan;
+mod report;
+mod scanner;
+mod shard;
 pub mod triggers;
 mod worker;
 
 pub use evaluate::has_read_errors;
-pub use worker::{Scanner, ScannerParts};
+pub use scanner::{Scanner, ScannerParts};

@@ -1,5 +1,4 @@
-//! One scan and everything that comes of it, in this process: asked for, waited for, judged. Decides nothing about topics; it
-//! says how a run ended.
+//! Requests one scan, waits until all of its actions have ended, and reports the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,140 +10,143 @@ use trimtab_events::{Scope, Trigger};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use crate::triggers::Triggers;
 use trimtab_runtime::worker::Failure;
 use trimtab_state::scans::{Gate, Scans, Tally};
 
-/// How often it is looked at how far things are.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// For how long looks may fail, one after the other, before the run ends over it. What the workers have begun goes on meanwhile.
-const PATIENCE: Duration = Duration::from_secs(60);
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Judgement, Once, Ran};
+use crate::triggers::Triggers;
 
-/// What is needed to see one scan through.
-pub struct Once {
-    /// Where what is under way is counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long polling may keep failing before the run fails. The workers continue in the meantime.
+const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Drives one scan from its request to its last outcome.
+pub struct SingleRun {
+    /// The bus, whose queue depths show whether work remains.
     pub bus: Arc<dyn Bus>,
-    /// Gates and tallies.
+    /// The gates and outcome counts of scans.
     pub scans: Scans,
-    /// Asks for the scan.
+    /// Requests the scan.
     pub triggers: Triggers,
-    /// Ends the waiting.
+    /// Cancels the wait.
     pub stop: CancellationToken,
 }
 
 /// How a run ended.
 #[derive(Debug, Clone)]
-pub enum Ran {
-    /// Stopped before the scan's end: nothing of it is carried out.
+pub enum RunResult {
+    /// The run was cancelled before the scan ended, so no action was executed.
     Interrupted,
-    /// A limit stopped it before the first act.
+    /// A safety limit stopped the scan before its first action.
     Stopped {
         /// The scan.
         scan: Uuid,
-        /// Which limit, and what to do.
+        /// The limit that was exceeded, and the next step.
         why: String,
     },
-    /// Everything that was decided has come to its end, or the run was stopped before.
+    /// The scan ended. Its actions have ended too, unless the run was cancelled.
     Through {
         /// The scan.
         scan: Uuid,
-        /// What it proposed.
+        /// The actions that the scan proposed.
         gate: Gate,
-        /// What came of it.
+        /// The outcomes of those actions.
         tally: Tally,
     },
 }
 
-/// In one word, for the exit code.
+/// The overall status of a run, which determines the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Judgement {
-    /// All of it is done, or there was nothing to do.
+pub enum RunStatus {
+    /// All actions succeeded, or there were none.
     Done,
-    /// All of it failed.
+    /// All actions failed.
     Failed,
-    /// A limit stopped it before the first act.
+    /// A safety limit stopped the scan before its first action.
     Stopped,
-    /// Some of it is not done, or not everything could be read.
+    /// Some actions did not succeed, or some metadata could not be read.
     Partial,
 }
 
-impl Ran {
-    /// How it ended, in one word.
-    pub fn judgement(&self) -> Judgement {
+impl RunResult {
+    /// The overall status of the run.
+    pub fn status(&self) -> RunStatus {
         let (gate, tally) = match self {
-            Ran::Interrupted => return Judgement::Partial,
-            Ran::Stopped { .. } => return Judgement::Stopped,
-            Ran::Through { gate, tally, .. } => (gate, tally),
+            RunResult::Interrupted => return RunStatus::Partial,
+            RunResult::Stopped { .. } => return RunStatus::Stopped,
+            RunResult::Through { gate, tally, .. } => (gate, tally),
         };
-        let of = |status: &str| tally.statuses.get(status).copied().unwrap_or(0);
+        let count = |status: &str| tally.statuses.get(status).copied().unwrap_or(0);
         let all = tally.outcomes();
-        match (of("done"), of("failed")) {
-            // Given up or not reached before the process was stopped: nobody may take that for a success.
-            _ if all < gate.proposed.acts => Judgement::Partial,
-            (done, 0) if done == all && !gate.incomplete && tally.problems.is_empty() => Judgement::Done,
-            (0, failed) if failed > 0 && failed == all => Judgement::Failed,
-            _ => Judgement::Partial,
+        match (count("done"), count("failed")) {
+            // Some decisions were dead-lettered, or still queued at shutdown. That is not a success.
+            _ if all < gate.proposed.acts => RunStatus::Partial,
+            (done, 0) if done == all && !gate.incomplete && tally.problems.is_empty() => RunStatus::Done,
+            (0, failed) if failed > 0 && failed == all => RunStatus::Failed,
+            _ => RunStatus::Partial,
         }
     }
 }
 
-impl Once {
-    /// Asks for a scan of this scope and waits until nothing that comes of it is under way any more.
+impl SingleRun {
+    /// Requests a scan of `scope` and waits until the workers' queues are empty.
     ///
     /// # Errors
-    /// When the scan could not be asked for or made, or how far it is could not be seen for a minute.
-    pub async fn run(&self, scope: Scope) -> Result<Ran, Failure> {
+    /// When the scan cannot be requested or fails, or its progress cannot be read for 60 s.
+    pub async fn run(&self, scope: Scope) -> Result<RunResult, Failure> {
         let scan = self.triggers.scan(scope, Trigger::Cli).await?;
-        let Some(gate) = self.ended(scan).await? else { return Ok(Ran::Interrupted) };
+        let Some(gate) = self.wait_for_end(scan).await? else { return Ok(RunResult::Interrupted) };
         if let Some(why) = gate.closed() {
-            // Its decisions stay where they are; that it was stopped goes into the record.
-            self.settled(&[Role::Scanner, Role::Audit]).await?;
-            return Ok(Ran::Stopped { scan, why: why.to_owned() });
+            // The decisions stay in their queue. Wait only until the audit log has the scan's report.
+            self.wait_until_drained(&[Role::Scanner, Role::Audit]).await?;
+            return Ok(RunResult::Stopped { scan, why: why.to_owned() });
         }
-        self.settled(&[Role::Scanner, Role::Decider, Role::Executor, Role::Audit]).await?;
-        let tally = self.patiently(|| self.scans.tally(scan)).await?;
-        Ok(Ran::Through { scan, gate, tally })
+        self.wait_until_drained(&[Role::Scanner, Role::Decider, Role::Executor, Role::Audit]).await?;
+        let tally = self.poll_with_retries(|| self.scans.tally(scan)).await?;
+        Ok(RunResult::Through { scan, gate, tally })
     }
 
-    /// Waits for a scan's end; none when the wait was stopped before.
+    /// Waits for a scan to end and returns its gate. `None` if the wait was cancelled.
     ///
     /// # Errors
-    /// When the scan was given up, with the reason, or its end could not be seen for a minute.
-    pub async fn ended(&self, scan: Uuid) -> Result<Option<Gate>, Failure> {
+    /// When the scan request was dead-lettered, or the scan's state cannot be read for 60 s.
+    pub async fn wait_for_end(&self, scan: Uuid) -> Result<Option<Gate>, Failure> {
         loop {
-            if let Some(gate) = self.patiently(|| self.scans.gate(scan)).await? {
+            if let Some(gate) = self.poll_with_retries(|| self.scans.gate(scan)).await? {
                 return Ok(Some(gate));
             }
-            let dead = self.patiently(|| async { Ok(self.bus.dead(1000).await?) }).await?;
-            // A shard that was given up is emitted again.
-            let about = |role: &str, event: &str| {
+            let dead = self.poll_with_retries(|| async { Ok(self.bus.dead(1000).await?) }).await?;
+            // Only the request matters: a dead-lettered shard is republished.
+            let is_request = |role: &str, event: &str| {
                 role == Role::Scanner.name() && event.contains("scan.request") && event.contains(&scan.to_string())
             };
-            if let Some(letter) = dead.iter().find(|letter| about(&letter.role, &letter.event)) {
-                return Err(Failure::new(Class::Refused, format!("the scan could not be made: {}", letter.why)));
+            if let Some(dead_letter) = dead.iter().find(|dead_letter| is_request(&dead_letter.role, &dead_letter.event))
+            {
+                return Err(Failure::new(Class::Refused, format!("the scan failed: {}", dead_letter.why)));
             }
             tokio::select! {
                 () = self.stop.cancelled() => return Ok(None),
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    /// Waits until nothing is on its way to these any more, or the wait is stopped.
-    async fn settled(&self, roles: &[Role]) -> Result<(), Failure> {
-        let mut quiet = 0;
-        while quiet < 3 {
-            let depth = self.patiently(|| self.depth(roles)).await?;
-            quiet = if depth == 0 { quiet + 1 } else { 0 };
+    /// Waits until the queues of these roles are empty, or the wait is cancelled.
+    async fn wait_until_drained(&self, roles: &[Role]) -> Result<(), Failure> {
+        let mut empty_polls = 0;
+        while empty_polls < 3 {
+            let depth = self.poll_with_retries(|| self.queue_depth(roles)).await?;
+            empty_polls = if depth == 0 { empty_polls + 1 } else { 0 };
             tokio::select! {
                 () = self.stop.cancelled() => return Ok(()),
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
         Ok(())
     }
 
-    async fn depth(&self, roles: &[Role]) -> Result<u64, Failure> {
+    async fn queue_depth(&self, roles: &[Role]) -> Result<u64, Failure> {
         let mut depth = 0;
         for role in roles {
             depth += self.bus.depth(*role).await?;
@@ -152,15 +154,17 @@ impl Once {
         Ok(depth)
     }
 
-    /// Looks, and again while that fails for a reason that may pass: an act that is under way must not be cut off because a look
-    /// at it failed once.
-    async fn patiently<T, F: Future<Output = Result<T, Failure>>>(&self, look: impl Fn() -> F) -> Result<T, Failure> {
-        let until = tokio::time::Instant::now() + PATIENCE;
+    /// Calls `poll` and retries transient errors, so that one failed poll does not interrupt a running action.
+    async fn poll_with_retries<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        poll: impl Fn() -> F,
+    ) -> Result<T, Failure> {
+        let until = tokio::time::Instant::now() + POLL_TIMEOUT;
         loop {
-            match look().await {
+            match poll().await {
                 Err(e @ Failure::Failed { class: Class::Transient, .. }) if tokio::time::Instant::now() < until => {
-                    warn!(error = %e, "how far the run is could not be seen; looking again");
-                    tokio::time::sleep(LOOK_EVERY * 5).await;
+                    warn!(error = %e, "cannot read the progress of the run; retrying");
+                    tokio::time::sleep(POLL_INTERVAL * 5).await;
                 }
                 result => return result,
             }

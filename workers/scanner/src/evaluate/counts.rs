@@ -6,7 +6,7 @@ use trimtab_events::{
 };
 
 /// Adds a topic to a report.
-pub(super) fn count(report: &mut ScanReport, topic: &LedgerCandidate, decision: &Decision) {
+pub(super) fn count_topic(report: &mut ScanReport, topic: &LedgerCandidate, decision: &Decision) {
     report.topics += 1;
     match report.verdicts.get_mut(decision.verdict.name()) {
         Some(count) => *count += 1,
@@ -25,11 +25,11 @@ pub(super) fn count(report: &mut ScanReport, topic: &LedgerCandidate, decision: 
     let bytes = list.iter().enumerate().map(size).fold(0, i64::saturating_add);
     report.bytes = report.bytes.saturating_add(u64::try_from(bytes).unwrap_or(0));
     if decision.verdict.acts() {
-        propose(report, decision);
+        count_action(report, decision);
     }
 }
 
-/// Adds a log that is no candidate of its own otherwise to a report; how many parts it has that may be acted on.
+/// Adds a log to a report, unless the log is also counted as a topic candidate. Returns its number of user subscribers.
 pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u64 {
     let Some(bytes) = log.alone() else { return 0 };
     report.topics += 1;
@@ -51,22 +51,22 @@ pub(super) fn count_subscriber(report: &mut ScanReport, log: &SubscriberCandidat
     let counts = if decision.subject == log.subject { &mut report.verdicts } else { &mut report.subscribers };
     *counts.entry(decision.verdict.name().to_owned()).or_default() += 1;
     if decision.verdict.acts() && decision.verdict != Verdict::Mark {
-        propose(report, decision);
+        count_action(report, decision);
     }
 }
 
-/// Adds a ledger that nothing names to a report.
+/// Adds an unreferenced ledger to a report.
 pub(super) fn count_orphan(report: &mut ScanReport, ledger: &OrphanCandidate, decision: &Decision) {
     *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1;
     let rule = decision.reasons.first().map_or("", |reason| reason.rule.as_ref());
     if decision.verdict.acts() {
-        propose(report, decision);
+        count_action(report, decision);
     } else {
         report.survey.get_or_insert_default().comparison.keep(rule, ledger.ledger);
     }
 }
 
-/// Adds what a survey of all ledgers found to a report. What of it could not be read completely, by name, with the reasons.
+/// Adds a survey of all ledgers to a report. Returns the name and cause of each part that was not read completely.
 pub(super) fn add_survey(report: &mut ScanReport, mut survey: SurveyReport) -> Vec<(String, String)> {
     survey.comparison.kept = report.survey.take().map(|counted| counted.comparison.kept).unwrap_or_default();
     report.topics = survey.topics;
@@ -79,7 +79,7 @@ pub(super) fn add_survey(report: &mut ScanReport, mut survey: SurveyReport) -> V
     problems
 }
 
-fn propose(report: &mut ScanReport, decision: &Decision) {
+fn count_action(report: &mut ScanReport, decision: &Decision) {
     report.proposed.acts += 1;
     report.proposed.ledgers += decision.ledgers.len() as u64;
     report.proposed.bytes = report.proposed.bytes.saturating_add(u64::try_from(decision.bytes).unwrap_or(0));

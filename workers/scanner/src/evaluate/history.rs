@@ -42,7 +42,7 @@ impl<'a> History<'a> {
         self.open.as_mut().map(|(_, watch)| watch)
     }
 
-    pub(super) async fn see(&mut self, log: &mut SubscriberCandidate, now_ms: i64) -> Result<(), Failure> {
+    pub(super) async fn observe_log(&mut self, log: &mut SubscriberCandidate, now_ms: i64) -> Result<(), Failure> {
         let group = if self.shard.is_empty() { group_of(&log.subject) } else { self.shard };
         if self.open.as_ref().is_none_or(|(open, _)| open != group) {
             self.wait_for_write().await?;

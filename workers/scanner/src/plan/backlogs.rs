@@ -9,16 +9,20 @@ use trimtab_events::{
 use trimtab_policy::{Context, Policy};
 
 /// The length of each list.
-const LISTED: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// The time since a subscriber's last activity, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub enum Idle {
+    /// A client is connected or waiting for messages.
     Connected,
+    /// The time of the last activity is known.
     For(i64),
+    /// No activity was observed since the history began.
     AtLeast(i64),
     /// Only the age of the subscriber is known.
     AtMost(i64),
+    /// The metadata does not show it, or the holder is not a subscriber.
     Unknown,
 }
 
@@ -33,6 +37,7 @@ pub struct Backlog {
     pub messages: u64,
     /// An estimate for a consumer. Hedwig's metadata has no sizes.
     pub bytes: Option<u64>,
+    /// The time since the holder's last activity.
     pub idle: Idle,
     /// The verdict and its first reason code.
     pub verdict: Option<(Verdict, String)>,
@@ -40,10 +45,12 @@ pub struct Backlog {
     pub needs_rule: bool,
 }
 
-/// The largest backlogs, largest first, and the number of all.
+/// The largest backlogs of one kind.
 #[derive(Debug, Default)]
 pub struct Largest {
+    /// Up to 10 backlogs, largest first.
     pub listed: Vec<Backlog>,
+    /// The number of backlogs, including those that are not listed.
     pub count: u64,
 }
 
@@ -60,7 +67,7 @@ impl Largest {
         for backlog in other.listed {
             let at = self.listed.partition_point(|listed| rank(listed) <= rank(&backlog));
             self.listed.insert(at, backlog);
-            self.listed.truncate(LISTED);
+            self.listed.truncate(MAX_LISTED);
         }
     }
 }
@@ -68,6 +75,7 @@ impl Largest {
 /// Collects backlogs in constant memory.
 #[derive(Debug, Default)]
 pub struct Backlogs {
+    /// The backlogs of consumers and subscribers.
     pub subscribers: Largest,
     /// Streams whose messages no listed consumer accounts for.
     pub streams: Largest,

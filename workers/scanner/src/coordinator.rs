@@ -1,0 +1,170 @@
+//! Handles a scan request: lists the shards, publishes an event for each and watches their progress.
+
+use std::time::Duration;
+
+use tracing::{Span, info, warn};
+use trimtab_bus::Lease;
+use trimtab_events::{Body, Event, ScanRef, ScanReport, ScanRequest, ScanShard, Trigger, event_id};
+use trimtab_policy::Coverage;
+use trimtab_runtime::clock::timestamp;
+use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::{telemetry, timers};
+use trimtab_state::scans::{LEADER_SILENCE_MS, Leader, Progress, SHARDS_PAGE};
+use trimtab_target_api::Class;
+use uuid::Uuid;
+
+use crate::scanner::{QUEUE_TIMEOUT, Scanner};
+
+/// The delay before a request is retried while another scan is running.
+const OTHER_SCAN_DELAY: Duration = Duration::from_secs(2);
+
+impl Scanner {
+    /// Starts a scan or checks its progress. The request is deferred until the scan ends, so waiting blocks no worker.
+    pub(crate) async fn handle_request(&self, event: &Event, request: &ScanRequest, out: &Out) -> Result<(), Failure> {
+        if let Some(gate) = self.scans.gate(request.id).await? {
+            return self.close_scan(gate.scan).await;
+        }
+        let leader = self.scans.leader(&self.parts.target).await?;
+        let other = |leader: &Leader| is_other_scan_running(leader, request.id, self.now_ms());
+        if leader.as_ref().is_some_and(other) {
+            // Retry soon: many short scans may be waiting.
+            let why = format!("another scan of {} is running", self.parts.target);
+            return self.defer_event(event, OTHER_SCAN_DELAY, why, out).await;
+        }
+        let leads = leader.is_some_and(|leader| leader.scan.id == request.id && !leader.ended);
+        let progress = self.scans.progress(request.id).await?;
+        let checked = match progress.filter(|_| leads) {
+            None => self.lead_scan(request, out).await,
+            Some(progress) if progress.finished() => self.end_scan(request.id, out).await,
+            Some(_) => self.check_progress(request.id, out).await,
+        };
+        match checked {
+            // Another process has taken over the scan or ended it.
+            Ok(()) | Err(Failure::Failed { class: Class::Gone, .. }) => {}
+            failed => return failed,
+        }
+        if let Some(gate) = self.scans.gate(request.id).await? {
+            return self.close_scan(gate.scan).await;
+        }
+        self.defer_event(event, self.redelivery_delay(event), format!("scan {} is running", request.id), out).await
+    }
+
+    /// Takes the lead of a scan: lists its shards unless that was done before, and publishes the unread ones.
+    async fn lead_scan(&self, request: &ScanRequest, out: &Out) -> Result<(), Failure> {
+        let name = self.scan_lease_name();
+        let Some(mut lease) = self.parts.store.acquire(&name, &self.parts.instance, timers::lease()).await? else {
+            return Ok(());
+        };
+        let led = self.start_or_resume_scan(&mut lease, request).await;
+        // Release before publishing: the scanner that reads the last shard needs this lease to end the scan.
+        self.release_lease(lease).await;
+        let Some(progress) = led? else { return Ok(()) };
+        if progress.finished() {
+            return self.end_scan(request.id, out).await;
+        }
+        self.publish_unread_shards(&progress, out).await
+    }
+
+    /// Starts or resumes a scan under the scan lease. `None` if another scan is running, or another process started
+    /// this one concurrently.
+    async fn start_or_resume_scan(
+        &self,
+        lease: &mut Lease,
+        request: &ScanRequest,
+    ) -> Result<Option<Progress>, Failure> {
+        let now = self.now_ms();
+        let leader = self.scans.leader(&self.parts.target).await?;
+        if leader.is_some_and(|leader| is_other_scan_running(&leader, request.id, now)) {
+            return Ok(None);
+        }
+        let scan = ScanRef { id: request.id, fence: lease.fence };
+        self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: now }).await?;
+        let resumed = self.scans.advance(request.id, |progress| {
+            let newer = progress.report.scan.fence < scan.fence;
+            if newer {
+                progress.led(scan, now);
+            }
+            (newer, newer.then(|| progress.clone()))
+        });
+        if let Some(progress) = resumed.await? {
+            info!(scan = %scan.id, fence = scan.fence, "resuming the scan");
+            return Ok(progress);
+        }
+        self.begin_counting(scan.id);
+        let shards = self.while_leading(lease, scan, self.parts.inventory.shards(&request.scope)).await??;
+        let count = u32::try_from(shards.len()).map_err(|e| Failure::new(Class::Bug, e))?;
+        let report = ScanReport::begun(scan, &self.parts.target, &request.scope, now);
+        let mut progress = Progress::begun(request.trigger, report, count);
+        // Scans that trimtab starts by itself may name topics that were deleted since.
+        if !(request.trigger.follows() || request.trigger == Trigger::Revisit) {
+            progress
+                .coverage
+                .insert(Coverage::default())
+                .record_filters(&self.parts.inventory.matched_filters(&request.scope));
+        }
+        let begun = self.while_leading(lease, scan, self.scans.begin(&progress, &shards)).await??;
+        Ok(begun.then_some(progress))
+    }
+
+    /// Renews the leader's heartbeat, and republishes the unread shards if their events seem lost.
+    async fn check_progress(&self, scan: Uuid, out: &Out) -> Result<(), Failure> {
+        let now = self.now_ms();
+        self.scans.leads(&self.parts.target, scan, now).await?;
+        let lost = self.scans.advance(scan, |progress| {
+            let lost = progress.lost(now);
+            (lost, lost.then(|| progress.clone()))
+        });
+        let Some(Some(progress)) = lost.await? else { return Ok(()) };
+        self.publish_unread_shards(&progress, out).await
+    }
+
+    /// Publishes the unread shards. If the queue is full, possibly of requests that wait for this scan, reads one shard
+    /// here so that the scan still advances.
+    async fn publish_unread_shards(&self, progress: &Progress, out: &Out) -> Result<(), Failure> {
+        let shards = self.shard_events(progress, progress.missing()).await?;
+        match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), out.emit_all(&shards)).await {
+            Ok(emitted) => emitted.map(drop),
+            Err(_) => {
+                let Some(first) = shards.first() else { return Ok(()) };
+                let Body::ScanShard(shard_request) = first.body()? else { return Ok(()) };
+                warn!(shard = shard_request.shard, "the scanners' queue is full; reading this shard directly");
+                match self.handle_shard(first, &shard_request, out).await {
+                    Err(Failure::Later { .. }) => Ok(()),
+                    read => read,
+                }
+            }
+        }
+    }
+
+    /// The events for the shards at the given positions of the scan's shard list, in order.
+    pub(crate) async fn shard_events(&self, progress: &Progress, positions: Vec<u32>) -> Result<Vec<Event>, Failure> {
+        let mut shards = Vec::with_capacity(positions.len());
+        let mut page = (usize::MAX, Vec::new());
+        for index in positions {
+            let number = index as usize / SHARDS_PAGE;
+            if page.0 != number {
+                page = (number, self.scans.shards(progress, number).await?);
+            }
+            shards.extend(self.shard_event(progress, index, &page.1)?);
+        }
+        Ok(shards)
+    }
+
+    fn shard_event(&self, progress: &Progress, index: u32, page: &[String]) -> Result<Option<Event>, Failure> {
+        let Some(shard) = page.get(index as usize % SHARDS_PAGE) else { return Ok(None) };
+        let ScanRef { id, fence } = progress.report.scan;
+        let parts = [&id.to_string(), &index.to_string(), &fence.to_string(), &progress.round.to_string()];
+        let id = event_id("shard", &parts.map(String::as_str)).to_string();
+        let target = &self.parts.target;
+        let body = ScanShard { scan: progress.report.scan, target: target.clone(), shard: shard.clone(), index };
+        let trace = telemetry::trace_of(&Span::current());
+        Ok(Some(Event::new(id, &self.source, target, timestamp(self.now_ms()), trace, body)?))
+    }
+}
+
+/// Whether another scan is running. Ignores a leader whose heartbeat has timed out, or is far in the future because of
+/// a wrong clock.
+fn is_other_scan_running(leader: &Leader, scan: Uuid, now_ms: i64) -> bool {
+    let is_alive = now_ms.abs_diff(leader.at_ms) <= LEADER_SILENCE_MS.unsigned_abs();
+    leader.scan.id != scan && !leader.ended && is_alive
+}

@@ -1,0 +1,55 @@
+//! Renews and releases the leases of scans and shards.
+
+use tracing::warn;
+use trimtab_bus::{BusError, Lease};
+use trimtab_events::ScanRef;
+use trimtab_runtime::timers;
+use trimtab_runtime::worker::Failure;
+use trimtab_state::scans::Leader;
+use trimtab_target_api::Class;
+
+use crate::scanner::Scanner;
+
+impl Scanner {
+    /// Runs `work` while renewing the scan lease and the leader's heartbeat.
+    pub(crate) async fn while_leading<T>(
+        &self,
+        lease: &mut Lease,
+        scan: ScanRef,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return Ok(done),
+                () = tokio::time::sleep(timers::lease() / 3) => {
+                    self.renew_lease(lease).await?;
+                    let leader = Leader { scan, ended: false, at_ms: self.now_ms() };
+                    self.scans.lead(&self.parts.target, &leader).await?;
+                }
+            }
+        }
+    }
+
+    pub(crate) fn scan_lease_name(&self) -> String {
+        format!("scan.{}", self.parts.target)
+    }
+
+    pub(crate) async fn renew_lease(&self, lease: &mut Lease) -> Result<(), Failure> {
+        self.parts.store.renew(lease, &self.parts.instance).await.map_err(|e| match e {
+            BusError::Conflict { .. } => {
+                let why = format!("the lease {} was lost; its new holder continues the work", lease.name);
+                Failure::new(Class::Transient, why)
+            }
+            other => other.into(),
+        })
+    }
+
+    pub(crate) async fn release_lease(&self, lease: Lease) {
+        let name = lease.name.clone();
+        if let Err(e) = self.parts.store.release(lease).await {
+            warn!(lease = name, error = %e, "cannot release a lease; it will expire");
+        }
+    }
+}

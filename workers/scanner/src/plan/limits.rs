@@ -1,0 +1,36 @@
+//! Checks a plan against the safety limits.
+
+use trimtab_events::{Plan, PlanNotes, Proposed, ScanRef, ScanReport};
+use trimtab_state::caps::Caps;
+use trimtab_state::scans::over_caps;
+
+/// The safety limit that `proposed` exceeds, if any. `proposed` may be the whole plan or a part of it.
+pub fn stopped(plan: &Plan, proposed: Proposed, scan: ScanRef, caps: &Caps) -> Option<String> {
+    exceeded_limit(plan, &PlanNotes::default(), proposed, scan, caps)
+}
+
+/// [`stopped`], with the same count of user resources as a scanner if the plan file has it.
+pub fn exceeded_limit(
+    plan: &Plan,
+    notes: &PlanNotes,
+    proposed: Proposed,
+    scan: ScanRef,
+    caps: &Caps,
+) -> Option<String> {
+    let totals = &plan.totals;
+    let report = ScanReport {
+        topics: totals.topics,
+        bytes: totals.bytes,
+        proposed,
+        survey: plan.survey.clone(),
+        ..ScanReport::begun(scan, &plan.target, &plan.scope, plan.now_ms)
+    };
+    // Where logs are not candidates themselves, actions apply to subscribers, so those are counted.
+    let counts_subscribers = totals.verdicts.is_empty() || plan.cluster.starts_with("jetstream ");
+    let resources = if counts_subscribers {
+        totals.subscribers.values().chain(totals.verdicts.values()).sum()
+    } else {
+        totals.topics
+    };
+    over_caps(&report, notes.user_resources.unwrap_or(resources), None, caps)
+}

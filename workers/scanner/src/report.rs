@@ -1,0 +1,138 @@
+//! Ends a scan: checks the safety limits, publishes the report and stores the gate that executors wait for.
+
+use tracing::{Span, warn};
+use trimtab_bus::Lease;
+use trimtab_events::{Event, NotEvaluated, ScanRef, ScanReport, Trigger, event_id};
+use trimtab_policy::Coverage;
+use trimtab_runtime::clock::timestamp;
+use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::{telemetry, timers};
+use trimtab_state::scans::{Gate, Leader, Progress, Whole, over_caps, shrunk, skewed};
+use uuid::Uuid;
+
+use crate::evaluate::{ScanPolicy, has_read_errors};
+use crate::scanner::Scanner;
+
+impl Scanner {
+    /// Ends a scan whose shards have all been merged, unless another process holds the scan lease.
+    pub(crate) async fn end_scan(&self, scan: Uuid, out: &Out) -> Result<(), Failure> {
+        let Some(mut lease) =
+            self.parts.store.acquire(&self.scan_lease_name(), &self.parts.instance, timers::lease()).await?
+        else {
+            return Ok(());
+        };
+        let ended = self.end_scan_under_lease(&mut lease, scan, out).await;
+        self.release_lease(lease).await;
+        ended
+    }
+
+    async fn end_scan_under_lease(&self, lease: &mut Lease, id: Uuid, out: &Out) -> Result<(), Failure> {
+        // Do not overwrite an existing gate: an operator may have confirmed the scan since.
+        if let Some(gate) = self.scans.gate(id).await? {
+            return self.close_scan(gate.scan).await;
+        }
+        // The totals are final, so any process that ends the scan reaches the same result.
+        let Some(progress) = self.scans.progress(id).await?.filter(Progress::finished) else { return Ok(()) };
+        if !self.scans.leads(&self.parts.target, id, self.now_ms()).await? {
+            return Ok(());
+        }
+        let (scan, caps) = (ScanRef { id, fence: lease.fence }, &self.parts.caps);
+        self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: self.now_ms() }).await?;
+        let Progress {
+            trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, coverage, accounting, ..
+        } = progress;
+        if let Some(coverage) = coverage {
+            self.while_leading(lease, scan, self.report_unmatched(&coverage, &report)).await??;
+        }
+        let last = self.scans.last_topics(&self.parts.target, &report.scope).await?;
+        report.scan = scan;
+        report.ended_ms = self.now_ms();
+        if more_failed > 0 {
+            report.failed_shards.insert("…".to_owned(), format!("{more_failed} more could not be read"));
+        }
+        report.stopped = skewed(newest_ms, behind_ms, report.ended_ms, caps);
+        if report.stopped.is_none() {
+            report.stopped = self.check_limits(trigger, &report, user_topics, last).await?;
+        }
+        let gate = Gate {
+            scan,
+            proposed: report.proposed,
+            stopped: report.stopped.clone(),
+            confirmed_by: None,
+            incomplete: has_read_errors(&report, &accounting),
+        };
+        for (reason, NotEvaluated { resources, bytes, example, next_step, .. }) in &accounting.not_evaluated {
+            warn!(reason, resources, bytes, example, next_step, "resources were not evaluated");
+        }
+        if trigger == Trigger::Cli {
+            self.scans.set_summary(&report, accounting).await?;
+        }
+        // Publish the report before storing the gate: once the gate exists, a retry does not get this far.
+        let trace = telemetry::trace_of(&Span::current());
+        let event_id = event_id("report", &[&id.to_string()]).to_string();
+        let now = timestamp(self.now_ms());
+        let event = Event::new(event_id, &self.source, &self.parts.target, now, trace, report.clone())?;
+        let _ = self.while_leading(lease, scan, out.emit(&event)).await??;
+        self.scans.finish(&gate, &report).await?;
+        self.close_scan(scan).await?;
+        let result = match (&report.stopped, report.complete) {
+            (Some(why), _) => {
+                warn!(scan = %id, why, "a safety limit stopped the scan; no action runs until an operator confirms it");
+                "stopped"
+            }
+            (None, true) => "complete",
+            (None, false) => "incomplete",
+        };
+        if report.scope.is_all() {
+            self.parts.metrics.saw_everything(&report);
+        }
+        self.parts.metrics.scans.add(1, &[result]);
+        Ok(())
+    }
+
+    /// Logs and stores a warning for each rule, protection or filter that matched nothing in any shard.
+    async fn report_unmatched(&self, coverage: &Coverage, report: &ScanReport) -> Result<(), Failure> {
+        let watch = self.load_watch(report.scan).await?;
+        let policy = ScanPolicy::new(&self.parts.policy, self.parts.inventory.as_ref(), &report.scope, Some(&watch))?;
+        let warnings = coverage.warnings(&policy.effective, report);
+        warnings.iter().for_each(|warning| warn!("{warning}"));
+        self.scans.set_warnings(&self.parts.target, report.scan.id, warnings).await
+    }
+
+    /// Checks the scan's totals against the safety limits. Returns the reason if the scan must be stopped.
+    async fn check_limits(
+        &self,
+        trigger: Trigger,
+        report: &ScanReport,
+        user_topics: u64,
+        last_topics: Option<u64>,
+    ) -> Result<Option<String>, Failure> {
+        let caps = &self.parts.caps;
+        if trigger.follows() {
+            return match shrunk(report, last_topics, caps) {
+                Some(why) => Ok(Some(why)),
+                None => self.scans.follow(report, caps).await,
+            };
+        }
+        // Unreadable shards make the totals smaller. That can overstate a later scan's share, but never understate it.
+        if self.parts.follow.is_some() && report.scope.is_all() && shrunk(report, last_topics, caps).is_none() {
+            let whole = Whole { scan: report.scan.id, user_topics, bytes: report.bytes, ..Whole::default() };
+            self.scans.set_whole(&self.parts.target, &whole).await?;
+        }
+        Ok(over_caps(report, user_topics, last_topics, caps))
+    }
+
+    /// Marks the leader as ended and deletes the scan's progress. Also called for a scan that already has a gate, in
+    /// case this step was missed: executors wait while the leading scan has not ended.
+    pub(crate) async fn close_scan(&self, scan: ScanRef) -> Result<(), Failure> {
+        let leader = self.scans.leader(&self.parts.target).await?;
+        if let Some(leader) = leader.filter(|leader| leader.scan.id == scan.id && !leader.ended) {
+            let ended = Leader { ended: true, at_ms: self.now_ms(), ..leader };
+            self.scans.lead(&self.parts.target, &ended).await?;
+        }
+        if let Err(e) = self.scans.forget(scan.id).await {
+            warn!(error = %e, "cannot delete the scan's progress; it stays until the request is redelivered");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! The scanner's dependencies and shared state.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use trimtab_bus::Store;
+use trimtab_events::ScanRef;
+use trimtab_policy::Policy;
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::metrics::Metrics;
+use trimtab_runtime::worker::{Failure, source};
+use trimtab_state::activity::{Activity, Watch};
+use trimtab_state::caps::Caps;
+use trimtab_state::scans::Scans;
+use trimtab_target_api::Inventory;
+use uuid::Uuid;
+
+use crate::due::DueIndex;
+
+/// How long publishing shards may wait for capacity in the scanners' queue.
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The dependencies and settings of a [`Scanner`].
+pub struct ScannerParts {
+    /// Name of the target.
+    pub target: String,
+    /// The name under which protections are stored. Several targets may belong to one cluster.
+    pub cluster: String,
+    /// Reads the target's metadata.
+    pub inventory: Arc<dyn Inventory>,
+    /// The rules that select the candidates to publish.
+    pub policy: Policy,
+    /// The safety limits for one scan.
+    pub caps: Caps,
+    /// The interval between full scans, if changes are followed. The scanner then records which topics fall due until
+    /// after the next full scan.
+    pub follow: Option<Duration>,
+    /// Holds leases, scan progress and history.
+    pub store: Arc<dyn Store>,
+    /// The clock.
+    pub clock: Clock,
+    /// Name of this process.
+    pub instance: String,
+    /// The metrics of this process.
+    pub metrics: Arc<Metrics>,
+}
+
+/// The worker that coordinates scans and reads shards.
+pub struct Scanner {
+    pub(crate) parts: ScannerParts,
+    pub(crate) scans: Scans,
+    pub(crate) due: DueIndex,
+    pub(crate) source: String,
+    /// The subscriber history and protections, cached for the current scan.
+    pub(crate) watch: tokio::sync::Mutex<Option<(ScanRef, Arc<Watch>)>>,
+    /// The current scan, and the inventory's operation count when it was last added to a report.
+    pub(crate) operation_count: Mutex<(Uuid, u64)>,
+}
+
+impl Scanner {
+    /// Creates a scanner.
+    pub fn new(parts: ScannerParts) -> Scanner {
+        let source = source("scanner", &parts.instance);
+        let (operation_count, watch) = (Mutex::new((Uuid::nil(), 0)), tokio::sync::Mutex::default());
+        let due = DueIndex::new(parts.store.clone(), &parts.target);
+        Scanner { scans: Scans::new(parts.store.clone()), due, source, watch, operation_count, parts }
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.parts.clock.now_ms()
+    }
+
+    /// The subscriber history and protections, loaded once for all shards of a scan.
+    pub(crate) async fn load_watch(&self, scan: ScanRef) -> Result<Arc<Watch>, Failure> {
+        let mut cached = self.watch.lock().await;
+        if let Some((of, watch)) = &*cached
+            && *of == scan
+        {
+            return Ok(watch.clone());
+        }
+        let watch = Activity::new(self.parts.store.clone(), &self.parts.cluster).begin().await?;
+        let watch = Arc::new(watch);
+        *cached = Some((scan, watch.clone()));
+        Ok(watch)
+    }
+}

@@ -1,0 +1,240 @@
+//! Handles a shard event: takes the shard's lease, reads it with retries and merges its totals into the scan.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tracing::{info, warn};
+use trimtab_bus::Lease;
+use trimtab_events::{Event, ScanRef, ScanReport, ScanShard, Trigger, key_of};
+use trimtab_runtime::timers;
+use trimtab_runtime::worker::{Failure, Out};
+use trimtab_state::activity::Watch;
+use trimtab_state::caps::Caps;
+use trimtab_state::cluster::SHARD_TRIES;
+use trimtab_state::scans::{Merged, Part, Progress, SHARDS_PAGE};
+use trimtab_target_api::Class;
+use uuid::Uuid;
+
+use crate::due::DueRecorder;
+use crate::evaluate::Summary;
+use crate::scanner::{QUEUE_TIMEOUT, Scanner};
+
+enum ShardStart {
+    Read(Box<ShardScan>),
+    /// The shard was read before. `finished` is true if all shards were.
+    Done {
+        finished: bool,
+    },
+}
+
+/// The state of a shard while it is read.
+pub(crate) struct ShardScan {
+    pub(crate) lease: Lease,
+    pub(crate) trigger: Trigger,
+    /// The totals of this shard alone.
+    pub(crate) report: ScanReport,
+    /// The shard's position in the scan's shard list.
+    pub(crate) index: u32,
+    /// The actions that other shards had proposed or published at the last check.
+    pub(crate) other_actions: u64,
+    /// The actions in the candidates that this shard has published.
+    pub(crate) emitted: u64,
+    /// `max_acts` is reached, so no more candidates are published.
+    pub(crate) full: bool,
+    pub(crate) page: u32,
+    pub(crate) watch: Arc<Watch>,
+    pub(crate) summary: Summary,
+    /// The due times found in this shard.
+    pub(crate) due: Option<DueRecorder>,
+}
+
+impl ShardScan {
+    /// Whether the actions proposed by all shards are within `max_acts`.
+    pub(crate) fn has_capacity(&self, caps: &Caps) -> bool {
+        !self.full && self.other_actions.saturating_add(self.report.proposed.acts) <= caps.max_acts
+    }
+}
+
+impl Scanner {
+    /// Reads a shard and merges its totals into the scan. Ends the scan if this was the last shard.
+    pub(crate) async fn handle_shard(
+        &self,
+        event: &Event,
+        shard_request: &ScanShard,
+        out: &Out,
+    ) -> Result<(), Failure> {
+        let parts = &self.parts;
+        // The lease is not per scan: two scans must not read a shard concurrently, because they write the same history.
+        let name = format!("shard.{}.{}", parts.target, key_of(&parts.target, &shard_request.shard));
+        let Some(lease) = parts.store.acquire(&name, &parts.instance, timers::lease()).await? else {
+            let why = format!("shard {} is being read", shard_request.shard);
+            return self.defer_event(event, self.redelivery_delay(event), why, out).await;
+        };
+        let mut scan = match self.start_shard(shard_request, lease.clone()).await {
+            Ok(ShardStart::Read(scan)) => *scan,
+            Ok(ShardStart::Done { finished }) => {
+                self.release_lease(lease).await;
+                // The scanner that read the last shard may have crashed before it ended the scan.
+                return if finished { self.end_scan(shard_request.scan.id, out).await } else { Ok(()) };
+            }
+            Err(e) => {
+                self.release_lease(lease).await;
+                return Err(e);
+            }
+        };
+        let read = self.read_and_merge(shard_request, &mut scan, out).await;
+        self.release_lease(scan.lease).await;
+        if let Err(Failure::Failed { class: Class::Gone, why }) = &read {
+            info!(shard = shard_request.shard, why, "discarding the results of a shard");
+        }
+        let (merged, progress) = read?;
+        match merged {
+            Merged::Before | Merged::In(None) => {}
+            Merged::Outdated => return Ok(()),
+            Merged::In(Some(next)) => {
+                let events = self.shard_events(&progress, next.collect()).await?;
+                match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), out.emit_all(&events)).await {
+                    Ok(Ok(_)) => {}
+                    Ok(Err(e)) => warn!(error = %e, "cannot publish the next shards; they will be published later"),
+                    Err(_) => warn!("the scanners' queue is full; the next shards will be published later"),
+                }
+            }
+        }
+        if progress.finished() { self.end_scan(shard_request.scan.id, out).await } else { Ok(()) }
+    }
+
+    /// Checks that the shard belongs to the running scan and is still unread, and prepares to read it.
+    async fn start_shard(&self, shard_request: &ScanShard, lease: Lease) -> Result<ShardStart, Failure> {
+        let ScanRef { id, .. } = shard_request.scan;
+        let gone = |why: &str| Failure::new(Class::Gone, format!("scan {id} {why}"));
+        let progress = self.scans.progress(id).await?.ok_or_else(|| gone("has ended"))?;
+        if progress.is_done(shard_request.index) {
+            return Ok(ShardStart::Done { finished: progress.finished() });
+        }
+        if progress.report.scan != shard_request.scan {
+            return Err(gone("has a new leader, which has republished the unread shards"));
+        }
+        // Shard events are unsigned. A forged one must not pass off another shard, or a part of one, as this shard.
+        let page = self.scans.shards(&progress, shard_request.index as usize / SHARDS_PAGE).await?;
+        if page.get(shard_request.index as usize % SHARDS_PAGE) != Some(&shard_request.shard) {
+            let why = format!("scan {id} has no shard {:?} at position {}", shard_request.shard, shard_request.index);
+            return Err(Failure::new(Class::Invalid, why));
+        }
+        if !self.scans.leads(&self.parts.target, id, self.now_ms()).await? {
+            return Err(gone("has ended or was superseded by another scan"));
+        }
+        self.begin_counting(id);
+        let other_actions = progress.acts_but(shard_request.index);
+        Ok(ShardStart::Read(Box::new(ShardScan {
+            lease,
+            report: ScanReport::begun(shard_request.scan, &self.parts.target, &progress.report.scope, self.now_ms()),
+            trigger: progress.trigger,
+            index: shard_request.index,
+            other_actions,
+            emitted: 0,
+            full: false,
+            page: 0,
+            watch: self.load_watch(shard_request.scan).await?,
+            summary: Summary::default(),
+            due: None,
+        })))
+    }
+
+    async fn read_and_merge(
+        &self,
+        shard_request: &ScanShard,
+        scan: &mut ShardScan,
+        out: &Out,
+    ) -> Result<(Merged, Progress), Failure> {
+        match self.read_with_retries(shard_request, scan, out).await {
+            Err(Failure::Failed { class, why }) if !matches!(class, Class::Transient | Class::Gone) => {
+                scan.report =
+                    ScanReport::begun(shard_request.scan, &self.parts.target, &scan.report.scope, self.now_ms());
+                self.record_unreadable(&shard_request.shard, why, scan).await?;
+            }
+            read => read?,
+        }
+        self.renew_shard_lease(scan).await?;
+        if let Some(due) = scan.due.take() {
+            due.finish().await?;
+        }
+        scan.report.operations = self.count_operations();
+        let Summary { user_topics, newest_ms, behind_ms, .. } = scan.summary;
+        let part = Part { report: scan.report.clone(), user_topics, newest_ms, behind_ms };
+        let now = self.now_ms();
+        let merged = self.scans.advance(shard_request.scan.id, |progress| {
+            let merged = progress.merge(shard_request.index, &part, now);
+            progress.coverage.iter_mut().for_each(|all| all.merge(&scan.summary.coverage));
+            let is_new = matches!(merged, Merged::In(_));
+            if is_new {
+                progress.accounting.merge(&scan.summary.accounting);
+            }
+            (is_new, (merged, progress.clone()))
+        });
+        let gone = || Failure::new(Class::Gone, format!("scan {} has ended", shard_request.scan.id));
+        merged.await?.ok_or_else(gone)
+    }
+
+    /// Starts counting metadata operations for a scan, unless they are being counted for it already.
+    pub(crate) fn begin_counting(&self, scan: Uuid) {
+        let mut operation_count = self.operation_count.lock().unwrap_or_else(PoisonError::into_inner);
+        if operation_count.0 != scan {
+            *operation_count = (scan, self.parts.inventory.operations());
+        }
+    }
+
+    /// The metadata operations since the last call. Includes some operations of shards that are read concurrently.
+    fn count_operations(&self) -> u64 {
+        let mut operation_count = self.operation_count.lock().unwrap_or_else(PoisonError::into_inner);
+        let operations = self.parts.inventory.operations();
+        let since = operations.saturating_sub(operation_count.1);
+        operation_count.1 = operations;
+        self.parts.metrics.operations.add(since, &[]);
+        since
+    }
+
+    /// Reads a shard and retries transient errors. An unreadable shard is reported, and the scan continues.
+    async fn read_with_retries(
+        &self,
+        shard_request: &ScanShard,
+        scan: &mut ShardScan,
+        out: &Out,
+    ) -> Result<(), Failure> {
+        let shard = &shard_request.shard;
+        let before = scan.report.clone();
+        for tries in 1.. {
+            let Err(e) = self.publish_candidates(shard, scan, out).await? else { return Ok(()) };
+            // Discard the totals of the failed pass. A retry reads the shard from the start.
+            (scan.report, scan.emitted) = (before.clone(), 0);
+            if e.class() != Class::Transient || tries == SHARD_TRIES {
+                return self.record_unreadable(shard, e.to_string(), scan).await;
+            }
+            warn!(shard, error = %e, "cannot read a shard; retrying");
+            self.renew_shard_lease(scan).await?;
+            tokio::time::sleep(Duration::from_secs(tries)).await;
+        }
+        Ok(())
+    }
+
+    /// Records a shard as unreadable, which makes the scan incomplete.
+    async fn record_unreadable(&self, shard: &str, why: String, scan: &mut ShardScan) -> Result<(), Failure> {
+        warn!(shard, error = why, "cannot read a shard; the scan will be incomplete");
+        scan.report.complete = false;
+        scan.report.failed_shards.insert(shard.to_owned(), why);
+        scan.due = None;
+        if self.parts.follow.is_some() {
+            self.due.record_failure(shard, &scan.report.scope, self.now_ms()).await?;
+        }
+        Ok(())
+    }
+
+    /// Renews the shard's lease and the leader's heartbeat. Fails if the lease was lost or the scan was superseded.
+    pub(crate) async fn renew_shard_lease(&self, scan: &mut ShardScan) -> Result<(), Failure> {
+        self.renew_lease(&mut scan.lease).await?;
+        let id = scan.report.scan.id;
+        if !self.scans.leads(&self.parts.target, id, self.now_ms()).await? {
+            return Err(Failure::new(Class::Gone, format!("scan {id} has ended or was superseded by another scan")));
+        }
+        Ok(())
+    }
+}
