@@ -1,32 +1,34 @@
-//! Carrying out reviewed decisions in this process, for `trimtab apply` and the console.
+//! Executes reviewed decisions in this process, for `trimtab apply` and the console.
 
 use std::time::Duration;
 
 use trimtab_events::{Decision, Outcome};
+use trimtab_runtime::worker::{Failure, Out};
 use trimtab_target_api::Class;
 
 use crate::Executor;
-use trimtab_runtime::worker::{Failure, Out};
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::carry_out;
 
-/// How often it is tried again, each time after twice as long: half a minute in all.
-const AGAIN: u32 = 4;
+/// Retries after a transient error. The delay doubles each time, for 30 s in total.
+const MAX_RETRIES: u32 = 4;
 
-/// Carries out one decision. One that is not valid yet is of a machine whose clock is a little ahead: it is waited for. So is what cannot
-/// be reached for a moment: nobody else comes back for what was begun.
+/// Executes one decision. Waits if it is not valid yet, which happens when the planning host's clock is slightly ahead.
+/// Retries transient errors, because no queue would redeliver an action that has started.
 ///
 /// # Errors
-/// As [`Executor::carry_out`].
-pub async fn carry_out(executor: &Executor, decision: &Decision, out: &Out) -> Result<Outcome, Failure> {
+/// As [`Executor::execute`].
+pub async fn execute(executor: &Executor, decision: &Decision, out: &Out) -> Result<Outcome, Failure> {
     let mut failures = 0;
     loop {
-        match executor.carry_out(decision, out).await {
+        match executor.execute(decision, out).await {
             Err(Failure::Later { after, .. }) => tokio::time::sleep(after).await,
-            Err(Failure::Failed { class: Class::Transient, why }) if failures < AGAIN => {
+            Err(Failure::Failed { class: Class::Transient, why }) if failures < MAX_RETRIES => {
                 failures += 1;
-                tracing::warn!(subject = decision.subject, why, "failed; trying again");
+                tracing::warn!(subject = decision.subject, why, "the action failed; retrying");
                 tokio::time::sleep(Duration::from_secs(1 << failures)).await;
             }
-            carried => return carried,
+            result => return result,
         }
     }
 }

@@ -1,6 +1,35 @@
 //! The executor: revalidates each decision, records its intent, calls the target and publishes the outcome.
+//!
+//! A decision passes through these files:
+//!
+//! 1. `worker.rs` takes it from the bus and checks its signature and its scan's gate. [`apply`] takes it from a plan.
+//! 2. `execute.rs` claims the action in `intents.rs` and runs the remaining steps in order.
+//! 3. `history.rs` restores what is known about a subscriber.
+//! 4. `revalidate.rs` decides again on fresh metadata.
+//! 5. `audit_log.rs` records the intent, in the format of `records.rs`.
+//! 6. `call.rs` calls the target. For a mark, `mark.rs` starts the grace period instead.
+//! 7. `verify.rs` compares the metadata before and after, and returns the type in `conclusion.rs`.
+//! 8. `outcome.rs` records the outcome and publishes it to the audit worker.
+//!
+//! `resume.rs` verifies interrupted actions, and `retry.rs` lets a plan be applied again. `executor.rs` holds the
+//! state that all steps share.
 
 pub mod apply;
+mod audit_log;
+mod call;
+mod compat;
+mod conclusion;
+mod execute;
+mod executor;
+mod history;
+mod intents;
+mod mark;
+mod outcome;
+mod records;
+mod resume;
+mod retry;
+mod revalidate;
+mod verify;
 mod worker;
 
-pub use worker::{Executor, ExecutorParts};
+pub use executor::{Executor, ExecutorParts};

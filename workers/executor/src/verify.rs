@@ -1,17 +1,16 @@
 //! Compares a decision with the target's metadata before and after its action.
 
 use trimtab_events::{
-    Candidate, Decision, LedgerSet, Position, Status, TopicState, Verdict, is_abridgement, show_ledgers,
-    split_subscriber,
+    Candidate, Decision, LedgerSet, Position, Status, TopicState, Verdict, show_ledgers, split_subscriber,
 };
+use trimtab_runtime::metrics::BEYOND_RULE;
 use trimtab_target_api::{Class, TargetError};
 
-use super::{Ended, reason};
-use trimtab_runtime::metrics::BEYOND_RULE;
+use crate::conclusion::{Conclusion, GONE, reason};
 
-/// Whether the metadata shows what was to be: the subscriber stands where it was to go or further (a hub or broker collects the ledgers
-/// in its own time), or is gone; without one, the ledgers are gone.
-fn shows(decision: &Decision, aim: Option<Position>, after: &TopicState) -> bool {
+/// Whether the metadata shows the intended effect. For a subscriber, that is its deletion, or a position at or past
+/// `aim` (the hub or broker deletes the ledgers later). For any other action, the predicted ledgers must be gone.
+fn shows_effect(decision: &Decision, aim: Option<Position>, after: &TopicState) -> bool {
     match (&decision.consume, decision.verdict) {
         (Some(_), Verdict::DeleteSubscription) => after.position.is_none(),
         (Some(consume), _) => after.position.is_some_and(|at| at >= aim.unwrap_or(consume.to)),
@@ -22,61 +21,28 @@ fn shows(decision: &Decision, aim: Option<Position>, after: &TopicState) -> bool
     }
 }
 
-/// Why the reasons of an outcome do not say what the calls answered.
-pub(super) const RESTART: &str =
-    "its executor was stopped during the act, or could not read or record what came of it; this was read afterwards";
+/// The reason in an outcome that was derived after the fact, without the responses to the calls.
+pub(crate) const VERIFIED_LATER: &str = "verified afterwards from the metadata: the executor stopped during the \
+    action, or could not read or record its result";
 
-/// What came of such an act, as far as the metadata tells.
-pub(super) fn status_after_restart(
+/// The status of an interrupted action, as far as the metadata shows it.
+pub(crate) fn status_after_restart(
     decision: &Decision,
     before: Option<&TopicState>,
     after: Option<&TopicState>,
 ) -> Status {
     let Some(after) = after else { return Status::Failed };
     let changed = before.is_none_or(|before| before.ledgers != after.ledgers);
-    let shown = shows(decision, None, after);
+    let shown = shows_effect(decision, None, after);
     if decision.consume.is_some() {
         return if shown { Status::Done } else { Status::Failed };
     }
-    // Where no ledger was to go, the visit shows in the list alone.
+    // If no ledger was to be deleted, only a changed ledger list shows that the action ran.
     if shown && (changed || !decision.ledgers.is_empty()) { Status::Done } else { Status::Failed }
 }
 
-/// How a decision made now differs from the one that was to be carried out; none when it still says the same.
-pub(super) fn difference(was: &Decision, is: &Decision) -> Option<String> {
-    if is.verdict != was.verdict {
-        let why = is.reasons.first().map_or("", |reason| reason.says.as_str());
-        return Some(format!("it was to be {}, by now it is {}: {why}", was.verdict, is.verdict));
-    }
-    if is.seen.created_zxid != was.seen.created_zxid {
-        return Some(format!("{} was recreated, or the plan is for another cluster; make a new plan", is.subject));
-    }
-    // Both are prefixes of the topic's list, so their ends and their size identify them.
-    if is.ledgers != was.ledgers && !(is_abridgement(&was.ledgers, &is.ledgers) && is.bytes == was.bytes) {
-        let (was, is) = (show_ledgers(&was.ledgers), show_ledgers(&is.ledgers));
-        return Some(format!("it was to free ledgers {was}, by now that would be {is}"));
-    }
-    let bound = |d: &Decision| d.consume.as_ref().map(|consume| (consume.from, consume.to));
-    if bound(is) != bound(was) {
-        return Some(match (&was.consume, &is.consume) {
-            (Some(was), Some(is)) => {
-                format!(
-                    "it was to go from {} to {}, by now that would be from {} to {}",
-                    was.from, was.to, is.from, is.to
-                )
-            }
-            _ => "what is to be consumed has changed".to_owned(),
-        });
-    }
-    if is.expire != was.expire {
-        return Some("the subscriptions whose messages expire have changed".to_owned());
-    }
-    (!is_abridgement(&was.offloaded_copies, &is.offloaded_copies))
-        .then(|| "the copies in tiered storage have changed".to_owned())
-}
-
-/// A log's ledgers, and where the subscriber of the decision stands, for records.
-pub(super) fn state_of(decision: &Decision, seen: &Candidate) -> TopicState {
+/// The state that the audit log records: the log's ledgers and the position of the decision's subscriber.
+pub(crate) fn state_of(decision: &Decision, seen: &Candidate) -> TopicState {
     match seen {
         Candidate::Ledger(topic) => TopicState::of_topic(topic),
         Candidate::Subscriber(log) => {
@@ -87,13 +53,13 @@ pub(super) fn state_of(decision: &Decision, seen: &Candidate) -> TopicState {
     }
 }
 
-/// What it is where nothing is there any more, and that is what was to be.
-pub(super) fn state_of_gone(decision: &Decision) -> Option<TopicState> {
+/// The state of a resource that no longer exists, if the decision was to delete it.
+pub(crate) fn state_if_deleted(decision: &Decision) -> Option<TopicState> {
     (decision.verdict == Verdict::DeleteOrphan).then(|| TopicState::of_gone(decision.seen))
 }
 
-/// Which ledgers are gone, and how many bytes that is.
-pub(super) fn freed(before: Option<&TopicState>, after: Option<&TopicState>) -> (Vec<i64>, i64) {
+/// The ledgers that are gone, and their size in bytes.
+pub(crate) fn freed_ledgers(before: Option<&TopicState>, after: Option<&TopicState>) -> (Vec<i64>, i64) {
     let (Some(before), Some(after)) = (before, after) else { return (Vec::new(), 0) };
     let remaining = LedgerSet::new(&after.ledgers);
     let gone = before.ledgers.iter().copied().filter(|id| !remaining.contains(*id)).collect::<Vec<_>>();
@@ -101,17 +67,18 @@ pub(super) fn freed(before: Option<&TopicState>, after: Option<&TopicState>) -> 
     (gone, bytes)
 }
 
-pub(super) fn judge(
+/// Derives the result of an action from the call's response and the metadata before and after it.
+pub(crate) fn verify_action(
     decision: &Decision,
     before: TopicState,
-    acted: Result<trimtab_target_api::Effect, TargetError>,
+    result: Result<trimtab_target_api::Effect, TargetError>,
     after: Option<TopicState>,
-) -> Ended {
+) -> Conclusion {
     let mut reasons = Vec::new();
     let (mut unloaded, mut pending, mut skipped, mut aim, mut freed_bytes) = (false, false, false, None, None);
     // The ledger is gone although its deletion was refused: it turned out to be referenced and could not be restored.
-    let lost = decision.verdict == Verdict::DeleteOrphan && acted.as_ref().is_err_and(|e| e.class() == Class::Refused);
-    let failed = match acted {
+    let lost = decision.verdict == Verdict::DeleteOrphan && result.as_ref().is_err_and(|e| e.class() == Class::Refused);
+    let failed = match result {
         Ok(effect) => {
             if let Some(why) = &effect.skipped {
                 reasons.push(reason(why.rule, why.says.clone()));
@@ -126,19 +93,22 @@ pub(super) fn judge(
             true
         }
     };
-    let (gone, _) = freed(Some(&before), after.as_ref());
+    let (gone, _) = freed_ledgers(Some(&before), after.as_ref());
     let (predicted, dropped) = (LedgerSet::new(&decision.ledgers), LedgerSet::new(&decision.dropped_by_load));
-    let beyond: Vec<i64> =
+    let unpredicted: Vec<i64> =
         gone.iter().copied().filter(|id| !predicted.contains(*id) && !dropped.contains(*id)).collect();
-    if !beyond.is_empty() {
-        reasons.push(reason(BEYOND_RULE, format!("more was freed than predicted: {}", show_ledgers(&beyond))));
+    if !unpredicted.is_empty() {
+        reasons.push(reason(
+            BEYOND_RULE,
+            format!("the action freed ledgers that were not predicted: {}", show_ledgers(&unpredicted)),
+        ));
     }
-    let shown = after.as_ref().is_some_and(|after| shows(decision, aim, after));
+    let shown = after.as_ref().is_some_and(|after| shows_effect(decision, aim, after));
     let status = match (shown, failed, pending) {
         _ if skipped => Status::Skipped,
         _ if lost => Status::Failed,
         _ if after.is_none() => {
-            reasons.push(reason("verify", "it does not exist any more"));
+            reasons.push(reason("verify", GONE));
             Status::Failed
         }
         (true, true, _) if decision.ledgers.is_empty() && decision.consume.is_none() => Status::Failed,
@@ -150,10 +120,10 @@ pub(super) fn judge(
     if decision.verdict == Verdict::StartClock && status == Status::Done {
         reasons.push(reason(
             "start-clock",
-            "the retention time of its last ledger runs from now; a second visit frees it",
+            "the retention period of the topic's last ledger starts now; a later action will free the ledger",
         ));
     }
-    Ended { status, reasons, before: Some(before), after, unloaded, freed_bytes }
+    Conclusion { status, reasons, before: Some(before), after, unloaded, freed_bytes }
 }
 
 #[cfg(test)]
@@ -168,7 +138,10 @@ mod tests {
         let before = TopicState { ledgers: decision.ledgers.clone(), ..TopicState::of_gone(decision.seen) };
         for (class, status) in [(Class::Transient, Status::Done), (Class::Refused, Status::Failed)] {
             let error = TargetError::new(class, "deleting the ledger", "cause");
-            assert_eq!(judge(&decision, before.clone(), Err(error), state_of_gone(&decision)).status, status);
+            assert_eq!(
+                verify_action(&decision, before.clone(), Err(error), state_if_deleted(&decision)).status,
+                status
+            );
         }
     }
 }

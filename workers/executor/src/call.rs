@@ -1,0 +1,85 @@
+//! Calls the target to execute an action, then reads the metadata again.
+
+use tracing::{Instrument, info, info_span, warn};
+use trimtab_events::{Candidate, Decision, SubscriberCandidate, TopicState, show_ledgers};
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::{Effect, Permit};
+
+use crate::audit_log::EvidenceRecorder;
+use crate::conclusion::Conclusion;
+use crate::executor::Executor;
+use crate::verify::{state_if_deleted, state_of, verify_action};
+
+impl Executor {
+    /// Executes the action and verifies it. If the target cannot be read afterwards, the intent stays open and is
+    /// verified later. Otherwise no outcome would report what the action freed.
+    pub(crate) async fn call_target(
+        &self,
+        decision: &Decision,
+        seen: &Candidate,
+        before: TopicState,
+        permit: &Permit,
+    ) -> Result<Conclusion, Failure> {
+        let span = info_span!(
+            "act",
+            otel.name = format!("act {}", decision.verdict),
+            otel.kind = "client",
+            trimtab.subject = decision.subject,
+            trimtab.verdict = decision.verdict.name(),
+            trimtab.decision = %decision.id,
+            trimtab.bytes = decision.bytes,
+        );
+        info!(
+            subject = decision.subject,
+            verdict = decision.verdict.name(),
+            ledgers = %show_ledgers(&decision.ledgers),
+            "executing the action"
+        );
+        let record = EvidenceRecorder { journal: &self.parts.journal, decision };
+        let result = self.parts.act.act(decision, seen, &record, permit).instrument(span).await;
+        // The metadata determines the result, whatever the call returned.
+        let seen = self.parts.inventory.observe(&decision.subject).await;
+        if let (Ok(effect), Ok(Some(Candidate::Subscriber(log)))) = (&result, &seen) {
+            self.save_subscriber_state(decision, effect, log).await;
+        }
+        let after = match seen {
+            Ok(seen) => seen.map(|seen| state_of(decision, &seen)).or_else(|| state_if_deleted(decision)),
+            // The action was skipped, so there is nothing to verify.
+            Err(_) if result.as_ref().is_ok_and(|effect| effect.skipped.is_some()) => None,
+            Err(e) => {
+                let called = result.map(|effect| effect.notes.join("; ")).unwrap_or_else(|e| e.to_string());
+                warn!(
+                    subject = decision.subject,
+                    called, "cannot read the result of an action; verification will be retried"
+                );
+                let why = format!(
+                    "cannot verify the action on {}: {e}; verification will be retried, at the latest on \
+                         restart",
+                    decision.subject
+                );
+                return Err(Failure::new(e.class(), why));
+            }
+        };
+        Ok(verify_action(decision, before, result, after))
+    }
+
+    /// Records where the action left a subscriber, so that later scans do not take the move for activity. This applies
+    /// only if the subscriber is at exactly that position: one that is further ahead has resumed. If the action found
+    /// the subscriber active, records that instead.
+    async fn save_subscriber_state(&self, decision: &Decision, effect: &Effect, log: &SubscriberCandidate) {
+        let Some(consume) = &decision.consume else { return };
+        let (name, now) = (&consume.subscription, self.now_ms());
+        let noted = if effect.skipped.as_ref().is_some_and(|skipped| skipped.alive) {
+            self.parts.activity.note_alive(log, name, effect.stood_at, now).await
+        } else if effect.skipped.is_none() && log.position(name) == Some(effect.left_at.unwrap_or(consume.to)) {
+            let own = consume.stale.iter().find(|stale| stale.subscription == *name);
+            let decided = own.map(|stale| stale.progress.as_str()).unwrap_or_default();
+            self.parts.activity.note_own(log, name, decided, now).await
+        } else {
+            return;
+        };
+        if let Err(e) = noted {
+            warn!(subject = decision.subject, error = %e, "cannot save the subscriber's state after the action");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Executes one decision at most once, and sets the order of its steps.
+
+use std::time::Duration;
+
+use tracing::warn;
+use trimtab_events::{Candidate, Decision, Outcome, Status, Verdict};
+use trimtab_policy::{mutant, reinstate_orphan};
+use trimtab_runtime::worker::{Failure, Out};
+use trimtab_target_api::{Class, Permit};
+
+use crate::conclusion::{Conclusion, GONE, reason};
+use crate::executor::Executor;
+use crate::intents::IntentState;
+use crate::records::action_key;
+use crate::verify::state_of;
+
+/// The delay before a decision is retried if its scan has not ended or its action is in progress.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+impl Executor {
+    /// Executes one decision, or records why it was skipped. A finished action is not repeated: its outcome is
+    /// published again, in case the first one was lost.
+    ///
+    /// # Errors
+    /// When a step before the action failed, so nothing was changed. Also when the action's result could not be read or
+    /// recorded, which leaves its intent open in the audit log. In both cases a retry is safe: the action runs at most
+    /// once.
+    pub async fn execute(&self, decision: &Decision, out: &Out) -> Result<Outcome, Failure> {
+        let key = action_key(decision);
+        match self.intents.claim(&key) {
+            None => {
+                let _claim = self.intents.guard(&key);
+                let started = self.now_ms();
+                let conclusion = self.attempt_action(decision, out).await?;
+                self.finish_action(decision, conclusion, started, out).await
+            }
+            Some(IntentState::Claimed | IntentState::Running) => {
+                let why = format!("the action on {} is in progress", decision.subject);
+                Err(Failure::Later { after: RETRY_DELAY, why })
+            }
+            Some(IntentState::Open) => {
+                let _claim = self.intents.guard(&key);
+                self.close_open_intent(&key, out).await
+            }
+            Some(IntentState::Closed) => {
+                let missing =
+                    || Failure::new(Class::Bug, format!("the audit log has no readable outcome for action {key}"));
+                let outcome = self.read_last_outcome(&key)?.ok_or_else(missing)?;
+                self.publish_outcome(&outcome, out).await?;
+                let says = format!(
+                    "not repeated: the audit log already has an outcome for this action ({})",
+                    outcome.status.name()
+                );
+                Ok(Outcome {
+                    status: Status::Skipped,
+                    reasons: vec![reason("repeated", says)],
+                    freed: Vec::new(),
+                    freed_bytes: 0,
+                    ..outcome
+                })
+            }
+        }
+    }
+
+    /// Runs the steps of one action in order: read, revalidate, reserve the budget, record the intent, call.
+    async fn attempt_action(&self, decision: &Decision, out: &Out) -> Result<Conclusion, Failure> {
+        let parts = &self.parts;
+        let Some(permit) = Permit::for_mode(parts.mode) else {
+            return Ok(Conclusion::skipped(
+                "dry-run",
+                "this executor is in dry-run mode; start it with --apply to execute actions",
+            ));
+        };
+        let early_ms = decision.not_before_ms.saturating_sub(self.now_ms());
+        if let Ok(early) = u64::try_from(early_ms).map(Duration::from_millis)
+            && early > Duration::ZERO
+            && early <= parts.caps.max_clock_skew
+            && !mutant!(DropEarlyDecision)
+        {
+            // Wait instead of skipping: if this host's clock is slightly behind the deciders', every decision is early.
+            let why = format!("the decision becomes valid in {} ms by this host's clock", early.as_millis());
+            return Err(Failure::Later { after: early, why });
+        }
+        let seen = parts.inventory.observe(&decision.subject).await;
+        let seen = if mutant!(ReadErrorIsAbsence) { seen.or(Ok(None)) } else { seen };
+        let mut seen = match seen? {
+            Some(seen) => seen,
+            None => return Ok(Conclusion::skipped("gone", GONE)),
+        };
+        let mut decision = decision.clone();
+        match &mut seen {
+            Candidate::Ledger(_) => {}
+            Candidate::Subscriber(log) => self.restore_history(log, &mut decision).await?,
+            Candidate::Orphan(ledger) => reinstate_orphan(ledger, &decision),
+        }
+        let (revalidated, confirmation) = match self.revalidate(&decision, &mut seen, &permit).await? {
+            Ok(confirmed) => confirmed,
+            Err(conclusion) => return Ok(*conclusion),
+        };
+        let before = state_of(&revalidated, &seen);
+        if revalidated.verdict == Verdict::Mark {
+            self.record_intent(&revalidated, &before, &seen, &confirmation).await?;
+            return self.mark_subscriber(&revalidated, &seen, before, out).await;
+        }
+        let records = parts.activity.record_action(&revalidated, &seen).await?;
+        let bytes = u64::try_from(revalidated.bytes).unwrap_or(0);
+        if !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
+            parts.activity.withdraw_action(records).await;
+            let says = "the action would exceed max_acts or max_bytes for its scan";
+            return Ok(Conclusion::skipped("caps", says));
+        }
+        if !mutant!(SkipIntent)
+            && let Err(e) = self.record_intent(&revalidated, &before, &seen, &confirmation).await
+        {
+            // The decision will be retried and must not count twice.
+            if let Err(e) = parts.scans.give_back(decision.scan.id, bytes).await {
+                warn!(
+                    error = %e,
+                    "cannot release the budget of an action that did not start; it still counts for its scan"
+                );
+            }
+            parts.activity.withdraw_action(records).await;
+            return Err(e);
+        }
+        let conclusion = self.call_target(&revalidated, &seen, before, &permit).await?;
+        // A failed call may still take effect, so its records stay.
+        if conclusion.status == Status::Skipped {
+            parts.activity.withdraw_action(records).await;
+        }
+        Ok(conclusion.with_notes(confirmation.side_effects))
+    }
+}

@@ -1,0 +1,284 @@
+//! The bodies of the executor's audit-log records. The body of an outcome record is the [`Outcome`] itself.
+//!
+//! The types for reading are separate from those for writing. They accept any JSON and treat a missing or malformed
+//! field as absent, so a record from another version cannot keep the executor from starting, and an action is still
+//! recognised by its ids when the rest of its record is unreadable.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use trimtab_events::{Candidate, Decision, Outcome, ScanRef, TopicState};
+
+/// Identifies an action. The same decision in a later scan is a different action.
+pub(crate) fn action_key(decision: &Decision) -> String {
+    format!("{}/{}", decision.id, decision.scan.id)
+}
+
+/// An intent, written before an action starts.
+#[derive(Serialize)]
+pub(crate) struct IntentBody<'a> {
+    pub(crate) decision: &'a Decision,
+    pub(crate) before: &'a TopicState,
+    /// The metadata that the decision was revalidated on.
+    pub(crate) evidence: &'a Candidate,
+    /// Written as null if the cluster's identity is unknown.
+    pub(crate) cluster: Option<&'a str>,
+    /// The server's answers during revalidation, in the target's own format. Null if it was not asked.
+    pub(crate) confirmation: &'a Value,
+}
+
+/// Evidence that an action must have on disk before it continues.
+#[derive(Serialize)]
+pub(crate) struct EvidenceBody {
+    pub(crate) scan: ScanRef,
+    /// In the target's own format.
+    pub(crate) evidence: Value,
+}
+
+/// The fields that identify a recorded intent.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct IntentHeader {
+    #[serde(deserialize_with = "object_or_default")]
+    decision: DecisionHeader,
+    #[serde(deserialize_with = "value_or_default")]
+    cluster: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct DecisionHeader {
+    #[serde(deserialize_with = "value_or_default")]
+    id: String,
+    #[serde(deserialize_with = "object_or_default")]
+    scan: ScanHeader,
+    #[serde(deserialize_with = "value_or_default")]
+    target: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ScanHeader {
+    #[serde(deserialize_with = "value_or_default")]
+    id: String,
+}
+
+impl IntentHeader {
+    pub(crate) fn read(body: &Value) -> IntentHeader {
+        read_object(body)
+    }
+
+    /// The [`action_key`] of the intent.
+    pub(crate) fn key(&self) -> String {
+        format!("{}/{}", self.decision.id, self.decision.scan.id)
+    }
+
+    /// False only if the intent is known to be for another target or cluster. Release 0.1.0 recorded no cluster.
+    pub(crate) fn belongs_to(&self, target: &str, cluster: Option<&str>) -> bool {
+        self.decision.target.as_deref().is_none_or(|recorded| recorded == target)
+            && self.cluster.as_deref().zip(cluster).is_none_or(|(recorded, own)| recorded == own)
+    }
+}
+
+/// The fields of a recorded intent that are needed to verify an interrupted action.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct StoredIntent {
+    #[serde(deserialize_with = "value_or_default")]
+    pub(crate) decision: Option<Decision>,
+    #[serde(deserialize_with = "value_or_default")]
+    pub(crate) before: Option<TopicState>,
+}
+
+impl StoredIntent {
+    pub(crate) fn read(body: &Value) -> StoredIntent {
+        read_object(body)
+    }
+}
+
+/// The fields that identify a recorded outcome.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct OutcomeHeader {
+    #[serde(deserialize_with = "value_or_default")]
+    decision: String,
+    #[serde(deserialize_with = "object_or_default")]
+    scan: ScanHeader,
+}
+
+impl OutcomeHeader {
+    pub(crate) fn read(body: &Value) -> OutcomeHeader {
+        read_object(body)
+    }
+
+    /// The [`action_key`] of the outcome.
+    pub(crate) fn key(&self) -> String {
+        format!("{}/{}", self.decision, self.scan.id)
+    }
+
+    pub(crate) fn scan_id(&self) -> &str {
+        &self.scan.id
+    }
+}
+
+/// Reads a whole outcome. `None` if it is malformed.
+pub(crate) fn read_outcome(body: Value) -> Option<Outcome> {
+    serde_json::from_value(body).ok()
+}
+
+/// Accepts only a JSON object: serde would also fill a struct from an array, by position.
+fn read_object<T: DeserializeOwned + Default>(value: &Value) -> T {
+    if value.is_object() { T::deserialize(value).unwrap_or_default() } else { T::default() }
+}
+
+fn object_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(field: D) -> Result<T, D::Error> {
+    Ok(read_object(&Value::deserialize(field)?))
+}
+
+fn value_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(field: D) -> Result<T, D::Error> {
+    Ok(serde_json::from_value(Value::deserialize(field)?).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The data of an event that release 0.1.0 published.
+    fn example(name: &str) -> Value {
+        let path = format!("{}/../../schemas/examples/0.1.0/{name}.json", env!("CARGO_MANIFEST_DIR"));
+        serde_json::from_slice::<Value>(&std::fs::read(path).unwrap()).unwrap()["data"].take()
+    }
+
+    fn decision() -> Decision {
+        serde_json::from_value(example("decision.delete-orphan")).unwrap()
+    }
+
+    /// An intent as release 0.1.0 wrote it, without `cluster` and `confirmation`.
+    fn released_intent() -> Value {
+        let before = TopicState::of_gone(decision().seen);
+        json!({ "decision": example("decision.delete-orphan"), "before": before, "evidence": {} })
+    }
+
+    /// The body, and copies of it in which each of the fields is missing or has each JSON type.
+    fn variants(body: &Value, pointers: &[&str]) -> Vec<Value> {
+        let mut all = vec![body.clone()];
+        for pointer in pointers {
+            let arrays = [json!([]), json!(["a"]), json!(["a", { "id": "b" }]), json!([body["decision"]])];
+            let others = [json!(null), json!(true), json!(7), json!(""), json!("other"), json!({})];
+            for replacement in arrays.into_iter().chain(others) {
+                let mut changed = body.clone();
+                *changed.pointer_mut(pointer).unwrap() = replacement;
+                all.push(changed);
+            }
+            if let Some((parent, field)) = pointer.rsplit_once('/') {
+                let mut changed = body.clone();
+                changed.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(field);
+                all.push(changed);
+            }
+        }
+        all
+    }
+
+    fn text(value: &Value) -> &str {
+        value.as_str().unwrap_or_default()
+    }
+
+    /// The audit log hashes the bytes of a body, so the order of the keys matters too.
+    fn assert_same_bytes(body: impl Serialize, expected: &Value) {
+        assert_eq!(serde_json::to_value(body).unwrap().to_string(), expected.to_string());
+    }
+
+    #[test]
+    fn intent_is_written_with_all_keys_and_explicit_nulls() {
+        let decision = decision();
+        let before = TopicState::of_gone(decision.seen);
+        let ledger = example("candidate.orphan")["candidates"][0].take();
+        let evidence = Candidate::Orphan(serde_json::from_value(ledger).unwrap());
+        for (cluster, confirmation) in [(None, Value::Null), (Some("east"), json!({ "z": 1, "a": [null] }))] {
+            let body = IntentBody {
+                decision: &decision,
+                before: &before,
+                evidence: &evidence,
+                cluster,
+                confirmation: &confirmation,
+            };
+            let expected = json!({
+                "decision": decision,
+                "before": before,
+                "evidence": evidence,
+                "cluster": cluster,
+                "confirmation": confirmation,
+            });
+            assert_same_bytes(body, &expected);
+        }
+    }
+
+    #[test]
+    fn evidence_is_written_unchanged_with_its_scan() {
+        let scan = decision().scan;
+        for evidence in [Value::Null, json!({ "z": 1, "a": [null] })] {
+            let expected = json!({ "scan": scan, "evidence": evidence });
+            assert_same_bytes(EvidenceBody { scan, evidence }, &expected);
+        }
+    }
+
+    #[test]
+    fn released_intent_belongs_to_any_cluster_of_its_target() {
+        let (body, decision) = (released_intent(), decision());
+        let header = IntentHeader::read(&body);
+        assert_eq!(header.key(), action_key(&decision));
+        assert!(header.belongs_to(&decision.target, None) && header.belongs_to(&decision.target, Some("east")));
+        assert!(!header.belongs_to("other", None));
+        let stored = StoredIntent::read(&body);
+        assert_eq!(stored.before, Some(TopicState::of_gone(decision.seen)));
+        assert_eq!(stored.decision, Some(decision));
+    }
+
+    #[test]
+    fn malformed_intent_field_does_not_hide_the_others() {
+        let (mut intent, target) = (released_intent(), decision().target);
+        intent["cluster"] = json!("east");
+        let pointers = [
+            "",
+            "/decision",
+            "/decision/id",
+            "/decision/scan",
+            "/decision/scan/id",
+            "/decision/target",
+            "/decision/verdict",
+            "/before",
+            "/evidence",
+            "/cluster",
+        ];
+        for body in variants(&intent, &pointers) {
+            let (header, stored, decision) = (IntentHeader::read(&body), StoredIntent::read(&body), &body["decision"]);
+            assert_eq!(header.key(), format!("{}/{}", text(&decision["id"]), text(&decision["scan"]["id"])), "{body}");
+            for cluster in [None, Some("east"), Some("west")] {
+                let is_own = decision["target"].as_str().is_none_or(|recorded| recorded == target)
+                    && body["cluster"].as_str().zip(cluster).is_none_or(|(recorded, own)| recorded == own);
+                assert_eq!(header.belongs_to(&target, cluster), is_own, "{cluster:?} {body}");
+            }
+            assert_eq!(stored.decision, serde_json::from_value::<Decision>(decision.clone()).ok(), "{body}");
+            assert_eq!(stored.before, serde_json::from_value::<TopicState>(body["before"].clone()).ok(), "{body}");
+        }
+    }
+
+    #[test]
+    fn released_outcome_is_read() {
+        let body = example("outcome.done");
+        let outcome = read_outcome(body.clone()).unwrap();
+        assert_eq!(OutcomeHeader::read(&body).key(), format!("{}/{}", outcome.decision, outcome.scan.id));
+    }
+
+    #[test]
+    fn malformed_outcome_field_does_not_hide_the_others() {
+        for body in variants(&example("outcome.done"), &["", "/decision", "/scan", "/scan/id", "/status"]) {
+            let header = OutcomeHeader::read(&body);
+            assert_eq!(header.key(), format!("{}/{}", text(&body["decision"]), text(&body["scan"]["id"])), "{body}");
+            assert_eq!(header.scan_id(), text(&body["scan"]["id"]), "{body}");
+        }
+        assert_eq!(read_outcome(json!({ "decision": "a", "scan": { "id": "b" } })), None);
+    }
+}

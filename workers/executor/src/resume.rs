@@ -1,0 +1,55 @@
+//! Verifies actions that were interrupted between their intent and their outcome.
+
+use trimtab_events::Outcome;
+use trimtab_runtime::worker::{Failure, Out};
+use trimtab_target_api::{Class, Permit};
+
+use crate::conclusion::{Conclusion, GONE, reason};
+use crate::executor::Executor;
+use crate::records::StoredIntent;
+use crate::verify::{VERIFIED_LATER, state_if_deleted, state_of, status_after_restart};
+
+impl Executor {
+    /// Verifies each action that has an intent but no outcome, and records the outcome. A crash or a failed write to
+    /// the audit log leaves such actions. Returns their number.
+    ///
+    /// # Errors
+    /// When the target or the bus cannot be reached. Verification is retried before the next decision and on restart.
+    pub async fn close_open_intents(&self, out: &Out) -> Result<usize, Failure> {
+        let open = self.intents.open_keys();
+        for key in &open {
+            if !self.intents.claim_if_open(key) {
+                continue;
+            }
+            let _claim = self.intents.guard(key);
+            self.close_open_intent(key, out).await?;
+        }
+        Ok(open.len())
+    }
+
+    /// Derives the outcome of one interrupted action from the target's current metadata.
+    pub(crate) async fn close_open_intent(&self, key: &str, out: &Out) -> Result<Outcome, Failure> {
+        let missing = || Failure::new(Class::Bug, format!("the audit log has no readable intent for action {key}"));
+        let StoredIntent { decision, before } = self.read_last_intent(key)?.ok_or_else(missing)?;
+        let decision = decision.ok_or_else(missing)?;
+        let seen = self.parts.inventory.observe(&decision.subject).await?;
+        let after = seen.as_ref().map(|seen| state_of(&decision, seen)).or_else(|| state_if_deleted(&decision));
+        let status = status_after_restart(&decision, before.as_ref(), after.as_ref());
+        let mut reasons = vec![reason("restart", VERIFIED_LATER)];
+        if after.is_none() {
+            reasons.push(reason("verify", GONE));
+        }
+        let mut unloaded = false;
+        if let (Some(seen), Some(permit)) = (&seen, Permit::for_mode(self.parts.mode)) {
+            match self.parts.act.tidy(&decision, seen, &permit).await {
+                Ok(effect) => {
+                    unloaded = effect.unloaded;
+                    reasons.extend(effect.notes.into_iter().map(|note| reason("call", note)));
+                }
+                Err(e) => reasons.push(reason("call", format!("cannot clean up after the interrupted action: {e}"))),
+            }
+        }
+        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes: None };
+        self.finish_action(&decision, conclusion, decision.decided_ms, out).await
+    }
+}

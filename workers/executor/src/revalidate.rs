@@ -1,0 +1,138 @@
+//! Decides again before an action: on fresh metadata, then with the answers of the target's server.
+
+use tracing::warn;
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Status, is_abridgement, show_ledgers};
+use trimtab_policy::{PROTECTED, Policy, check_any, decide_any, forbids_loading, mutant, protection_of};
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::{Class, Confirmation, Permit};
+
+use crate::audit_log::EvidenceRecorder;
+use crate::conclusion::{Conclusion, EXPIRED, GONE};
+use crate::executor::Executor;
+
+/// The error is the outcome of a decision that must not be executed.
+type Valid<T> = Result<T, Box<Conclusion>>;
+
+impl Executor {
+    /// Returns the decision to execute and the server's answers. `seen` is corrected with those answers.
+    pub(crate) async fn revalidate(
+        &self,
+        decision: &Decision,
+        seen: &mut Candidate,
+        permit: &Permit,
+    ) -> Result<Valid<(Decision, Confirmation)>, Failure> {
+        let parts = &self.parts;
+        let policy = self.current_policy().await?;
+        let policies = seen.topic().and_then(|topic| topic.policies.present());
+        let needs_answers = policies.is_some_and(|policies| policies.topic_level_unknown.is_some())
+            || seen.topic().is_some_and(LedgerCandidate::has_dedup_cursor);
+        let unconfirmed = match self.decide_again(decision, seen, &policy) {
+            Err(conclusion) if !needs_answers || self.now_ms() > decision.expires_ms => return Ok(Err(conclusion)),
+            result => result,
+        };
+
+        let context = self.context(decision);
+        let excluded = parts.scans.exclusions(decision.scan.id).await?;
+        let of_scan = policy.with_exclusions(&excluded).map_err(|e| Failure::new(Class::Invalid, e))?;
+        let guard = |topic: &LedgerCandidate| {
+            [&policy, &of_scan]
+                .into_iter()
+                .find_map(|policy| forbids_loading(topic, policy, &context))
+                .map(|why| why.says)
+        };
+        let record = EvidenceRecorder { journal: &parts.journal, decision };
+        let confirmation = match parts.act.confirm(decision, seen, &guard, &record, permit).await {
+            Ok(confirmation) => confirmation,
+            Err(e) => {
+                return Ok(Err(
+                    Conclusion { status: Status::Failed, ..Conclusion::skipped("call", e.to_string()) }.into()
+                ));
+            }
+        };
+        let revalidated = match &confirmation.refusal {
+            Some(refusal) => Err(Conclusion::skipped(refusal.rule, &refusal.says).into()),
+            None if confirmation.answers.is_null() => unconfirmed,
+            // A protection may have been added while the server was asked.
+            None => self.decide_again(decision, seen, &self.current_policy().await?),
+        };
+        Ok(match revalidated {
+            Ok(revalidated) => Ok((revalidated, confirmation)),
+            Err(conclusion) => {
+                Err(conclusion.with_notes(confirmation.differences).with_notes(confirmation.side_effects).into())
+            }
+        })
+    }
+
+    async fn current_policy(&self) -> Result<Policy, Failure> {
+        let policy = self.parts.policy.with_stored(self.parts.activity.load_protections().await?);
+        Ok(if mutant!(IgnoreStoredProtections) { self.parts.policy.clone() } else { policy })
+    }
+
+    fn decide_again(&self, decision: &Decision, seen: &Candidate, policy: &Policy) -> Valid<Decision> {
+        let context = self.context(decision);
+        let revalidated =
+            decide_any(seen, policy, &context).into_iter().find(|revalidated| revalidated.subject == decision.subject);
+        let revalidated = revalidated.ok_or_else(|| Conclusion::skipped("gone", GONE))?;
+        // A decision's id depends on the node's version, which may have changed. The action keeps its id.
+        let revalidated =
+            if mutant!(UseRevalidatedId) { revalidated } else { Decision { id: decision.id, ..revalidated } };
+        let revalidated = if mutant!(SkipRevalidation) { decision.clone() } else { revalidated };
+        if let Some(protection) = protection_of(revalidated.verdict, &revalidated.reasons) {
+            return Err(Conclusion::skipped(PROTECTED, &protection.says).into());
+        }
+        if let Some(changed) = describe_change(decision, &revalidated)
+            && !mutant!(IgnoreDifference)
+        {
+            let mut conclusion = Conclusion::skipped("changed", changed);
+            conclusion.reasons.extend(revalidated.reasons);
+            return Err(conclusion.into());
+        }
+        if let Err(violation) = check_any(&revalidated, seen, policy, context.now_ms)
+            && !mutant!(SkipCheck)
+        {
+            warn!(subject = decision.subject, %violation, "a decision violates an invariant; report this as a bug");
+            return Err(
+                Conclusion::skipped("check", format!("the action would violate an invariant: {violation}")).into()
+            );
+        }
+        if context.now_ms > decision.expires_ms || context.now_ms < decision.not_before_ms {
+            return Err(Conclusion::skipped("expired", EXPIRED).into());
+        }
+        Ok(revalidated)
+    }
+}
+
+/// Describes how the revalidated decision differs from the planned one. `None` if both describe the same action.
+fn describe_change(planned: &Decision, current: &Decision) -> Option<String> {
+    if current.verdict != planned.verdict {
+        let why = current.reasons.first().map_or("", |reason| reason.says.as_str());
+        return Some(format!("the verdict changed from {} to {}: {why}", planned.verdict, current.verdict));
+    }
+    if current.seen.created_zxid != planned.seen.created_zxid {
+        return Some(format!("{} was recreated, or the plan is for another cluster; make a new plan", current.subject));
+    }
+    // Both are prefixes of the topic's list, so their ends and their size identify them.
+    if current.ledgers != planned.ledgers
+        && !(is_abridgement(&planned.ledgers, &current.ledgers) && current.bytes == planned.bytes)
+    {
+        let (planned, current) = (show_ledgers(&planned.ledgers), show_ledgers(&current.ledgers));
+        return Some(format!("the ledgers to delete changed from {planned} to {current}"));
+    }
+    let bound = |d: &Decision| d.consume.as_ref().map(|consume| (consume.from, consume.to));
+    if bound(current) != bound(planned) {
+        return Some(match (&planned.consume, &current.consume) {
+            (Some(planned), Some(current)) => {
+                format!(
+                    "the planned move was from {} to {}, but it would now be from {} to {}",
+                    planned.from, planned.to, current.from, current.to
+                )
+            }
+            _ => "the messages to acknowledge have changed".to_owned(),
+        });
+    }
+    if current.expire != planned.expire {
+        return Some("the subscriptions whose messages expire have changed".to_owned());
+    }
+    (!is_abridgement(&planned.offloaded_copies, &current.offloaded_copies))
+        .then(|| "the copies in tiered storage have changed".to_owned())
+}
