@@ -1,6 +1,17 @@
 //! The audit worker: writes outcomes to the audit log, counts them and sends notices.
+//!
+//! An event passes through these files:
+//!
+//! 1. `worker.rs` takes it from the bus, checks an outcome's signature and skips duplicates.
+//! 2. `entry.rs` converts it into the audit entry that the worker writes.
+//! 3. [`notify`] posts a notice to the webhook.
 
+mod compat;
+mod entry;
 pub mod notify;
 mod worker;
 
-pub use worker::{Audit, recorded};
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::recorded;
+pub use crate::entry::entry_for_event;
+pub use crate::worker::Audit;

@@ -1,5 +1,5 @@
-//! Records what came of decisions, scans and recoveries, and counts the first for each scan. Believes only what a trusted executor
-//! (or finisher of a recovery) signed.
+//! Records outcomes, notices, scan reports and recovery outcomes, and counts each scan's outcomes. Accepts an outcome
+//! only if a trusted executor or recovery coordinator signed it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -8,41 +8,43 @@ use futures::future::{BoxFuture, FutureExt};
 use tokio::sync::Mutex;
 use trimtab_bus::Role;
 use trimtab_events::{Body, Event};
-use trimtab_target_api::Class;
-
-use crate::notify::Notify;
-use trimtab_runtime::journal::{self, Entry, Journal, JournalError, RecordKind};
+use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::Trusted;
-use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, Out, Worker};
+use trimtab_runtime::{journal, telemetry};
 use trimtab_state::scans::Scans;
+use trimtab_target_api::Class;
 
-/// The audit role.
+use crate::entry::entry_for_event;
+use crate::notify::Notifier;
+
+/// The worker that writes outcomes, notices and scan reports to the audit log.
 pub struct Audit {
     journal: Arc<Journal>,
-    /// Outcomes are recorded here as well; not where the executor writes the same journal.
-    outcomes: bool,
+    /// False if an executor in this process already writes outcomes to the same audit log.
+    records_outcomes: bool,
     trusted: Trusted,
     scans: Scans,
     metrics: Arc<Metrics>,
-    notify: Option<Notify>,
-    /// What this journal has already: an event comes again after a crash or a lost acknowledgement.
+    notifier: Option<Notifier>,
+    /// The keys of the entries in the audit log. An event is redelivered after a crash or a lost acknowledgement.
     recorded: Mutex<HashSet<String>>,
 }
 
 impl Audit {
-    /// Records into this journal: `outcomes` as well, unless executors of this process write the same one.
+    /// Creates a worker that writes to `journal`. Set `records_outcomes` unless an executor in this process writes to
+    /// the same journal.
     ///
     /// # Errors
-    /// When the journal cannot be read.
+    /// When the audit log cannot be read.
     pub fn new(
         journal: Arc<Journal>,
-        outcomes: bool,
+        records_outcomes: bool,
         trusted: Trusted,
         scans: Scans,
         metrics: Arc<Metrics>,
-        notify: Option<Notify>,
+        notifier: Option<Notifier>,
     ) -> Result<Audit, JournalError> {
         let mut recorded = HashSet::new();
         journal::read(journal.path(), |record| match record.kind {
@@ -52,17 +54,17 @@ impl Audit {
             RecordKind::Recovery => {
                 recorded.insert(journal::key_of_recovery(&record.body));
             }
-            RecordKind::Outcome if outcomes => {
+            RecordKind::Outcome if records_outcomes => {
                 recorded.insert(journal::key_of_outcome(&record.body));
             }
             _ => {}
         })?;
-        Ok(Audit { journal, outcomes, trusted, scans, metrics, notify, recorded: Mutex::new(recorded) })
+        Ok(Audit { journal, records_outcomes, trusted, scans, metrics, notifier, recorded: Mutex::new(recorded) })
     }
 
-    /// Writes it, unless it is there. Not under the lock: what waits is written together, and the bus hands the same event out
-    /// once at a time.
-    async fn once(&self, key: String, entry: Entry) -> Result<(), Failure> {
+    /// Writes an entry unless the audit log has it already. The lock is not held during the write, so that concurrent
+    /// writes are batched. That is safe because the bus delivers an event to one handler at a time.
+    async fn write_once(&self, key: String, entry: Entry) -> Result<(), Failure> {
         if self.recorded.lock().await.contains(&key) {
             return Ok(());
         }
@@ -82,58 +84,34 @@ impl Worker for Audit {
             if matches!(body, Body::Outcome(_) | Body::RecoveryOutcome(_)) {
                 self.trusted.check(event).map_err(|e| Failure::new(Class::Refused, e))?;
             }
-            let Some((key, entry)) = recorded(event, &body, telemetry::trace_id(&tracing::Span::current()))? else {
-                return Err(Failure::new(Class::Invalid, "the audit takes outcomes, notices and scan reports only"));
+            let Some((key, entry)) = entry_for_event(event, &body, telemetry::trace_id(&tracing::Span::current()))?
+            else {
+                return Err(Failure::new(
+                    Class::Invalid,
+                    "the audit worker accepts only outcomes, notices and scan reports",
+                ));
             };
             match body {
                 Body::Outcome(outcome) => {
-                    if self.outcomes {
-                        self.once(key, entry).await?;
+                    if self.records_outcomes {
+                        self.write_once(key, entry).await?;
                     }
-                    // Its id is the same each time it comes.
+                    // A redelivered event has the same id, so it is counted once.
                     if self.scans.count(&event.id, &outcome).await? {
                         self.metrics.outcome(&outcome);
                     }
                     Ok(())
                 }
                 Body::Notice(notice) => {
-                    self.once(key, entry).await?;
-                    match &self.notify {
-                        Some(notify) => notify.send(&notice).await,
+                    self.write_once(key, entry).await?;
+                    match &self.notifier {
+                        Some(notifier) => notifier.send(&notice).await,
                         None => Ok(()),
                     }
                 }
-                _ => self.once(key, entry).await,
+                _ => self.write_once(key, entry).await,
             }
         }
         .boxed()
     }
-}
-
-/// What is recorded of an event, and what it is known by when it comes again; none for what is not for the record. `trace_id` is that of what
-/// does not carry its own.
-///
-/// # Errors
-/// When it cannot be written as JSON.
-pub fn recorded(event: &Event, body: &Body, trace_id: String) -> Result<Option<(String, Entry)>, Failure> {
-    let (kind, id, subject, trace_id) = match body {
-        Body::Outcome(outcome) => {
-            (RecordKind::Outcome, outcome.decision.to_string(), outcome.subject.clone(), outcome.trace_id.clone())
-        }
-        Body::Notice(notice) => (RecordKind::Notice, event.id.clone(), notice.subject.clone(), notice.trace_id.clone()),
-        Body::ScanReport(report) => (RecordKind::Scan, report.scan.id.to_string(), String::new(), trace_id),
-        Body::RecoveryOutcome(outcome) => {
-            let folder = outcome.folder.iter().map(|folder| format!("/{folder}"));
-            let subject = outcome.log_dir.clone() + &folder.collect::<String>();
-            (RecordKind::Recovery, outcome.run.to_string(), subject, outcome.trace_id.clone())
-        }
-        _ => return Ok(None),
-    };
-    let body: serde_json::Value = serde_json::from_str(event.data.get()).map_err(|e| Failure::new(Class::Bug, e))?;
-    let key = match kind {
-        RecordKind::Outcome => journal::key_of_outcome(&body),
-        RecordKind::Recovery => journal::key_of_recovery(&body),
-        _ => id.clone(),
-    };
-    Ok(Some((key, Entry { kind, id, subject, trace_id, body })))
 }

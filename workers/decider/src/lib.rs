@@ -1,4 +1,7 @@
-//! Applies the rules to candidates. Signs what is to be carried out; what is not leaves no event.
+//! The decider: applies the rules to each candidate, then signs and publishes the decisions that need an action.
+//!
+//! It takes pages of candidates from the scanners and publishes to the executors. Other decisions are only counted. The
+//! rules themselves are in `trimtab-policy`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,21 +11,19 @@ use tracing::{Span, info_span, warn};
 use trimtab_bus::{Published, Role};
 use trimtab_events::{Body, Candidate, Event, Invalid, Page, Trace, Verdict};
 use trimtab_policy::{Context, Policy, act_on_any};
-use trimtab_target_api::Class;
-use uuid::Uuid;
-
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::{Desk, SignError, Signer};
 use trimtab_runtime::telemetry;
-use trimtab_runtime::worker::source;
-use trimtab_runtime::worker::{Failure, Out, Worker};
+use trimtab_runtime::worker::{Failure, Out, Worker, source};
+use trimtab_target_api::Class;
+use uuid::Uuid;
 
-/// The decider.
+/// The worker that turns candidates into signed decisions.
 pub struct Decider {
     policy: Policy,
     signer: Signer,
-    desk: Desk,
+    batch_signer: Desk,
     clock: Clock,
     source: String,
     metrics: Arc<Metrics>,
@@ -31,10 +32,10 @@ pub struct Decider {
 }
 
 impl Decider {
-    /// A decider by this policy, signing with this key.
+    /// Creates a decider that applies `policy` and signs with `signer`.
     pub fn new(policy: Policy, signer: Signer, clock: Clock, instance: &str, metrics: Arc<Metrics>) -> Decider {
         let source = source("decider", instance);
-        Decider { policy, signer, desk: Desk::default(), clock, source, metrics, warned: Mutex::default() }
+        Decider { policy, signer, batch_signer: Desk::default(), clock, source, metrics, warned: Mutex::default() }
     }
 
     /// A scanner sends only candidates that get an action under its own policy. Logs once per scan.
@@ -44,21 +45,21 @@ impl Decider {
                 %scan,
                 subject,
                 policy = self.policy.hash(),
-                "the scanner proposed an action that this decider's rules do not give, so it will not run; check that both \
-                 have the same --config and that their clocks agree"
+                "the scanner proposed an action that this decider's rules do not give, so it will not run; \
+                 check that both have the same --config and that their clocks agree"
             );
         }
     }
 
     /// The actions for one candidate. An error stands for a decision that does not fit into an event.
-    fn decide(
+    fn decide_candidate(
         &self,
         context: &Context<'_>,
         candidate: &Candidate,
         verdicts: &mut BTreeMap<Verdict, u64>,
     ) -> Vec<Result<Event, Invalid>> {
         let span = Span::current();
-        let mut acts = Vec::new();
+        let mut actions = Vec::new();
         for decided in act_on_any(candidate, &self.policy, context) {
             let verdict = decided.as_ref().map_or_else(|verdict| *verdict, |decision| decision.verdict);
             *verdicts.entry(verdict).or_default() += 1;
@@ -66,14 +67,14 @@ impl Decider {
             if let Ok(decision) = decided {
                 let (now, id) = (timestamp(context.now_ms), decision.id.to_string());
                 let trace = telemetry::trace_of(&span);
-                acts.push(Event::new(id, &self.source, context.target, now, trace, *decision));
+                actions.push(Event::new(id, &self.source, context.target, now, trace, *decision));
             }
         }
-        acts
+        actions
     }
 
-    /// Decides about all candidates of a page.
-    async fn page<C>(
+    /// Decides on all candidates of a page and publishes the actions.
+    async fn decide_page<C>(
         &self,
         target: &str,
         page: Page<C>,
@@ -82,7 +83,7 @@ impl Decider {
     ) -> Result<(), Failure> {
         let Page { scan, candidates, traces, .. } = page;
         let context = Context { scan, target, now_ms: self.clock.now_ms() };
-        let (mut acts, mut spans, mut verdicts) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let (mut actions, mut spans, mut verdicts) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (index, candidate) in candidates.into_iter().enumerate() {
             let candidate = kind(Box::new(candidate));
             let span = info_span!(
@@ -94,12 +95,12 @@ impl Decider {
             );
             let parent = traces.get(index).filter(|text| !text.is_empty()).cloned();
             telemetry::follow(&span, &Trace { parent, state: None });
-            let decided = span.in_scope(|| self.decide(&context, &candidate, &mut verdicts));
+            let decided = span.in_scope(|| self.decide_candidate(&context, &candidate, &mut verdicts));
             if decided.is_empty() {
                 self.warn_dropped(scan.id, candidate.subject());
             } else {
-                acts.extend(decided);
-                // It ends when its decisions are stored.
+                actions.extend(decided);
+                // Keep the span open until its decisions are published.
                 spans.push(span);
             }
         }
@@ -107,26 +108,29 @@ impl Decider {
             self.metrics.decisions.add(count, &[verdict.name()]);
         }
         // An oversized decision must not hold back the others, so the page is dead-lettered after they are published.
-        let (acts, oversized): (Vec<_>, Vec<_>) = acts.into_iter().partition(Result::is_ok);
-        self.publish(acts.into_iter().flatten().collect(), out).await?;
+        let (actions, oversized): (Vec<_>, Vec<_>) = actions.into_iter().partition(Result::is_ok);
+        self.sign_and_publish(actions.into_iter().flatten().collect(), out).await?;
         match oversized.into_iter().find_map(Result::err) {
             Some(e) => Err(Failure::new(Class::Invalid, format!("{e}; use `plan` and `apply` for this resource"))),
             None => Ok(()),
         }
     }
 
-    async fn publish(&self, acts: Vec<Event>, out: &Out) -> Result<(), Failure> {
-        if acts.is_empty() {
+    async fn sign_and_publish(&self, actions: Vec<Event>, out: &Out) -> Result<(), Failure> {
+        if actions.is_empty() {
             return Ok(());
         }
-        let unsigned = |e: SignError| {
+        let signing_failed = |e: SignError| {
             let class = if e == SignError::Desk { Class::Transient } else { Class::Bug };
             Failure::new(class, e)
         };
-        let acts = self.desk.sign(&self.signer, acts).await.map_err(unsigned)?;
-        let emitted = out.emit_all(&acts).await?;
-        for (event, _) in acts.iter().zip(emitted).filter(|(_, published)| *published == Published::Outstanding) {
-            tracing::debug!(subject = event.subject, "an act on it is outstanding already");
+        let actions = self.batch_signer.sign(&self.signer, actions).await.map_err(signing_failed)?;
+        let emitted = out.emit_all(&actions).await?;
+        for (event, _) in actions.iter().zip(emitted).filter(|(_, published)| *published == Published::Outstanding) {
+            tracing::debug!(
+                subject = event.subject,
+                "the resource already has a pending action; the decision was not queued"
+            );
         }
         Ok(())
     }
@@ -140,10 +144,10 @@ impl Worker for Decider {
     fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             match body {
-                Body::LedgerPage(page) => self.page(&event.target, page, Candidate::Ledger, out).await,
-                Body::SubscriberPage(page) => self.page(&event.target, page, Candidate::Subscriber, out).await,
-                Body::OrphanPage(page) => self.page(&event.target, page, Candidate::Orphan, out).await,
-                _ => Err(Failure::new(Class::Invalid, "a decider takes pages of candidates only")),
+                Body::LedgerPage(page) => self.decide_page(&event.target, page, Candidate::Ledger, out).await,
+                Body::SubscriberPage(page) => self.decide_page(&event.target, page, Candidate::Subscriber, out).await,
+                Body::OrphanPage(page) => self.decide_page(&event.target, page, Candidate::Orphan, out).await,
+                _ => Err(Failure::new(Class::Invalid, "a decider accepts only pages of candidates")),
             }
         }
         .boxed()
