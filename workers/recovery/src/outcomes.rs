@@ -1,32 +1,32 @@
-//! What came of a run, as events: one for each partition that was not clean, one for each log dir.
+//! Converts a run's report into outcome events: one per partition that was not clean, and one per log directory.
 
 use trimtab_events::{RecoveryCut, RecoveryOutcome, RecoveryState};
 use trimtab_recovery::{DirReport, DirState, PartitionReport, PartitionState, RunReport};
 use uuid::Uuid;
 
-use super::LogDirLane;
+use crate::lane::LogDirLane;
 
-/// Cuts, warnings and errors that one event names; an event has half a megabyte.
-const NAMED: usize = 100;
-/// Bytes of one text.
-const TEXT: usize = 1_000;
+/// The most cuts, warnings or errors that one event lists. An event is limited to 512 KiB.
+const MAX_LISTED: usize = 100;
+/// The most characters in one message.
+const MAX_MESSAGE_CHARS: usize = 1_000;
 
-/// A run that recovers log dirs.
+/// A run that recovers log directories.
 #[derive(Debug, Clone)]
 pub struct Run {
-    /// Its id.
+    /// The run's id.
     pub id: Uuid,
     /// The host's name.
     pub host: String,
-    /// Who does it.
+    /// Name of the process that coordinates the run.
     pub finisher: String,
-    /// It only looks.
+    /// Whether this is a dry run (`--check`).
     pub check: bool,
-    /// When it began, milliseconds since 1970.
+    /// The start time, in milliseconds since 1970.
     pub started_ms: i64,
 }
 
-/// Everything that came of a run, which ended then, in these log dirs; `trace_of` gives a partition's trace.
+/// The outcomes of a run for the log directories in `lanes`. `trace_of` returns a partition's trace id.
 pub fn outcomes(
     run: &Run,
     ended_ms: i64,
@@ -36,25 +36,25 @@ pub fn outcomes(
 ) -> Vec<RecoveryOutcome> {
     let mut all = Vec::new();
     for dir in &report.dirs {
-        let Some(at) = lanes.iter().find(|lane| lane.dir == dir.path) else { continue };
+        let Some(log_dir) = lanes.iter().find(|lane| lane.dir == dir.path) else { continue };
         for partition in &dir.partitions {
-            all.push(of_partition(run, ended_ms, dir, partition, &at.lane, trace_of(dir, partition)));
+            all.push(partition_outcome(run, ended_ms, dir, partition, &log_dir.lane, trace_of(dir, partition)));
         }
-        all.push(of_dir(run, ended_ms, dir, &at.lane));
+        all.push(dir_outcome(run, ended_ms, dir, &log_dir.lane));
     }
     all
 }
 
-fn texts(all: &[String]) -> Vec<String> {
-    let cut = |text: &String| text.chars().take(TEXT).collect();
-    let mut named: Vec<String> = all.iter().take(NAMED).map(cut).collect();
-    if all.len() > NAMED {
-        named.push(format!("and {} more", all.len() - NAMED));
+fn truncate_messages(all: &[String]) -> Vec<String> {
+    let cut = |text: &String| text.chars().take(MAX_MESSAGE_CHARS).collect();
+    let mut listed: Vec<String> = all.iter().take(MAX_LISTED).map(cut).collect();
+    if all.len() > MAX_LISTED {
+        listed.push(format!("and {} more", all.len() - MAX_LISTED));
     }
-    named
+    listed
 }
 
-fn of_partition(
+fn partition_outcome(
     run: &Run,
     ended_ms: i64,
     dir: &DirReport,
@@ -63,12 +63,12 @@ fn of_partition(
     trace_id: String,
 ) -> RecoveryOutcome {
     let cuts = partition.cuts.iter().map(|cut| (cut.segment, cut.at_byte, cut.bytes, &cut.why));
-    let gone = partition.removed.iter().map(|gone| (gone.segment, 0, gone.bytes, &gone.why));
-    let named = cuts.chain(gone).take(NAMED).map(|(segment, from_byte, bytes, why)| RecoveryCut {
+    let removed = partition.removed.iter().map(|removed| (removed.segment, 0, removed.bytes, &removed.why));
+    let listed = cuts.chain(removed).take(MAX_LISTED).map(|(segment, from_byte, bytes, why)| RecoveryCut {
         segment,
         from_byte,
         bytes,
-        why: why.chars().take(TEXT).collect(),
+        why: why.chars().take(MAX_MESSAGE_CHARS).collect(),
     });
     let done = partition.state == PartitionState::Recovered;
     RecoveryOutcome {
@@ -88,10 +88,10 @@ fn of_partition(
         log_end: done.then_some(partition.log_end),
         segments: (partition.unflushed_segments + partition.early.len()) as u64,
         cut_bytes: partition.lost_bytes(),
-        cuts: named.collect(),
+        cuts: listed.collect(),
         cut_folder: dir.cut_folder.as_ref().filter(|_| partition.lost_bytes() > 0).map(|p| p.display().to_string()),
-        warnings: texts(&partition.warnings),
-        errors: texts(&partition.errors),
+        warnings: truncate_messages(&partition.warnings),
+        errors: truncate_messages(&partition.errors),
         started_ms: run.started_ms,
         ended_ms,
         finisher: run.finisher.clone(),
@@ -99,7 +99,7 @@ fn of_partition(
     }
 }
 
-fn of_dir(run: &Run, ended_ms: i64, dir: &DirReport, lane: &str) -> RecoveryOutcome {
+fn dir_outcome(run: &Run, ended_ms: i64, dir: &DirReport, lane: &str) -> RecoveryOutcome {
     RecoveryOutcome {
         run: run.id,
         lane: lane.to_owned(),
@@ -119,8 +119,8 @@ fn of_dir(run: &Run, ended_ms: i64, dir: &DirReport, lane: &str) -> RecoveryOutc
         cut_bytes: dir.partitions.iter().map(PartitionReport::lost_bytes).sum(),
         cuts: Vec::new(),
         cut_folder: dir.cut_folder.as_ref().map(|folder| folder.display().to_string()),
-        warnings: texts(&dir.warnings),
-        errors: texts(&dir.errors),
+        warnings: truncate_messages(&dir.warnings),
+        errors: truncate_messages(&dir.errors),
         started_ms: run.started_ms,
         ended_ms,
         finisher: run.finisher.clone(),

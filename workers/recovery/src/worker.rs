@@ -1,4 +1,5 @@
-//! Verifies segments of one log dir for the process that recovers it. Only reads there; what it builds goes to side files.
+//! Verifies the segments of one log directory for the coordinator. Only reads the log directory, and writes its results
+//! to side files.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,43 +11,42 @@ use tracing::{Span, debug, warn};
 use trimtab_bus::Role;
 use trimtab_events::{Body, Event, RecoveryReport, RecoverySegment, RecoveryWork, SegmentFound, SideFile};
 use trimtab_recovery::{Control, ScanEnd, SegmentReport, Stop};
-use trimtab_target_api::Class;
-
-use crate::{LogDirLane, SideError, build};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::metrics::RecoveryMetrics;
 use trimtab_runtime::sign::Signer;
 use trimtab_runtime::telemetry;
-use trimtab_runtime::worker::source;
-use trimtab_runtime::worker::{Failure, Out, Worker};
+use trimtab_runtime::worker::{Failure, Out, Worker, source};
+use trimtab_target_api::Class;
 
-/// How often it says that it is at work.
-const SAY_EVERY: Duration = Duration::from_secs(1);
-/// How long saying so may take; the next time is as good.
-const SAY_WITHIN: Duration = Duration::from_secs(1);
+use crate::lane::LogDirLane;
+use crate::side_file::{SideError, build};
 
-/// What workers of several log dirs share.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// A heartbeat that takes longer is abandoned; the next one replaces it.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The dependencies that the workers of several log directories share.
 pub struct RecoveryParts {
-    /// Its key.
+    /// Signs reports.
     pub signer: Signer,
-    /// Segments read at once, over all log dirs.
+    /// Limits the segments that are read concurrently, across all log directories.
     pub at_once: Semaphore,
     /// The clock.
     pub clock: Clock,
-    /// Its name.
+    /// Name of this process.
     pub instance: String,
-    /// Its counters.
+    /// The recovery metrics of this process.
     pub metrics: Arc<RecoveryMetrics>,
 }
 
-/// The worker of one log dir.
+/// The worker that verifies the segments of one log directory.
 pub struct RecoveryWorker {
-    at: LogDirLane,
+    log_dir: LogDirLane,
     parts: Arc<RecoveryParts>,
-    number: AtomicU64,
+    sequence: AtomicU64,
 }
 
-/// Ends the read when nobody waits for it any more.
+/// Cancels the blocking read when its handler is dropped.
 struct StopReading(Stop);
 
 impl Drop for StopReading {
@@ -56,26 +56,26 @@ impl Drop for StopReading {
 }
 
 impl RecoveryWorker {
-    /// The worker of this log dir.
-    pub fn new(at: LogDirLane, parts: Arc<RecoveryParts>) -> RecoveryWorker {
-        RecoveryWorker { at, parts, number: AtomicU64::new(0) }
+    /// Creates the worker for a log directory.
+    pub fn new(log_dir: LogDirLane, parts: Arc<RecoveryParts>) -> RecoveryWorker {
+        RecoveryWorker { log_dir, parts, sequence: AtomicU64::new(0) }
     }
 
-    /// Signs and emits what is said about a job.
-    async fn say(&self, report: RecoveryReport, out: &Out) -> Result<(), Failure> {
-        let number = self.number.fetch_add(1, Ordering::Relaxed);
+    /// Signs and publishes a report.
+    async fn publish_report(&self, report: RecoveryReport, out: &Out) -> Result<(), Failure> {
+        let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let now_ms = self.parts.clock.now_ms();
-        let id = format!("{}/{}/{now_ms}-{number}", report.job, self.parts.instance);
+        let id = format!("{}/{}/{now_ms}-{sequence}", report.job, self.parts.instance);
         let (source, trace) = (source("recovery", &self.parts.instance), telemetry::trace_of(&Span::current()));
-        let mut event = Event::new(id, &source, &self.at.lane, timestamp(now_ms), trace, report)?;
+        let mut event = Event::new(id, &source, &self.log_dir.lane, timestamp(now_ms), trace, report)?;
         self.parts.signer.sign(&mut event).map_err(|e| Failure::new(Class::Bug, e))?;
         out.emit(&event).await.map(|_| ())
     }
 
-    fn report(&self, job: &RecoverySegment, state: RecoveryWork, bytes: u64) -> RecoveryReport {
+    fn build_report(&self, job: &RecoverySegment, state: RecoveryWork, bytes: u64) -> RecoveryReport {
         RecoveryReport {
             job: job.id,
-            lane: self.at.lane.clone(),
+            lane: self.log_dir.lane.clone(),
             worker: self.parts.instance.clone(),
             state,
             bytes,
@@ -86,50 +86,55 @@ impl RecoveryWorker {
         }
     }
 
-    /// Says how far it is. Nothing depends on it but that it is not given up.
-    async fn say_working(&self, job: &RecoverySegment, bytes: u64, out: &Out) {
-        let said = self.say(self.report(job, RecoveryWork::Working, bytes), out);
-        match tokio::time::timeout(SAY_WITHIN, said).await {
+    /// Reports progress. A lost heartbeat can only cause the coordinator to verify the segment itself.
+    async fn send_heartbeat(&self, job: &RecoverySegment, bytes: u64, out: &Out) {
+        let published = self.publish_report(self.build_report(job, RecoveryWork::Working, bytes), out);
+        match tokio::time::timeout(HEARTBEAT_TIMEOUT, published).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => warn!(job = %job.id, %error, "could not say that this is being read"),
-            Err(_) => warn!(job = %job.id, "could not say in time that this is being read"),
+            Ok(Err(error)) => warn!(job = %job.id, %error, "cannot publish the heartbeat for a segment"),
+            Err(_) => warn!(job = %job.id, "publishing the heartbeat for a segment timed out"),
         }
     }
 
-    async fn work(&self, job: &RecoverySegment, out: &Out) -> Result<(), Failure> {
-        self.say_working(job, 0, out).await;
+    async fn verify_job(&self, job: &RecoverySegment, out: &Out) -> Result<(), Failure> {
+        self.send_heartbeat(job, 0, out).await;
         let stop = Stop::default();
         let _stop = StopReading(stop.clone());
         let control = Arc::new(Control::new(&stop));
         let mut reading = {
-            let (at, job, control) = (self.at.clone(), job.clone(), control.clone());
-            let number = self.number.fetch_add(1, Ordering::Relaxed);
-            let unique = format!("{}-{}-{number}", std::process::id(), self.parts.clock.now_ms());
+            let (log_dir, job, control) = (self.log_dir.clone(), job.clone(), control.clone());
+            let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
+            let unique = format!("{}-{}-{sequence}", std::process::id(), self.parts.clock.now_ms());
             let span = tracing::info_span!("read segment", trimtab.segment = job.base_offset);
-            tokio::task::spawn_blocking(move || span.in_scope(|| build(&at, &job, &unique, &control)))
+            tokio::task::spawn_blocking(move || span.in_scope(|| build(&log_dir, &job, &unique, &control)))
         };
         let built = loop {
             tokio::select! {
                 built = &mut reading => break built.unwrap_or_else(|e| Err(SideError(e.to_string()))),
-                () = tokio::time::sleep(SAY_EVERY) => self.say_working(job, control.bytes(), out).await,
+                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => self.send_heartbeat(job, control.bytes(), out).await,
             }
         };
         self.parts.metrics.read.add(control.bytes(), &[]);
         let report = match built {
             Ok((found, images)) => {
-                verified(self.report(job, RecoveryWork::Verified, control.bytes()), job, &found, images)
+                with_findings(self.build_report(job, RecoveryWork::Verified, control.bytes()), job, &found, images)
             }
             Err(why) => {
-                warn!(folder = job.folder, file = job.file, %why, "a segment could not be verified");
-                let failed = self.report(job, RecoveryWork::Failed, control.bytes());
+                warn!(folder = job.folder, file = job.file, %why, "cannot verify a segment");
+                let failed = self.build_report(job, RecoveryWork::Failed, control.bytes());
                 RecoveryReport { why: Some(why.to_string()), ..failed }
             }
         };
-        self.say(report, out).await
+        self.publish_report(report, out).await
     }
 }
 
-fn verified(report: RecoveryReport, job: &RecoverySegment, found: &SegmentReport, images: SideFile) -> RecoveryReport {
+fn with_findings(
+    report: RecoveryReport,
+    job: &RecoverySegment,
+    found: &SegmentReport,
+    images: SideFile,
+) -> RecoveryReport {
     RecoveryReport {
         seen: Some(job.seen),
         found: Some(SegmentFound {
@@ -150,10 +155,10 @@ impl Worker for RecoveryWorker {
     }
 
     fn lane(&self) -> Option<&str> {
-        Some(&self.at.lane)
+        Some(&self.log_dir.lane)
     }
 
-    /// Takes no segment that would have to wait here: somebody else may be idle.
+    /// Not ready while all permits are in use, so that an idle worker gets the segment instead.
     fn ready<'a>(&'a self, _out: &'a Out) -> BoxFuture<'a, bool> {
         Box::pin(futures::future::ready(self.parts.at_once.available_permits() > 0))
     }
@@ -161,17 +166,18 @@ impl Worker for RecoveryWorker {
     fn handle<'a>(&'a self, _event: &'a Event, body: Body, out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             let Body::RecoverySegment(job) = body else {
-                return Err(Failure::new(Class::Invalid, "a recovery worker takes segments only"));
+                return Err(Failure::new(Class::Invalid, "a recovery worker accepts only segments"));
             };
             if job.id != job.id_of() {
-                return Err(Failure::new(Class::Invalid, "its id is not that of the segment it names"));
+                let why = format!("job id {} does not match the segment that the job names", job.id);
+                return Err(Failure::new(Class::Invalid, why));
             }
             let _permit = self.parts.at_once.acquire().await.map_err(|e| Failure::new(Class::Transient, e))?;
             if self.parts.clock.now_ms() > job.void_after_ms {
-                debug!(folder = job.folder, file = job.file, "perhaps nobody waits for this segment any more");
-                return self.say(self.report(&job, RecoveryWork::Void, 0), out).await;
+                debug!(folder = job.folder, file = job.file, "the offer of a segment has expired");
+                return self.publish_report(self.build_report(&job, RecoveryWork::Void, 0), out).await;
             }
-            self.work(&job, out).await
+            self.verify_job(&job, out).await
         }
         .boxed()
     }
