@@ -302,7 +302,7 @@ fn a_cut_file_is_an_error_that_names_the_line() {
     let boundaries = (1..ordered.len()).filter(|at| ordered[at - 1] == b'\n');
     for at in boundaries {
         let error = read(&ordered[..at]).expect_err(&format!("cut at byte {at}"));
-        assert!(error.contains("the file was cut") && error.contains("line "), "{error}");
+        assert!(error.contains("the file is truncated") && error.contains("line "), "{error}");
     }
     for (name, bytes) in [("gzip", gzip(&ordered)), ("zstd", zstd(&ordered)), ("sorted, gzip", gzip(&text(&few())))] {
         for at in cuts(bytes.len(), 40) {
@@ -357,10 +357,10 @@ fn a_damaged_line_is_an_error_that_names_it() {
 fn more_after_the_closing_line_and_a_wrong_count_are_errors() {
     let nodes = scan_order(&few());
     let more = [nodes.as_slice(), &nodes[1..2]].concat();
-    assert!(read(&text(&more)).unwrap_err().contains("there is more after"));
+    assert!(read(&text(&more)).unwrap_err().contains("unexpected data after"));
     let mut wrong = nodes.clone();
     wrong.remove(3);
-    assert!(read(&text(&wrong)).unwrap_err().contains("the snapshot says it has"));
+    assert!(read(&text(&wrong)).unwrap_err().contains("the closing line specifies"));
 }
 
 /// A listing that lies: one line is not there, whichever it is. The file is otherwise whole.

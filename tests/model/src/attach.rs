@@ -1,7 +1,7 @@
 //! Moving a subscriber by being it: an exclusive attach, which the owner refuses while anybody is connected, then an acknowledgement on
 //! that attachment up to a fixed entry.
 //!
-//! `targets/src/pulsar/subscriptions/mod.rs` (`try_consume`, `consume_held`), `hold.rs` (`same`, `hold`, `confirm`). Hedwig's is the same
+//! `targets/src/pulsar/subscriptions/mod.rs` (`try_consume`, `consume_attached`), `attach.rs` (`read_expected_cursor`, `attach`, `verify_attachment`). Hedwig's is the same
 //! (`targets/src/hedwig/act.rs`), where a hub that takes a topic over may be reached before its subscribers are back: `settled`.
 //!
 //! Not modelled: a position that moves away and comes back to the very same entry between two looks, and a consumer that connects,

@@ -1,6 +1,6 @@
 //! Closing a topic again that a visit has loaded: asked who is connected, then unloaded if nobody is.
 //!
-//! `targets/src/pulsar/admin.rs` (`close`, `connected`, `unload`), `pulsar/act.rs` (`act`, `tidy`). The broker unloads whoever is there.
+//! `targets/src/pulsar/trim.rs` (`unload_if_idle`), `pulsar/act.rs` (`act`, `tidy`). The broker unloads whoever is there.
 //! No data goes: a client that connects in between is thrown off once, and connects again. What must not be is a topic that stays loaded
 //! for nobody: after a minute its broker may take it for inactive, and delete it where it has neither subscriptions nor retention.
 

@@ -1,6 +1,6 @@
 //! Trim: the broker's own. It looks at its cursors and its policies at the moment of the call, and frees what they allow.
 //!
-//! `targets/src/pulsar/act.rs` (`PulsarAct::trim`), `pulsar/visit.rs`, `pulsar/admin.rs` (`POST …/trim`). The call names a topic and no
+//! `targets/src/pulsar/act.rs` (`PulsarAct::trim`), `pulsar/trim.rs`, `pulsar/admin.rs` (`POST …/trim`). The call names a topic and no
 //! ledgers: what was decided on bounds nothing, the owner's rules do.
 
 use crate::protocol::{Effect, Kind, Next};

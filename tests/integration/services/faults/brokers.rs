@@ -40,7 +40,7 @@ fn answers_that_are_no_success_free_nothing_and_fail_the_run() {
         (answer(429), "429", closed),
         (answer(500), "because", closed),
         (answer(503), "503", closed),
-        (answer(204).set_delay(Duration::from_secs(3)), "whether it was carried out is not known", closed),
+        (answer(204).set_delay(Duration::from_secs(3)), "the request may have been executed", closed),
     ];
     for (case, (answer, says, calls)) in cases.into_iter().enumerate() {
         let broker = stage.broker(answer);
@@ -93,7 +93,7 @@ fn done_is_what_the_metadata_shows() {
     used.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(somebody));
     let acted = act_on(&ground, 32, &config, &[used.url()], &[]);
     assert_eq!((acted.ended.code, used.calls().join(" ").as_str()), (0, "trim stats"), "{acted:#?}");
-    assert!(acted.says().contains("1 producers"), "{}", acted.says());
+    assert!(acted.says().contains("1 producer and"), "{}", acted.says());
 
     // It cannot be closed again: said, but what was freed was freed.
     let stuck = stage.bare();
@@ -101,7 +101,7 @@ fn done_is_what_the_metadata_shows() {
     stuck.on("GET", "/stats$", ResponseTemplate::new(500));
     let acted = act_on(&ground, 40, &config, &[stuck.url()], &[]);
     assert_eq!((acted.outcome["status"].as_str(), acted.outcome["unloaded"].as_bool()), (Some("done"), Some(false)));
-    assert!(acted.says().contains("not closed again"), "{}", acted.says());
+    assert!(acted.says().contains("cannot unload the topic"), "{}", acted.says());
 }
 
 /// Sends a call to another address, path and all.

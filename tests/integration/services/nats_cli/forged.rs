@@ -437,7 +437,7 @@ async fn what_is_forged_is_never_obeyed_nor_recorded_and_a_key_is_rotated_withou
             world.refused(&user, "audit", at, what, &forged, why).await;
         }
     }
-    world.refused(&user, "audit", at, "a decision as an outcome", old_b, "takes outcomes").await;
+    world.refused(&user, "audit", at, "a decision as an outcome", old_b, "accepts only outcomes").await;
     let unknown = signed(&genuine, &Signer::ephemeral());
     world.placed("audit", at, &genuine, &unknown).await;
     assert_eq!(recorded(2).await, before, "nothing was added to the record");

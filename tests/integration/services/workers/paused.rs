@@ -110,7 +110,7 @@ fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
     crew.worker(paused).thaw().unwrap();
     // By the lease of the shard that it reads, or by the scan's end: which it meets first is chance.
     eventually!("the scanner notices that it lost its shard", crew.log(paused), |log| log.contains("was lost")
-        || log.contains("does not count"));
+        || log.contains("discarding the results of a shard"));
     eventually!("no topic is due", still_due(&ground, TOPICS), |due| *due == 0, within = 2 * LIMIT);
     assert_eq!([documents.get(&gate), documents.get("leader/pulsar")], before);
     crew.acted_once(&EXECUTORS);

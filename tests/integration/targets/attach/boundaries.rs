@@ -287,7 +287,7 @@ fn chunks(ground: &Ground) {
         ground.rest.unload(topic);
         let acted = done(ground.consume(topic, &subscription, up_to));
         assert_eq!((acted.up_to, acted.now), (Some(end), Some(end)), "{up_to}");
-        assert!(acted.notes.iter().any(|note| note.contains("chunks")), "{acted:?}");
+        assert!(acted.notes.iter().any(|note| note.contains("inside a chunked message")), "{acted:?}");
     }
     let acted = done(ground.consume(topic, "s", chunks[3]));
     assert_eq!((acted.up_to, acted.now, acted.notes.len()), (Some(chunks[3]), Some(chunks[3]), 0));

@@ -182,7 +182,7 @@ async fn what_is_missing_is_said_and_frees_nothing() {
     let path = without(&|path| path == format!("{topics}/t06-pinned/subscribers/slow"));
     let (found, problems) = read(&path).await.unwrap();
     assert!(!found.iter().any(|subject| subject.ends_with("t06-pinned")));
-    assert!(problems.len() == 1 && problems[0].contains("1 subscribers of t06-pinned"), "{problems:?}");
+    assert!(problems.len() == 1 && problems[0].contains("subscriber count mismatch for t06-pinned: the snapshot has 1,"), "{problems:?}");
     // The node that says how many there are.
     let path = without(&|path| path == format!("{topics}/t06-pinned/subscribers"));
     let (found, problems) = read(&path).await.unwrap();
@@ -190,7 +190,7 @@ async fn what_is_missing_is_said_and_frees_nothing() {
     // A whole topic.
     let path = without(&|path| path.starts_with(&format!("{topics}/t06-pinned")));
     let (_, problems) = read(&path).await.unwrap();
-    assert!(problems.len() == 1 && problems[0].contains("21 nodes below"), "{problems:?}");
+    assert!(problems.len() == 1 && problems[0].contains("child count mismatch for /hedwig/local/topics: the snapshot has 21,"), "{problems:?}");
     // The hosts: nobody knows which hub lives.
     let path = without(&|path| path.starts_with("/hedwig/local/hosts"));
     let logs = logs(&path, settings()).await;
@@ -202,7 +202,7 @@ async fn what_is_missing_is_said_and_frees_nothing() {
     // Everything.
     let path = without(&|path| path.starts_with("/hedwig"));
     let (found, problems) = read(&path).await.unwrap();
-    assert!(found.is_empty() && problems[0].contains("are zk_prefix and region right"), "{problems:?}");
+    assert!(found.is_empty() && problems[0].contains("check zk_prefix and region"), "{problems:?}");
 }
 
 #[tokio::test]

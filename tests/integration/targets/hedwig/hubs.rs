@@ -108,7 +108,7 @@ async fn hubs_that_freeze_die_and_give_topics_up() {
         Fate::Close
     });
     let (outcome, _) = ours.consume(&dying, "idle", None).await;
-    assert!(matches!(&outcome, Outcome::Uncertain(why) if why.contains("its node has not changed")), "{outcome:?}");
+    assert!(matches!(&outcome, Outcome::Uncertain(why) if why.contains("the subscriber's node has not changed")), "{outcome:?}");
     assert_eq!(hands.show(&dying).unwrap().subscribers["idle"].1, 0);
     watched.unset();
     // D4: whoever was online there comes back, by himself, before anything is done: with what clients wait for in this rig, 2 s, and the
@@ -196,7 +196,7 @@ async fn moved_in_the_middle(mut hands: Hands, ours: &Ours, watched: &Watched) {
         Fate::Pass
     });
     let outcome = consume_retrying(ours, "m1", |_| false).await;
-    assert!(matches!(&outcome, Outcome::Lost(why) if why.contains("gave the topic up")), "{outcome:?}");
+    assert!(matches!(&outcome, Outcome::Lost(why) if why.contains("released the topic")), "{outcome:?}");
     let sent = requests.lock().unwrap().clone();
     assert!(sent.iter().all(|kind| *kind == op::SUBSCRIBE), "{sent:?}");
     assert_eq!(hands.lock().unwrap().show("m1").unwrap().subscribers["idle"].1, 0);

@@ -128,7 +128,7 @@ fn clocks_and_credentials(mut rig: HedwigRig, hands: Hands, state: &Path, from: 
 
     hands.run(&format!("lock {TOPICS} scan:of-the-region")).unwrap();
     let refused = run(state, &[&["plan"][..], &place].concat());
-    assert!(refused.code != 0 && refused.err.contains("right to read it"), "{refused:?}");
+    assert!(refused.code != 0 && refused.err.contains("read permission on the node"), "{refused:?}");
     let with = config.replacen("[hedwig]", &format!("[hedwig]\nzk_digest_file = \"{}\"", password.display()), 1);
     std::fs::write(&file, with).unwrap();
     let seen = run(state, &[&["plan", "--explain"][..], &place].concat());

@@ -100,7 +100,7 @@ pub(super) fn a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all(mess: &Mess
         if topic == changed {
             assert_eq!(outcome["status"], "skipped", "{outcome}");
             let says = outcome["reasons"].to_string();
-            assert!(says.contains("it was to be trim, by now it is blocked") && says.contains("late"), "{says}");
+            assert!(says.contains("the verdict changed from trim to blocked") && says.contains("late"), "{says}");
             assert!(before[topic].iter().take(3).all(|id| now.contains(id)), "{:?} -> {now:?}", before[topic]);
         } else {
             assert_eq!(outcome["status"], "done", "{outcome}");

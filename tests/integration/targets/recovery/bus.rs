@@ -575,7 +575,7 @@ async fn workers_read_only_what_they_may() {
         Event::new("x", "/trimtab/test", &good.lane.clone(), jiff::Timestamp::now(), Trace::default(), good).unwrap();
     ground.bus.publish(&event).await.unwrap();
     let dead = eventually!(async "a dead letter", ground.bus.dead(1).await.unwrap(), |dead| !dead.is_empty());
-    assert!(dead[0].why.contains("its id is not"));
+    assert!(dead[0].why.contains("does not match the segment that the job names"));
     ground.stop.cancel();
     let beside: Vec<_> = fs::read_dir(&ground.at.side).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(beside.len(), 1, "{beside:?}");

@@ -413,6 +413,6 @@ fn what_is_refused_is_told_and_progress_that_cannot_be_written_stops_nothing() {
     fs::write(state.path().join("recovery"), "").unwrap();
     let (_top, dir) = fixture();
     let ended = run(state.path(), &["recover", &dir.display().to_string(), "--now", NOW]).exits(0);
-    let says = "how far the recovery is cannot be written for the console";
+    let says = "cannot write the recovery progress for the console";
     assert_eq!(ended.err.matches(says).count(), 1, "{}", ended.err);
 }
