@@ -25,8 +25,8 @@ pub struct Accounting {
     pub not_evaluated_bytes: u64,
     /// Topics whose last ledger is in no total, because it is open or was not read.
     pub unmeasured_ledgers: u64,
-    /// Unloaded topics with retained data that were evaluated with their namespace's retention, because a broker may hold
-    /// newer topic policies.
+    /// Unloaded topics with retained data that were evaluated with their namespace's retention, because a broker may
+    /// hold newer topic policies.
     pub assumed_policies: u64,
     /// The part of `retained_bytes` that is past the target's retention, by reason code.
     pub retained_past_retention: BTreeMap<String, u64>,

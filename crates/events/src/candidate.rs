@@ -1,27 +1,27 @@
-//! Candidates of every kind, and the pages they travel in.
+//! Candidates of every kind, and the pages that carry them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{LedgerCandidate, Log, OrphanCandidate, ScanRef, SubscriberCandidate};
 
-/// The most candidates one page holds.
+/// The maximum number of candidates in a page.
 pub const MAX_PAGE: usize = 64;
 
-/// Something that may be reclaimed.
+/// A resource whose storage may be reclaimed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Candidate {
-    /// Ledgers of a topic.
+    /// The ledgers of a topic.
     Ledger(Box<LedgerCandidate>),
-    /// Subscribers of a log.
+    /// The subscribers of a log.
     Subscriber(Box<SubscriberCandidate>),
-    /// A ledger that nothing seems to name.
+    /// A ledger that appears to be unreferenced.
     Orphan(Box<OrphanCandidate>),
 }
 
 impl Candidate {
-    /// Its canonical name.
+    /// The canonical name of the resource.
     pub fn subject(&self) -> &str {
         match self {
             Candidate::Ledger(topic) => &topic.subject,
@@ -30,7 +30,7 @@ impl Candidate {
         }
     }
 
-    /// The Pulsar topic that it is about, if it is about one.
+    /// The Pulsar topic of a ledger or subscriber candidate.
     pub fn topic(&self) -> Option<&LedgerCandidate> {
         match self {
             Candidate::Ledger(topic) => Some(topic),
@@ -51,7 +51,7 @@ impl Candidate {
         }
     }
 
-    /// What kind it is, as in the type of its event.
+    /// The kind of candidate, as it appears in the event type.
     pub fn kind(&self) -> &'static str {
         match self {
             Candidate::Ledger(_) => "ledger",
@@ -66,23 +66,23 @@ impl Candidate {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "PageOf{C}")]
 pub struct Page<C> {
-    /// The scan that saw them.
+    /// The scan that found the candidates.
     pub scan: ScanRef,
     /// The shard of the scan (for Pulsar a namespace, `tenant/namespace`).
     pub shard: String,
-    /// Number of the page within the shard, from 0.
+    /// The index of the page within the shard, from 0.
     pub page: u32,
     /// The candidates.
     #[schemars(length(max = 64))]
     pub candidates: Vec<C>,
-    /// W3C `traceparent` of each candidate, in the same order; empty when nothing is traced.
+    /// The W3C `traceparent` of each candidate, in the same order. Empty if tracing is off.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub traces: Vec<String>,
 }
 
-/// Topics whose ledgers may be reclaimed.
+/// A page of topics whose ledgers may be reclaimed.
 pub type LedgerPage = Page<LedgerCandidate>;
-/// Logs with subscribers that look abandoned.
+/// A page of logs with subscribers that may be stale.
 pub type SubscriberPage = Page<SubscriberCandidate>;
-/// Ledgers that nothing seems to name.
+/// A page of ledgers that appear to be unreferenced.
 pub type OrphanPage = Page<OrphanCandidate>;

@@ -1,53 +1,53 @@
-//! The body of an event as the text that it came in.
+//! The unparsed body of an event.
 
 use std::cell::RefCell;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-/// A body as JSON, kept as it was written, so that a signature over it can be checked.
+/// An event body as JSON text, kept byte for byte so that its signature can be verified.
 ///
-/// What came from outside is not looked at before [`Event::body`](crate::Event::body) reads it: looking only whether it is JSON takes
-/// half as long as reading it.
+/// Received text is not validated until [`Event::body`](crate::Event::body) parses it, because a separate syntax check
+/// would take half as long as the parsing itself.
 #[derive(Clone)]
 pub struct Data {
     text: Box<str>,
-    /// It is known to be JSON.
+    /// Whether the text is known to be valid JSON.
     json: bool,
 }
 
-/// What is written keeps its room up to this size.
-const KEPT: usize = 1024 * 1024;
+/// The largest buffer that is kept for reuse.
+const MAX_REUSED_BYTES: usize = 1024 * 1024;
 
 thread_local! {
-    /// Where bodies are written before their size is known: growing to it each time costs more than writing.
-    static WRITING: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    /// A reused buffer for serialising bodies. Growing a new one each time costs more than the serialisation.
+    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Data {
-    /// Text that may or may not be JSON.
-    pub(crate) fn came(text: &str) -> Data {
+    /// Wraps received text, which may not be JSON.
+    pub(crate) fn unchecked(text: &str) -> Data {
         Data { text: text.into(), json: false }
     }
 
-    /// A body as JSON.
+    /// Serialises a body.
     pub(crate) fn of(body: &impl Serialize) -> serde_json::Result<Data> {
-        let mut bytes = WRITING.take();
+        let mut bytes = BUFFER.take();
         bytes.clear();
         let written = serde_json::to_writer(&mut bytes, body)
             .and_then(|()| str::from_utf8(&bytes).map(Box::from).map_err(serde::ser::Error::custom));
-        if bytes.capacity() <= KEPT {
-            WRITING.set(bytes);
+        if bytes.capacity() <= MAX_REUSED_BYTES {
+            BUFFER.set(bytes);
         }
         Ok(Data { text: written?, json: true })
     }
 
-    /// The text.
+    /// The body's text.
     pub fn get(&self) -> &str {
         &self.text
     }
 
-    /// The text, if it is JSON: what is passed on must be.
+    /// The text, after checking that it is JSON. Invalid text must not be forwarded.
     pub(crate) fn json(&self) -> serde_json::Result<&str> {
         if self.json { Ok(&self.text) } else { serde_json::from_str::<&RawValue>(&self.text).map(RawValue::get) }
     }

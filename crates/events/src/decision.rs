@@ -1,4 +1,4 @@
-//! `decision`: what is to be done about one resource, why, and until when that holds.
+//! The `decision` event: what to do with one resource, why, and for how long that is valid.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,40 +9,40 @@ use uuid::Uuid;
 
 use crate::{DeleteOrphan, History, Position, ScanRef, Seen};
 
-/// What is to be done.
+/// The result of evaluating a resource: an action, or the kind of reason for taking none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// Have the owner trim the topic.
+    /// Ask the broker to trim the topic.
     Trim,
-    /// Have the owner expire messages by TTL, then trim.
+    /// Ask the broker to expire messages by TTL, and then to trim the topic.
     ExpireThenTrim,
-    /// Have the owner load the topic once, which starts the retention time of its last ledger.
+    /// Ask the broker to load the topic once, which starts the retention time of its last ledger.
     StartClock,
-    /// Announce that a subscriber will be acted on after its grace period.
+    /// Mark a stale subscriber, which starts its grace period.
     Mark,
-    /// Attach as the subscriber and consume up to a fixed message.
+    /// Move the subscriber forward to a fixed message.
     Consume,
-    /// Have the owner delete the subscription.
+    /// Ask the server to delete the subscription.
     DeleteSubscription,
-    /// Delete a ledger that nothing names.
+    /// Delete an unreferenced ledger.
     DeleteOrphan,
-    /// Have the owner remove everything up to a fixed message, for all subscribers.
+    /// Ask the server to remove all messages up to a fixed one, for all subscribers.
     Purge,
-    /// Ledgers are past retention, but a cursor stands before them.
+    /// Data is past retention, but a cursor holds it.
     Blocked,
-    /// Nothing is due.
+    /// The data is kept by retention, a rule or a protection.
     Keep,
-    /// There is nothing that could be reclaimed.
+    /// The resource has nothing to reclaim.
     Nothing,
-    /// Not looked at further, for the reason given.
+    /// The resource was not evaluated further. The reasons give the cause.
     Skip,
-    /// Something a person should look at.
+    /// No action is taken, but an operator should review the resource.
     Report,
 }
 
 impl Verdict {
-    /// All verdicts, those that act first.
+    /// All verdicts, with the actions first.
     pub const ALL: [Verdict; 13] = [
         Verdict::Trim,
         Verdict::ExpireThenTrim,
@@ -59,13 +59,13 @@ impl Verdict {
         Verdict::Report,
     ];
 
-    /// Whether an executor carries it out.
+    /// Whether the verdict is an action for an executor.
     pub fn acts(self) -> bool {
         matches!(self, Verdict::Trim | Verdict::ExpireThenTrim | Verdict::StartClock | Verdict::DeleteOrphan)
             || self.on_subscriber()
     }
 
-    /// Whether it is carried out on a subscriber.
+    /// Whether the verdict is an action on a subscriber.
     pub fn on_subscriber(self) -> bool {
         matches!(self, Verdict::Mark | Verdict::Consume | Verdict::DeleteSubscription | Verdict::Purge)
     }
@@ -96,126 +96,128 @@ impl std::fmt::Display for Verdict {
     }
 }
 
-/// One rule that spoke.
+/// One reason for a decision or outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reason {
-    /// Name of the rule.
+    /// The reason code, such as `retention` or `protected`.
     pub rule: Cow<'static, str>,
-    /// What it says of this resource, for a person.
+    /// The human-readable message. Its wording may change between releases.
     pub says: String,
-    /// What it looked at.
+    /// The values that the reason is based on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inputs: BTreeMap<Cow<'static, str>, Cow<'static, str>>,
 }
 
-/// The cursor that holds ledgers back.
+/// The cursor that prevents data from being freed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Holder {
-    /// Its name.
+    /// The cursor's name.
     pub cursor: String,
-    /// Where it stands.
+    /// The cursor's position.
     pub position: Position,
-    /// Bytes of the ledgers that would go if it did not stand there.
+    /// The bytes that would be freed without this cursor.
     pub bytes: i64,
-    /// Since when it holds them, milliseconds since 1970. For Pulsar, no later than the oldest of them was closed.
+    /// When the cursor began to hold the data, in milliseconds since 1970. For Pulsar, no later than the close time of
+    /// the oldest held ledger.
     pub since_ms: i64,
 }
 
-/// Expiry of one subscription's messages.
+/// A request to expire the messages of one subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Expire {
-    /// The subscription.
+    /// The subscription's name.
     pub subscription: String,
     /// Messages older than this many seconds expire.
     pub ttl_s: i64,
 }
 
-/// What is to be done about a subscriber. The position is fixed: it never means "whatever is latest by then".
+/// The parameters of an action on a subscriber. The end position is fixed, so later messages are never affected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Consume {
-    /// The log it reads.
+    /// The canonical name of the log that the subscriber reads.
     pub log: String,
-    /// Its name; empty where it is about the log for all of its subscribers.
+    /// The subscriber's name. Empty if the action applies to the whole log.
     pub subscription: String,
-    /// Where it stands.
+    /// The subscriber's current position.
     pub from: Position,
-    /// Everything up to and including this is consumed, and nothing after it. For Hedwig the ledger is that of the range, and the
-    /// entry the message's id. For JetStream the ledger is 0, and the entry the sequence in the stream.
+    /// The last position that is consumed, inclusive. For Hedwig, `ledger` is the range's ledger and `entry` is the
+    /// message id. For JetStream, `ledger` is 0 and `entry` is the stream sequence.
     pub to: Position,
-    /// Messages (for Pulsar entries) between the two: what it gives up at most, since some may be acknowledged already.
+    /// The number of messages (for Pulsar, entries) between `from` and `to`. This is an upper bound of what the
+    /// subscriber loses, because some may already be acknowledged.
     pub messages: i64,
-    /// How long it is left alone after it was announced, seconds.
+    /// The grace period after the subscriber is marked, in seconds.
     pub grace_s: i64,
-    /// It, and every other subscriber of the log that is to be consumed as well and without which nothing would be freed.
+    /// This subscriber, and the other stale subscribers of the log that must also move for any data to be freed.
     pub stale: Vec<Stale>,
 }
 
-/// A subscriber found to be stale, and by what.
+/// A stale subscriber and the evidence for that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stale {
-    /// Its name.
+    /// The subscriber's name.
     pub subscription: String,
-    /// Its progress: any other is a sign of life.
+    /// The subscriber's progress digest. Any other value means that it has been active.
     pub progress: String,
-    /// Since when nothing of it has changed.
+    /// How long, and in how many scans, the subscriber has been unchanged.
     pub history: History,
 }
 
-/// What is to be done about one resource.
+/// What to do with one resource, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Decision {
-    /// Deterministic, see [`crate::decision_id`].
+    /// A deterministic id, derived from the target, resource, metadata version, policy and verdict.
     pub id: Uuid,
-    /// The scan it comes from.
+    /// The scan that led to the decision.
     pub scan: ScanRef,
-    /// The configured target.
+    /// The name of the configured target.
     pub target: String,
-    /// The resource, canonical.
+    /// The canonical name of the resource.
     pub subject: String,
-    /// What is to be done.
+    /// The action, or the kind of reason for taking none.
     pub verdict: Verdict,
-    /// The metadata it was decided on.
+    /// The version of the metadata that the decision is based on.
     pub seen: Seen,
-    /// Hash of the policy it was decided by.
+    /// The hash of the policy that the decision is based on.
     pub policy: String,
-    /// Ledgers that the act will free, in order: always a prefix of the topic's list. An event about a topic with
+    /// The ledgers that the action frees, in order: always a prefix of the topic's list. An event about a topic with
     /// thousands of ledgers may omit the middle of the prefix.
     pub ledgers: Vec<i64>,
-    /// Bytes of those ledgers, one replica.
+    /// The size of those ledgers in bytes, for one replica.
     pub bytes: i64,
-    /// Empty or lost ledgers that leave the list when the topic is loaded; they free nothing.
+    /// Empty or lost ledgers that are removed from the list when the topic is loaded. They free nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped_by_load: Vec<i64>,
     /// Ledgers whose BookKeeper copy a trim frees because a complete copy is in tiered storage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offloaded_copies: Vec<i64>,
-    /// What to expire first.
+    /// The subscriptions whose messages are expired before the trim.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expire: Vec<Expire>,
-    /// What is to be done about a subscriber.
+    /// The parameters of an action on a subscriber.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consume: Option<Consume>,
-    /// What is to be done about a ledger that nothing names.
+    /// The parameters for deleting an unreferenced ledger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orphan: Option<DeleteOrphan>,
-    /// The cursor that holds ledgers back.
+    /// The cursor that prevents data from being freed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<Holder>,
-    /// After a visit that cannot free the last ledger: when another one can, milliseconds since 1970.
+    /// When a later action can free the last ledger, which this one cannot, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisit_ms: Option<i64>,
-    /// Every rule that spoke.
+    /// The reasons for the verdict.
     pub reasons: Vec<Reason>,
-    /// When it was decided, milliseconds since 1970.
+    /// When the decision was made, in milliseconds since 1970.
     pub decided_ms: i64,
-    /// Not to be carried out before, milliseconds since 1970.
+    /// The earliest time at which the decision may be executed, in milliseconds since 1970.
     pub not_before_ms: i64,
-    /// Not to be carried out after, milliseconds since 1970.
+    /// The latest time at which the decision may be executed, in milliseconds since 1970.
     pub expires_ms: i64,
 }

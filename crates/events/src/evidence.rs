@@ -1,34 +1,36 @@
-//! What was seen, in three values.
+//! Three-valued observations: present, absent or unknown.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The text of evidence that was not read yet, or not at all because it could not change the decision.
+/// The cause of unknown evidence that has not been read, usually because it cannot change the decision.
 pub const NOT_READ: &str = "not read";
 
-/// Why the policies that topics set for themselves are not known: a broker has the namespace's `__change_events` open. All of it that
-/// is closed is empty, and what may be in the open ledger only the broker knows. It heeds that itself when it is asked to trim; it
-/// does not when it is asked to expire messages.
-pub const CHANGE_EVENTS_OPEN: &str = "a broker has the namespace's __change_events topic open, so what was set since then is not in the \
-     metadata; give --topic-policies FILE or --ask-brokers";
-
-/// Something that a reader looked for.
+/// The cause of unknown topic policies when a broker has the namespace's `__change_events` topic open. Its closed
+/// ledgers are empty, and only the broker knows the content of the open one. The broker applies those policies to a
+/// trim, but not to an expiry request.
 ///
-/// `Unknown` always keeps: an error, a partial listing, a value that could not be decoded or was not read is `Unknown`,
-/// never `Absent`. `Absent` is said only when a complete read shows that the thing is not there.
+/// Workers of different releases compare this text, so it must not change.
+pub const CHANGE_EVENTS_OPEN: &str = "a broker has the namespace's __change_events topic open, so what was set since \
+    then is not in the metadata; give --topic-policies FILE or --ask-brokers";
+
+/// The result of reading one fact from a target.
+///
+/// An unknown fact always keeps the data. An error, a partial listing and a value that was not read or could not be
+/// decoded are all unknown. A fact is absent only if a complete read shows that it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "is", content = "value", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Evidence<T> {
-    /// It is there, and this is it.
+    /// The value exists and was read.
     Present(T),
-    /// A complete read shows that it is not there.
+    /// A complete read shows that the value does not exist.
     Absent,
-    /// It could not be learned; the text says why.
+    /// The value could not be determined. The text gives the cause.
     Unknown(String),
 }
 
 impl<T> Evidence<T> {
-    /// The value, if it was seen.
+    /// The value, if it is present.
     pub fn present(&self) -> Option<&T> {
         match self {
             Evidence::Present(value) => Some(value),
@@ -36,17 +38,17 @@ impl<T> Evidence<T> {
         }
     }
 
-    /// Evidence that was not read, see [`NOT_READ`].
+    /// Evidence that has not been read. See [`NOT_READ`].
     pub fn not_read() -> Evidence<T> {
         Evidence::Unknown(NOT_READ.to_owned())
     }
 
-    /// Whether it was not read, see [`NOT_READ`].
+    /// Whether the evidence has not been read. See [`NOT_READ`].
     pub fn is_not_read(&self) -> bool {
         self.unknown() == Some(NOT_READ)
     }
 
-    /// Why nothing is known, if so.
+    /// The cause, if the evidence is unknown.
     pub fn unknown(&self) -> Option<&str> {
         match self {
             Evidence::Unknown(why) => Some(why),

@@ -3,11 +3,11 @@
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-/// How many shards keys are spread over. Fixed for ever: it is part of subjects and of stored state, so it never follows
-/// the number of workers.
+/// The number of shards that keys are spread over. It is part of NATS subjects and stored state, so it never changes
+/// and does not depend on the number of workers.
 pub const SHARDS: u32 = 64;
 
-/// The name space of all our version 5 ids.
+/// The namespace of all version 5 UUIDs that trimtab creates.
 const NAMESPACE: Uuid = Uuid::from_u128(0x7472_696d_7461_6200_8000_6c65_6467_6572);
 
 fn v5(parts: &[&str]) -> Uuid {
@@ -15,33 +15,32 @@ fn v5(parts: &[&str]) -> Uuid {
     Uuid::new_v5(&NAMESPACE, parts.join("\u{1f}").as_bytes())
 }
 
-/// The id of a decision: the same resource in the same metadata version under the same policy with the same verdict has
-/// the same id, so a redelivery or a second scanner adds nothing.
+/// The id of a decision. It depends only on the resource, its metadata version, the policy and the verdict, so a
+/// redelivery or a second scanner creates no new decision.
 pub fn decision_id(target: &str, subject: &str, seen: &crate::Seen, policy: &str, verdict: crate::Verdict) -> Uuid {
     let version = format!("{}.{}.{}", seen.created_zxid, seen.modified_zxid, seen.version);
     v5(&["decision", target, subject, &version, policy, verdict.name()])
 }
 
-/// The id of an event that is not a decision: its kind and whatever makes it unique.
+/// The id of any other event, derived from its kind and the parts that make it unique.
 pub fn event_id(kind: &str, parts: &[&str]) -> Uuid {
     let mut all = vec![kind];
     all.extend_from_slice(parts);
     v5(&all)
 }
 
-/// A name of fixed length for a resource, usable as a token of a subject: 32 hexadecimal digits of SHA-256 over the target
-/// and the resource's canonical name.
+/// A fixed-length name for a resource that is valid as a NATS subject token: the first 32 hexadecimal digits of the
+/// SHA-256 of the target and the resource's canonical name.
 pub fn key_of(target: &str, subject: &str) -> String {
-    digits_of(target, subject).map(char::from).iter().collect()
+    key_digits(target, subject).map(char::from).iter().collect()
 }
 
-/// The digits of [`key_of`].
-pub(crate) fn digits_of(target: &str, subject: &str) -> [u8; 32] {
+/// [`key_of`] without an allocation.
+pub(crate) fn key_digits(target: &str, subject: &str) -> [u8; 32] {
     let hash = Sha256::new().chain_update(target).chain_update([0]).chain_update(subject).finalize();
-    std::array::from_fn(|at| {
-        let byte = hash[at / 2];
-        b"0123456789abcdef"[usize::from(if at % 2 == 0 { byte >> 4 } else { byte & 15 })]
-    })
+    let mut digits = [0; 32];
+    hex::encode_to_slice(&hash[..16], &mut digits).expect("16 bytes have 32 hexadecimal digits");
+    digits
 }
 
 /// The shard of a key made by [`key_of`], or of any other text.
@@ -65,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_do_not_run_together() {
+    fn id_depends_on_part_boundaries() {
         assert_ne!(event_id("k", &["ab", "c"]), event_id("k", &["a", "bc"]));
     }
 }

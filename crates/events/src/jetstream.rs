@@ -1,6 +1,6 @@
-//! Streams of NATS JetStream: the part of `candidate.subscriber` that only they have.
+//! The JetStream part of the `candidate.subscriber` event.
 //!
-//! Sequences are those of the stream. A position in a decision is `0:<sequence>`: JetStream has no ledgers.
+//! All sequences are stream sequences. JetStream has no ledgers, so a position in a decision is `0:<sequence>`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,192 +8,194 @@ use serde::{Deserialize, Serialize};
 use crate::{Evidence, Position};
 
 impl Position {
-    /// Of a sequence in a stream. One beyond what a position can say, which is not decided about, becomes the largest.
+    /// The position of a stream sequence. Saturates at `i64::MAX`; streams beyond that are skipped.
     pub fn of_sequence(sequence: u64) -> Position {
         Position { ledger: 0, entry: i64::try_from(sequence).unwrap_or(i64::MAX) }
     }
 }
 
-/// A stream and its consumers, as its servers describe them.
+/// A stream and its consumers, as the server describes them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JetStreamStream {
-    /// When it was made, nanoseconds since 1970: one of the same name that was made again has another.
+    /// The creation time, in nanoseconds since 1970. Distinguishes a recreated stream from its predecessor.
     pub created_ns: i64,
-    /// What the servers' clock said when it was read, milliseconds since 1970.
+    /// The server's time when the stream was read, in milliseconds since 1970.
     pub read_ms: i64,
-    /// What keeps a message in it.
+    /// The retention policy.
     pub retention: StreamRetention,
-    /// Whose it is.
+    /// The stream's owner.
     pub owner: StreamOwner,
-    /// The value of its label `trimtab.keep`, if it has one.
+    /// The value of the stream's `trimtab.keep` label, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,
-    /// Sequence of its first message; of an empty stream the one that the next message will have.
+    /// The sequence of the first message. For an empty stream, the sequence of the next message.
     pub first: u64,
-    /// Sequence of its last message, whether that is still there or not.
+    /// The sequence of the last message, even if that message was removed.
     pub last: u64,
-    /// Messages in it.
+    /// The number of stored messages.
     pub messages: u64,
-    /// Bytes of those messages, one replica.
+    /// The size of those messages in bytes, for one replica.
     pub bytes: u64,
-    /// Nothing may be removed from it by anybody.
+    /// Whether the stream is sealed, so that no message can be removed.
     pub sealed: bool,
-    /// Nobody may purge it.
+    /// Whether the stream forbids purges.
     pub deny_purge: bool,
-    /// It is a copy of another stream.
+    /// Whether the stream mirrors another stream.
     pub mirror: bool,
-    /// How many streams it gathers from.
+    /// The number of streams that this stream has as sources.
     pub sources: u32,
-    /// Its servers can move a consumer, as those of version 2.14 and later do.
+    /// Whether the server can reset a consumer, as version 2.14 and later can.
     pub can_reset: bool,
-    /// Its consumers, in the order of [`crate::SubscriberCandidate::subscribers`].
+    /// The consumers, in the order of the candidate's `subscribers`.
     pub consumers: Vec<Evidence<JetStreamConsumer>>,
-    /// Consumers that are not listed, by what they read.
+    /// Summaries of the consumers that are not listed, grouped by their filters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rest: Vec<JetStreamRest>,
-    /// No message of it is larger, bytes.
+    /// An upper bound of the size of one message, in bytes.
     pub largest: u64,
-    /// What is older than a rule lets its messages grow, where one does.
+    /// The boundary of the messages that are older than a rule's `ttl` or `retention`, if a rule sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aged: Option<Aged>,
-    /// Nothing beyond this sequence is decided about: the bound of a decision that is looked at again.
+    /// The highest sequence that a decision may affect. Set when a decision is revalidated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<u64>,
 }
 
-/// Where the messages of some age end.
+/// The boundary between the messages that are older and younger than an age.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Aged {
-    /// The age, seconds.
+    /// The age, in seconds.
     pub age_s: i64,
-    /// Sequence of the first message that is younger; if none is, the one that the next message will have.
+    /// The sequence of the first younger message or, if there is none, of the next message.
     pub first_younger: u64,
 }
 
-/// What keeps a message in a stream.
+/// The retention policy of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum StreamRetention {
-    /// Only its limits.
+    /// Messages stay until they exceed the stream's limits.
     Limits,
-    /// A consumer that has not acknowledged it.
+    /// Messages stay until all consumers have acknowledged them.
     Interest,
-    /// That nobody has acknowledged it yet.
+    /// Messages stay until one consumer has acknowledged them.
     WorkQueue,
-    /// Something that we do not know.
+    /// A policy that this release does not know.
     Unknown,
 }
 
-/// Whose a stream is.
+/// The owner of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum StreamOwner {
-    /// A user's.
+    /// A user.
     User,
-    /// The servers' or the client libraries' own: its name or one of its subjects begins with `$`, as those of buckets and of MQTT do.
+    /// The server or a client library. The name or a subject starts with `$`, as for buckets and MQTT.
     System,
-    /// Ours: one of its subjects begins with `trimtab.`.
+    /// trimtab itself. A subject starts with `trimtab.`.
     Trimtab,
 }
 
-/// A consumer, apart from its name.
+/// The configuration and state of a consumer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JetStreamConsumer {
-    /// When it was made, nanoseconds since 1970.
+    /// The creation time, in nanoseconds since 1970.
     pub created_ns: i64,
-    /// It has acknowledged everything up to here (`ack_floor.stream_seq`).
+    /// The sequence up to which all messages are acknowledged (`ack_floor.stream_seq`).
     pub floor: u64,
-    /// It was sent everything up to here (`delivered.stream_seq`).
+    /// The sequence up to which all messages were delivered (`delivered.stream_seq`).
     pub delivered: u64,
-    /// Messages that it was not sent yet (`num_pending`).
+    /// The number of undelivered messages (`num_pending`).
     pub pending: u64,
-    /// Messages that it was sent and has not acknowledged (`num_ack_pending`).
+    /// The number of delivered but unacknowledged messages (`num_ack_pending`).
     pub ack_pending: u64,
-    /// Pulls that wait (`num_waiting`): somebody is there. 0 proves nothing, clients that fetch now and then leave none.
+    /// The number of waiting pull requests (`num_waiting`). Any request proves that a client is connected. 0 proves
+    /// nothing, because a client may fetch only occasionally.
     pub waiting: u64,
-    /// Somebody is subscribed to where it pushes.
+    /// Whether a client is subscribed to the delivery subject of a push consumer.
     pub push_bound: bool,
-    /// Until when somebody paused it, milliseconds since 1970.
+    /// The end of the consumer's pause, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused_until_ms: Option<i64>,
-    /// After how long without a client the servers delete it by themselves.
+    /// The time without a client after which the server deletes the consumer, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inactive_threshold_ms: Option<i64>,
-    /// Where it began, which decides whether it can be moved.
+    /// The deliver policy, which determines whether the consumer can be reset.
     pub deliver: DeliverPolicy,
-    /// Subjects that it reads; all when empty.
+    /// The filter subjects. Empty if the consumer reads all subjects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<String>,
-    /// When it last took or acknowledged something. The servers keep this in memory only: absent is unknown, not never.
+    /// The time of the last delivery or acknowledgement, in milliseconds since 1970. The server keeps it only in
+    /// memory, so an absent value means unknown, not never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_active_ms: Option<i64>,
-    /// The value of its label `trimtab.keep`, if it has one.
+    /// The value of the consumer's `trimtab.keep` label, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,
 }
 
 impl JetStreamConsumer {
-    /// Whether it keeps messages from going: some that it was not sent, or has not acknowledged.
+    /// Whether the consumer has undelivered or unacknowledged messages, which the stream keeps for it.
     pub fn holds(&self) -> bool {
         self.pending > 0 || self.ack_pending > 0
     }
 
-    /// Whether removing messages behind its floor would take something from it: what it holds, and what it gave up trying to deliver
-    /// (`max_deliver`), which stays for somebody to look at.
+    /// Whether the consumer still needs messages after its floor: those that it holds, and those that reached
+    /// `max_deliver` and are kept for dead-letter handling.
     pub fn needs(&self) -> bool {
         self.holds() || self.floor < self.delivered
     }
 }
 
-/// Where a consumer began (`deliver_policy`).
+/// Where a consumer started (`deliver_policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum DeliverPolicy {
-    /// At the beginning.
+    /// At the first message.
     All,
     /// At a sequence.
     ByStartSequence,
     /// At a time.
     ByStartTime,
-    /// At what came next.
+    /// At the first message after its creation.
     New,
     /// At the last message.
     Last,
     /// At the last message of each subject.
     LastPerSubject,
-    /// Something that we do not know.
+    /// A policy that this release does not know.
     Unknown,
 }
 
 impl DeliverPolicy {
-    /// Whether its servers move it: forward they do, if it began at a place that stays the same.
+    /// Whether the server can reset such a consumer to a later sequence. That requires a fixed starting point.
     pub fn movable(self) -> bool {
         matches!(self, DeliverPolicy::All | DeliverPolicy::ByStartSequence | DeliverPolicy::ByStartTime)
     }
 }
 
-/// Consumers of a stream that are not listed one by one.
+/// A summary of consumers that have the same filters and are not listed individually.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JetStreamRest {
-    /// How many there are.
+    /// The number of consumers.
     pub consumers: u64,
-    /// Subjects that each of them reads; all when empty.
+    /// The filter subjects of each consumer. Empty if they read all subjects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub filters: Vec<String>,
-    /// They were found to be stale too.
+    /// Whether the consumers are stale.
     pub stale: bool,
-    /// Where those stand that were sent least, of those that hold anything beyond that.
+    /// The lowest delivered sequence among the consumers that have undelivered messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delivered: Option<u64>,
-    /// Where those stand that have acknowledged least, of those that need anything beyond that.
+    /// The lowest acknowledgement floor among the consumers that still need messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<u64>,
-    /// Messages that they were sent and have not acknowledged, all together.
+    /// The total number of delivered but unacknowledged messages.
     pub ack_pending: u64,
-    /// Of some of them nothing is known.
+    /// Whether the state of any of the consumers is unknown.
     pub unknown: bool,
 }

@@ -1,8 +1,8 @@
 //! Everything that still needs a message of a stream, and the limits that follow for a purge.
 //!
-//! The list is [`JetStreamStream::consumers`] and [`JetStreamStream::rest`]. Besides the consumers that the server lists,
-//! it has a system entry for each [`ImpliedReader`]. A worker of an older release treats that entry as a consumer, and
-//! so also keeps its messages.
+//! The list is [`JetStreamStream::consumers`] and [`JetStreamStream::rest`]. Besides the consumers that the server
+//! lists, it has a system entry for each [`ImpliedReader`]. A worker of an older release treats that entry as a
+//! consumer, and so also keeps its messages.
 
 use crate::subjects::overlap;
 use crate::{Decision, Evidence, JetStreamConsumer, JetStreamStream, Reason};
@@ -113,7 +113,8 @@ impl Reason {
 }
 
 impl Decision {
-    /// The bytes that a purge in measured steps must leave; `None` for any other decision. An unreadable limit keeps everything.
+    /// The bytes that a purge in measured steps must leave; `None` for any other decision. An unreadable limit keeps
+    /// everything.
     pub fn bytes_to_keep(&self) -> Option<u64> {
         let reason = self.reasons.iter().find(|reason| reason.rule == STEPS)?;
         Some(reason.inputs.get(KEEP_BYTES).and_then(|text| text.parse().ok()).unwrap_or(u64::MAX))

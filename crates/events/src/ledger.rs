@@ -1,4 +1,4 @@
-//! `candidate.ledger`: the ledgers of a topic and everything that decides what may happen to them.
+//! The `candidate.ledger` event: the ledgers of a topic, and all facts that determine whether they can be freed.
 
 use schemars::JsonSchema;
 use serde::de::Error;
@@ -6,14 +6,14 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Evidence;
 
-/// Reads a field that may be missing, but not be `null`.
-fn given<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
+/// Deserialises a field that may be missing but must not be `null`.
+fn deserialize_non_null<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
 }
 
-/// Reads a tagged enum as one struct of everything that any variant holds. What serde derives for such an enum keeps all fields in
-/// a list until it has seen the tag, for each of the candidates of a page; and `deny_unknown_fields` does not reach those of a
-/// variant that holds nothing.
+/// Deserialises a tagged enum through one struct that has the fields of all variants. Serde's derived code buffers all
+/// fields until it has seen the tag, which is slow for a page of candidates, and it does not apply
+/// `deny_unknown_fields` to unit variants.
 macro_rules! tagged {
     ($name:ident as $flat:ident, $of:ident { $($field:ident: $type:ty),+ }
         $($variant:ident { $($needs:ident),* } else { $($none:ident),* })+) => {
@@ -25,7 +25,7 @@ macro_rules! tagged {
         #[serde(deny_unknown_fields)]
         struct $flat {
             is: $of,
-            $(#[serde(default, deserialize_with = "given")] $field: Option<$type>,)+
+            $(#[serde(default, deserialize_with = "deserialize_non_null")] $field: Option<$type>,)+
         }
 
         impl<'de> Deserialize<'de> for $name {
@@ -67,43 +67,44 @@ tagged! {
     Unknown { why } else {}
 }
 
-/// What was seen of one topic. All times are milliseconds since 1970 as the target's own clock wrote them; 0 and negative
-/// values mean what the field says, never a moment in 1970.
+/// The observed state of one topic. All times are in milliseconds since 1970, by the target's clock. A time of 0 or
+/// less has the meaning that its field documents, and is never a date.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LedgerCandidate {
-    /// Canonical full name, `persistent://tenant/namespace/topic`.
+    /// The canonical name, `persistent://tenant/namespace/topic`.
     pub subject: String,
-    /// Whose topic it is.
+    /// The kind of topic.
     pub class: TopicClass,
-    /// Version of the metadata that was read.
+    /// The version of the metadata that was read.
     pub seen: Seen,
-    /// Whether it is a partition, and of what.
+    /// Whether the topic is a partition.
     pub partition: Partition,
-    /// Ledgers of the topic in order of id, without the last one's missing figures filled in. Unknown when the list could
-    /// not be decoded.
+    /// The topic's ledgers as its metadata lists them, sorted by id. The last one may lack its entry count and size.
+    /// Unknown if the list could not be decoded.
     pub ledgers: Evidence<Vec<LedgerInfo>>,
-    /// What BookKeeper says of the last ledger.
+    /// The state of the last ledger in BookKeeper.
     pub last: LastLedger,
     /// Whether a broker has the topic loaded.
     pub loaded: Loaded,
-    /// Durable cursors of every kind; absent when the topic has none.
+    /// The durable cursors of every kind. Absent if the topic has none.
     pub cursors: Evidence<Vec<Cursor>>,
-    /// The topic was terminated: its last ledger is never trimmed.
+    /// Whether the topic is terminated. The last ledger of a terminated topic is never trimmed.
     pub terminated: bool,
-    /// The topic is a shadow of another one, whose ledgers it lists.
+    /// Whether this is a shadow topic, which lists the ledgers of its source topic.
     pub shadow: bool,
-    /// Policies in force for it; absent when its namespace has none at all.
+    /// The effective policies. Absent if the namespace has no policies.
     pub policies: Evidence<Policies>,
 }
 
 impl LedgerCandidate {
-    /// Whether it has a `pulsar.dedup` cursor. A broker deletes that cursor on loading if deduplication is disabled.
+    /// Whether the topic has a `pulsar.dedup` cursor. A broker deletes that cursor on loading if deduplication is
+    /// disabled.
     pub fn has_dedup_cursor(&self) -> bool {
         self.cursors.present().into_iter().flatten().any(|cursor| cursor.kind == CursorKind::Dedup)
     }
 
-    /// About how many bytes its JSON takes: a hundred a ledger, two hundred a cursor.
+    /// The approximate size of the candidate's JSON, in bytes.
     pub fn about_bytes(&self) -> usize {
         let ledgers = self.ledgers.present().map_or(0, Vec::len);
         let cursor = |cursor: &Cursor| 220 + cursor.name.len() + cursor.detail.as_ref().map_or(0, |_| 260);
@@ -113,31 +114,31 @@ impl LedgerCandidate {
     }
 }
 
-/// Version of the metadata that was read.
+/// The version of a metadata node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Seen {
-    /// Data version of the node.
+    /// The node's data version.
     pub version: i32,
-    /// Transaction that created the node: differs when a node was deleted and made again.
+    /// The transaction that created the node. Distinguishes a recreated node from its predecessor.
     pub created_zxid: i64,
-    /// Transaction that last wrote it.
+    /// The transaction that last modified the node.
     pub modified_zxid: i64,
-    /// When it was last written, milliseconds since 1970.
+    /// When the node was last modified, in milliseconds since 1970.
     pub modified_ms: i64,
 }
 
-/// Whose topic it is.
+/// The kind of a topic, by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TopicClass {
-    /// A user's topic.
+    /// A user topic.
     User,
-    /// A topic the system keeps for itself.
+    /// A topic that Pulsar manages itself.
     System,
     /// A name from before Pulsar 2.0 (`property/cluster/namespace`).
     LegacyName,
-    /// A name whose form is not recognised: kept.
+    /// A name with an unrecognised format. The topic is kept.
     UnknownName,
 }
 
@@ -145,32 +146,32 @@ pub enum TopicClass {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "is", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Partition {
-    /// Its name does not end in `-partition-<number>`.
+    /// The name does not end in `-partition-<number>`.
     None,
-    /// A partition of this number.
+    /// A partition of a partitioned topic.
     Of {
-        /// Number of the partition, from 0.
+        /// The partition's index, from 0.
         index: u32,
-        /// How many partitions the partitioned topic has; absent when its node is gone.
+        /// The partition count of the partitioned topic. Absent if that topic's node does not exist.
         count: Evidence<u32>,
     },
 }
 
-/// One ledger of a topic's list.
+/// One ledger in a topic's ledger list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LedgerInfo {
-    /// Ledger id. 0 is a real ledger.
+    /// The ledger id. 0 is a valid id.
     pub id: i64,
-    /// Entries, when the list says so.
+    /// The number of entries, if the list records it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<i64>,
-    /// Bytes of the entries, one replica, when the list says so.
+    /// The size of the entries in bytes, for one replica, if the list records it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
-    /// When it was closed; 0 while it is the last one.
+    /// The close time. 0 while this is the last ledger.
     pub closed_ms: i64,
-    /// Its copy in tiered storage.
+    /// The ledger's copy in tiered storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offload: Option<Offload>,
 }
@@ -179,35 +180,35 @@ pub struct LedgerInfo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Offload {
-    /// The copy is complete.
+    /// Whether the copy is complete.
     pub complete: bool,
-    /// BookKeeper's own copy is already gone.
+    /// Whether the BookKeeper copy is already deleted.
     pub bookkeeper_deleted: bool,
-    /// When it was offloaded.
+    /// When the ledger was offloaded, in milliseconds since 1970.
     pub offloaded_ms: i64,
 }
 
-/// What BookKeeper says of the last ledger of a list.
+/// The state of a topic's last ledger in BookKeeper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "is", rename_all = "snake_case", deny_unknown_fields)]
 pub enum LastLedger {
-    /// It was not read, or could not be.
+    /// The ledger's metadata was not read, or could not be read.
     Unknown {
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// BookKeeper does not know it.
+    /// The ledger does not exist in BookKeeper.
     Missing,
-    /// Closed.
+    /// The ledger is closed.
     Closed {
-        /// Entries in it.
+        /// The number of entries.
         entries: i64,
-        /// Bytes of the entries, one replica.
+        /// The size of the entries in bytes, for one replica.
         bytes: i64,
-        /// When its node was last written: when it was closed.
+        /// The close time, taken from the modification time of the ledger's node.
         closed_ms: i64,
     },
-    /// Open, or in recovery: a broker writes it, or died with it.
+    /// The ledger is open or in recovery: a broker is writing it, or failed while writing it.
     Open,
 }
 
@@ -215,15 +216,15 @@ pub enum LastLedger {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "is", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Loaded {
-    /// No: the last ledger is closed, or there is none.
+    /// Not loaded: the last ledger is closed, or there is none.
     No,
-    /// Yes: the last ledger is open and younger than its bundle's owner.
+    /// Loaded: the last ledger is open and was created after the bundle's current owner took over.
     Yes,
-    /// No, but a broker died with it: the last ledger is open and no present owner made it.
+    /// Not loaded, but a failed broker left the last ledger open: no current owner created it.
     LeftOver,
-    /// It cannot be told.
+    /// The state could not be determined.
     Unknown {
-        /// Why.
+        /// The cause.
         why: String,
     },
 }
@@ -232,58 +233,60 @@ pub enum Loaded {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Cursor {
-    /// Its plain name.
+    /// The decoded name.
     pub name: String,
-    /// What it is.
+    /// The kind of cursor.
     pub kind: CursorKind,
-    /// Everything up to and including this is acknowledged. Unknown when its node could not be decoded.
+    /// The position up to which all entries are acknowledged. Unknown if the cursor's node could not be decoded.
     pub mark_delete: Evidence<Position>,
-    /// The position is only a lower bound: the true one is in a cursor ledger.
+    /// Whether `mark_delete` is only a lower bound, because the current position is in a cursor ledger.
     pub lower_bound: bool,
-    /// When its node was last written.
+    /// When the cursor's node was last modified.
     pub modified_ms: i64,
-    /// The stored time of last activity, 0 when absent. Proves nothing about idleness.
+    /// The stored time of the last activity, or 0. It does not prove that the cursor is idle.
     pub last_active_ms: i64,
-    /// What only judging its subscriber needs.
+    /// Details that are needed only to evaluate the subscriber.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<CursorDetail>,
 }
 
 impl Cursor {
-    /// Whether its node lists buckets of delayed messages. The in-memory tracker leaves no such trace.
+    /// Whether the cursor's node lists buckets of delayed messages. The in-memory tracker leaves no such trace.
     pub fn has_delayed_messages(&self) -> bool {
         self.detail.as_ref().is_some_and(|detail| detail.progress.ends_with(crate::DELAYED_SUFFIX))
     }
 }
 
-/// What of a cursor's node only matters to whoever judges its subscriber.
+/// The details of a cursor that are needed only to evaluate its subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CursorDetail {
-    /// Version of its node.
+    /// The version of the cursor's node.
     pub seen: Seen,
-    /// A digest of the position and of everything acknowledged beyond it; 16 hexadecimal digits.
+    /// A digest of the position and of all individual acknowledgements after it, as 16 hexadecimal digits.
     pub progress: String,
-    /// Its position is also kept in other clusters.
+    /// Whether the subscription is replicated to other clusters.
     pub replicated: bool,
-    /// The stored time since when it has been idle (Pulsar 5.0.1), 0 when absent.
+    /// The stored start of the idle time (Pulsar 5.0.1), or 0.
     pub idle_since_ms: i64,
-    /// What the topic's broker says of it, where it was asked because the position is in a cursor ledger.
+    /// The broker's statistics for the subscription, if they were requested because the position is in a cursor ledger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub told: Option<Told>,
+    pub told: Option<SubscriptionStats>,
 }
 
-/// What a broker that has a topic loaded says of a subscription.
+/// The statistics of a subscription, from the broker that has its topic loaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Told {
-    /// Connected consumers.
+#[schemars(rename = "Told")]
+pub struct SubscriptionStats {
+    /// The number of connected consumers.
     pub consumers: u32,
-    /// When a consumer last asked for, was given or acknowledged anything, milliseconds since 1970; 0 when not since the load.
+    /// When a consumer last requested, received or acknowledged a message, in milliseconds since 1970. 0 if none has
+    /// since the topic was loaded.
     pub active_ms: i64,
 }
 
-/// What a cursor is, by its name.
+/// The kind of a cursor, by its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CursorKind {
@@ -293,17 +296,17 @@ pub enum CursorKind {
     Replicator,
     /// The compaction cursor.
     Compaction,
-    /// The de-duplication cursor.
+    /// The deduplication cursor.
     Dedup,
-    /// A cursor of the transaction machinery.
+    /// A cursor that Pulsar's transactions use.
     Transaction,
-    /// Named in `additionalSystemCursorNames`.
+    /// A cursor that is listed in `additionalSystemCursorNames`.
     System,
 }
 
 impl CursorKind {
-    /// Whether we let message expiry (TTL) move cursors of this kind: subscriptions only. The broker's own check also moves
-    /// replicators; a replicator whose cluster is down would lose what it has not sent, so we never ask for that.
+    /// Whether trimtab requests message expiry for this kind of cursor. That is so only for subscriptions. The broker's
+    /// own expiry also moves replicators, but a replicator whose remote cluster is down would lose its unsent messages.
     pub fn expires(self) -> bool {
         self == CursorKind::Subscription
     }
@@ -313,9 +316,9 @@ impl CursorKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Position {
-    /// Ledger id.
+    /// The ledger id.
     pub ledger: i64,
-    /// Entry id; -1 is before the first entry.
+    /// The entry id. -1 is the position before the first entry.
     pub entry: i64,
 }
 
@@ -325,22 +328,22 @@ impl std::fmt::Display for Position {
     }
 }
 
-/// Policies in force for a topic, each with the level it comes from.
+/// The effective policies of a topic, each with the level that sets it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Policies {
-    /// The namespace is being deleted.
+    /// Whether the namespace is being deleted.
     pub deleted: bool,
-    /// Retention.
+    /// The retention policy.
     pub retention: Setting<Retention>,
-    /// Time to live of messages in seconds; 0 is none.
+    /// The message TTL, in seconds. 0 means no TTL.
     pub ttl_s: Setting<i64>,
-    /// How long BookKeeper's copy stays after offloading, milliseconds; negative is for ever.
+    /// How long the BookKeeper copy stays after offloading, in milliseconds. A negative value means forever.
     pub offload_deletion_lag_ms: i64,
-    /// Minutes after which an idle subscription expires; 0 is never.
+    /// The minutes after which an idle subscription expires. 0 means never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscription_expiration_minutes: Option<Setting<i64>>,
-    /// Topic-level policies could not be learned; the text says why. The values above are then the namespace's only.
+    /// Why the topic-level policies are unknown, if they are. The other fields then have the namespace's values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_level_unknown: Option<String>,
 }
@@ -349,23 +352,23 @@ pub struct Policies {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Retention {
-    /// Minutes; -1 is for ever, 0 is none.
+    /// The time limit, in minutes. -1 means no limit, and 0 means no retention.
     pub minutes: i64,
-    /// MiB; -1 is no limit, 0 is none.
+    /// The size limit, in MiB. -1 means no limit, and 0 means no retention.
     pub mib: i64,
 }
 
-/// A value and the level it comes from.
+/// A policy value and the level that sets it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Setting<T> {
     /// The value.
     pub value: T,
-    /// Where it is set.
+    /// The level that sets the value.
     pub level: Level,
 }
 
-/// Where a policy is set.
+/// The level at which a policy is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
@@ -382,30 +385,30 @@ mod tests {
     use super::*;
     use serde::de::DeserializeOwned;
 
-    /// What is written is read again, whatever the order of the fields.
-    fn survives<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(is: &T) {
+    /// Asserts that a value round-trips in both field orders.
+    fn assert_round_trips<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(is: &T) {
         let text = serde_json::to_string(is).expect("JSON");
         assert_eq!(serde_json::from_str::<T>(&text).expect("ours"), *is, "{text}");
         let sorted = serde_json::to_value(is).expect("JSON").to_string();
         assert_eq!(serde_json::from_str::<T>(&sorted).expect("ours"), *is, "{sorted}");
     }
 
-    fn refused<T: DeserializeOwned>(text: &str) {
+    fn assert_refused<T: DeserializeOwned>(text: &str) {
         assert!(serde_json::from_str::<T>(text).is_err(), "{text}");
     }
 
     #[test]
     fn tagged_values_have_the_fields_of_their_variant_and_no_others() {
-        survives(&Partition::None);
+        assert_round_trips(&Partition::None);
         for count in [Evidence::Present(3), Evidence::Absent, Evidence::not_read()] {
-            survives(&Partition::Of { index: 2, count });
+            assert_round_trips(&Partition::Of { index: 2, count });
         }
         let closed = LastLedger::Closed { entries: 1, bytes: -2, closed_ms: 0 };
         for last in [LastLedger::Unknown { why: "x".into() }, LastLedger::Missing, closed, LastLedger::Open] {
-            survives(&last);
+            assert_round_trips(&last);
         }
         for loaded in [Loaded::No, Loaded::Yes, Loaded::LeftOver, Loaded::Unknown { why: String::new() }] {
-            survives(&loaded);
+            assert_round_trips(&loaded);
         }
         for text in [
             r#"{}"#,
@@ -423,10 +426,10 @@ mod tests {
             r#""open""#,
             "null",
         ] {
-            refused::<LastLedger>(text);
+            assert_refused::<LastLedger>(text);
         }
-        refused::<Partition>(r#"{"is":"none","index":1}"#);
-        refused::<Partition>(r#"{"is":"of","index":1}"#);
-        refused::<Loaded>(r#"{"is":"no","why":"x"}"#);
+        assert_refused::<Partition>(r#"{"is":"none","index":1}"#);
+        assert_refused::<Partition>(r#"{"is":"of","index":1}"#);
+        assert_refused::<Loaded>(r#"{"is":"no","why":"x"}"#);
     }
 }

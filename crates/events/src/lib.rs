@@ -1,10 +1,13 @@
-//! The vocabulary of trimtab: every event that crosses a queue or a process, and nothing that does anything.
+//! The events and documents that trimtab's workers exchange. This crate only defines data and does no IO.
 //!
-//! One file per event family. [`Event`] is the envelope (CloudEvents 1.0, structured JSON mode) that carries them;
-//! [`Body`] is what its data may be. `schemas/` is generated from these types by [`schema::all`].
+//! Each event family has its own file. [`Event`] is the envelope (CloudEvents 1.0, structured JSON mode) and [`Body`]
+//! is its payload. [`schema::all`] generates the files in `schemas/` from these types, and their doc comments become
+//! the descriptions.
 
 mod accounting;
+mod body;
 mod candidate;
+mod compat;
 mod data;
 mod decision;
 mod envelope;
@@ -28,10 +31,11 @@ mod subscriber;
 mod survey;
 
 pub use accounting::{Accounting, NotEvaluated};
+pub use body::{Body, Invalid};
 pub use candidate::{Candidate, LedgerPage, MAX_PAGE, OrphanPage, Page, SubscriberPage};
 pub use data::Data;
 pub use decision::{Consume, Decision, Expire, Holder, Reason, Stale, Verdict};
-pub use envelope::{Body, Event, Invalid, MAX_EVENT_BYTES, Trace};
+pub use envelope::{Event, MAX_EVENT_BYTES, Trace};
 pub use evidence::{CHANGE_EVENTS_OPEN, DELAYED_SUFFIX, Evidence, NOT_READ};
 pub use ids::{SHARDS, decision_id, event_id, key_of, shard_of};
 pub use jetstream::{
@@ -40,7 +44,7 @@ pub use jetstream::{
 pub use jetstream_readers::ImpliedReader;
 pub use ledger::{
     Cursor, CursorDetail, CursorKind, LastLedger, LedgerCandidate, LedgerInfo, Level, Loaded, Offload, Partition,
-    Policies, Position, Retention, Seen, Setting, Told, TopicClass,
+    Policies, Position, Retention, Seen, Setting, SubscriptionStats, TopicClass,
 };
 pub use ledger_ids::{LedgerSet, abridge_ledgers, is_abridgement, show_ledgers};
 pub use notice::{Announced, Notice};
@@ -57,7 +61,12 @@ pub use recovery::{
 };
 pub use scan::{Proposed, ScanRef, ScanReport, ScanRequest, ScanShard, Scope, Trigger};
 pub use subscriber::{
-    BROKER_NOT_ASKED, HedwigHub, HedwigPointer, HedwigRange, HedwigTopic, History, Log, Mark, Protection, Stood,
-    Subscriber, SubscriberCandidate, SubscriberClass, split_subscriber, subscriber_subject,
+    BROKER_NOT_ASKED, HedwigHub, HedwigPointer, HedwigRange, HedwigTopic, History, Log, Mark, ObservedPosition,
+    Protection, Subscriber, SubscriberCandidate, SubscriberClass, split_subscriber, subscriber_subject,
 };
 pub use survey::{Comparison, Kept, Missing, SurveyReport, Unread};
+
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Stood;
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Told;

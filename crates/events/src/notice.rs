@@ -1,16 +1,17 @@
-//! `notice`: something an owner should hear of before, or after, it happens to what is theirs.
+//! The `notice` event, which notifies the owner of a subscriber that it was marked as stale or that the mark was
+//! cleared.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// What is announced.
+/// The kind of notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Announced {
-    /// It will be acted on after its grace period, unless it shows a sign of life.
+    /// The subscriber is marked. trimtab will act on it after the grace period unless it becomes active.
     Marked,
-    /// It showed a sign of life: the mark is gone.
+    /// The subscriber became active, and its mark was removed.
     Cleared,
 }
 
@@ -24,27 +25,27 @@ impl Announced {
     }
 }
 
-/// An announcement.
+/// A notification about a stale subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Notice {
-    /// The scan that led to it.
+    /// The scan that led to the notice.
     pub scan: Uuid,
-    /// The configured target.
+    /// The name of the configured target.
     pub target: String,
-    /// What it is about.
+    /// The canonical name of the subscriber.
     pub subject: String,
-    /// What is announced.
+    /// The kind of notice.
     pub announced: Announced,
-    /// Why, for a person.
+    /// The human-readable reason.
     pub says: String,
-    /// When it was announced, milliseconds since 1970.
+    /// When the notice was issued, in milliseconds since 1970.
     pub at_ms: i64,
-    /// Not to be acted on before, milliseconds since 1970; absent when the mark was cleared.
+    /// The end of the grace period, in milliseconds since 1970. Absent if the mark was cleared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before_ms: Option<i64>,
-    /// Bytes that acting would give back, one replica.
+    /// The bytes that the action would free, for one replica.
     pub bytes: i64,
-    /// Trace id, 32 hexadecimal digits; empty when nothing is traced.
+    /// The trace id, as 32 hexadecimal digits. Empty if tracing is off.
     pub trace_id: String,
 }

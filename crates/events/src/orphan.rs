@@ -1,4 +1,5 @@
-//! `candidate.orphan`: a ledger that nothing seems to name, and everything that decides whether it may go.
+//! The `candidate.orphan` event: a ledger that appears to be unreferenced, and all facts that determine whether it may
+//! be deleted.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -6,48 +7,48 @@ use uuid::Uuid;
 
 use crate::{Evidence, Seen, TopicClass};
 
-/// Reads a variant that holds nothing. `deny_unknown_fields` does not reach those of a tagged enum.
-fn nothing_more<'de, D: Deserializer<'de>>(from: D) -> Result<(), D::Error> {
+/// Deserialises a unit variant and rejects extra fields, which `deny_unknown_fields` does not do for a tagged enum.
+fn deserialize_empty<'de, D: Deserializer<'de>>(from: D) -> Result<(), D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Nothing {}
     Nothing::deserialize(from).map(|Nothing {}| ())
 }
 
-/// What was seen of one ledger that nothing seems to name. All times are milliseconds since 1970 as the target's own clock wrote
-/// them.
+/// The observed state of a ledger that appears to be unreferenced. All times are in milliseconds since 1970, by the
+/// target's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OrphanCandidate {
-    /// `ledger/<id>`.
+    /// The canonical name, `ledger/<id>`.
     pub subject: String,
-    /// Ledger id. 0 is a real ledger.
+    /// The ledger id. 0 is a valid id.
     pub ledger: i64,
-    /// Path of its node.
+    /// The path of the ledger's node.
     pub path: String,
-    /// Version of its node.
+    /// The version of the ledger's node.
     pub seen: Seen,
-    /// When its node was made.
+    /// When the ledger's node was created.
     pub created_ms: i64,
-    /// The value of its node, base64: what brings it back.
+    /// The raw value of the ledger's node, in base64. `trimtab undo` restores the ledger from it.
     pub metadata: String,
-    /// What the value says. Unknown when it could not be decoded.
+    /// The decoded metadata. Unknown if it could not be decoded.
     pub content: Evidence<LedgerContent>,
-    /// Whose it is, by its own metadata.
+    /// The ledger's owner, according to its custom metadata.
     pub marks: Marks,
-    /// Who names it. Absent is said only when everything that could name it was read completely.
+    /// The references to the ledger. Absent only if everything that could reference it was read completely.
     pub references: Evidence<Vec<LedgerReference>>,
-    /// The nodes that would name it if anything did, outermost first. Empty when its marks do not tell.
+    /// The nodes that could reference the ledger, outermost first. Empty if its custom metadata does not identify them.
     pub guards: Vec<Guard>,
-    /// The namespace of its owner; absent when it has no policies.
+    /// The state of the owner's namespace. Absent if the namespace has no policies.
     pub namespace: Evidence<NamespaceState>,
-    /// Ledgers that its topic names and BookKeeper does not have.
+    /// The ledgers that the owning topic references but BookKeeper does not have.
     pub missing: Evidence<Vec<i64>>,
-    /// Ids that may be in use by somebody who has not said so yet.
+    /// The bounds above which an id may belong to a ledger that is in use but not yet referenced.
     pub ceiling: Ceiling,
-    /// What the target's own clock says.
+    /// The target's clock, as inferred from its metadata.
     pub clock: TargetClock,
-    /// What earlier scans saw of it, oldest first.
+    /// The observations of earlier scans, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sightings: Vec<Sighting>,
 }
@@ -76,7 +77,7 @@ impl OrphanCandidate {
         codes.into_iter().find(|code| *code == prefix).map(|code| (code, message))
     }
 
-    /// Whose it is, if its metadata says that it is Pulsar's.
+    /// The ledger's owner, if its metadata identifies it as Pulsar's.
     pub fn owner(&self) -> Option<&LedgerOwner> {
         match &self.marks {
             Marks::Pulsar(owner) => Some(owner),
@@ -84,125 +85,125 @@ impl OrphanCandidate {
         }
     }
 
-    /// About how many bytes it has as JSON.
+    /// The approximate size of the candidate's JSON, in bytes.
     pub fn about_bytes(&self) -> usize {
         let guards: usize = self.guards.iter().map(|guard| guard.path.len() + 200).sum();
         self.metadata.len() + self.path.len() + guards + 200 * self.sightings.len() + 1500
     }
 }
 
-/// What a ledger's metadata says of it.
+/// The decoded metadata of a ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LedgerContent {
-    /// Open, in recovery or closed.
+    /// Whether the ledger is open, in recovery or closed.
     pub state: LedgerStage,
-    /// Entries in it, once it is closed.
+    /// The number of entries, if the ledger is closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entries: Option<i64>,
-    /// Bytes of the entries, one replica, once it is closed.
+    /// The size of the entries in bytes, for one replica, if the ledger is closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
-    /// When its creator says that it was made; absent where BookKeeper was not asked to store it.
+    /// The creation time according to the ledger's creator. Absent if BookKeeper is not configured to store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_ms: Option<i64>,
 }
 
-/// How far a ledger is.
+/// The state of a ledger in BookKeeper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum LedgerStage {
-    /// Somebody may write it.
+    /// A client may be writing to the ledger.
     Open,
-    /// Somebody is closing it for a writer that died.
+    /// A client is closing the ledger after its writer failed.
     InRecovery,
-    /// Closed: nobody writes it any more.
+    /// The ledger can no longer be written to.
     Closed,
 }
 
-/// Whose a ledger is, by its custom metadata.
+/// The owner of a ledger, according to its custom metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "is", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Marks {
-    /// It says nothing.
-    #[serde(deserialize_with = "nothing_more")]
+    /// The metadata names no application.
+    #[serde(deserialize_with = "deserialize_empty")]
     None,
-    /// Another application's.
+    /// The ledger belongs to an application other than Pulsar.
     Other {
-        /// Its name.
+        /// The application's name.
         application: String,
     },
-    /// They could not be read, or are of a form that is not known.
+    /// The custom metadata could not be read, or has an unknown format.
     Unknown {
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// Pulsar's.
+    /// The ledger belongs to Pulsar.
     Pulsar(LedgerOwner),
 }
 
-/// What a ledger of Pulsar is for.
+/// The Pulsar resource that a ledger belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LedgerOwner {
-    /// What it holds.
+    /// The ledger's content.
     pub kind: OwnedKind,
-    /// The topic, `persistent://tenant/namespace/topic`; of a schema without `-partition-<n>`.
+    /// The topic, `persistent://tenant/namespace/topic`. For a schema, without `-partition-<n>`.
     pub topic: String,
-    /// Its namespace, `tenant/namespace`.
+    /// The topic's namespace, `tenant/namespace`.
     pub namespace: String,
-    /// Whose topic it is.
+    /// The kind of topic.
     pub class: TopicClass,
-    /// The cursor, of what belongs to one.
+    /// The cursor's name, if the ledger belongs to a cursor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
-/// What a ledger of Pulsar holds: its `component`, with cursor ledgers told apart.
+/// The content of a Pulsar ledger. This is its `component`, with cursor ledgers as a separate kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum OwnedKind {
     /// Messages.
     Data,
-    /// Positions of a cursor.
+    /// The positions of a cursor.
     Cursor,
     /// A version of a schema.
     Schema,
-    /// The compacted form of a topic.
+    /// The compacted data of a topic.
     Compacted,
     /// A bucket of delayed messages.
     DelayedBucket,
 }
 
-/// Something that names a ledger.
+/// A reference to a ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LedgerReference {
-    /// How it names it.
+    /// The kind of reference.
     pub kind: ReferenceKind,
-    /// Path of the node.
+    /// The path of the node that has the reference.
     pub by: String,
 }
 
-/// How a ledger is named. These are all that there are.
+/// Every way in which metadata can reference a ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReferenceKind {
-    /// A topic lists it: users' topics, system topics, transaction logs, pending-ack.
+    /// The ledger list of a user topic, system topic, transaction log or pending-ack store.
     Topic,
-    /// A topic lists it, and says that BookKeeper's copy is gone because a complete one is in tiered storage.
+    /// A topic's ledger list that records the ledger as offloaded and its BookKeeper copy as deleted.
     Tiered,
-    /// A cursor keeps its positions there.
+    /// A cursor that stores its positions in the ledger.
     Cursor,
-    /// A cursor's properties name it as the compacted form of the topic.
+    /// A cursor property that names the ledger as the topic's compacted data.
     Compacted,
-    /// A cursor's properties name it as a bucket of delayed messages.
+    /// A cursor property that names the ledger as a bucket of delayed messages.
     DelayedBucket,
-    /// A schema's locator has a version there.
+    /// A schema locator that has a version in the ledger.
     Schema,
-    /// A segment of a DistributedLog: function packages, packages, the table service.
+    /// A DistributedLog segment, as used for function packages, package management and the table service.
     DistributedLog,
-    /// A range of a Hedwig topic.
+    /// A ledger range of a Hedwig topic.
     Hedwig,
 }
 
@@ -234,19 +235,19 @@ impl ReferenceKind {
     }
 }
 
-/// A node that would name a ledger if anything did. Deleting the ledger is conditional on it.
+/// A node that could reference a ledger. The deletion succeeds only if this node is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Guard {
-    /// What it is.
+    /// The kind of node.
     pub kind: GuardKind,
-    /// Its path.
+    /// The node's path.
     pub path: String,
-    /// The version that was read. Absent when a complete listing of its parent shows that it is not there.
+    /// The version that was read. Absent if a complete listing of the parent shows that the node does not exist.
     pub node: Evidence<Seen>,
 }
 
-/// What a [`Guard`] is.
+/// The kind of node that could reference a ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GuardKind {
@@ -254,68 +255,68 @@ pub enum GuardKind {
     Topic,
     /// A cursor.
     Cursor,
-    /// A schema's locator.
+    /// A schema locator.
     Schema,
 }
 
-/// What is known of a namespace.
+/// The state of a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NamespaceState {
-    /// It is being deleted.
+    /// Whether the namespace is being deleted.
     pub deleted: bool,
 }
 
-/// Bounds on the ids of ledgers that can be told to be in use or not. Ids only grow.
+/// Upper bounds on the ledger ids whose use a scan can determine. Ids only grow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Ceiling {
-    /// The first id that had not been handed out when the scan began. Absent for ids that are handed out in another way
-    /// (2147483647 and up).
+    /// The first id that was not yet allocated when the scan began. Absent for ids from 2147483647 on, which are
+    /// allocated differently.
     pub handed_out: Evidence<i64>,
-    /// The highest id that anything names; absent when nothing names any.
+    /// The highest referenced id. Absent if no ledger is referenced.
     pub highest_named: Evidence<i64>,
 }
 
-/// What a target's own clock says, as far as the times in its nodes tell.
+/// The target's clock, as inferred from the timestamps of its nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TargetClock {
-    /// The newest time that anything read in this scan carries; 0 when there is none. It is no later than the target's present.
+    /// The newest timestamp that the scan read, or 0. It is no later than the target's current time.
     pub newest_ms: i64,
-    /// The newest time of what was written by earlier transactions than the ledger was: it was not written before that, whatever
-    /// its own time says.
+    /// The newest timestamp among the transactions before the ledger's last write. The ledger was written no earlier,
+    /// regardless of its own timestamp.
     pub written_after_ms: i64,
 }
 
-/// What one scan saw of a ledger that nothing named.
+/// One scan's observation of an unreferenced ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Sighting {
-    /// The scan.
+    /// The scan's id.
     pub scan: Uuid,
-    /// When that was by our clock, milliseconds since 1970.
+    /// The time of the observation by trimtab's clock, in milliseconds since 1970.
     pub at_ms: i64,
-    /// The version of the ledger's node then.
+    /// The version of the ledger's node at that time.
     pub seen: Seen,
 }
 
-/// What is to be done about a ledger that nothing names, and what only a scan of everything can tell of it.
+/// The parameters for deleting an unreferenced ledger, including the facts that only a full scan can establish.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteOrphan {
-    /// Path of its node.
+    /// The path of the ledger's node.
     pub path: String,
-    /// Whose it was.
+    /// The resource that the ledger belonged to.
     pub owner: LedgerOwner,
-    /// Bounds on the ids that may be in use, from before the scan's first read.
+    /// The id bounds, taken before the scan's first read.
     pub ceiling: Ceiling,
-    /// What the target's own clock said.
+    /// The target's clock during the scan.
     pub clock: TargetClock,
-    /// What earlier scans saw of it, oldest first.
+    /// The observations of earlier scans, oldest first.
     pub sightings: Vec<Sighting>,
-    /// Bookies drop its data at their next collection after the node is gone, which comes within so many seconds, and may come at once.
-    /// Until then it can be brought back; after that the data is gone.
+    /// The longest time until the bookies' garbage collection drops the data of the deleted ledger, in seconds. It may
+    /// also run immediately. The deletion can be undone only until then.
     pub collected_within_s: i64,
 }
 
@@ -324,9 +325,9 @@ pub fn ledger_subject(id: i64) -> String {
     format!("ledger/{id}")
 }
 
-/// The ledger that a canonical name is of; none when it is not one.
+/// The id in a ledger's canonical name. `None` for any other name.
 pub fn ledger_of_subject(subject: &str) -> Option<i64> {
     let digits = subject.strip_prefix("ledger/")?;
-    // One spelling only.
+    // Accept only the canonical spelling.
     digits.parse().ok().filter(|id| *id >= 0 && ledger_subject(*id) == subject)
 }

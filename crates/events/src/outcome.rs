@@ -1,4 +1,4 @@
-//! `outcome`: what came of a decision, judged by reading the target again.
+//! The `outcome` event: the result of executing a decision, verified by reading the target again.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,17 +8,17 @@ use crate::{
     LastLedger, LedgerCandidate, Log, OrphanCandidate, Position, Reason, ScanRef, Seen, SubscriberCandidate, Verdict,
 };
 
-/// How it ended.
+/// The result of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {
-    /// The metadata shows it.
+    /// The metadata confirms the action.
     Done,
-    /// The call was accepted; the metadata does not show it yet.
+    /// The target accepted the request, but the metadata does not confirm the action yet.
     Pending,
-    /// Not carried out: it no longer holds, or a limit forbids it.
+    /// The action was not executed, because the decision no longer applies or a limit forbids it.
     Skipped,
-    /// The call failed.
+    /// The request failed.
     Failed,
 }
 
@@ -34,23 +34,23 @@ impl Status {
     }
 }
 
-/// A log's ledgers, and the subscriber in question, at one moment.
+/// The state of a log's ledgers, and of the affected subscriber, at one time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TopicState {
-    /// Version of the metadata.
+    /// The version of the metadata.
     pub seen: Seen,
-    /// Ids in the list, in order.
+    /// The ledger ids, in order.
     pub ledgers: Vec<i64>,
-    /// Bytes of the closed ones, one replica.
+    /// The size of the closed ledgers in bytes, for one replica.
     pub bytes: i64,
-    /// Where the subscriber stood, when it is about one that exists.
+    /// The subscriber's position, if the action concerns a subscriber that exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<Position>,
 }
 
 impl TopicState {
-    /// Of a topic.
+    /// The state of a topic.
     pub fn of_topic(topic: &LedgerCandidate) -> TopicState {
         let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
         let last_bytes = match topic.last {
@@ -65,24 +65,24 @@ impl TopicState {
         }
     }
 
-    /// Of a ledger that nothing names: the list is the ledger itself, while it exists.
+    /// The state of an unreferenced ledger, which is the only entry of the list.
     pub fn of_orphan(ledger: &OrphanCandidate) -> TopicState {
         let bytes = ledger.content.present().and_then(|content| content.bytes).unwrap_or(0).max(0);
         TopicState { seen: ledger.seen, ledgers: vec![ledger.ledger], bytes, position: None }
     }
 
-    /// Of a ledger that is gone, whose node was last seen so.
+    /// The state of a deleted ledger whose node last had the version `seen`.
     pub fn of_gone(seen: Seen) -> TopicState {
         TopicState { seen, ledgers: Vec::new(), bytes: 0, position: None }
     }
 
-    /// Of a log and one of its subscribers. `none` stands for a version that there is not.
-    pub fn of_subscriber(log: &SubscriberCandidate, name: &str, none: Seen) -> TopicState {
+    /// The state of a log and one of its subscribers. `fallback` is used if the log has no version.
+    pub fn of_subscriber(log: &SubscriberCandidate, name: &str, fallback: Seen) -> TopicState {
         let position = log.position(name);
         match &log.log {
             Log::Pulsar(topic) => TopicState { position, ..TopicState::of_topic(topic) },
             Log::Hedwig(topic) => TopicState {
-                seen: topic.seen.present().copied().unwrap_or(none),
+                seen: topic.seen.present().copied().unwrap_or(fallback),
                 ledgers: topic.ranges.present().into_iter().flatten().map(|range| range.ledger).collect(),
                 bytes: 0,
                 position,
@@ -102,49 +102,49 @@ impl TopicState {
     }
 }
 
-/// What came of one decision.
+/// The result of executing one decision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Outcome {
     /// The decision's id.
     pub decision: Uuid,
-    /// The scan it came from.
+    /// The scan that led to the decision.
     pub scan: ScanRef,
-    /// The configured target.
+    /// The name of the configured target.
     pub target: String,
-    /// The resource.
+    /// The canonical name of the resource.
     pub subject: String,
-    /// What was to be done.
+    /// The action.
     pub verdict: Verdict,
-    /// How it ended.
+    /// The result of the action.
     pub status: Status,
-    /// What a person should know about it.
+    /// The reasons for the status, and other notes for the operator.
     pub reasons: Vec<Reason>,
-    /// Before the act; absent when it was not read.
+    /// The state before the action. Absent if it was not read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<TopicState>,
-    /// After it.
+    /// The state after the action. Absent if it was not read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<TopicState>,
-    /// Ledgers that were to go.
+    /// The ledgers that the action was predicted to free.
     pub predicted: Vec<i64>,
-    /// Ledgers that are gone from the list. With the reason `abridged`, only the first and last of them.
+    /// The ledgers that were removed from the list. With the reason `abridged`, only the first and last of them.
     pub freed: Vec<i64>,
-    /// Bytes that were to go.
+    /// The bytes that the action was predicted to free.
     pub predicted_bytes: i64,
-    /// Bytes that are gone from the list, one replica.
+    /// The bytes that were freed, for one replica.
     pub freed_bytes: i64,
-    /// The topic was closed again after the visit.
+    /// Whether the topic was unloaded after the action.
     pub unloaded: bool,
-    /// When another visit can free what this one could not, milliseconds since 1970.
+    /// When a later action can free what this one could not, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisit_ms: Option<i64>,
-    /// The executor that did it.
+    /// The executor that handled the decision.
     pub executor: String,
-    /// When the act began, milliseconds since 1970.
+    /// When the action started, in milliseconds since 1970.
     pub started_ms: i64,
-    /// When it was judged, milliseconds since 1970.
+    /// When the result was verified, in milliseconds since 1970.
     pub ended_ms: i64,
-    /// Trace id, 32 hexadecimal digits; empty when nothing is traced.
+    /// The trace id, as 32 hexadecimal digits. Empty if tracing is off.
     pub trace_id: String,
 }

@@ -1,43 +1,43 @@
-//! The plan: what `trimtab plan` prints and `trimtab apply` carries out. Not an event, but a document with a schema.
+//! The plan document, which `trimtab plan` writes and `trimtab apply` executes. It has a schema but is not an event.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Accounting, Decision, Holder, Proposed, Reason, Scope, SurveyReport, Verdict};
 
-/// Version of the format. The minor number grows compatibly; readers refuse an unknown major one.
+/// The version of the plan format. Minor versions are compatible, and readers refuse an unknown major version.
 pub const PLAN_FORMAT: &str = "1.0";
 
-/// A plan.
+/// The decisions of one dry run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
-    /// See [`PLAN_FORMAT`].
+    /// The version of the plan format, as `MAJOR.MINOR`.
     pub format_version: String,
-    /// Version of trimtab that made it.
+    /// The version of trimtab that created the plan.
     pub made_by: String,
-    /// The configured target.
+    /// The name of the configured target.
     pub target: String,
-    /// Identity of the cluster: what it was read from, and the transaction that made the root of its managed ledgers.
+    /// The cluster's identity: the source that was read, and the transaction that created its managed-ledger root.
     pub cluster: String,
-    /// What was looked at.
+    /// The scope of the scan.
     pub scope: Scope,
-    /// Hash of the policy.
+    /// The hash of the policy.
     pub policy: String,
-    /// The moment that ages count from, milliseconds since 1970.
+    /// The time that ages are measured from, in milliseconds since 1970.
     pub now_ms: i64,
-    /// Not to be applied after, milliseconds since 1970.
+    /// The latest time at which the plan may be applied, in milliseconds since 1970.
     pub expires_ms: i64,
     /// Whether everything in the scope could be read.
     pub complete: bool,
-    /// Totals.
+    /// The totals of the plan.
     pub totals: PlanTotals,
-    /// What could not be read, for a person.
+    /// Human-readable descriptions of what could not be read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
-    /// What a survey of all ledgers found, where the plan is about orphans.
+    /// The survey of all ledgers, if the plan is for unreferenced ledgers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survey: Option<SurveyReport>,
-    /// The items, by subject.
+    /// The items, sorted by subject.
     pub items: Vec<PlanItem>,
 }
 
@@ -78,20 +78,20 @@ pub struct PlanNotes {
     pub accounting: Option<Accounting>,
 }
 
-/// Totals of a plan.
+/// The totals of a plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlanTotals {
-    /// Topics seen.
+    /// The number of scanned topics.
     pub topics: u64,
-    /// Bytes of all closed ledgers seen, one replica.
+    /// The size of all scanned closed ledgers in bytes, for one replica.
     pub bytes: u64,
-    /// Topics by verdict.
+    /// The number of topics, by verdict.
     pub verdicts: std::collections::BTreeMap<String, u64>,
-    /// Subscribers that were judged, by verdict.
+    /// The number of evaluated subscribers, by verdict.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub subscribers: std::collections::BTreeMap<String, u64>,
-    /// Topics and subscribers that were not evaluated.
+    /// The number of topics and subscribers that were not evaluated.
     pub unknown: u64,
     /// What applying the plan would do.
     pub proposed: Proposed,
@@ -101,22 +101,22 @@ pub struct PlanTotals {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlanItem {
-    /// What the subject is: `topic`, `subscriber` or `ledger`.
+    /// The kind of resource: `topic`, `subscriber` or `ledger`.
     pub kind: String,
-    /// Canonical name.
+    /// The canonical name of the resource.
     pub subject: String,
-    /// What is to be done.
+    /// The action, or the kind of reason for taking none.
     pub verdict: Verdict,
-    /// Ledgers that go, in order.
+    /// The ledgers that the action frees, in order.
     pub ledgers: Vec<i64>,
-    /// Bytes of those ledgers, one replica.
+    /// The size of those ledgers in bytes, for one replica.
     pub bytes: i64,
-    /// The cursor that holds ledgers back.
+    /// The cursor that prevents data from being freed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holder: Option<Holder>,
-    /// Every rule that spoke.
+    /// The reasons for the verdict.
     pub reasons: Vec<Reason>,
-    /// The decision that `apply` carries out; only for items that act.
+    /// The decision that `apply` executes. Present only if the verdict is an action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
 }

@@ -1,8 +1,8 @@
-//! `recovery.segment`, `recovery.report`, `recovery.outcome`: one segment to verify, what was found in it, and what became of a
-//! partition or of a whole log dir.
+//! The events of Kafka log recovery: `recovery.segment` (a job), `recovery.report` (its result) and `recovery.outcome`
+//! (the result for a partition or log directory).
 //!
-//! Jobs and reports travel in a *lane*: one for each log dir of each host, so that only workers that see that disk get them. The
-//! lane is the events' target.
+//! Jobs and reports are routed by *lane*. Each log directory of each host has its own lane, so that only workers with
+//! access to that disk receive its jobs. The lane is the target of these events.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,50 +10,51 @@ use uuid::Uuid;
 
 use crate::ids::{event_id, key_of};
 
-/// The lane of a log dir: `host` is whatever names the kernel (or the shared file system), `log_dir` the log dir's own id.
+/// The lane of a log directory. `host` identifies the kernel or the shared file system, and `log_dir` is the
+/// directory's id.
 pub fn lane_of(host: &str, log_dir: &str) -> String {
     key_of(host, log_dir)
 }
 
-/// What tells whether a file is still the one that was meant.
+/// The attributes that detect whether a file has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FileSeen {
-    /// Inode number.
+    /// The inode number.
     pub inode: u64,
-    /// Size in bytes.
+    /// The size, in bytes.
     pub size: u64,
-    /// Modification time, nanoseconds since 1970.
+    /// The modification time, in nanoseconds since 1970.
     pub modified_ns: i64,
 }
 
-/// Verify this segment.
+/// A job to verify one log segment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoverySegment {
-    /// See [`RecoverySegment::id_of`].
+    /// A deterministic id, derived from the segment, the state of its file and the index settings.
     pub id: Uuid,
-    /// The lane.
+    /// The lane, which identifies the host and log directory.
     pub lane: String,
-    /// Folder of the partition, in the log dir.
+    /// The partition's directory within the log directory.
     pub folder: String,
-    /// Name of the log in that folder.
+    /// The name of the segment's log file.
     pub file: String,
-    /// The offset in the file's name.
+    /// The base offset, from the file name.
     pub base_offset: i64,
     /// The topic's `index.interval.bytes`.
     pub index_interval_bytes: i32,
     /// The topic's `segment.index.bytes`.
     pub segment_index_bytes: i32,
-    /// The file as the planner saw it.
+    /// The state of the file when the job was planned.
     pub seen: FileSeen,
-    /// Whoever takes it after this time, milliseconds since 1970, says that it is void instead of reading it: the process that
-    /// wanted it may be long gone.
+    /// The job's deadline, in milliseconds since 1970. A worker that receives the job later reports it as void without
+    /// reading the segment, because the requesting process may have exited.
     pub void_after_ms: i64,
 }
 
 impl RecoverySegment {
-    /// The id of a job: the same segment in the same state with the same settings is the same job, whoever asks.
+    /// Computes the job's id. The same segment, file state and settings give the same id in every process.
     pub fn id_of(&self) -> Uuid {
         let seen = self.seen;
         let numbers = format!(
@@ -69,17 +70,17 @@ impl RecoverySegment {
     }
 }
 
-/// How far a worker is with a segment.
+/// The state of a segment job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RecoveryWork {
-    /// It is being read.
+    /// The worker is reading the segment.
     Working,
-    /// It was read to its end, whatever was found.
+    /// The worker has read the whole segment. It may still be corrupt.
     Verified,
-    /// It could not be read, or is not the file that was meant.
+    /// The file could not be read, or has changed since the job was planned.
     Failed,
-    /// It was not begun: it came when nobody should have been waiting for it any more. Who does offers it again.
+    /// The job arrived after its deadline and was not started. A process that still needs it submits it again.
     Void,
 }
 
@@ -95,77 +96,77 @@ impl RecoveryWork {
     }
 }
 
-/// What a segment holds, in short.
+/// The result of verifying a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SegmentFound {
-    /// Every byte belongs to a valid batch.
+    /// Whether every byte belongs to a valid batch.
     pub whole: bool,
-    /// Bytes before the first that does not.
+    /// The number of bytes before the first invalid one.
     pub valid_bytes: u64,
-    /// Offset that follows its last batch.
+    /// The offset after the last valid batch.
     pub next_offset: i64,
-    /// Valid batches.
+    /// The number of valid batches.
     pub batches: u64,
-    /// Records in them.
+    /// The number of records in those batches.
     pub records: u64,
 }
 
-/// The file with what a worker built of a segment: its indexes and summaries.
+/// The file in which a worker stored the indexes and summaries of a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SideFile {
-    /// Path in the folder that workers and finisher share.
+    /// The path within the directory that the workers and the finisher share.
     pub path: String,
-    /// Size in bytes.
+    /// The size, in bytes.
     pub bytes: u64,
-    /// SHA-256, 64 hexadecimal digits.
+    /// The SHA-256 of the file, as 64 hexadecimal digits.
     pub sha256: String,
 }
 
-/// What a worker says about a job.
+/// A worker's progress or result for a segment job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryReport {
-    /// The job.
+    /// The job's id.
     pub job: Uuid,
-    /// Its lane.
+    /// The job's lane.
     pub lane: String,
-    /// The worker.
+    /// The worker's name.
     pub worker: String,
-    /// How far it is.
+    /// The state of the job.
     pub state: RecoveryWork,
-    /// Bytes read so far.
+    /// The bytes read so far.
     pub bytes: u64,
-    /// The file that was read, once it was read.
+    /// The state of the file, once it has been read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<FileSeen>,
-    /// What it holds, when it was verified.
+    /// The result, if the segment was verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<SegmentFound>,
-    /// Where the rest is, when it was verified.
+    /// The file with the rebuilt indexes and summaries, if the segment was verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub images: Option<SideFile>,
-    /// Why it failed.
+    /// The cause, if the job failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// How a partition or log dir came out.
+/// The result of recovering a partition or log directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RecoveryState {
-    /// It was stopped cleanly: there was nothing to do.
+    /// The broker had shut down cleanly, so no recovery was needed.
     Clean,
-    /// It is as after a clean stop.
+    /// The data was recovered to the state after a clean shutdown.
     Recovered,
-    /// A broker would not start on it.
+    /// Recovery was refused, because a broker would not start on this data.
     Refused,
-    /// Something failed.
+    /// Recovery failed with an error.
     Failed,
-    /// The limit was reached first.
+    /// A limit was reached before recovery finished.
     Unfinished,
-    /// Left alone: it waits to be deleted.
+    /// The partition was skipped, because it is waiting to be deleted.
     Skipped,
 }
 
@@ -183,62 +184,62 @@ impl RecoveryState {
     }
 }
 
-/// Bytes taken out of a segment.
+/// Bytes that were truncated from a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryCut {
-    /// Base offset of the segment.
+    /// The segment's base offset.
     pub segment: i64,
-    /// From this byte on; 0 when the segment went whole.
+    /// The position of the first removed byte. 0 if the whole segment was removed.
     pub from_byte: u64,
-    /// How many.
+    /// The number of removed bytes.
     pub bytes: u64,
-    /// Why.
+    /// The reason for the truncation.
     pub why: String,
 }
 
-/// What became of a partition, or (without `folder`) of a log dir.
+/// The result of recovering a partition or, if `folder` is absent, a log directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecoveryOutcome {
-    /// The run (version 7: sortable by time).
+    /// The id of the run, a version 7 UUID that sorts by time.
     pub run: Uuid,
-    /// The lane.
+    /// The lane, which identifies the host and log directory.
     pub lane: String,
-    /// The host, by name.
+    /// The host name.
     pub host: String,
-    /// The log dir.
+    /// The log directory.
     pub log_dir: String,
-    /// Folder of the partition.
+    /// The partition's directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
-    /// How it came out.
+    /// The result.
     pub state: RecoveryState,
-    /// First offset of the partition.
+    /// The partition's log start offset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_start: Option<i64>,
-    /// Offset that its next record gets.
+    /// The partition's log end offset: the offset of its next record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_end: Option<i64>,
-    /// Segments that were verified.
+    /// The number of verified segments.
     pub segments: u64,
-    /// Bytes that are gone from the logs.
+    /// The total bytes that were truncated.
     pub cut_bytes: u64,
-    /// What was cut: the first of it, when there is much.
+    /// The truncations. Only the first ones are listed if there are many.
     pub cuts: Vec<RecoveryCut>,
-    /// Where that is kept.
+    /// The directory that keeps the truncated bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_folder: Option<String>,
-    /// What a person should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// Why it is refused, failed or unfinished.
+    /// The causes, if the state is refused, failed or unfinished.
     pub errors: Vec<String>,
-    /// When the run began, milliseconds since 1970.
+    /// When the run started, in milliseconds since 1970.
     pub started_ms: i64,
-    /// When it ended, milliseconds since 1970.
+    /// When the run ended, in milliseconds since 1970.
     pub ended_ms: i64,
-    /// Who did it.
+    /// The process that finished the recovery.
     pub finisher: String,
-    /// Trace id, 32 hexadecimal digits; empty when nothing is traced.
+    /// The trace id, as 32 hexadecimal digits. Empty if tracing is off.
     pub trace_id: String,
 }

@@ -1,4 +1,5 @@
-//! `scan.request`, `scan.shard` and `scan.report`: what starts a scan, the parts it is read in, and what came of it.
+//! The events of a scan: `scan.request` starts it, `scan.shard` assigns one part of it, and `scan.report` is its
+//! result.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +9,17 @@ use uuid::Uuid;
 
 use crate::SurveyReport;
 
-/// A scan, as every event that comes of it names it.
+/// Identifies the scan that an event belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScanRef {
-    /// Id of the scan (version 7: sortable by time).
+    /// The scan's id, a version 7 UUID that sorts by time.
     pub id: Uuid,
-    /// Fencing number of the lease it was led under. Events of a lower number than the highest seen are ignored.
+    /// The fencing token of the leader's lease. Events with a token below the highest one seen are ignored.
     pub fence: u64,
 }
 
-/// What part of a target to look at. Empty fields mean "all".
+/// The part of a target to scan. An empty field does not restrict the scope.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Scope {
@@ -31,28 +32,27 @@ pub struct Scope {
     /// One topic, `persistent://tenant/namespace/topic`. A partitioned topic's name stands for all its partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// These topics only, each by its exact name: that of a partitioned topic does not stand for its partitions. At most
-    /// [`Scope::MOST_TOPICS`].
+    /// Exact topic names, at most 500. The name of a partitioned topic does not select its partitions here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<String>,
-    /// Globs over `tenant/namespace/topic`: only what one of them matches.
+    /// Globs over `tenant/namespace/topic`. Only resources that match one of them are scanned.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub include: Vec<String>,
-    /// Globs over `tenant/namespace/topic`: nothing that one of them matches.
+    /// Globs over `tenant/namespace/topic`. Resources that match one of them are excluded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<String>,
 }
 
 impl Scope {
-    /// How many topics one scope may name.
+    /// The maximum length of [`Scope::topics`].
     pub const MOST_TOPICS: usize = 500;
 
-    /// Whether it covers everything.
+    /// Whether the scope covers the whole target.
     pub fn is_all(&self) -> bool {
         *self == Scope::default()
     }
 
-    /// Whether it takes namespaces whole or not at all.
+    /// Whether the scope covers each namespace either completely or not at all.
     pub fn whole_namespaces(&self) -> bool {
         self.topic.is_none() && self.topics.is_empty() && self.include.is_empty() && self.exclude.is_empty()
     }
@@ -68,8 +68,8 @@ impl std::fmt::Display for Scope {
         }
         match self.topics.as_slice() {
             [] => {}
-            [one] => write!(f, ", of it the topic {one}")?,
-            [first, ..] => write!(f, ", of it {} topics, the first {first}", self.topics.len())?,
+            [one] => write!(f, ", limited to topic {one}")?,
+            [first, ..] => write!(f, ", limited to {} topics starting with {first}", self.topics.len())?,
         }
         if !self.include.is_empty() {
             write!(f, ", only {}", self.include.join(", "))?;
@@ -81,7 +81,7 @@ impl std::fmt::Display for Scope {
     }
 }
 
-/// Who asked for a scan.
+/// The cause of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Trigger {
@@ -93,68 +93,68 @@ pub enum Trigger {
     Nats,
     /// An HTTP call.
     Http,
-    /// An alert that came as a webhook.
+    /// An alert webhook.
     Alert,
-    /// A second visit that fell due.
+    /// A follow-up action that became due.
     Revisit,
-    /// A change in the target's metadata that was followed.
+    /// A change notification from the target's metadata store.
     Change,
-    /// Topics that fell due by time alone.
+    /// Topics that became due through the passing of time.
     Due,
-    /// What followed changes has missed some, or may have.
+    /// Change notifications were, or may have been, missed.
     CatchUp,
 }
 
 impl Trigger {
-    /// Whether it asks for what has changed or fallen due since the last scan of everything: such scans share that one's limits.
+    /// Whether this is an incremental scan of changed or due topics. Such scans share the limits of the last full scan.
     pub fn follows(self) -> bool {
         matches!(self, Trigger::Change | Trigger::Due)
     }
 }
 
-/// Scan this now.
+/// A request to start a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScanRequest {
-    /// Id the scan will have.
+    /// The id that the scan will have.
     pub id: Uuid,
-    /// The configured target.
+    /// The name of the configured target.
     pub target: String,
-    /// What to look at.
+    /// The part of the target to scan.
     #[serde(default)]
     pub scope: Scope,
-    /// Who asked.
+    /// The cause of the request.
     pub trigger: Trigger,
 }
 
-/// Read this shard of a scan.
+/// A request to read one shard of a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScanShard {
-    /// The scan, as it is led.
+    /// The scan, with its leader's fencing token.
     pub scan: ScanRef,
-    /// The configured target.
+    /// The name of the configured target.
     pub target: String,
-    /// The shard: a namespace, or what the target is divided into.
+    /// The shard's name. For Pulsar, a namespace.
     pub shard: String,
-    /// Its place in the scan's list of shards. What stands there says what is read.
+    /// The index in the scan's stored list of shards. That entry determines what is read.
     pub index: u32,
 }
 
-/// How much a scan would have done.
+/// The totals of the actions that a scan proposes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Proposed {
-    /// Acts.
+    /// The number of actions.
     pub acts: u64,
-    /// Ledgers they would free.
+    /// The number of ledgers that they would free.
     pub ledgers: u64,
-    /// Bytes they would free, one replica.
+    /// The bytes that they would free, for one replica.
     pub bytes: u64,
 }
 
 impl Proposed {
-    /// Both together.
+    /// The sum of both totals.
     #[must_use]
     pub fn and(self, other: Proposed) -> Proposed {
         Proposed {
@@ -165,54 +165,54 @@ impl Proposed {
     }
 }
 
-/// What came of a scan.
+/// The result of a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScanReport {
     /// The scan.
     pub scan: ScanRef,
-    /// The configured target.
+    /// The name of the configured target.
     pub target: String,
-    /// What was looked at.
+    /// The scope of the scan.
     pub scope: Scope,
-    /// Everything in the scope was read, apart from `unknown` topics and `failed_shards`.
+    /// Whether everything in the scope was read, apart from `unknown` topics and `failed_shards`.
     pub complete: bool,
-    /// Namespaces finished.
+    /// The number of finished shards. For Pulsar, a shard is a namespace.
     pub shards: u64,
-    /// Namespaces that could not be read, with the reason.
+    /// The shards that could not be read, each with the cause.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_shards: BTreeMap<String, String>,
-    /// Topics seen.
+    /// The number of scanned topics.
     pub topics: u64,
-    /// Bytes of all closed ledgers seen, one replica.
+    /// The size of all scanned closed ledgers in bytes, for one replica.
     pub bytes: u64,
-    /// Topics and subscribers that were not evaluated, and are kept.
+    /// The number of topics and subscribers that were not evaluated, and are kept.
     pub unknown: u64,
-    /// Topics by verdict.
+    /// The number of topics, by verdict.
     pub verdicts: BTreeMap<String, u64>,
-    /// Subscribers that were judged, by verdict.
+    /// The number of evaluated subscribers, by verdict.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub subscribers: BTreeMap<String, u64>,
-    /// What a survey of all ledgers found, where the scan was for orphans. `verdicts` are then those of ledgers that nothing names.
+    /// The survey of all ledgers, if the scan was for unreferenced ledgers. `verdicts` then counts those ledgers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survey: Option<SurveyReport>,
-    /// What it would have executors do.
+    /// The totals of the proposed actions.
     pub proposed: Proposed,
-    /// Candidates emitted.
+    /// The number of published candidates.
     pub candidates: u64,
-    /// Metadata operations it cost.
+    /// The number of metadata operations.
     pub operations: u64,
-    /// When it began, milliseconds since 1970.
+    /// When the scan started, in milliseconds since 1970.
     pub started_ms: i64,
-    /// When it ended, milliseconds since 1970.
+    /// When the scan ended, in milliseconds since 1970.
     pub ended_ms: i64,
-    /// Why executors must not act on it, if so: a limit was crossed. A person may confirm it.
+    /// The safety limit that the scan exceeded, if any. Executors then wait for an operator to confirm the scan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
 }
 
 impl ScanReport {
-    /// The report of a scan that has seen nothing yet.
+    /// The empty report of a scan that has just started.
     pub fn begun(scan: ScanRef, target: &str, scope: &Scope, started_ms: i64) -> ScanReport {
         ScanReport {
             scan,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{Body, Event, PlanDocument};
 
-/// File name and content of every generated document, in a fixed order.
+/// The file name and content of every generated document, in a fixed order.
 pub fn all() -> Vec<(String, Value)> {
     let settings = SchemaSettings::draft2020_12();
     let mut files: Vec<(String, Value)> =
@@ -17,7 +17,7 @@ pub fn all() -> Vec<(String, Value)> {
     files
 }
 
-/// One queue: name, address, who sends, who receives, schemas of the data.
+/// The queues: name, address, sender, receiver and the schemas of the data.
 const CHANNELS: &[(&str, &str, &str, &str, &[&str])] = &[
     (
         "candidates",
@@ -62,8 +62,9 @@ fn asyncapi() -> Value {
                 ]},
             });
             if message.starts_with("candidate.") {
-                let says = "How the payload is encoded: as one block of that format. Without it the payload is the JSON itself.";
-                let encoding = json!({"type": "string", "const": "snappy", "description": says});
+                let description = "The payload is compressed as one block of this format. \
+                    Without this header, the payload is plain JSON.";
+                let encoding = json!({"type": "string", "const": "snappy", "description": description});
                 described["headers"] = json!({"type": "object", "properties": {"Content-Encoding": encoding}});
             }
             messages.insert(message.to_owned(), described);

@@ -1,7 +1,8 @@
-//! Sets of NATS subjects, as consumers read them: tokens between dots, `*` is any one token, `>` any one or more at the end. A consumer
-//! without any filter reads everything.
+//! Compares the subject filters of NATS consumers. Tokens are separated by dots, `*` matches one token, and a final `>`
+//! matches one or more. An empty list of filters matches every subject.
 
-/// Whether everything that `narrow` reads is also read by `wide`. Said only when one of its filters alone covers each of the other's.
+/// Whether `wide` matches every subject that `narrow` matches. Conservative: each filter of `narrow` must be covered by
+/// a single filter of `wide`.
 pub fn covers(wide: &[String], narrow: &[String]) -> bool {
     if wide.is_empty() {
         return true;
@@ -10,7 +11,7 @@ pub fn covers(wide: &[String], narrow: &[String]) -> bool {
     if narrow.is_empty() { any(">") } else { narrow.iter().all(|narrow| any(narrow)) }
 }
 
-/// Whether there is a subject that both read.
+/// Whether any subject matches both lists of filters.
 pub fn overlap(one: &[String], other: &[String]) -> bool {
     one.is_empty() || other.is_empty() || one.iter().any(|one| other.iter().any(|other| subjects_overlap(one, other)))
 }
@@ -48,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn what_covers_what() {
+    fn covers_handles_wildcards() {
         for (wide, narrow, covered) in [
             (&[][..], &["a"][..], true),
             (&[], &[], true),
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_what() {
+    fn overlap_handles_wildcards_and_is_symmetric() {
         for (one, other, both) in [
             (&[][..], &["a"][..], true),
             (&["a"], &["a"], true),
@@ -88,9 +89,9 @@ mod tests {
         }
     }
 
-    /// By brute force over all subjects of up to three tokens from a small alphabet.
+    /// Checks all filters of up to 3 tokens from a small alphabet.
     #[test]
-    fn both_agree_with_what_subjects_match() {
+    fn covers_and_overlap_agree_with_brute_force() {
         let tokens = ["a", "b", "*", ">"];
         let mut filters = Vec::new();
         for one in tokens {
@@ -103,7 +104,7 @@ mod tests {
             }
         }
         let literal = |filter: &&String| !filter.contains(['*', '>']);
-        // A third letter, so that no list of literals looks like everything, and one token more than any filter has.
+        // Add a third letter, so that no list of literals equals a wildcard, and subjects longer than any filter.
         let longer = [
             "c", "a.c", "c.a", "b.c", "c.b", "c.c", "a.a.c", "b.b.c", "c.c.c", "a.b.c", "a.a.a.a", "b.a.c.a", "c.c.c.c",
         ];

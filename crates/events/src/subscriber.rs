@@ -1,8 +1,10 @@
-//! `candidate.subscriber`: the subscribers of one log, of which at least one looks as if nobody came back for it.
+//! The `candidate.subscriber` event: the subscribers of a log, at least one of which may be stale.
 //!
-//! Stored times nominate and prove nothing: a slow online Hedwig subscriber has an old node, and Pulsar's `lastActive` restarts at each
-//! load of its topic. What proves is that we saw the same position in several scans, see [`History`].
+//! Stored timestamps select candidates but prove nothing: a slow, connected Hedwig subscriber has an old node, and
+//! Pulsar resets `lastActive` whenever it loads the topic. The proof is an unchanged position over several scans; see
+//! [`History`].
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,18 +18,18 @@ pub const BROKER_NOT_ASKED: &str = "the topic may be loaded, and no broker repor
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SubscriberCandidate {
-    /// Canonical name of the log: for Pulsar a topic or one partition, for Hedwig `hedwig://region/topic`, for JetStream
+    /// The canonical name of the log: a Pulsar topic or partition, `hedwig://region/topic` or
     /// `jetstream://account/stream`.
     pub subject: String,
-    /// What the subscribers hold.
+    /// The log that the subscribers read.
     pub log: Log,
-    /// Those whose positions are kept for them, in order of name.
+    /// The durable subscribers, sorted by name.
     pub subscribers: Vec<Subscriber>,
 }
 
 impl SubscriberCandidate {
-    /// The name of the log as a whole: a partition's is that of its topic.
-    pub fn whole(&self) -> &str {
+    /// The name of the partitioned topic for a partition, and the log's own name otherwise.
+    pub fn parent_subject(&self) -> &str {
         match &self.log {
             Log::Pulsar(topic) if matches!(topic.partition, Partition::Of { .. }) => {
                 self.subject.rsplit_once("-partition-").map_or(&self.subject, |(base, _)| base)
@@ -36,8 +38,8 @@ impl SubscriberCandidate {
         }
     }
 
-    /// Where a subscriber stands, as far as that is known. At the end of a ledger it is that ledger's. An empty name stands for the log:
-    /// everything up to there is gone.
+    /// A subscriber's position, if known. A position at the end of a ledger refers to that ledger. For a stream, an
+    /// empty name gives the position up to which messages have been removed.
     pub fn position(&self, name: &str) -> Option<Position> {
         match &self.log {
             Log::Pulsar(topic) => {
@@ -62,8 +64,8 @@ impl SubscriberCandidate {
         }
     }
 
-    /// Bytes of a log that is no candidate of its own otherwise, as far as they are known; none for one that is.
-    pub fn alone(&self) -> Option<u64> {
+    /// The known size of a log that has no ledger candidate of its own. `None` for a Pulsar topic, which has one.
+    pub fn standalone_bytes(&self) -> Option<u64> {
         match &self.log {
             Log::Pulsar(_) => None,
             Log::Hedwig(_) => Some(0),
@@ -79,7 +81,7 @@ impl SubscriberCandidate {
             || cursors.any(|cursor| cursor.name == subscriber.name && cursor.has_delayed_messages())
     }
 
-    /// About how many bytes its JSON takes.
+    /// The approximate size of the candidate's JSON, in bytes.
     pub fn about_bytes(&self) -> usize {
         let log = match &self.log {
             Log::Pulsar(topic) => topic.about_bytes(),
@@ -90,15 +92,15 @@ impl SubscriberCandidate {
     }
 }
 
-/// What subscribers read, by system.
+/// The log that subscribers read, by system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Log {
-    /// A Pulsar topic; its cursors have the positions.
+    /// A Pulsar topic. Its cursors have the subscribers' positions.
     Pulsar(Box<LedgerCandidate>),
     /// A Hedwig topic.
     Hedwig(HedwigTopic),
-    /// A stream of NATS JetStream.
+    /// A NATS JetStream stream.
     JetStream(JetStreamStream),
 }
 
@@ -106,179 +108,169 @@ pub enum Log {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HedwigTopic {
-    /// Version of the node with its ranges; absent when no hub ever took the topic.
+    /// The version of the node that has the ledger ranges. Absent if no hub has ever owned the topic.
     pub seen: Evidence<Seen>,
-    /// Ranges of messages, in order; absent when the topic has none.
+    /// The ledger ranges, in order. Absent if the topic has none.
     pub ranges: Evidence<Vec<HedwigRange>>,
-    /// The hub that serves it; absent when none does.
+    /// The hub that owns the topic. Absent if there is none.
     pub hub: Evidence<HedwigHub>,
-    /// Where each subscriber stands, in the order of [`SubscriberCandidate::subscribers`].
+    /// The position of each subscriber, in the order of the candidate's `subscribers`.
     pub pointers: Vec<HedwigPointer>,
-    /// `consume_interval` of the hubs: a CONSUME over fewer messages is not written down by them.
+    /// The hubs' `consume_interval`. A hub does not persist a CONSUME that advances by fewer messages.
     pub consume_interval: u64,
 }
 
-/// Messages of a topic that are in one ledger.
+/// The messages of a topic that are stored in one ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HedwigRange {
-    /// The ledger.
+    /// The ledger id.
     pub ledger: i64,
-    /// Id of its last message; absent while it is open.
+    /// The id of the last message. Absent while the range is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end: Option<i64>,
 }
 
-/// The hub that serves a topic.
+/// The hub that owns a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HedwigHub {
-    /// `host:port:ssl-port`, as the hub calls itself.
+    /// The hub's advertised address, `host:port:ssl-port`.
     pub address: String,
-    /// Its own node exists and is the one that took the topic.
+    /// Whether the hub's own node exists and belongs to the instance that acquired the topic.
     pub alive: bool,
-    /// When it took the topic, milliseconds since 1970 by ZooKeeper's clock.
+    /// When the hub acquired the topic, in milliseconds since 1970 by ZooKeeper's clock.
     pub since_ms: i64,
 }
 
-/// Where a Hedwig subscriber stands.
+/// The position of a Hedwig subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HedwigPointer {
-    /// Id of the last message it consumed; 0 before the first. Unknown when its node could not be decoded: a hub counts that as 0.
+    /// The id of the last consumed message, or 0. Unknown if the node could not be decoded, which a hub treats as 0.
     pub consumed: Evidence<i64>,
-    /// How many unconsumed messages the hub keeps for it at most; 0 is no such bound.
+    /// The maximum number of unconsumed messages that the hub keeps for the subscriber. 0 means no bound.
     pub bound: u64,
 }
 
-/// A subscriber, apart from where it stands.
+/// The identity and activity of a subscriber. Its position is part of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Subscriber {
-    /// Its name, as the system writes it.
+    /// The subscriber's name in its system.
     pub name: String,
-    /// Who it is.
+    /// The kind of subscriber.
     pub class: SubscriberClass,
-    /// Version of its node.
+    /// The version of the subscriber's node.
     pub seen: Seen,
-    /// A digest of everything that changes when it takes messages: positions, acknowledged holes, the identity of its node; over all
-    /// partitions of a partitioned topic. Unknown when a part of it could not be read, or is not in the metadata.
+    /// A digest of everything that changes when the subscriber consumes: its position, its individual acknowledgements
+    /// and the identity of its node, over all partitions. Unknown if a part could not be read or is not in the
+    /// metadata.
     pub progress: Evidence<String>,
-    /// The latest of the stored times that say when it was last used, milliseconds since 1970. It nominates, it proves nothing.
+    /// The latest stored timestamp of use, in milliseconds since 1970. It selects candidates but proves nothing.
     pub stored_ms: i64,
-    /// The latest sign of life in stored times that cannot have come from a load of the topic or from ourselves; 0 when there is none.
+    /// The latest stored timestamp of activity that neither a topic load nor trimtab can have caused, or 0.
     pub alive_ms: i64,
-    /// How many consumers are connected, where somebody could tell without changing anything.
+    /// The number of connected consumers, if it can be read without side effects.
     pub connected: Evidence<u32>,
-    /// What earlier scans saw of it. Filled in from our own store; absent before the second scan, or when the store was lost.
+    /// The observations of earlier scans, from trimtab's store. Absent before the second scan, or if the store was
+    /// lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
-    /// It was announced that it will be acted on.
+    /// The mark that started the subscriber's grace period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<Mark>,
-    /// Somebody asked to leave it alone.
+    /// The protection that covers the subscriber.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protected: Option<Protection>,
-    /// Where an earlier act found the owner standing with it, if that was further than the metadata says. Filled in from our own store.
+    /// The position that the server reported during an earlier action, if it was ahead of the metadata. From trimtab's
+    /// store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stood: Option<Stood>,
-    /// The subscriber's expiration as its own system has it configured, seconds; 0 or less is never.
+    pub stood: Option<ObservedPosition>,
+    /// The subscription expiration that the target has configured, in seconds. 0 or less means never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration_s: Option<i64>,
 }
 
-/// Who a subscriber is.
+/// The kind of a subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SubscriberClass {
     /// A user's subscription.
     User,
-    /// Belongs to the system itself: a replicator, the compaction, another region's hub.
+    /// A subscriber that belongs to the system: a replicator, compaction or the hub of another region.
     System,
-    /// A user's subscription whose position is also kept in other clusters.
+    /// A user's subscription whose position is replicated to other clusters.
     Replicated,
 }
 
-/// What our own scans saw of a subscriber.
+/// trimtab's observations of a subscriber over several scans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct History {
-    /// Since when nothing of it has changed: the later of the first scan that saw this progress and the last sign of life.
+    /// The start of the idle time, in milliseconds since 1970: the later of the first scan that observed this progress
+    /// and the last activity.
     pub since_ms: i64,
-    /// When a scan last saw it before this one.
+    /// When the previous scan observed the subscriber, in milliseconds since 1970.
     pub last_ms: i64,
-    /// How many finished scans saw this progress.
+    /// The number of finished scans that observed this progress.
     pub sightings: u32,
 }
 
-/// Where the owner stood with a subscriber. A hub keeps a pointer that moved by less than its `consume_interval` in memory, so this can be
-/// further than the metadata says: then the subscriber took messages at a time that nobody knows, before the visit. Where the owner still
-/// stands there at a later visit, it has taken none since.
+/// A subscriber's position as its server reported it. A hub keeps a move of less than its `consume_interval` only in
+/// memory, so this can be ahead of the metadata. The subscriber then consumed at an unknown time before the action. If
+/// a later action finds the same position, it has consumed nothing since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Stood {
-    /// Id of the last message that the owner knew to be consumed.
+#[schemars(rename = "Stood")]
+pub struct ObservedPosition {
+    /// The id of the last consumed message, according to the server.
     pub at: u64,
-    /// When it was first found there, milliseconds since 1970.
+    /// When this position was first observed, in milliseconds since 1970.
     pub since_ms: i64,
 }
 
-/// An announcement that a subscriber will be acted on.
+/// The mark on a stale subscriber, which starts its grace period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Mark {
-    /// The subscriber.
+    /// The canonical name of the subscriber.
     pub subject: String,
-    /// When it was announced, milliseconds since 1970.
+    /// When the subscriber was marked, in milliseconds since 1970.
     pub marked_ms: i64,
-    /// Its progress then: any other clears the mark.
+    /// The subscriber's progress digest at that time. Any other value clears the mark.
     pub progress: String,
 }
 
-/// A wish to leave something alone.
+/// A protection, which prevents actions on a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Protection {
-    /// What is protected.
+    /// The name or glob of the protected resources.
     pub subject: String,
-    /// Who asked.
+    /// The person or team that requested the protection.
     pub by: String,
-    /// Until when, milliseconds since 1970; for ever when absent.
+    /// The expiry time, in milliseconds since 1970. The protection is permanent if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<i64>,
 }
 
 const SEPARATOR: &str = "?subscription=";
 
-/// The canonical name of a subscriber: its log's, `?subscription=`, its own name with everything but letters, digits and `-._~`
-/// percent-encoded.
+/// Every byte except the unreserved characters of RFC 3986.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The canonical name of a subscriber: `LOG?subscription=NAME`, with everything in the name but letters, digits and
+/// `-._~` percent-encoded.
 pub fn subscriber_subject(log: &str, name: &str) -> String {
-    let mut subject = format!("{log}{SEPARATOR}");
-    for byte in name.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => subject.push(char::from(byte)),
-            _ => subject.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    subject
+    format!("{log}{SEPARATOR}{}", utf8_percent_encode(name, RESERVED))
 }
 
-/// The log and the name of a subscriber's canonical name; none when it is something else's name.
+/// Splits a subscriber's canonical name into its log and its name. `None` for any other name.
 pub fn split_subscriber(subject: &str) -> Option<(&str, String)> {
     let (log, encoded) = subject.rsplit_once(SEPARATOR)?;
-    let mut name = Vec::with_capacity(encoded.len());
-    let mut bytes = encoded.bytes();
-    while let Some(byte) = bytes.next() {
-        if byte != b'%' {
-            name.push(byte);
-            continue;
-        }
-        let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
-        let (high, low) = (digit(bytes.next())?, digit(bytes.next())?);
-        name.push(u8::try_from(high * 16 + low).ok()?);
-    }
-    let name = String::from_utf8(name).ok()?;
-    // One name, one spelling.
+    let name = percent_decode_str(encoded).decode_utf8().ok()?.into_owned();
+    // Accept only the canonical spelling. This also rejects malformed escapes, which the decoder passes through.
     (subscriber_subject(log, &name) == subject).then_some((log, name))
 }
 
@@ -287,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subscriber_has_one_name() {
+    fn only_canonical_subscriber_names_are_parsed() {
         let log = "persistent://t/n/a?subscription=b";
         for name in ["s", "a/b", "ü#?", "100%", "x?subscription=y", ""] {
             let subject = subscriber_subject(log, name);

@@ -1,92 +1,92 @@
-//! What a survey of all ledgers found besides candidates: names of ledgers that do not exist, namespaces that are gone, and what a plain set
-//! difference would have deleted.
+//! The findings of a survey of all ledgers, besides candidates: missing ledgers, missing namespaces, and what a simple
+//! set difference would have deleted.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a survey of all ledgers found.
+/// The findings of a survey of all ledgers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SurveyReport {
-    /// Ledgers that exist.
+    /// The number of existing ledgers.
     pub ledgers: u64,
-    /// Topics read.
+    /// The number of topics that were read.
     pub topics: u64,
-    /// Names of ledgers, by kind.
+    /// The number of references to ledgers, by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub references: BTreeMap<String, u64>,
-    /// Ledgers that nothing names.
+    /// The number of unreferenced ledgers.
     pub lonely: u64,
-    /// Why nothing can be decided, if so.
+    /// The error that prevents all decisions, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken: Option<String>,
-    /// Namespaces that were not read completely, with the reason: nothing of them is a candidate.
+    /// The namespaces that were not read completely, each with the cause. None of their ledgers is a candidate.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub incomplete: BTreeMap<String, String>,
-    /// Ranges of ids of which it is not known which exist.
+    /// The id ranges that could not be listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unread: Vec<Unread>,
-    /// Nodes below BookKeeper's root that are no ledgers, or ledgers where nobody looks for them.
+    /// The number of nodes below BookKeeper's root that are not ledgers, or are ledgers outside the layout.
     pub strays: u64,
-    /// Some of them.
+    /// Examples of stray nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stray_examples: Vec<String>,
-    /// Names of ledgers that do not exist.
+    /// The number of references to ledgers that do not exist.
     pub missing: u64,
-    /// Some of them.
+    /// Examples of references to ledgers that do not exist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_examples: Vec<Missing>,
-    /// Namespaces that have topics and no policies.
+    /// The number of namespaces that have topics but no policies.
     pub namespaces_missing: u64,
-    /// Some of them.
+    /// Examples of namespaces without policies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces_missing_examples: Vec<String>,
-    /// What a set difference against the topics' lists would have deleted.
+    /// What a simple set difference against the topics' ledger lists would have deleted.
     pub comparison: Comparison,
 }
 
-/// A range of ids of which it is not known which exist.
+/// A range of ledger ids that could not be listed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Unread {
-    /// First id.
+    /// The first id.
     pub from: i64,
-    /// Last id.
+    /// The last id.
     pub to: i64,
-    /// Why.
+    /// The cause.
     pub why: String,
 }
 
-/// The name of a ledger that does not exist.
+/// A reference to a ledger that does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Missing {
-    /// Path of the node that names it.
+    /// The path of the node that has the reference.
     pub by: String,
-    /// The ledger.
+    /// The ledger id.
     pub ledger: i64,
-    /// How it is named.
+    /// The kind of reference.
     pub kind: String,
 }
 
-/// What a set difference of all ledgers against those that topics list would have deleted, and why those that are kept are.
+/// The ledgers that no topic lists, which a simple set difference would delete, and why some of them are kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Comparison {
-    /// Ledgers that no topic lists.
+    /// The number of ledgers that no topic lists.
     pub naive: u64,
-    /// Those of them that something else names, by kind.
+    /// Those that other metadata references, by kind of reference.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub named: BTreeMap<String, Kept>,
-    /// Those of them that nothing names and that are kept nevertheless, by the rule that keeps them.
+    /// Those that are unreferenced but kept, by reason code.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept: BTreeMap<String, Kept>,
 }
 
 impl Comparison {
-    /// Counts a ledger that nothing names and that is kept.
+    /// Counts an unreferenced ledger that is kept.
     pub fn keep(&mut self, rule: &str, ledger: i64) {
         match self.kept.get_mut(rule) {
             Some(kept) => kept.add(ledger),
@@ -96,7 +96,7 @@ impl Comparison {
 }
 
 impl Kept {
-    /// One more.
+    /// Counts a ledger, and records it as an example if there are fewer than 5.
     pub fn add(&mut self, ledger: i64) {
         self.ledgers += 1;
         if self.examples.len() < 5 {
@@ -105,12 +105,12 @@ impl Kept {
     }
 }
 
-/// Ledgers that are kept for one reason.
+/// The ledgers that are kept for one reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Kept {
-    /// How many.
+    /// The number of ledgers.
     pub ledgers: u64,
-    /// The first few.
+    /// The ids of the first few.
     pub examples: Vec<i64>,
 }
