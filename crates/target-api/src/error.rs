@@ -1,56 +1,57 @@
-//! Why a target did not answer as hoped.
+//! Errors from target systems.
 
-/// What a caller should do about an error.
+/// The class of an error, which tells the caller how to handle it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// Try again later.
+    /// A temporary failure. Retry later.
     Transient,
-    /// The target says no: credentials, permissions, a conflict. A person must change something.
+    /// The target refused the request because of credentials, permissions or a conflict. An operator must fix that.
     Refused,
-    /// What it is about does not exist any more.
+    /// The resource no longer exists.
     Gone,
-    /// What was read or given is not valid.
+    /// The input, or the data that was read, is invalid.
     Invalid,
-    /// Ours.
+    /// A bug in trimtab.
     Bug,
 }
 
-/// Why a target did not answer as hoped: what was attempted, on what, why it failed.
+/// A failed operation on a target.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{what}: {why}")]
 pub struct TargetError {
-    /// What was attempted, on what.
+    /// The operation and its resource.
     pub what: String,
-    /// Why it failed, and what to do where that is known.
+    /// The cause and, if known, the next step.
     pub why: String,
-    /// What a caller should do.
+    /// How the caller should handle the error.
     pub class: Class,
 }
 
 impl TargetError {
-    /// An error of this class.
+    /// Creates an error, and redacts credentials in its URLs.
     pub fn new(class: Class, what: impl Into<String>, why: impl std::fmt::Display) -> TargetError {
         // Errors are logged, traced and stored, and those of libraries can quote a URL.
         let redact = |text: String| trimtab_events::secret::redact_urls(&text).into_owned();
         TargetError { what: redact(what.into()), why: redact(why.to_string()), class }
     }
 
-    /// What a caller should do.
+    /// How the caller should handle the error.
     pub fn class(&self) -> Class {
         self.class
     }
 }
 
-/// Why a stored value could not be decoded.
+/// A stored value that could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Undecodable(pub String);
 
 impl Undecodable {
+    /// Creates an error with this cause.
     pub fn new(why: impl std::fmt::Display) -> Undecodable {
         Undecodable(why.to_string())
     }
 }
 
-/// Result with a [`TargetError`].
+/// A result with a [`TargetError`].
 pub type Result<T> = std::result::Result<T, TargetError>;

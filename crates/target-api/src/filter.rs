@@ -16,6 +16,7 @@ impl FilterMatches {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned());
     }
 
+    /// The inclusions and exclusions of `scope` that have matched.
     pub fn of(&self, scope: &Scope) -> Vec<String> {
         let matched = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         scope.include.iter().chain(&scope.exclude).filter(|text| matched.contains(*text)).cloned().collect()
@@ -27,10 +28,15 @@ impl FilterMatches {
 pub struct NameFilter {
     include: Vec<GlobMatcher>,
     exclude: PatternSet<()>,
+    /// Records the patterns that have matched.
     pub matches: FilterMatches,
 }
 
 impl NameFilter {
+    /// Compiles the inclusions and exclusions of a scope.
+    ///
+    /// # Errors
+    /// A message that names the invalid pattern.
     pub fn new(scope: &Scope) -> Result<NameFilter, String> {
         let mut include = Vec::new();
         for text in &scope.include {
@@ -44,6 +50,7 @@ impl NameFilter {
         Ok(NameFilter { include, exclude, matches: FilterMatches::default() })
     }
 
+    /// Whether the scope has no inclusions or exclusions.
     pub fn is_empty(&self) -> bool {
         self.include.is_empty() && self.exclude.entries().is_empty()
     }

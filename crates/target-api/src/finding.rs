@@ -1,4 +1,4 @@
-//! What can be said about a target before anything in it is scanned, for whoever sets trimtab up. Only reads.
+//! The results of the read-only checks that `trimtab doctor` runs on a target.
 
 use std::time::SystemTime;
 
@@ -6,73 +6,74 @@ use serde::Serialize;
 
 use crate::error::{Class, TargetError};
 
-/// How good something is; the worst last.
+/// The result of a check, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Grade {
-    /// As it must be.
+    /// The check passed.
     Good,
-    /// It may be meant so. Somebody should look.
+    /// The setup may be intended, but an operator should review it.
     Doubtful,
     /// Something will not work.
     Bad,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// What.
+    /// The name of the check.
     pub what: String,
-    /// How good it is.
+    /// The severity of the result.
     pub grade: Grade,
-    /// What was found, for a person.
+    /// The human-readable result.
     pub says: String,
-    /// What to do about it.
+    /// The operator's next step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
 
-/// What to do where ZooKeeper says no.
+/// The advice for a request that ZooKeeper refuses.
 pub const ZK_RIGHTS: &str =
-    "give an identity that may read everything: zk_digest_file or zk_sasl_file in the configuration";
+    "set zk_digest_file or zk_sasl_file in the configuration to an identity that may read all nodes";
 
 impl Finding {
-    /// It is as it must be.
+    /// A check that passed.
     pub fn good(what: impl Into<String>, says: impl Into<String>) -> Finding {
         Finding { what: what.into(), grade: Grade::Good, says: says.into(), advice: None }
     }
 
-    /// Somebody should look.
+    /// A result that an operator should review.
     pub fn doubtful(what: impl Into<String>, says: impl Into<String>, advice: impl Into<String>) -> Finding {
         Finding { what: what.into(), grade: Grade::Doubtful, says: says.into(), advice: Some(advice.into()) }
     }
 
-    /// Something will not work.
+    /// A check that failed.
     pub fn bad(what: impl Into<String>, says: impl Into<String>, advice: impl Into<String>) -> Finding {
         Finding { what: what.into(), grade: Grade::Bad, says: says.into(), advice: Some(advice.into()) }
     }
 
-    /// What an error comes to. `refused` is what to do where the target said no.
+    /// A check that failed with an error. `refused` is the advice if the target refused the request.
     pub fn failed(what: impl Into<String>, e: &TargetError, refused: &str) -> Finding {
         let advice = match e.class {
             Class::Refused => refused,
-            Class::Transient => "see whether the servers are up and can be reached from this host, then try again",
+            Class::Transient => "check that the servers are running and reachable from this host, then try again",
             Class::Gone | Class::Invalid => "check the address and the names in the configuration",
-            Class::Bug => "please report this",
+            Class::Bug => "report this as a bug",
         };
         Finding::bad(what, e.to_string(), advice)
     }
 }
 
-/// What a clock that says `there` at this moment comes to. Decisions compare the target's times with ours.
+/// Compares a remote clock, which currently reads `there`, with the local one. Decisions depend on both.
 pub fn clock(what: impl Into<String>, there: SystemTime) -> Finding {
-    let (apart, how) = match there.duration_since(SystemTime::now()) {
+    let (skew, direction) = match there.duration_since(SystemTime::now()) {
         Ok(ahead) => (ahead, "ahead of"),
         Err(behind) => (behind.duration(), "behind"),
     };
-    let says = format!("{:.1} s {how} this host's", apart.as_secs_f64());
-    let advice = "have both keep time by NTP: how old something is is the difference between the two clocks";
-    match apart.as_secs() {
+    let says = format!("{:.1} s {direction} this host's clock", skew.as_secs_f64());
+    let advice =
+        "synchronise both hosts with NTP; ages are computed from the target's timestamps and this host's clock";
+    match skew.as_secs() {
         0..5 => Finding::good(what, says),
         5..60 => Finding::doubtful(what, says, advice),
         _ => Finding::bad(what, says, advice),

@@ -1,19 +1,25 @@
 //! The interface between workers and target systems: [`Inventory`] reads metadata and [`Act`] executes actions.
 
+mod action;
+mod call_limits;
+mod compat;
 mod error;
 pub mod filter;
 mod finding;
-mod pace;
+mod inventory;
 pub mod pulsar;
-mod traits;
+mod rate_limit;
 
+pub use action::{Act, Confirmation, Effect, LoadGuard, Mode, Permit, Record, Skipped, Undo};
+pub use call_limits::{Calls, CallsTo, Slot};
 pub use error::{Class, Result, TargetError, Undecodable};
 pub use finding::{Finding, Grade, ZK_RIGHTS, clock};
-pub use pace::{Calls, CallsTo, Pace, PaceError, Slot};
-pub use traits::{
-    Act, Change, Changes, Confirmation, Effect, Inventory, Item, LoadGuard, Mode, Permit, Reads, ReadsOf, Record,
-    Shard, Skipped, Undo,
-};
+pub use inventory::{Change, Changes, Inventory, Item, Reads, ReadsOf, Shard};
+pub use rate_limit::{RateLimitError, RateLimiter};
+
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Pace;
+pub use crate::compat::PaceError;
 
 /// The name of the only shard of a BookKeeper scan.
 pub const ALL_LEDGERS: &str = "ledgers";

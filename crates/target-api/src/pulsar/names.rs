@@ -1,10 +1,12 @@
-//! Names: one canonical form for every topic, and where its metadata lies. Unknown forms are recognised as such and kept.
+//! Canonical Pulsar topic names and the paths of their metadata. A name with an unknown format is classified as such,
+//! and its topic is kept.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use trimtab_events::TopicClass;
 use trimtab_events::names::Naming;
 
 const PARTITION: &str = "-partition-";
-/// `__change_events` comes first: a broker reads it to load any of the others.
+/// The system topics of a namespace. `__change_events` is first, because a broker reads it to load any of the others.
 pub const SYSTEM: [&str; 4] = [
     "__change_events",
     "__transaction_buffer_snapshot",
@@ -12,21 +14,21 @@ pub const SYSTEM: [&str; 4] = [
     "__transaction_buffer_snapshot_indexes",
 ];
 
-/// A topic's name, taken apart.
+/// A parsed topic name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicName {
     /// `tenant/namespace` (`property/cluster/namespace` before Pulsar 2.0).
     pub namespace: String,
-    /// Local name, decoded.
+    /// The decoded local name.
     pub local: String,
-    /// Number of the partition.
+    /// The partition's index.
     pub partition: Option<u32>,
-    /// Whose topic it is.
+    /// The kind of topic.
     pub class: TopicClass,
 }
 
 impl TopicName {
-    /// From the node's path below `/managed-ledgers/`: `tenant/namespace/persistent/encoded-name`.
+    /// Parses a node's path below `/managed-ledgers/`: `tenant/namespace/persistent/encoded-name`.
     pub fn of_managed_ledger(path: &str) -> Option<TopicName> {
         let mut parts = [""; 5];
         let mut count = 0;
@@ -41,10 +43,10 @@ impl TopicName {
         }
         let encoded = parts[domain + 1];
         let namespace = path[..path.len() - encoded.len() - "/persistent/".len()].to_owned();
-        if encoded.bytes().all(stays) {
+        if encoded.bytes().all(is_unescaped) {
             return Some(TopicName::of_parts(namespace, encoded.to_owned()));
         }
-        // Two spellings of one name would be two topics to us and one to the broker.
+        // With a non-canonical spelling, trimtab would see two topics where the broker sees one.
         let Some(local) = decode(encoded).filter(|local| encode(local) == encoded) else {
             return Some(TopicName {
                 namespace,
@@ -56,7 +58,7 @@ impl TopicName {
         Some(TopicName::of_parts(namespace, local))
     }
 
-    /// From a full name, `persistent://tenant/namespace/topic`, or the same without the domain.
+    /// Parses `persistent://tenant/namespace/topic`, with or without the scheme.
     pub fn of_subject(subject: &str) -> Option<TopicName> {
         let rest = Naming::Pulsar.path(subject)?;
         let mut parts = rest.splitn(3, '/');
@@ -86,7 +88,7 @@ impl TopicName {
         }
     }
 
-    /// `persistent://tenant/namespace/topic` without `-partition-<n>`: what topic policies are kept under.
+    /// The full name without `-partition-<n>`, which is the key of topic policies.
     pub fn base_subject(&self) -> String {
         format!("persistent://{}/{}", self.namespace, self.base())
     }
@@ -96,27 +98,27 @@ impl TopicName {
         TopicName::of_parts(self.namespace.clone(), format!("{}{PARTITION}{index}", self.base()))
     }
 
-    /// Path of the managed ledger's node.
+    /// The path of the managed ledger's node.
     pub fn path(&self) -> String {
         format!("/managed-ledgers/{}/persistent/{}", self.namespace, encode(&self.local))
     }
 
-    /// Path of the partitioned topic's node.
+    /// The path of the partitioned topic's node.
     pub fn partitioned_path(&self) -> String {
         format!("/admin/partitioned-topics/{}/persistent/{}", self.namespace, encode(self.base()))
     }
 
-    /// Path for the admin API, `persistent/tenant/namespace/topic`, percent-encoded.
+    /// The path in the admin API, `persistent/tenant/namespace/topic`, percent-encoded.
     pub fn admin_path(&self) -> String {
         format!("persistent/{}/{}", self.namespace, percent(&self.local))
     }
 
-    /// `tenant/namespace/topic`, what globs are matched against.
+    /// `tenant/namespace/topic`, the form that globs are matched against.
     pub fn plain(&self) -> String {
         format!("{}/{}", self.namespace, self.local)
     }
 
-    /// The number that places the topic in a bundle: the CRC-32 (IEEE) of its full name.
+    /// The hash that assigns the topic to a bundle: the CRC-32 (IEEE) of its full name.
     pub fn bundle_hash(&self) -> u32 {
         crc32fast::hash(self.subject().as_bytes())
     }
@@ -131,7 +133,7 @@ pub struct SegmentName {
 }
 
 impl SegmentName {
-    /// From the path below `/managed-ledgers/`: `tenant/namespace/segment/encoded-topic/0000-ffff-0`.
+    /// Parses a path below `/managed-ledgers/`: `tenant/namespace/segment/encoded-topic/0000-ffff-0`.
     pub fn of_managed_ledger(path: &str) -> Option<SegmentName> {
         let mut parts = path.splitn(5, '/');
         let [Some(tenant), Some(namespace), Some("segment"), Some(topic), Some(id)] = [(); 5].map(|()| parts.next())
@@ -168,55 +170,45 @@ fn class_of(namespace: &str, local: &str, partition: bool) -> TopicClass {
     }
 }
 
-/// Whether a byte stands for itself in an encoded name.
-fn stays(byte: u8) -> bool {
+/// The bytes that Java's `URLEncoder` escapes. A space is not among them, because it becomes `+`.
+const FORM_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'*').remove(b'_').remove(b' ');
+
+/// Every byte except the unreserved characters of RFC 3986.
+const PATH_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Whether [`encode`] leaves a byte unchanged.
+fn is_unescaped(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b".-*_".contains(&byte)
 }
 
-/// Java's `URLEncoder` in UTF-8: how names of topics and cursors stand in paths.
+/// Encodes a topic or cursor name for a metadata path, like Java's `URLEncoder` with UTF-8.
 pub fn encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            byte if stays(byte) => out.push(char::from(byte)),
-            b' ' => out.push('+'),
-            other => out.push_str(&format!("%{other:02X}")),
-        }
-    }
-    out
+    utf8_percent_encode(text, FORM_ESCAPED).to_string().replace(' ', "+")
 }
 
-/// The reverse of [`encode`]; none when it is not valid.
+/// Reverses [`encode`]. Returns `None` for a malformed escape or invalid UTF-8.
 pub fn decode(text: &str) -> Option<String> {
     if !text.contains(['%', '+']) {
         return Some(text.to_owned());
     }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        match byte {
-            b'+' => bytes.push(b' '),
-            b'%' => {
-                let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
-                let value = digit(rest.next())? * 16 + digit(rest.next())?;
-                bytes.push(u8::try_from(value).ok()?);
-            }
-            other => bytes.push(other),
-        }
+    // `percent_decode_str` passes a malformed escape through, but Java's `URLDecoder` rejects it.
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+    if !text.split('%').skip(1).all(is_escape) {
+        return None;
     }
-    String::from_utf8(bytes).ok()
+    percent_decode_str(&text.replace('+', " ")).decode_utf8().ok().map(String::from)
 }
 
-/// Percent-encoding for a path segment of the admin API, where a literal `+` would be read as a blank.
+/// Percent-encodes a path segment for the admin API, which would read a literal `+` as a space.
 pub fn percent(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    utf8_percent_encode(text, PATH_ESCAPED).to_string()
 }
 
-/// Ids from here on are kept in the long layout.
+/// The first ledger id that uses the long hierarchical layout.
 const LONG_FROM: i64 = i32::MAX as i64;
 
-/// Path of a ledger below the root of BookKeeper's ledgers.
+/// The path of a ledger below BookKeeper's ledger root.
 pub fn ledger_path(root: &str, flat: bool, long: bool, id: i64) -> String {
     if flat {
         return format!("{root}/L{id:010}");
@@ -230,7 +222,7 @@ pub fn ledger_path(root: &str, flat: bool, long: bool, id: i64) -> String {
     format!("{root}/{}/{}/L{}", &digits[..2], &digits[2..6], &digits[6..])
 }
 
-/// The id of a ledger from its path below the root, in any layout; none when it is not a ledger's.
+/// The ledger id in a path below the root, in any layout. `None` if the path is not a ledger's.
 pub fn ledger_id(relative: &str) -> Option<i64> {
     let mut widths = [0; 5];
     let (mut count, mut id) = (0, 0_i64);
@@ -275,7 +267,28 @@ mod tests {
     }
 
     #[test]
-    fn classes() {
+    fn encoders_escape_the_same_bytes_as_java_and_rfc_3986() {
+        let escape = |c: char| c.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
+        for c in ('\0'..='\u{17f}').chain(['名', '😀']) {
+            let text = c.to_string();
+            let expected =
+                |plain: &str| if c.is_ascii_alphanumeric() || plain.contains(c) { text.clone() } else { escape(c) };
+            assert_eq!(encode(&text), if c == ' ' { "+".to_owned() } else { expected(".-*_") });
+            assert_eq!(percent(&text), expected("-._~"));
+            assert_eq!(decode(&encode(&text)), Some(text));
+        }
+    }
+
+    #[test]
+    fn decode_refuses_malformed_escapes() {
+        for text in ["%", "a%4", "%%41", "%+1", "%4ü", "%zz", "%FF"] {
+            assert_eq!(decode(text), None, "{text}");
+        }
+        assert_eq!(decode("%2f+%2B%2541").as_deref(), Some("/ +%41"));
+    }
+
+    #[test]
+    fn topics_are_classified_by_name() {
         assert_eq!(of("p/c/n/persistent/t").class, TopicClass::LegacyName);
         assert_eq!(of("pulsar/lab/127.0.0.1:8080/persistent/healthcheck").class, TopicClass::System);
         assert_eq!(of("t/n/persistent/__change_events").class, TopicClass::System);
@@ -287,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions() {
+    fn only_canonical_suffixes_are_partitions() {
         assert_eq!(of("t/n/persistent/p-partition-3").partition, Some(3));
         assert_eq!(of("t/n/persistent/p-partition-3").base(), "p");
         for plain in

@@ -9,42 +9,48 @@ use super::names::TopicName;
 use crate::error::{Class, Result, TargetError};
 use crate::filter::{FilterMatches, NameFilter};
 
-/// Says what is wrong with a scope, before anybody scans it.
+/// Validates a scope before it is scanned.
 ///
 /// # Errors
-/// When it names what is no topic or namespace, or a glob is not valid.
+/// If a topic name, namespace or glob is invalid.
 pub fn check_scope(scope: &Scope) -> Result<()> {
     ScopeFilter::new(scope).map(|_| ())
 }
 
-/// A scope that was found to be valid.
+/// A validated scope.
 #[derive(Debug)]
 pub struct ScopeFilter {
     tenant: Option<String>,
     namespace: Option<String>,
     topic: Option<TopicName>,
-    /// In order of their namespaces; empty is all.
+    /// Sorted by namespace. Empty if the scope has no list of topics.
     topics: Vec<TopicName>,
     names: HashSet<String>,
     filter: NameFilter,
 }
 
 impl ScopeFilter {
+    /// Validates and compiles a scope.
+    ///
+    /// # Errors
+    /// If a topic name, namespace or glob is invalid.
     pub fn new(scope: &Scope) -> Result<ScopeFilter> {
         let invalid = |why: String| TargetError::new(Class::Invalid, "reading the scope", why);
         let topic = scope.topic.as_deref().map(|topic| {
             TopicName::of_subject(topic).ok_or_else(|| {
-                invalid(format!("{topic:?} is not a topic's name; expected persistent://tenant/namespace/topic"))
+                invalid(format!("{topic:?} is not a topic name; expected persistent://tenant/namespace/topic"))
             })
         });
         if scope.topics.len() > Scope::MOST_TOPICS {
             let (most, named) = (Scope::MOST_TOPICS, scope.topics.len());
-            return Err(invalid(format!("it names {named} topics, more than {most}; ask for several scans")));
+            return Err(invalid(format!(
+                "{named} topics are listed, and the limit is {most}; split them into several scans"
+            )));
         }
         let mut topics = Vec::with_capacity(scope.topics.len());
         for topic in &scope.topics {
             topics.push(TopicName::of_subject(topic).ok_or_else(|| {
-                invalid(format!("{topic:?} is not a topic's name; expected persistent://tenant/namespace/topic"))
+                invalid(format!("{topic:?} is not a topic name; expected persistent://tenant/namespace/topic"))
             })?);
         }
         topics.sort_by(|a, b| a.namespace.split('/').cmp(b.namespace.split('/')).then_with(|| a.local.cmp(&b.local)));
@@ -70,36 +76,40 @@ impl ScopeFilter {
         self
     }
 
-    /// The topics that it names, if it does, each once: those of a namespace together, in the order of namespaces.
+    /// The scope's list of topics, if it has one, without duplicates and sorted by namespace.
     pub fn only_topics(&self) -> Option<&[TopicName]> {
         (!self.topics.is_empty()).then_some(&self.topics)
     }
 
+    /// The tenant that the scope is restricted to.
     pub fn only_tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
     }
 
+    /// The namespace that the scope, or its single topic, is restricted to.
     pub fn only_namespace(&self) -> Option<&str> {
         self.topic.as_ref().map(|topic| topic.namespace.as_str()).or(self.namespace.as_deref())
     }
 
-    /// Whether it takes namespaces whole or not at all.
+    /// Whether the scope covers each namespace either completely or not at all.
     pub fn whole_namespaces(&self) -> bool {
         self.topic.is_none() && self.topics.is_empty() && self.filter.is_empty()
     }
 
-    /// Whether it takes partitioned topics whole or not at all.
+    /// Whether the scope covers each partitioned topic either completely or not at all.
     pub fn whole_topics(&self) -> bool {
         self.topics.is_empty()
             && self.topic.as_ref().is_none_or(|topic| topic.partition.is_none())
             && self.filter.is_empty()
     }
 
+    /// Whether the scope includes this namespace.
     pub fn shard(&self, shard: &str) -> bool {
         self.only_namespace().is_none_or(|only| only == shard)
             && self.tenant.as_deref().is_none_or(|tenant| shard.split('/').next() == Some(tenant))
     }
 
+    /// Whether the scope includes this topic, given that it includes the topic's namespace.
     pub fn topic(&self, name: &TopicName) -> bool {
         let wanted =
             self.topic.as_ref().is_none_or(|topic| {
@@ -114,12 +124,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_by_their_exact_names() {
+    fn topic_list_matches_exact_names_only() {
         let named = ["t/b/x", "t/a/p-partition-1", "persistent://t/b/x", "t-1/z/a"];
         let scope = Scope { topics: named.map(str::to_owned).to_vec(), ..Scope::default() };
         let filter = ScopeFilter::new(&scope).unwrap();
         let plain: Vec<_> = filter.only_topics().unwrap().iter().map(TopicName::plain).collect();
-        // As tenants and namespaces are listed, not as their names with a slash would be sorted.
+        // Sorted by tenant and then namespace, which differs from sorting the joined names.
         assert_eq!(plain, ["t/a/p-partition-1", "t/b/x", "t-1/z/a"]);
         let covers = |name: &str| filter.topic(&TopicName::of_subject(name).unwrap());
         assert!(covers("t/b/x") && covers("t/a/p-partition-1"));
