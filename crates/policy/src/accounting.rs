@@ -5,10 +5,11 @@ use trimtab_events::{
     subscriber_subject,
 };
 
-use crate::decide::{Context, decide};
+use crate::context::Context;
+use crate::decide::decide;
 use crate::diagnose::Overdue;
 use crate::policy::Policy;
-use crate::unevaluated::{OWNER_UNKNOWN, SEGMENT, not_evaluated};
+use crate::unevaluated::{OWNER_UNKNOWN, SEGMENT, next_step, not_evaluated};
 
 /// Keeps the progress document of a scan small.
 const MAX_EXAMPLE_BYTES: usize = 1000;
@@ -21,31 +22,34 @@ pub fn account(
     policy: &Policy,
     context: &Context<'_>,
 ) {
-    let freed =
-        decisions.iter().filter(|one| one.verdict.acts()).map(|one| size(one.bytes)).fold(0, u64::saturating_add);
+    let freed = decisions
+        .iter()
+        .filter(|one| one.verdict.acts())
+        .map(|one| unsigned_bytes(one.bytes))
+        .fold(0, u64::saturating_add);
     let mut part = match (candidate, decisions) {
-        (Candidate::Ledger(topic), [decision]) => of_topic(topic, decision, context.now_ms),
+        (Candidate::Ledger(topic), [decision]) => account_topic(topic, decision, context.now_ms),
         (Candidate::Subscriber(log), _) => match &log.log {
             Log::Pulsar(topic) if freed > 0 => {
-                reassign_moved(total, &of_topic(topic, &decide(topic, policy, context), context.now_ms), freed);
+                reassign_moved(total, &account_topic(topic, &decide(topic, policy, context), context.now_ms), freed);
                 Accounting::default()
             }
-            _ => divide(&log.subject, log.alone().unwrap_or(0), freed, u64::MAX, decisions),
+            _ => divide(&log.subject, log.standalone_bytes().unwrap_or(0), freed, u64::MAX, decisions),
         },
         _ => Accounting::default(),
     };
     for decision in decisions {
-        let Some((reason, next_step)) = not_evaluated(&decision.reasons) else { continue };
+        let Some((reason, _)) = not_evaluated(&decision.reasons) else { continue };
         let entry = part.not_evaluated.entry(reason.rule.to_string()).or_default();
         entry.resources += 1;
         entry.example = format!("{}: {}", decision.subject, reason.says);
         entry.example.truncate(entry.example.floor_char_boundary(MAX_EXAMPLE_BYTES));
-        entry.next_step = next_step.to_owned();
+        entry.next_step = next_step(&decision.subject, &decision.reasons).unwrap_or_default().to_owned();
     }
     total.merge(&part);
 }
 
-fn size(bytes: i64) -> u64 {
+fn unsigned_bytes(bytes: i64) -> u64 {
     u64::try_from(bytes).unwrap_or(0)
 }
 
@@ -62,7 +66,7 @@ fn divide(subject: &str, scanned: u64, freed: u64, in_doubt: u64, decisions: &[D
     part.scanned_bytes = scanned;
     part.reclaimable_bytes = take(&mut rest, freed);
     if let Some(holder) = decisions.iter().filter_map(|one| one.holder.as_ref()).max_by_key(|holder| holder.bytes) {
-        part.held_bytes = take(&mut rest, size(holder.bytes));
+        part.held_bytes = take(&mut rest, unsigned_bytes(holder.bytes));
         if part.held_bytes > 0 {
             part.holders.insert(subscriber_subject(subject, &holder.cursor), part.held_bytes);
         }
@@ -75,13 +79,14 @@ fn divide(subject: &str, scanned: u64, freed: u64, in_doubt: u64, decisions: &[D
     part
 }
 
-fn of_topic(topic: &LedgerCandidate, decision: &Decision, now_ms: i64) -> Accounting {
-    let overdue = Overdue::of(topic, now_ms).map_or(0, |overdue| size(overdue.bytes()));
+fn account_topic(topic: &LedgerCandidate, decision: &Decision, now_ms: i64) -> Accounting {
+    let overdue = Overdue::of(topic, now_ms).map_or(0, |overdue| unsigned_bytes(overdue.bytes()));
     let knows_retention =
         not_evaluated(&decision.reasons).is_some_and(|(reason, _)| [OWNER_UNKNOWN, SEGMENT].contains(&&*reason.rule));
     let (scanned, in_doubt) =
-        (size(TopicState::of_topic(topic).bytes), if knows_retention { overdue } else { u64::MAX });
-    let mut part = divide(&topic.subject, scanned, size(decision.bytes), in_doubt, std::slice::from_ref(decision));
+        (unsigned_bytes(TopicState::of_topic(topic).bytes), if knows_retention { overdue } else { u64::MAX });
+    let mut part =
+        divide(&topic.subject, scanned, unsigned_bytes(decision.bytes), in_doubt, std::slice::from_ref(decision));
     let kept = overdue.min(scanned).saturating_sub(scanned - part.retained_bytes);
     if let Some(reason) = decision.reasons.first().filter(|_| kept > 0) {
         part.retained_past_retention.insert(reason.rule.to_string(), kept);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use trimtab_events::{Candidate, Decision, Evidence, LedgerCandidate, Log, abridge_ledgers, is_abridgement};
 
-use crate::decide::Context;
+use crate::context::Context;
 use crate::decide_any;
 use crate::policy::Policy;
 

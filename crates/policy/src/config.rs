@@ -1,10 +1,9 @@
-//! What an operator can set. [`crate::Policy`] determines which rule applies to a resource.
+//! The policy configuration. [`crate::Policy`] determines which rule applies to a resource.
 
-use globset::{Candidate, GlobBuilder, GlobMatcher, GlobSet, GlobSetBuilder};
 use serde::{Deserialize, Serialize};
 use trimtab_events::names::Pattern;
 
-/// Why a policy cannot be used.
+/// An invalid policy configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyError(pub String);
 
@@ -16,57 +15,58 @@ impl std::fmt::Display for PolicyError {
 
 impl std::error::Error for PolicyError {}
 
-/// Which rule decides when a ledger is old enough.
+/// The method that decides when a ledger is old enough to trim.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AgeRule {
-    /// What the broker itself will do: retention by time and size, cursors, TTL. Predicts exactly.
+    /// The broker's own logic: retention by time and size, cursors and TTL. Predicts exactly what a trim frees.
     #[default]
     Broker,
-    /// PIP-219's own: age of the ledger over retention + TTL, sizes and cursors not looked at. For comparison: it visits
-    /// topics that a cursor blocks, and misses what only size makes due.
+    /// The rule of PIP-219: a ledger older than retention plus TTL, ignoring sizes and cursors. Meant for comparison:
+    /// it selects topics that a cursor blocks, and misses ledgers that are only over the size limit.
     Pip219,
 }
 
-/// What may be done with topics and subscribers that a rule matches.
+/// The action that a rule allows on the topics and subscribers that it matches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
-    /// Trim topics; consume for stale subscribers.
+    /// Trim topics, and move stale subscribers forward.
     #[default]
     #[serde(alias = "consume")]
     Reclaim,
-    /// Trim topics; delete stale subscribers.
+    /// Trim topics, and delete stale subscribers.
     Delete,
-    /// Say what could be reclaimed, never act.
+    /// Report what could be reclaimed, without acting.
     Report,
-    /// Keep.
+    /// Keep all data.
     Keep,
 }
 
-/// What a subscriber's idleness is judged by.
+/// The evidence that a subscriber's idle time is based on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Trust {
-    /// What we saw in several scans.
+    /// trimtab's own observations over several scans.
     #[default]
     History,
-    /// The times that the system stores, which lie in both directions. For the first run on an old cluster, under somebody's eyes.
+    /// The timestamps that the target stores, which can be too early or too late. Meant for a supervised first run on
+    /// an old cluster.
     Field,
 }
 
-/// How many scans must have seen a stale subscriber, unless a rule says otherwise.
+/// The default number of scans that must observe a subscriber unchanged before it is stale.
 pub const SIGHTINGS: u32 = 3;
-/// How long a marked subscriber is left alone, unless a rule says otherwise, seconds.
+/// The default grace period of a marked subscriber, in seconds.
 pub const GRACE_S: i64 = 24 * 3600;
 
-/// An opt-out: who asked for it and until when.
+/// A protection that is set in a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Protect {
-    /// Who asked.
+    /// The person or team that requested the protection.
     pub by: String,
-    /// Until when, milliseconds since 1970; for ever when absent.
+    /// The expiry time, in milliseconds since 1970. The protection is permanent if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<i64>,
 }
@@ -75,44 +75,45 @@ pub struct Protect {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Rule {
-    /// Name in reasons.
+    /// The name that reasons show.
     pub name: String,
-    /// Globs over `tenant/namespace/topic`; `*` stays within a part, `**` does not. A partition also matches by the name of
-    /// its partitioned topic. Empty matches everything.
+    /// Globs over `tenant/namespace/topic`. `*` matches within one segment and `**` across segments. A partition also
+    /// matches by the name of its partitioned topic. An empty list matches everything.
     #[serde(rename = "match")]
     pub topics: Vec<String>,
-    /// Only this target.
+    /// Restricts the rule to this target.
     pub target: Option<String>,
-    /// What may be done.
+    /// The allowed action.
     pub action: Action,
-    /// Opt-out.
+    /// Protects the matched resources.
     pub protect: Option<Protect>,
-    /// Keep ledgers at least this long after closing, whatever the target's retention says.
+    /// Keeps ledgers for at least this many seconds after they were closed, regardless of the target's retention.
     pub retention_s: Option<i64>,
-    /// Keep at least so many bytes of a topic, whatever the target's retention says.
+    /// Keeps at least this many bytes of a topic, regardless of the target's retention.
     pub retention_bytes: Option<i64>,
-    /// Messages older than this are expired. Longer than the target's TTL: nothing younger is touched. Shorter, or where the
-    /// target has none: only with `override`.
+    /// Expires messages older than this many seconds. A value above the target's TTL keeps younger messages. A lower
+    /// value, or any value if the target has no TTL, needs `override`.
     pub ttl_s: Option<i64>,
-    /// Let `ttl_s` expire, and `stale_after_s` consume, what the target itself would keep.
+    /// Allows `ttl_s` and `stale_after_s` to release data that the target itself would keep.
     #[serde(rename = "override")]
     pub overrides: bool,
-    /// Topics and subscribers that would give back less are left alone.
+    /// Skips topics and subscribers that would free fewer bytes.
     pub min_reclaim_bytes: i64,
-    /// Globs over names of subscriptions: the rule is about these subscribers of the topics it matches, and not about the topics.
+    /// Globs over subscription names. If set, the rule applies to these subscribers of the matched topics instead of
+    /// the topics themselves.
     #[serde(rename = "subscription")]
     pub subscriptions: Vec<String>,
-    /// A subscriber of which nothing has changed for longer is stale. Longer than the target's own expiration: counts. Shorter: only
-    /// with `override`. Without either nobody is stale.
+    /// A subscriber that is unchanged for more than this many seconds is stale. A value below the target's own
+    /// subscription expiration needs `override`. If neither is set, no subscriber is stale.
     pub stale_after_s: Option<i64>,
-    /// How many scans must have seen it unchanged, [`SIGHTINGS`] when absent.
+    /// The number of scans that must observe the subscriber unchanged. Defaults to [`SIGHTINGS`].
     pub sightings: Option<u32>,
-    /// What idleness is judged by.
+    /// The evidence that idle time is based on.
     pub trust: Trust,
-    /// How long between the announcement and the act, [`GRACE_S`] when absent; 0 acts without one.
+    /// The seconds between marking a subscriber and acting on it. Defaults to [`GRACE_S`]; 0 acts without a mark.
     pub grace_s: Option<i64>,
-    /// Allow acts on subscribers that their owner carries out whether the subscriber is back or not. All acts on JetStream's consumers
-    /// are; without it they are only reported.
+    /// Allows actions that the server executes even if the subscriber has reconnected. All actions on JetStream
+    /// consumers are of this kind, and are only reported without this setting.
     pub allow_unguarded: bool,
 }
 
@@ -173,20 +174,21 @@ impl Rule {
     }
 }
 
-/// What an operator can set about orphan ledgers.
+/// The conditions for deleting an unreferenced ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OrphanRules {
-    /// Younger ledgers may be in use by somebody who has not said so yet, seconds.
+    /// The minimum age, in seconds. A younger ledger may be in use although its reference is not written yet.
     pub min_age_s: i64,
-    /// Scans that must have seen a ledger unchanged and unnamed, the present one counted. At least 2.
+    /// The number of scans, including the current one, that must observe the ledger unchanged and unreferenced. At
+    /// least 2.
     pub sightings: u32,
-    /// Time between the first of them and the present one, seconds.
+    /// The minimum time between the first of those scans and the current one, in seconds.
     pub grace_s: i64,
-    /// Whether a topic that does not exist may be checked for by creating and deleting its node in the transaction that deletes
-    /// the ledger. Otherwise ledgers of such topics are only reported.
+    /// Allows the deleting transaction to prove that a topic does not exist, by creating and deleting the topic's node.
+    /// Without this, the ledgers of deleted topics are only reported.
     pub absent_topics: bool,
-    /// The bookies' `gcWaitTime`, seconds: how long the data outlives its metadata at most.
+    /// The bookies' `gcWaitTime`, in seconds: the longest time that a ledger's data outlives its metadata.
     pub gc_wait_s: i64,
 }
 
@@ -196,20 +198,20 @@ impl Default for OrphanRules {
     }
 }
 
-/// A policy as an operator writes it.
+/// The uncompiled policy. Its serialised form is the input of the policy hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PolicyConfig {
-    /// The rules, first match wins.
+    /// The rules. The first match wins.
     pub rules: Vec<Rule>,
-    /// Which rule decides when a ledger is old enough.
+    /// The method that decides when a ledger is old enough to trim.
     pub age_rule: AgeRule,
-    /// Globs over `tenant/namespace/topic` that are never touched. The default protects functions' metadata, dead-letter
-    /// and retry topics; naming any replaces the default.
+    /// Globs over `tenant/namespace/topic` that are never touched. The default covers function metadata, dead-letter
+    /// topics and retry topics. Setting this replaces the default.
     pub protect: Vec<String>,
-    /// How long a decision may be carried out.
+    /// How long a decision stays valid, in seconds.
     pub valid_s: i64,
-    /// When a ledger that nothing names may go.
+    /// The conditions for deleting an unreferenced ledger.
     pub orphans: OrphanRules,
 }
 
@@ -223,102 +225,4 @@ impl Default for PolicyConfig {
             orphans: OrphanRules::default(),
         }
     }
-}
-
-/// Compiled globs that know their text.
-#[derive(Debug, Clone)]
-pub(crate) struct Globs {
-    /// All of them in one: most names match none, and this is quicker than asking each.
-    any: GlobSet,
-    each: Vec<(String, GlobMatcher)>,
-}
-
-impl Globs {
-    pub(crate) fn new(texts: &[String]) -> Result<Globs, PolicyError> {
-        let mut any = GlobSetBuilder::new();
-        let mut each = Vec::new();
-        for text in texts {
-            let invalid = |e| PolicyError(format!("glob {text:?} is not valid: {e}"));
-            let glob = GlobBuilder::new(text).literal_separator(true).build().map_err(invalid)?;
-            each.push((text.clone(), glob.compile_matcher()));
-            any.add(glob);
-        }
-        Ok(Globs {
-            any: any.build().map_err(|e| PolicyError(format!("the globs {texts:?} are not valid: {e}")))?,
-            each,
-        })
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.each.is_empty()
-    }
-
-    /// Whether the glob written as `text` matches any of the names.
-    pub(crate) fn glob_matches(&self, text: &str, names: &[&str]) -> bool {
-        self.each.iter().any(|(own, glob)| own == text && names.iter().any(|name| glob.is_match(name)))
-    }
-
-    /// The first glob that matches any of the names.
-    pub(crate) fn find(&self, names: &[&str]) -> Option<&str> {
-        // The name of a topic that is no partition is given twice.
-        let new = |(index, name): &(usize, &&str)| !names[..*index].contains(name);
-        let names = names.iter().enumerate().filter(new).map(|(_, name)| Candidate::new(name));
-        let names: Vec<Candidate<'_>> = names.filter(|name| self.any.is_match_candidate(name)).collect();
-        let matches = |(_, glob): &&(String, GlobMatcher)| names.iter().any(|name| glob.is_match_candidate(name));
-        self.each.iter().find(matches).map(|(text, _)| text.as_str())
-    }
-}
-
-/// A rule with its globs compiled.
-#[derive(Debug, Clone)]
-pub(crate) struct Compiled {
-    pub(crate) rule: Rule,
-    pub(crate) topics: Globs,
-    pub(crate) subscriptions: Globs,
-}
-
-impl Compiled {
-    pub(crate) fn new(index: usize, rule: &Rule) -> Result<Compiled, PolicyError> {
-        let mut rule = rule.clone();
-        if rule.name.is_empty() {
-            rule.name = format!("rules[{index}]");
-        }
-        let negative = [
-            ("retention", rule.retention_s),
-            ("retention_size", rule.retention_bytes),
-            ("ttl", rule.ttl_s),
-            ("stale_after", rule.stale_after_s),
-            ("grace", rule.grace_s),
-        ];
-        if let Some((field, _)) = negative.into_iter().find(|(_, value)| value.is_some_and(|v| v < 0)) {
-            return Err(PolicyError(format!(
-                "rule {}: {field} is negative; leave it out for \"no such limit\"",
-                rule.name
-            )));
-        }
-        if let Some(target) = rule.target.as_ref().filter(|name| rule.only_keeps() && name.contains(char::is_uppercase))
-        {
-            let lower = target.to_lowercase();
-            return Err(PolicyError(format!("rule {}: target names are lower-case; write {lower:?}", rule.name)));
-        }
-        if rule.stale_after_s == Some(0) {
-            let why = "stale_after of 0 would take every subscriber for stale; leave it out for \"never\"";
-            return Err(PolicyError(format!("rule {}: {why}", rule.name)));
-        }
-        let globs = |texts| Globs::new(texts).map_err(|e| PolicyError(format!("rule {}: {e}", rule.name)));
-        let (topics, subscriptions) = (globs(&rule.topics)?, globs(&rule.subscriptions)?);
-        Ok(Compiled { topics, subscriptions, rule })
-    }
-
-    /// Whether it is about a topic of any of these names. Its subscriptions are not looked at.
-    pub(crate) fn matches(&self, target: &str, names: &[&str]) -> bool {
-        self.rule.is_for(target) && (self.topics.is_empty() || self.topics.find(names).is_some())
-    }
-}
-
-/// `tenant/namespace/topic` of a subject, and the same without `-partition-<n>`.
-pub(crate) fn names_of(subject: &str, partition: bool) -> (&str, &str) {
-    let name = subject.split_once("://").map_or(subject, |(_, rest)| rest);
-    let base = if partition { name.rsplit_once("-partition-").map_or(name, |(base, _)| base) } else { name };
-    (name, base)
 }

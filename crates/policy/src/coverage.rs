@@ -1,4 +1,4 @@
-//! Tracks which patterns a scan matched, and words the warnings about the others.
+//! Tracks which patterns a scan matched, and builds the warnings about the others.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 use trimtab_events::names::{Naming, Pattern, PatternSet};
 use trimtab_events::{Candidate, Evidence, ScanReport, Scope};
 
-use crate::config::{PolicyConfig, names_of};
+use crate::compiled::names_of;
+use crate::config::PolicyConfig;
 use crate::policy::Policy;
-use crate::protections::is_active;
+use crate::stored_protections::is_active;
 
 /// How a pattern matched.
 #[derive(Clone, Copy)]
@@ -93,7 +94,7 @@ impl Coverage {
         self.sample = self.sample.take().or_else(|| other.sample.clone());
     }
 
-    /// One warning for each rule, protection, filter and scope that matched nothing. An incomplete scan proves no absence.
+    /// One warning for each rule, protection, filter and scope that matched nothing. Empty for an incomplete scan.
     pub fn warnings(&self, policy: &Policy, report: &ScanReport) -> Vec<String> {
         if !report.complete {
             return Vec::new();

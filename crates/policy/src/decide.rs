@@ -1,34 +1,25 @@
-//! All rules over one candidate.
+//! Decides whether to trim a Pulsar topic.
 
 use std::borrow::Cow;
 
 use trimtab_events::{
     Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded,
-    Policies, Reason, Retention, ScanRef, Verdict, decision_id, show_ledgers,
+    Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
 };
 
 use crate::config::{Action, AgeRule, Rule};
-use crate::diagnose::{describe_holder, explain_overdue, is_segment, judge_segment};
+use crate::context::Context;
+use crate::diagnose::{describe_holder, evaluate_segment, explain_overdue, is_segment};
 use crate::pinned::{broker_ttl, check_safe_to_load, expiry_ttl, pin_cursors};
 use crate::policy::Policy;
 use crate::rules::cursors::{self, Slowest};
-use crate::rules::exclude::{self, UNKNOWN, reason};
+use crate::rules::exclude::{self, UNKNOWN, below_min_reclaim, reason};
 use crate::rules::retention::{self, AfterLoad};
+use crate::wording::{NOTHING_DUE, count};
 
-/// Where and when a decision is made.
-#[derive(Debug, Clone, Copy)]
-pub struct Context<'a> {
-    /// The scan.
-    pub scan: ScanRef,
-    /// The configured target.
-    pub target: &'a str,
-    /// Milliseconds since 1970.
-    pub now_ms: i64,
-}
-
-/// What the rules found, before it becomes a decision.
+/// The results of the rules, from which the decision is built.
 #[derive(Default)]
-struct Found {
+struct Findings {
     ledgers: Vec<i64>,
     bytes: i64,
     dropped: Vec<i64>,
@@ -40,26 +31,26 @@ struct Found {
     /// What expiry would free if no cursor were pinned. The guards judge this too, so that a protection cannot turn a
     /// refused action into a smaller one that passes.
     unpinned: Vec<i64>,
-    /// Only the verdict is wanted.
+    /// Skips building reasons, because the caller needs only the verdict.
     silent: bool,
 }
 
-impl Found {
-    fn because(&mut self, policies: &Policies, rule: &'static str, says: impl FnOnce() -> String) {
+impl Findings {
+    fn add_reason(&mut self, policies: &Policies, rule: &'static str, message: impl FnOnce() -> String) {
         if !self.silent {
-            self.reasons.push(with_limits(rule, says(), policies));
+            self.reasons.push(reason_with_limits(rule, message(), policies));
         }
     }
 }
 
-/// Decides what is to be done about one topic. The same input gives the same answer.
+/// Decides what to do with one topic. Deterministic.
 pub fn decide(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Decision {
-    let mut found = Found::default();
-    let verdict = match judge(topic, policy, context, &mut found) {
+    let mut found = Findings::default();
+    let verdict = match evaluate(topic, policy, context, &mut found) {
         Ok(verdict) => verdict,
         Err((verdict, reason)) => {
             let left_to_broker = matches!(&*reason.rule, "loaded" | "system-topic") || is_segment(topic);
-            found = Found { reasons: vec![reason], holder: found.holder, ..Found::default() };
+            found = Findings { reasons: vec![reason], holder: found.holder, ..Findings::default() };
             if left_to_broker {
                 let ttl = expiry_ttl(topic, policy.topic_rule(context.target, topic, None).as_deref());
                 found.holder = explain_overdue(topic, ttl.is_some(), context.now_ms, &mut found.reasons);
@@ -70,15 +61,16 @@ pub fn decide(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -
     decision(topic, policy, context, verdict, found)
 }
 
-/// The same, for who carries decisions out: what does not act is only a verdict.
-pub(crate) fn act_on(
+/// Like [`decide`], but returns only the verdict if there is no action to execute.
+pub(crate) fn decide_action(
     topic: &LedgerCandidate,
     policy: &Policy,
     context: &Context<'_>,
 ) -> Result<Box<Decision>, Verdict> {
-    // Most are left alone, and saying why takes longer than finding it; so who is acted on is judged twice.
-    let mut found = Found { silent: true, ..Found::default() };
-    match judge(topic, policy, context, &mut found) {
+    // Most topics get no action, and building reasons costs more than finding the verdict. So only the topics with an
+    // action are evaluated a second time, with reasons.
+    let mut found = Findings { silent: true, ..Findings::default() };
+    match evaluate(topic, policy, context, &mut found) {
         Ok(verdict) if verdict.acts() => Ok(Box::new(decide(topic, policy, context))),
         Ok(verdict) | Err((verdict, _)) => Err(verdict),
     }
@@ -89,7 +81,7 @@ fn decision(
     policy: &Policy,
     context: &Context<'_>,
     verdict: Verdict,
-    found: Found,
+    found: Findings,
 ) -> Decision {
     Decision {
         id: decision_id(context.target, &topic.subject, &topic.seen, policy.hash(), verdict),
@@ -115,8 +107,8 @@ fn decision(
     }
 }
 
-/// The list after loading, the limits in force, and the times, together.
-struct Case<'a> {
+/// The inputs of the rules for one topic.
+struct TopicInputs<'a> {
     topic: &'a LedgerCandidate,
     list: &'a [LedgerInfo],
     after: AfterLoad,
@@ -124,24 +116,24 @@ struct Case<'a> {
     now_ms: i64,
 }
 
-impl Case<'_> {
+impl TopicInputs<'_> {
     fn freed(&self, slowest: Option<Slowest<'_>>) -> Vec<i64> {
         retention::freed(self.topic, &self.after, self.retention, slowest.map(|s| s.first_kept), self.now_ms)
     }
 
-    /// What would go if no cursor stood in the way.
+    /// The ledgers that a trim would free if there were no cursors.
     fn due(&self) -> Vec<i64> {
         self.freed(None)
     }
 }
 
-fn judge(
+fn evaluate(
     topic: &LedgerCandidate,
     policy: &Policy,
     context: &Context<'_>,
-    found: &mut Found,
+    found: &mut Findings,
 ) -> Result<Verdict, exclude::Ruled> {
-    if let Some(ruled) = judge_segment(topic, context.now_ms) {
+    if let Some(ruled) = evaluate_segment(topic, context.now_ms) {
         return Err(ruled);
     }
     let (policies, list) = exclude::readable(topic)?;
@@ -150,8 +142,8 @@ fn judge(
     }
     match &topic.loaded {
         Loaded::Yes => {
-            let says = "a broker has the topic open and applies retention itself";
-            return Err((Verdict::Skip, reason("loaded", says)));
+            let message = "a broker has the topic open and applies retention itself";
+            return Err((Verdict::Skip, reason("loaded", message)));
         }
         Loaded::Unknown { why } if matches!(topic.last, LastLedger::Open) => {
             return Err((
@@ -163,7 +155,7 @@ fn judge(
     }
     let rule = policy.topic_rule(context.target, topic, None);
     let rule = rule.as_deref();
-    let case = Case {
+    let inputs = TopicInputs {
         topic,
         list,
         after: AfterLoad::of(list, &topic.last),
@@ -171,203 +163,208 @@ fn judge(
         now_ms: context.now_ms,
     };
     let verdict = match policy.age_rule() {
-        AgeRule::Broker => broker(&case, policies, rule, policy, context, found)?,
-        AgeRule::Pip219 => pip219(&case, policies, found)?,
+        AgeRule::Broker => evaluate_broker_rules(&inputs, policies, rule, policy, context, found)?,
+        AgeRule::Pip219 => evaluate_pip219(&inputs, policies, found)?,
     };
     if verdict.acts() {
         if let Loaded::Unknown { why } = &topic.loaded {
-            return Err(unknown(format!("whether a broker has it loaded is not known: {why}")));
+            return Err(unknown(format!("cannot tell whether a broker has the topic loaded: {why}")));
         }
         exclude::unread(&topic.partition)?;
         exclude::expires_unseen(verdict, policies)?;
         check_safe_to_load(topic, &[], policy, context)?;
-        guard(&case, rule, found)?;
+        apply_rule_limits(&inputs, rule, found)?;
     }
     Ok(verdict)
 }
 
-fn unknown(says: impl Into<String>) -> exclude::Ruled {
-    (Verdict::Skip, reason(UNKNOWN, says))
+fn unknown(message: impl Into<String>) -> exclude::Ruled {
+    (Verdict::Skip, reason(UNKNOWN, message))
 }
 
-/// The cursors, or that they are not known.
 fn cursors_of(topic: &LedgerCandidate) -> Result<&[Cursor], exclude::Ruled> {
     match &topic.cursors {
         Evidence::Present(cursors) => Ok(cursors),
         Evidence::Absent => Ok(&[]),
-        Evidence::Unknown(why) => Err(unknown(format!("its cursors are not known: {why}"))),
+        Evidence::Unknown(why) => Err(unknown(format!("cannot read the topic's cursors: {why}"))),
     }
 }
 
 fn slowest<'a>(
-    case: &Case<'a>,
+    inputs: &TopicInputs<'a>,
     cursors: &'a [Cursor],
     expire_s: Option<i64>,
 ) -> Result<Option<Slowest<'a>>, exclude::Ruled> {
-    cursors::slowest(cursors, &case.after, expire_s, case.now_ms)
-        .map_err(|(name, why)| unknown(format!("the position of cursor {name:?} is not known: {why}")))
+    cursors::slowest(cursors, &inputs.after, expire_s, inputs.now_ms)
+        .map_err(|(name, why)| unknown(format!("cannot read the position of cursor {name:?}: {why}")))
 }
 
-/// What the broker's own rules free.
-fn broker(
-    case: &Case<'_>,
+/// Predicts what the broker's own retention and TTL free.
+fn evaluate_broker_rules(
+    inputs: &TopicInputs<'_>,
     policies: &Policies,
     rule: Option<&Rule>,
     policy: &Policy,
     context: &Context<'_>,
-    found: &mut Found,
+    found: &mut Findings,
 ) -> Result<Verdict, exclude::Ruled> {
-    let due = case.due();
-    let copies =
-        |freed: &[i64]| retention::offloaded_copies(case.list, policies.offload_deletion_lag_ms, freed, case.now_ms);
+    let due = inputs.due();
+    let copies = |freed: &[i64]| {
+        retention::offloaded_copies(inputs.list, policies.offload_deletion_lag_ms, freed, inputs.now_ms)
+    };
     if due.is_empty() && copies(&[]).is_empty() {
-        return idle(case, policies, found);
+        return evaluate_nothing_due(inputs, policies, found);
     }
-    needs_known_last(case)?;
-    let cursors = cursors_of(case.topic)?;
-    let slow = slowest(case, cursors, None)?;
-    let now = case.freed(slow);
-    let ttl = expiry_ttl(case.topic, rule);
-    let pinned = pin_cursors(case.topic, policy, context);
+    require_known_ledgers(inputs)?;
+    let cursors = cursors_of(inputs.topic)?;
+    let slow = slowest(inputs, cursors, None)?;
+    let now = inputs.freed(slow);
+    let ttl = expiry_ttl(inputs.topic, rule);
+    let pinned = pin_cursors(inputs.topic, policy, context);
     let after_expiry = match ttl {
-        Some(ttl) => case.freed(slowest(case, &pinned, Some(ttl))?),
+        Some(ttl) => inputs.freed(slowest(inputs, &pinned, Some(ttl))?),
         None => now.clone(),
     };
     found.unpinned = match pinned {
-        Cow::Owned(_) => case.freed(slowest(case, cursors, ttl)?),
+        Cow::Owned(_) => inputs.freed(slowest(inputs, cursors, ttl)?),
         Cow::Borrowed(_) => Vec::new(),
     };
     if found.unpinned.len() > now.len() {
         exclude::expires_unseen(Verdict::ExpireThenTrim, policies)?;
     }
-    found.holder = holder(case, slow, &due, &after_expiry);
-    found.dropped = case.after.dropped.clone();
+    found.holder = holder(inputs, slow, &due, &after_expiry);
+    found.dropped = inputs.after.dropped.clone();
     if after_expiry.len() > now.len() {
         let ttl = ttl.unwrap_or_default();
-        found.expire = expirable(&pinned, ttl);
+        found.expire = expiry_requests(&pinned, ttl);
         found.copies = copies(&after_expiry);
-        take(case, found, after_expiry);
-        found.because(policies, "ttl", || ttl_says(ttl, policies));
+        set_freed(inputs, found, after_expiry);
+        found.add_reason(policies, "ttl", || describe_expiry(ttl, policies));
         return Ok(Verdict::ExpireThenTrim);
     }
     found.copies = copies(&now);
     if !now.is_empty() || !found.copies.is_empty() {
-        let says = match now.is_empty() {
-            true => "copies in tiered storage are complete and old enough for BookKeeper's to go",
-            false => "ledgers past retention or over the size, before every cursor",
+        let message = match now.is_empty() {
+            true => "offloaded ledgers are past the deletion lag, so their BookKeeper copies can be deleted",
+            false => "ledgers are past the time or size limit, and no cursor holds them",
         };
-        take(case, found, now);
-        found.because(policies, "retention", || says.to_owned());
+        set_freed(inputs, found, now);
+        found.add_reason(policies, "retention", || message.to_owned());
         return Ok(Verdict::Trim);
     }
     // Name the protection if it is what prevents expiry.
     if !found.unpinned.is_empty() {
-        let holds = policy.topic_holds(context.target, case.topic, context.now_ms);
-        if let Some(why) = slowest(case, &pinned, ttl)?.and_then(|slow| holds.reason(Some(&slow.cursor.name))) {
+        let holds = policy.topic_holds(context.target, inputs.topic, context.now_ms);
+        if let Some(why) = slowest(inputs, &pinned, ttl)?.and_then(|slow| holds.reason(Some(&slow.cursor.name))) {
             return Err((Verdict::Keep, why));
         }
     }
-    blocked(case, slow, &due, policies, found)
+    evaluate_blocked(inputs, slow, &due, policies, found)
 }
 
-fn take(case: &Case<'_>, found: &mut Found, ledgers: Vec<i64>) {
-    found.bytes = case.after.bytes_of(&ledgers);
+fn set_freed(inputs: &TopicInputs<'_>, found: &mut Findings, ledgers: Vec<i64>) {
+    found.bytes = inputs.after.bytes_of(&ledgers);
     found.ledgers = ledgers;
 }
 
-fn ttl_says(ttl: i64, policies: &Policies) -> String {
+fn describe_expiry(ttl: i64, policies: &Policies) -> String {
     if policies.ttl_s.value > 0 {
-        format!("only the TTL of {ttl} s frees these ledgers: expire messages, then trim")
+        format!("expiring messages older than {ttl} s frees these ledgers: expire, then trim")
     } else {
-        format!("a rule's TTL of {ttl} s frees these ledgers: expire messages, then trim")
+        format!("expiring messages older than {ttl} s, as a rule specifies, frees these ledgers: expire, then trim")
     }
 }
 
-fn expirable(cursors: &[Cursor], ttl_s: i64) -> Vec<Expire> {
+fn expiry_requests(cursors: &[Cursor], ttl_s: i64) -> Vec<Expire> {
     let subscriptions = cursors.iter().filter(|cursor| cursor.kind.expires());
     subscriptions.map(|cursor| Expire { subscription: cursor.name.clone(), ttl_s }).collect()
 }
 
-/// A decision that may free something must know whether the last ledger stays as it is.
-fn needs_known_last(case: &Case<'_>) -> Result<(), exclude::Ruled> {
-    match &case.topic.last {
-        LastLedger::Unknown { why } => Err(unknown(format!("its last ledger is not known: {why}"))),
-        _ => match exclude::unknown_entries(case.list) {
-            Some(id) => Err(unknown(format!("the list does not say how many entries ledger {id} has"))),
+/// Requires the state of the last ledger and the entry count of every closed ledger. Both affect what a trim frees.
+fn require_known_ledgers(inputs: &TopicInputs<'_>) -> Result<(), exclude::Ruled> {
+    match &inputs.topic.last {
+        LastLedger::Unknown { why } => Err(unknown(format!("cannot read the topic's last ledger: {why}"))),
+        _ => match exclude::unknown_entries(inputs.list) {
+            Some(id) => Err(unknown(format!("the ledger list has no entry count for ledger {id}"))),
             None => Ok(()),
         },
     }
 }
 
-/// Nothing is due by the limits: keep, or start the last ledger's clock.
-fn idle(case: &Case<'_>, policies: &Policies, found: &mut Found) -> Result<Verdict, exclude::Ruled> {
-    if case.retention.minutes < 0 && case.retention.mib < 0 {
-        found.because(policies, "retention", || "infinite retention".to_owned());
+/// Handles a topic with no ledger past retention: keeps it, or starts the retention time of its last ledger.
+fn evaluate_nothing_due(
+    inputs: &TopicInputs<'_>,
+    policies: &Policies,
+    found: &mut Findings,
+) -> Result<Verdict, exclude::Ruled> {
+    if inputs.retention.minutes < 0 && inputs.retention.mib < 0 {
+        found.add_reason(policies, "retention", || "the topic keeps data forever (no time or size limit)".to_owned());
         return Ok(Verdict::Keep);
     }
-    if case.after.ledgers.is_empty() {
-        found.because(policies, "retention", || "nothing is due".to_owned());
+    if inputs.after.ledgers.is_empty() {
+        found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
         return Ok(Verdict::Keep);
     }
-    if let [only] = case.after.ledgers.as_slice() {
-        let old = cursors::old_enough(only.really_closed_ms, case.retention.minutes.saturating_mul(60), case.now_ms);
-        if only.last && !only.open && case.retention.minutes >= 0 && old && !case.topic.terminated {
-            needs_known_last(case)?;
-            let slow = slowest(case, cursors_of(case.topic)?, None)?;
+    if let [only] = inputs.after.ledgers.as_slice() {
+        let old =
+            cursors::old_enough(only.really_closed_ms, inputs.retention.minutes.saturating_mul(60), inputs.now_ms);
+        if only.last && !only.open && inputs.retention.minutes >= 0 && old && !inputs.topic.terminated {
+            require_known_ledgers(inputs)?;
+            let slow = slowest(inputs, cursors_of(inputs.topic)?, None)?;
             if slow.is_none_or(|s| s.first_kept > only.id) {
-                found.dropped = case.after.dropped.clone();
-                found.revisit_ms = Some(case.now_ms.saturating_add(case.retention.minutes.saturating_mul(60_000)));
-                found.because(policies, "start-clock", || {
+                found.dropped = inputs.after.dropped.clone();
+                found.revisit_ms = Some(inputs.now_ms.saturating_add(inputs.retention.minutes.saturating_mul(60_000)));
+                found.add_reason(policies, "start-clock", || {
                     format!(
-                        "only the last ledger ({} bytes) is left and it is old: one visit starts its retention time, a second \
-                         one after that time frees it",
+                        "only the last ledger ({} bytes) remains, and it is past retention; loading the topic \
+                             restarts its retention time, and a later trim frees it",
                         only.bytes
                     )
                 });
                 return Ok(Verdict::StartClock);
             }
-            found.holder = holder(case, slow, &[only.id], &[]);
+            found.holder = holder(inputs, slow, &[only.id], &[]);
         }
-        if only.open && case.topic.loaded == Loaded::LeftOver {
-            let says =
-                "nothing is due; the last ledger was left open by a broker that died and needs a roll-over first";
-            found.because(policies, "retention", || says.to_owned());
+        if only.open && inputs.topic.loaded == Loaded::LeftOver {
+            found.add_reason(policies, "retention", || {
+                format!("{NOTHING_DUE}; a failed broker left the last ledger open, and it must roll over first")
+            });
             return Ok(Verdict::Keep);
         }
     }
-    found.because(policies, "retention", || "nothing is due".to_owned());
+    found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
     Ok(Verdict::Keep)
 }
 
-/// Something is due, but nothing goes: a cursor stands before it.
-fn blocked(
-    case: &Case<'_>,
+/// Handles a topic whose ledgers past retention are all held by a cursor.
+fn evaluate_blocked(
+    inputs: &TopicInputs<'_>,
     slow: Option<Slowest<'_>>,
     due: &[i64],
     policies: &Policies,
-    found: &mut Found,
+    found: &mut Findings,
 ) -> Result<Verdict, exclude::Ruled> {
     found.dropped.clear();
     let Some(slow) = slow else {
-        // Only copies were due and they are held by nothing; `broker` has taken that case.
-        found.because(policies, "retention", || "nothing is due".to_owned());
+        // Unreachable in practice: without a cursor, `evaluate_broker_rules` has already returned a trim.
+        found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
         return Ok(Verdict::Keep);
     };
-    let holder = cursors::holder(slow.cursor, slow.position, &case.after, due);
-    found.because(policies, "cursor", || describe_holder(case.topic, slow.cursor, &holder, due.len()));
+    let holder = cursors::holder(slow.cursor, slow.position, &inputs.after, due);
+    found.add_reason(policies, "cursor", || describe_holder(inputs.topic, slow.cursor, &holder, due.len()));
     found.holder = Some(holder);
     Ok(Verdict::Blocked)
 }
 
-/// The slowest cursor, if ledgers that are due would go without it.
-fn holder(case: &Case<'_>, slow: Option<Slowest<'_>>, due: &[i64], freed: &[i64]) -> Option<Holder> {
+/// The slowest cursor, if it holds ledgers that are past retention.
+fn holder(inputs: &TopicInputs<'_>, slow: Option<Slowest<'_>>, due: &[i64], freed: &[i64]) -> Option<Holder> {
     let freed = LedgerSet::new(freed);
     let held: Vec<i64> = due.iter().copied().filter(|id| !freed.contains(*id)).collect();
     let slow = slow.filter(|_| !held.is_empty())?;
-    Some(cursors::holder(slow.cursor, slow.position, &case.after, &held))
+    Some(cursors::holder(slow.cursor, slow.position, &inputs.after, &held))
 }
 
-fn with_limits(rule: &'static str, says: String, policies: &Policies) -> Reason {
+fn reason_with_limits(rule: &'static str, message: String, policies: &Policies) -> Reason {
     let level = |level| match level {
         Level::Topic => "topic".into(),
         Level::Namespace => "namespace".into(),
@@ -375,96 +372,108 @@ fn with_limits(rule: &'static str, says: String, policies: &Policies) -> Reason 
     };
     let (retention, ttl) = (policies.retention, policies.ttl_s);
     let number = |value: i64| Cow::Owned(value.to_string());
-    let inputs = [
+    let limits = [
         ("retention_minutes", number(retention.value.minutes)),
         ("retention_mib", number(retention.value.mib)),
         ("retention_level", level(retention.level)),
         ("ttl_s", number(ttl.value)),
         ("ttl_level", level(ttl.level)),
     ];
-    Reason { rule: rule.into(), says, inputs: inputs.map(|(name, value)| (name.into(), value)).into() }
+    Reason { rule: rule.into(), says: message, inputs: limits.map(|(name, value)| (name.into(), value)).into() }
 }
 
-/// PIP-219's age rule. Its ledgers are those it would wake the topic for; what goes is still the broker's word.
-fn pip219(case: &Case<'_>, policies: &Policies, found: &mut Found) -> Result<Verdict, exclude::Ruled> {
-    let limit_s = case.retention.minutes.saturating_mul(60).saturating_add(policies.ttl_s.value.max(0));
+/// Applies PIP-219's age rule. The rule only selects the topic; the broker's logic still determines what is freed.
+fn evaluate_pip219(
+    inputs: &TopicInputs<'_>,
+    policies: &Policies,
+    found: &mut Findings,
+) -> Result<Verdict, exclude::Ruled> {
+    let limit_s = inputs.retention.minutes.saturating_mul(60).saturating_add(policies.ttl_s.value.max(0));
     let old = |ledger: &&retention::Ledger| {
-        case.retention.minutes >= 0 && !ledger.last && cursors::old_enough(ledger.closed_ms, limit_s, case.now_ms)
+        inputs.retention.minutes >= 0 && !ledger.last && cursors::old_enough(ledger.closed_ms, limit_s, inputs.now_ms)
     };
-    let ids: Vec<i64> = case.after.ledgers.iter().filter(old).map(|ledger| ledger.id).collect();
+    let ids: Vec<i64> = inputs.after.ledgers.iter().filter(old).map(|ledger| ledger.id).collect();
     if ids.is_empty() {
-        found.because(policies, "pip-219", || "no ledger is older than retention and TTL together".to_owned());
+        found.add_reason(policies, "pip-219", || "no ledger is older than retention plus TTL".to_owned());
         return Ok(Verdict::Keep);
     }
-    needs_known_last(case)?;
-    let slow = slowest(case, cursors_of(case.topic)?, None)?;
-    let now = case.freed(slow);
+    require_known_ledgers(inputs)?;
+    let slow = slowest(inputs, cursors_of(inputs.topic)?, None)?;
+    let now = inputs.freed(slow);
     if now.is_empty() {
-        found.holder = holder(case, slow, &ids, &[]);
-        found.because(policies, "pip-219", || {
-            format!("by age PIP-219 would visit it for {}; the broker would free nothing", show_ledgers(&ids))
+        found.holder = holder(inputs, slow, &ids, &[]);
+        found.add_reason(policies, "pip-219", || {
+            format!(
+                "ledgers {} are older than retention plus TTL, but the broker would free nothing",
+                show_ledgers(&ids)
+            )
         });
         return Ok(Verdict::Blocked);
     }
-    found.dropped = case.after.dropped.clone();
-    take(case, found, now);
-    found.because(policies, "pip-219", || format!("older than retention and TTL together: {}", show_ledgers(&ids)));
+    found.dropped = inputs.after.dropped.clone();
+    set_freed(inputs, found, now);
+    found.add_reason(policies, "pip-219", || {
+        format!("ledgers {} are older than retention plus TTL", show_ledgers(&ids))
+    });
     Ok(Verdict::Trim)
 }
 
-/// What an operator's rule may still forbid. The owner trims by its own rules, all or nothing, so a rule that wants to keep
-/// any of it keeps the topic from being visited.
-fn guard(case: &Case<'_>, rule: Option<&Rule>, found: &mut Found) -> Result<(), exclude::Ruled> {
+/// Applies the limits of the operator's rule. The broker trims all or nothing by its own settings, so the topic is left
+/// alone if the rule keeps any ledger that the trim would free.
+fn apply_rule_limits(
+    inputs: &TopicInputs<'_>,
+    rule: Option<&Rule>,
+    found: &mut Findings,
+) -> Result<(), exclude::Ruled> {
     let Some(rule) = rule else { return Ok(()) };
-    let keep = |says: String| Err((Verdict::Keep, reason("rule", says)));
+    let keep = |message: String| Err((Verdict::Keep, reason("rule", message)));
     if rule.action == Action::Report {
-        let says = format!(
-            "rule {} only reports: {} bytes in {} could go",
+        let message = format!(
+            "{:?} sets action = \"report\"; a trim would free {} bytes in ledgers {}",
             rule.name,
             found.bytes,
             show_ledgers(&found.ledgers)
         );
-        return Err((Verdict::Report, reason("rule", says)));
+        return Err((Verdict::Report, reason("rule", message)));
     }
     if found.bytes < rule.min_reclaim_bytes {
-        return keep(format!(
-            "rule {}: {} bytes are less than min_reclaim, {}",
-            rule.name, found.bytes, rule.min_reclaim_bytes
-        ));
+        return Err(below_min_reclaim(rule, count(found.bytes, "byte")));
     }
-    let own_ttl = broker_ttl(case.topic);
-    let cursors = cursors_of(case.topic)?;
-    // The worst that a visit can do: the target's own TTL may be applied at loading.
-    let most = match own_ttl {
-        Some(ttl) => case.freed(slowest(case, cursors, Some(ttl))?),
+    let own_ttl = broker_ttl(inputs.topic);
+    let cursors = cursors_of(inputs.topic)?;
+    // The worst case: the broker may apply its own TTL when it loads the topic.
+    let worst_case = match own_ttl {
+        Some(ttl) => inputs.freed(slowest(inputs, cursors, Some(ttl))?),
         None => found.ledgers.clone(),
     };
-    if rule.ttl_s.is_some() && most.len() > found.ledgers.len() {
+    if rule.ttl_s.is_some() && worst_case.len() > found.ledgers.len() {
         return keep(format!(
-            "rule {}: the target's own TTL would free {}, the rule only {}",
+            "{0:?} sets a ttl that frees only ledgers {2}, but loading the topic would apply the broker's TTL and could \
+             free {1}",
             rule.name,
-            show_ledgers(&most),
+            show_ledgers(&worst_case),
             show_ledgers(&found.ledgers)
         ));
     }
-    let going =
-        [&found.ledgers, &found.unpinned].into_iter().fold(&most, |a, b| std::cmp::max_by_key(a, b, |ids| ids.len()));
+    let at_risk = [&found.ledgers, &found.unpinned]
+        .into_iter()
+        .fold(&worst_case, |a, b| std::cmp::max_by_key(a, b, |ids| ids.len()));
     if let Some(id) = rule.retention_s.and_then(|seconds| {
-        let going = LedgerSet::new(going);
+        let at_risk = LedgerSet::new(at_risk);
         let young = |l: &&retention::Ledger| {
-            going.contains(l.id) && !cursors::old_enough(l.really_closed_ms, seconds, case.now_ms)
+            at_risk.contains(l.id) && !cursors::old_enough(l.really_closed_ms, seconds, inputs.now_ms)
         };
-        case.after.ledgers.iter().find(young).map(|ledger| ledger.id)
+        inputs.after.ledgers.iter().find(young).map(|ledger| ledger.id)
     }) {
         return keep(format!(
-            "rule {} keeps ledger {id} longer than the target's retention, and a trim would free it",
+            "{:?} keeps ledger {id} longer than the broker's retention, and a trim would free it",
             rule.name
         ));
     }
     if let Some(bytes) = rule.retention_bytes {
-        let rest = case.after.bytes() - case.after.bytes_of(going);
+        let rest = inputs.after.bytes() - inputs.after.bytes_of(at_risk);
         if rest < bytes {
-            return keep(format!("rule {} keeps {bytes} bytes, and a trim would leave {rest}", rule.name));
+            return keep(format!("{:?} keeps {bytes} bytes, and a trim would leave only {rest}", rule.name));
         }
     }
     Ok(())

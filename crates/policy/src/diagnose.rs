@@ -9,6 +9,7 @@ use crate::rules::cursors;
 use crate::rules::exclude::{Ruled, reason};
 use crate::rules::retention::{self, AfterLoad};
 use crate::unevaluated::{OWNER_UNKNOWN, SEGMENT};
+use crate::wording::{NOTHING_DUE, count};
 
 /// Whether this is a segment of a scalable topic (Pulsar 5).
 pub(crate) fn is_segment(topic: &LedgerCandidate) -> bool {
@@ -73,28 +74,29 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
         CursorKind::Compaction => "the next compaction moves it",
         CursorKind::Transaction | CursorKind::System => "trimtab never moves a system cursor",
     };
-    let due = if ledgers == 1 { "1 ledger is".to_owned() } else { format!("{ledgers} ledgers are") };
+    let due = format!("{} {}", count(ledgers, "ledger"), if ledgers == 1 { "is" } else { "are" });
     let Holder { cursor, position, .. } = holder;
     format!("{due} past retention, but cursor {cursor:?} has only acknowledged up to {position}; {next_step}")
 }
 
 /// The verdict for a segment. `None` for other topics, and if its ledgers or retention are unknown.
-pub(crate) fn judge_segment(topic: &LedgerCandidate, now_ms: i64) -> Option<Ruled> {
+pub(crate) fn evaluate_segment(topic: &LedgerCandidate, now_ms: i64) -> Option<Ruled> {
     let overdue = is_segment(topic).then(|| Overdue::of(topic, now_ms))??;
     let unknown = topic.policies.present().and_then(|policies| policies.topic_level_unknown.as_deref());
     Some(if overdue.ids.is_empty() && unknown.is_some_and(|why| why != CHANGE_EVENTS_OPEN) {
         (Verdict::Report, reason(SEGMENT, "the scalable topic may set its own retention, which trimtab does not read"))
     } else if overdue.ids.is_empty() {
-        (Verdict::Keep, reason("retention", "nothing is due in this segment of a scalable topic"))
+        (Verdict::Keep, reason("retention", format!("{NOTHING_DUE} in this segment of a scalable topic")))
     } else if overdue.holder(topic).is_some_and(|(cursor, _, held)| held == overdue.ids.len() && !cursor.lower_bound) {
         (Verdict::Blocked, reason("cursor", "a cursor holds the overdue data of this segment of a scalable topic"))
     } else {
-        let (bytes, ledgers) = (overdue.bytes(), overdue.ids.len());
-        let says = format!(
-            "{bytes} bytes in {ledgers} ledgers are past retention, but trimtab does not trim segments of scalable topics"
+        let (bytes, ledgers) = (overdue.bytes(), count(overdue.ids.len(), "ledger"));
+        let message = format!(
+            "{bytes} bytes in {ledgers} are past retention, but trimtab does not trim segments of scalable \
+                 topics"
         );
         let inputs = [("due_bytes".into(), bytes.to_string().into())].into();
-        (Verdict::Report, Reason { inputs, ..reason(SEGMENT, says) })
+        (Verdict::Report, Reason { inputs, ..reason(SEGMENT, message) })
     })
 }
 
@@ -111,8 +113,9 @@ pub(crate) fn explain_overdue(
         *held == overdue.ids.len() && !cursor.lower_bound && !(has_ttl && cursor.kind.expires())
     });
     if topic.class == TopicClass::User && matches!(topic.loaded, Loaded::Unknown { .. }) && !all_held {
-        let says = format!("{} bytes are past retention, and the topic may have no broker to trim it", overdue.bytes());
-        reasons.push(reason(OWNER_UNKNOWN, says));
+        let message =
+            format!("{} bytes are past retention, and the topic may have no broker to trim it", overdue.bytes());
+        reasons.push(reason(OWNER_UNKNOWN, message));
     }
     let (cursor, holder, held) = holder?;
     reasons.push(reason("cursor", describe_holder(topic, cursor, &holder, held)));

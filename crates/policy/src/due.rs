@@ -1,30 +1,32 @@
-//! When a topic is worth another look although nothing about it changes: the earliest moment at which time alone lets the rules answer
-//! otherwise.
+//! Finds the earliest time at which the decision for an unchanged topic can change.
 
 use trimtab_events::{Decision, Expire, LastLedger, LedgerCandidate, Loaded, Verdict};
 
-use crate::decide::{Context, decide};
+use crate::context::Context;
+use crate::decide::decide;
 use crate::needs::{Needs, needs};
 use crate::policy::Policy;
 use crate::rules::exclude;
 use crate::rules::retention::AfterLoad;
 
-/// Moments that are tried out before the next one is taken as it is. What has more of them is looked at too early, never too late.
-const TRIED: usize = 8;
+/// The number of times that are evaluated. The next one is returned unevaluated, so a topic with more of them is
+/// rescanned too early, never too late.
+const MAX_EVALUATIONS: usize = 8;
 
-/// The earliest moment after now, and not after `until_ms`, at which [`needs`] or [`decide`] may answer otherwise about the topic as it was
-/// seen; none when time alone changes nothing until then. That a broker has it loaded is taken to end: nothing that can be followed says so.
+/// The earliest time after now and up to `until_ms` at which [`needs`] or [`decide`] may give another result for the
+/// unchanged topic. `None` if there is no such time. A loaded topic is treated as unloaded, because unloading causes no
+/// change notification.
 ///
-/// Both compare the present with nothing but stored times, each with one of a few limits. So their answers can change at the sums of those
-/// only, and it is at these that they are asked.
+/// Both functions only compare the current time with a stored time plus one of a few limits. Their results can change
+/// only at those sums, so only those are evaluated.
 pub fn due(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>, until_ms: i64) -> Option<i64> {
-    let mut moments = moments(topic, policy, context);
-    moments.retain(|at| *at > context.now_ms && *at <= until_ms);
-    if moments.is_empty() {
+    let mut boundary_times = boundary_times(topic, policy, context);
+    boundary_times.retain(|at| *at > context.now_ms && *at <= until_ms);
+    if boundary_times.is_empty() {
         return None;
     }
-    moments.sort_unstable();
-    moments.dedup();
+    boundary_times.sort_unstable();
+    boundary_times.dedup();
     let unloaded;
     let topic = if topic.loaded == Loaded::Yes {
         unloaded = LedgerCandidate { loaded: Loaded::No, ..topic.clone() };
@@ -32,34 +34,34 @@ pub fn due(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>, unti
     } else {
         topic
     };
-    let now = answer(topic, policy, context);
-    let differs = |at: i64| answer(topic, policy, &Context { now_ms: at, ..*context }) != now;
-    moments.iter().enumerate().find(|(tried, at)| *tried >= TRIED || differs(**at)).map(|(_, at)| *at)
+    let now = evaluate(topic, policy, context);
+    let differs = |at: i64| evaluate(topic, policy, &Context { now_ms: at, ..*context }) != now;
+    boundary_times.iter().enumerate().find(|(tried, at)| *tried >= MAX_EVALUATIONS || differs(**at)).map(|(_, at)| *at)
 }
 
-/// What of the answers is worth a look: what would be read, and what would be done. Why nothing is done is not.
+/// The parts of a result that justify a rescan: the reads and the action. The reason for not acting is not one.
 #[derive(PartialEq)]
-struct Answer {
+struct Evaluation {
     needs: Needs,
-    act: Option<Acting>,
+    action: Option<PlannedAction>,
 }
 
 #[derive(PartialEq)]
-struct Acting {
+struct PlannedAction {
     verdict: Verdict,
     ledgers: Vec<i64>,
     offloaded_copies: Vec<i64>,
     expire: Vec<Expire>,
 }
 
-fn answer(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Answer {
+fn evaluate(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Evaluation {
     let Decision { verdict, ledgers, offloaded_copies, expire, .. } = decide(topic, policy, context);
-    let act = verdict.acts().then_some(Acting { verdict, ledgers, offloaded_copies, expire });
-    Answer { needs: needs(topic, policy, context), act }
+    let action = verdict.acts().then_some(PlannedAction { verdict, ledgers, offloaded_copies, expire });
+    Evaluation { needs: needs(topic, policy, context), action }
 }
 
-/// Every moment at which a comparison with the present may turn.
-fn moments(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Vec<i64> {
+/// Every time at which a comparison with the current time may change its result.
+fn boundary_times(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Vec<i64> {
     let Ok((policies, list)) = exclude::readable(topic) else { return Vec::new() };
     let rule = policy.topic_rule(context.target, topic, None);
     let rule = rule.as_deref();
@@ -69,14 +71,14 @@ fn moments(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> V
     // PIP-219 adds the two.
     let added_ms = retention_ms.map(|ms| ms.saturating_add(ttl_s.saturating_mul(1000)));
     let own = [Some(ttl_s), rule.and_then(|rule| rule.ttl_s), rule.and_then(|rule| rule.retention_s)];
-    // Expiry of less than a second is one of a second.
+    // Expiry rounds a TTL of 0 up to 1 s.
     let own = own.into_iter().flatten().flat_map(|seconds| [seconds, seconds.max(1)]);
     let mut limits: Vec<i64> = own.map(|seconds| seconds.saturating_mul(1000)).collect();
     limits.extend([retention_ms, added_ms].into_iter().flatten());
     limits.sort_unstable();
     limits.dedup();
     let mut times: Vec<i64> = list.iter().map(|info| info.closed_ms).collect();
-    // How young the list is says how young its last ledger is.
+    // The list's modification time is a lower bound for the close time of the last ledger.
     times.push(topic.seen.modified_ms);
     if let LastLedger::Closed { closed_ms, .. } = topic.last {
         times.push(closed_ms);
@@ -85,7 +87,7 @@ fn moments(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> V
     times.extend(after.ledgers.iter().flat_map(|ledger| [ledger.closed_ms, ledger.really_closed_ms]).flatten());
     times.sort_unstable();
     times.dedup();
-    // All limits are exceeded or not, but for a retention of 0, which a time has reached.
+    // A limit must be exceeded, hence the added 1 ms. Only a retention of 0 applies at the time itself.
     let sums = times.iter().flat_map(|time| limits.iter().map(move |limit| time.checked_add(*limit)?.checked_add(1)));
     let offloaded = list.iter().filter_map(|info| info.offload).map(|offload| {
         let lag_ms = Some(policies.offload_deletion_lag_ms).filter(|lag| *lag >= 0)?;

@@ -1,11 +1,13 @@
-//! What may be reclaimed, and why: pure rules over what was seen. No IO, no clock, no randomness.
+//! Decides what may be reclaimed, and why. The rules are pure functions: no IO, no clock and no randomness.
 //!
-//! [`decide`] turns a candidate into a decision with its reasons; [`check`] states the promises without knowing the rules
-//! and is run on every decision before it is carried out; [`needs`] says what else must be read before deciding, and [`due`] when
-//! time alone lets them answer otherwise.
-//! The scanner's filter, the decider, the executor, `plan` and the tests all call these same functions.
+//! - [`needs`] returns what else must be read before a topic can be decided.
+//! - [`decide`] turns a candidate into a decision with reasons.
+//! - [`check`] verifies the safety invariants independently of the rules, before a decision is executed.
+//! - [`due`] returns when the passing of time alone can change a decision.
 //!
-//! The rules follow what Pulsar's own broker does on loading and trimming a topic (`ManagedLedgerImpl` of 4.2), so that a
+//! The scanner, the decider, the executor, `trimtab plan` and the tests all call these same functions.
+//!
+//! The rules follow what a Pulsar broker does when it loads and trims a topic (`ManagedLedgerImpl` in 4.2), so a
 //! decision predicts exactly what the broker will free.
 
 #[macro_use]
@@ -13,9 +15,12 @@ mod mutant;
 
 mod accounting;
 mod check;
-mod check_kept;
+mod check_orphan;
+mod check_protections;
+mod compiled;
 mod condense;
 mod config;
+mod context;
 mod coverage;
 mod decide;
 mod diagnose;
@@ -30,28 +35,33 @@ mod pinned;
 mod policy;
 mod protections;
 pub mod rules;
+mod stored_protections;
 mod subscribers;
 mod unevaluated;
+mod wording;
 
 pub use accounting::account;
 pub use check::{Violation, check};
+pub use check_orphan::check_orphan;
 pub use condense::condense;
 pub use config::{Action, AgeRule, GRACE_S, OrphanRules, PolicyConfig, PolicyError, Protect, Rule, SIGHTINGS, Trust};
+pub use context::Context;
 pub use coverage::Coverage;
-pub use decide::{Context, decide};
+pub use decide::decide;
 pub use due::due;
 pub use needs::{Needs, needs, report_needs};
-pub use orphan::{check_orphan, decide_orphan, reinstate_orphan};
+pub use orphan::{decide_orphan, reinstate_orphan};
 pub use pinned::annotate;
 pub use pinned::forbids_loading;
 pub use policy::Policy;
-pub use protections::{PROTECTED, StoredProtections, protection_of};
+pub use protections::{PROTECTED, protection_of};
+pub use stored_protections::StoredProtections;
 pub use subscribers::{abridge, check_subscriber, decide_subscribers, holds, narrow, reinstate};
-pub use unevaluated::not_evaluated;
+pub use unevaluated::{next_step, not_evaluated};
 
 use trimtab_events::{Candidate, Decision, Verdict};
 
-/// Decides about a candidate of any kind: one decision for a topic or a ledger, one for each subscriber of a log.
+/// Decides a candidate of any kind: one decision for a topic or ledger, and one for each subscriber of a log.
 pub fn decide_any(candidate: &Candidate, policy: &Policy, context: &Context<'_>) -> Vec<Decision> {
     match candidate {
         Candidate::Ledger(topic) => vec![decide(topic, policy, context)],
@@ -60,34 +70,36 @@ pub fn decide_any(candidate: &Candidate, policy: &Policy, context: &Context<'_>)
     }
 }
 
-/// [`decide_any`] for who carries decisions out: those that act, and the verdicts of the others. The reasons and the id of what is
-/// left alone are most of the work, and nobody looks at them.
+/// Like [`decide_any`], but returns only the verdict of a decision without an action. Building its reasons and id is
+/// most of the work, and the decider does not use them.
 pub fn act_on_any(
     candidate: &Candidate,
     policy: &Policy,
     context: &Context<'_>,
 ) -> Vec<Result<Box<Decision>, Verdict>> {
-    let act_on = |decision: Decision| match decision.verdict.acts() {
+    let action_or_verdict = |decision: Decision| match decision.verdict.acts() {
         true => Ok(Box::new(decision)),
         false => Err(decision.verdict),
     };
     match candidate {
-        Candidate::Ledger(topic) => vec![decide::act_on(topic, policy, context)],
-        Candidate::Subscriber(log) => decide_subscribers(log, policy, context).into_iter().map(act_on).collect(),
-        Candidate::Orphan(ledger) => vec![act_on(decide_orphan(ledger, policy, context))],
+        Candidate::Ledger(topic) => vec![decide::decide_action(topic, policy, context)],
+        Candidate::Subscriber(log) => {
+            decide_subscribers(log, policy, context).into_iter().map(action_or_verdict).collect()
+        }
+        Candidate::Orphan(ledger) => vec![action_or_verdict(decide_orphan(ledger, policy, context))],
     }
 }
 
-/// Checks a decision about a candidate of any kind, see [`check`], [`check_subscriber`] and [`check_orphan`].
-/// Also checks that it respects protections and the `retention` and `size` of rules.
+/// Checks a decision of any kind with [`check`], [`check_subscriber`] or [`check_orphan`]. Also checks that it respects
+/// protections and the `retention` and `size` of rules.
 ///
 /// # Errors
-/// The first promise that it would break.
+/// The first invariant that the decision would violate.
 pub fn check_any(decision: &Decision, candidate: &Candidate, policy: &Policy, now_ms: i64) -> Result<(), Violation> {
     match candidate {
         Candidate::Ledger(topic) => check(decision, topic, now_ms),
         Candidate::Subscriber(log) => check_subscriber(decision, log, now_ms),
         Candidate::Orphan(ledger) => check_orphan(decision, ledger, policy.orphans(), now_ms),
     }?;
-    check_kept::check_kept(decision, candidate, policy, now_ms)
+    check_protections::check_protections(decision, candidate, policy, now_ms)
 }

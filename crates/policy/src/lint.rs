@@ -2,14 +2,15 @@
 
 use trimtab_events::names::{Naming, Pattern};
 
-use crate::config::{Compiled, Globs, Rule};
+use crate::compiled::{CompiledRule, Globs};
+use crate::config::Rule;
 use crate::policy::Policy;
 
 impl Policy {
     /// Warnings about unreachable rules. `targets` lists the configured target names.
     pub fn lint(&self, targets: &[&str]) -> Vec<String> {
         let mut warnings = self.shadowed_rules();
-        for Compiled { rule, .. } in self.rules.iter() {
+        for CompiledRule { rule, .. } in self.rules.iter() {
             let name = &rule.name;
             if let Some(target) = rule.target.as_deref().filter(|target| !targets.contains(target)) {
                 warnings.push(format!("rule {name} is unreachable: target {target:?} is not one of {targets:?}"));
@@ -28,7 +29,7 @@ impl Policy {
 
     /// A warning for each rule that an earlier rule hides completely.
     pub(crate) fn shadowed_rules(&self) -> Vec<String> {
-        let warning = |(at, Compiled { rule, .. }): (usize, &Compiled)| {
+        let warning = |(at, CompiledRule { rule, .. }): (usize, &CompiledRule)| {
             let (name, earlier) = (&rule.name, &self.rules[..at].iter().find(|one| shadows(one, rule))?.rule.name);
             Some(format!("rule {name} is unreachable: rule {earlier} always matches first; move {name} above it"))
         };
@@ -51,7 +52,7 @@ impl Policy {
 }
 
 /// Whether `earlier` is selected for everything that `later` matches. Protections apply in any position.
-fn shadows(earlier: &Compiled, later: &Rule) -> bool {
+fn shadows(earlier: &CompiledRule, later: &Rule) -> bool {
     let first = &earlier.rule;
     later.protect.is_none()
         && !(first.protect.is_some() && later.only_keeps())

@@ -68,7 +68,8 @@ impl Mutation {
     }
 }
 
-/// Runs `work` with `mutations` enabled on the current thread. Returns `None` in a release build, which has no switches.
+/// Runs `work` with `mutations` enabled on the current thread. Returns `None` in a release build, which has no
+/// switches.
 pub fn with_mutations<T>(mutations: &'static [Mutation], work: impl FnOnce() -> T) -> Option<T> {
     cfg!(mutation_switches).then(|| {
         let previous = ENABLED.replace(mutations);

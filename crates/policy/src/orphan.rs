@@ -1,4 +1,4 @@
-//! Orphan ledgers: whether one may go, and why not. Everything that is not known keeps.
+//! Decides whether an unreferenced ledger may be deleted. Any unknown fact keeps the ledger.
 
 use std::collections::BTreeSet;
 
@@ -7,20 +7,18 @@ use trimtab_events::{
     Reason, ReferenceKind, TopicClass, Verdict, decision_id,
 };
 
-use crate::check::Violation;
 use crate::config::{Action, OrphanRules};
-use crate::decide::Context;
+use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::kept_by;
-use crate::rules::exclude::{UNKNOWN, reason};
+use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::wording::count;
 
-type Ruled = (Verdict, Reason);
-
-/// Decides what is to be done about one ledger: [`Verdict::DeleteOrphan`], `Keep`, `Skip` (something about it is not known) or `Report`.
-/// The same input gives the same answer.
+/// Decides what to do with one ledger: [`Verdict::DeleteOrphan`], `Keep`, `Skip` (a fact is unknown) or `Report`.
+/// Deterministic.
 pub fn decide_orphan(ledger: &OrphanCandidate, policy: &Policy, context: &Context<'_>) -> Decision {
     let rules = policy.orphans();
-    let (verdict, mut reason) = match judge(ledger, policy, rules, context) {
+    let (verdict, mut reason) = match evaluate(ledger, policy, rules, context) {
         Ok(reason) => (Verdict::DeleteOrphan, reason),
         Err(ruled) => ruled,
     };
@@ -61,8 +59,9 @@ pub fn decide_orphan(ledger: &OrphanCandidate, policy: &Policy, context: &Contex
     }
 }
 
-/// Gives a ledger that was read again what only a scan of everything can tell: the bounds on ids from before its first read, the clock,
-/// the sightings, and that its topic names nothing that is missing. What names it, its own version and its owner are those of now.
+/// Restores the facts that only a full scan can establish to a ledger that was read again: the id bounds from before
+/// the scan's first read, the clock, the observations, and that its topic references no missing ledger. The references,
+/// version and owner stay as they were just read.
 pub fn reinstate_orphan(ledger: &mut OrphanCandidate, decision: &Decision) {
     let Some(decided) = &decision.orphan else { return };
     ledger.ceiling = decided.ceiling.clone();
@@ -73,49 +72,50 @@ pub fn reinstate_orphan(ledger: &mut OrphanCandidate, decision: &Decision) {
     }
 }
 
-fn judge(
+fn evaluate(
     ledger: &OrphanCandidate,
     policy: &Policy,
     rules: &OrphanRules,
     context: &Context<'_>,
 ) -> Result<Reason, Ruled> {
-    let owner = owned(ledger)?;
-    unnamed(ledger)?;
-    below_ceiling(ledger)?;
-    old(ledger, rules, context.now_ms)?;
-    closed(ledger)?;
-    ours_to_judge(ledger, owner, policy, context)?;
-    namespace(ledger)?;
-    nothing_missing(ledger)?;
+    let owner = require_pulsar_owner(ledger)?;
+    require_unreferenced(ledger)?;
+    require_below_ceiling(ledger)?;
+    require_min_age(ledger, rules, context.now_ms)?;
+    require_closed(ledger)?;
+    require_unprotected(ledger, owner, policy, context)?;
+    require_namespace(ledger)?;
+    require_no_missing_ledgers(ledger)?;
     if let Some((code, message)) = ledger.report_only() {
         return report(code, message);
     }
-    checkable(ledger, rules)?;
-    seen_often(ledger, rules, context)?;
-    let says = format!(
-        "{}, and nothing names it; bookies drop its data within {} s of the deletion, and `trimtab undo` brings it back only before that",
-        what(owner),
+    require_known_guards(ledger, rules)?;
+    require_observations(ledger, rules, context)?;
+    let message = format!(
+        "no metadata references this ledger ({}); bookies drop its data within {} s of the deletion, and \
+             `trimtab undo` works only until then",
+        describe_content(owner),
         rules.gc_wait_s
     );
-    let mut reason = reason("orphan", says);
+    let mut reason = reason("orphan", message);
     reason.inputs.insert("sightings".into(), (ledger.sightings.len() + 1).to_string().into());
     Ok(reason)
 }
 
-fn keep<T>(rule: &'static str, says: impl Into<String>) -> Result<T, Ruled> {
-    Err((Verdict::Keep, reason(rule, says)))
+fn keep<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
+    Err((Verdict::Keep, reason(rule, message)))
 }
 
-fn unknown<T>(says: impl Into<String>) -> Result<T, Ruled> {
-    Err((Verdict::Skip, reason(UNKNOWN, says)))
+fn unknown<T>(message: impl Into<String>) -> Result<T, Ruled> {
+    Err((Verdict::Skip, reason(UNKNOWN, message)))
 }
 
-fn report<T>(rule: &'static str, says: impl Into<String>) -> Result<T, Ruled> {
-    Err((Verdict::Report, reason(rule, says)))
+fn report<T>(rule: &'static str, message: impl Into<String>) -> Result<T, Ruled> {
+    Err((Verdict::Report, reason(rule, message)))
 }
 
-/// What a ledger is, for a person.
-fn what(owner: &LedgerOwner) -> String {
+/// Describes a ledger's content for a message.
+fn describe_content(owner: &LedgerOwner) -> String {
     use trimtab_events::OwnedKind::{Compacted, Cursor, Data, DelayedBucket, Schema};
     let topic = &owner.topic;
     let cursor = owner.cursor.as_deref().unwrap_or_default();
@@ -123,70 +123,79 @@ fn what(owner: &LedgerOwner) -> String {
         Data => format!("messages of {topic}"),
         Cursor => format!("positions of cursor {cursor:?} of {topic}"),
         Schema => format!("a schema of {topic}"),
-        Compacted => format!("the compacted form of {topic}"),
-        DelayedBucket => format!("delayed messages of {cursor:?} of {topic}"),
+        Compacted => format!("the compacted data of {topic}"),
+        DelayedBucket => format!("delayed messages of subscription {cursor:?} of {topic}"),
     }
 }
 
-/// Only what says itself that it is Pulsar's, and whose.
-fn owned(ledger: &OrphanCandidate) -> Result<&LedgerOwner, Ruled> {
+/// Requires custom metadata that identifies the ledger as Pulsar's and names its topic.
+fn require_pulsar_owner(ledger: &OrphanCandidate) -> Result<&LedgerOwner, Ruled> {
     if let Evidence::Unknown(why) = &ledger.content {
-        return unknown(format!("its metadata could not be read: {why}"));
+        return unknown(format!("cannot read the ledger's metadata: {why}"));
     }
     match &ledger.marks {
-        Marks::None => keep("foreign", "its metadata does not say whose it is: never touched"),
-        Marks::Other { application } => keep("foreign", format!("it is marked by {application:?}: never touched")),
-        Marks::Unknown { why } => unknown(format!("whose it is could not be told: {why}")),
+        Marks::None => keep("foreign", "the ledger's metadata names no application; only Pulsar's ledgers are deleted"),
+        Marks::Other { application } => {
+            keep("foreign", format!("the ledger belongs to {application:?}; only Pulsar's ledgers are deleted"))
+        }
+        Marks::Unknown { why } => unknown(format!("cannot determine the ledger's owner: {why}")),
         Marks::Pulsar(owner) => Ok(owner),
     }
 }
 
-fn unnamed(ledger: &OrphanCandidate) -> Result<(), Ruled> {
+fn require_unreferenced(ledger: &OrphanCandidate) -> Result<(), Ruled> {
     match &ledger.references {
         Evidence::Absent => Ok(()),
-        // `judge` reports these after the rules that keep a ledger.
+        // `evaluate` reports these after the rules that keep a ledger.
         Evidence::Unknown(_) if ledger.report_only().is_some() => Ok(()),
         Evidence::Present(by) if !by.is_empty() && by.iter().all(|r| r.kind == ReferenceKind::Tiered) => report(
             "offloaded-copy",
             format!(
-                "{} records this ledger as offloaded and deleted, but BookKeeper still has it; check the offloaded copy, \
-                 then delete the ledger with `bookkeeper shell deleteledger`",
+                "{} records this ledger as offloaded and deleted, but BookKeeper still has it; \
+                 check the offloaded copy, then delete the ledger with `bookkeeper shell deleteledger`",
                 by[0].by
             ),
         ),
         Evidence::Present(by) => {
             let by: Vec<String> = by.iter().map(|r| format!("{} {}", r.kind.name(), r.by)).collect();
-            keep("referenced", format!("it is named by {}", by.join(", ")))
+            keep("referenced", format!("the ledger is in use by {}", by.join(", ")))
         }
-        Evidence::Unknown(why) => unknown(format!("what may name it was not read completely: {why}")),
+        Evidence::Unknown(why) => unknown(format!("cannot read all metadata that may reference the ledger: {why}")),
     }
 }
 
-/// Ids only grow, so an id that was handed out after the scan began, or is higher than any that is named, may be in creation.
-fn below_ceiling(ledger: &OrphanCandidate) -> Result<(), Ruled> {
+/// Ids only grow. A ledger may still be in creation if its id was allocated after the scan began or is above every
+/// referenced id.
+fn require_below_ceiling(ledger: &OrphanCandidate) -> Result<(), Ruled> {
     let id = ledger.ledger;
     match &ledger.ceiling.highest_named {
         Evidence::Present(highest) if id < *highest => {}
         Evidence::Present(highest) => {
-            return keep("ceiling", format!("it is above the highest id that anything names ({highest})"));
+            return keep(
+                "ceiling",
+                format!(
+                    "the id is above the highest referenced id ({highest}), so the ledger may still be in creation"
+                ),
+            );
         }
-        Evidence::Absent => return keep("ceiling", "nothing names any ledger"),
-        Evidence::Unknown(why) => return unknown(format!("the highest id in use is not known: {why}")),
+        Evidence::Absent => return keep("ceiling", "no metadata references any ledger, so no id is known to be safe"),
+        Evidence::Unknown(why) => return unknown(format!("cannot determine the highest referenced ledger id: {why}")),
     }
     match &ledger.ceiling.handed_out {
         Evidence::Present(next) if id < *next => Ok(()),
         Evidence::Absent if id >= i64::from(i32::MAX) => Ok(()),
-        Evidence::Present(next) => {
-            keep("ceiling", format!("ids from {next} on were not handed out when the scan began"))
-        }
-        Evidence::Absent => unknown("how many ids were handed out when the scan began is not known"),
+        Evidence::Present(next) => keep(
+            "ceiling",
+            format!("ids from {next} on were allocated after the scan began, so the ledger may still be in creation"),
+        ),
+        Evidence::Absent => unknown("cannot determine which ledger ids were allocated before the scan began"),
         Evidence::Unknown(why) => {
-            unknown(format!("how many ids were handed out when the scan began is not known: {why}"))
+            unknown(format!("cannot determine which ledger ids were allocated before the scan began: {why}"))
         }
     }
 }
 
-/// The moment that ages count from: what both clocks agree to have passed.
+/// The time that ages are measured from: the earlier of the local clock and the target's clock.
 fn agreed_now(ledger: &OrphanCandidate, now_ms: i64) -> i64 {
     now_ms.min(ledger.clock.newest_ms)
 }
@@ -196,35 +205,36 @@ fn times_of(ledger: &OrphanCandidate) -> [Option<i64>; 3] {
     [Some(ledger.created_ms), Some(ledger.seen.modified_ms), content]
 }
 
-fn old(ledger: &OrphanCandidate, rules: &OrphanRules, now_ms: i64) -> Result<(), Ruled> {
+fn require_min_age(ledger: &OrphanCandidate, rules: &OrphanRules, now_ms: i64) -> Result<(), Ruled> {
     let now = agreed_now(ledger, now_ms);
     if now <= 0 {
-        return unknown("nothing read carries a time to count ages from");
+        return unknown("the scan found no timestamp in the metadata to measure the ledger's age from");
     }
     let times: Vec<i64> = times_of(ledger).into_iter().flatten().collect();
-    if let Some(odd) = times.iter().find(|time| **time <= 0 || **time > now) {
-        return unknown(format!("one of its times ({odd}) is no moment of the past"));
+    if let Some(invalid) = times.iter().find(|time| **time <= 0 || **time > now) {
+        return unknown(format!("the ledger has a timestamp ({invalid}) that is invalid or in the future"));
     }
     let newest = times.into_iter().chain([ledger.clock.written_after_ms]).max().unwrap_or(now);
     let age_s = (now - newest) / 1000;
     if age_s < rules.min_age_s {
-        return keep("too-young", format!("it was written {age_s} s ago: it may be in creation"));
+        return keep("too-young", format!("the ledger was written {age_s} s ago and may still be in creation"));
     }
     Ok(())
 }
 
-fn closed(ledger: &OrphanCandidate) -> Result<(), Ruled> {
+fn require_closed(ledger: &OrphanCandidate) -> Result<(), Ruled> {
     match &ledger.content {
         Evidence::Present(LedgerContent { state: LedgerStage::Closed, .. }) => Ok(()),
         Evidence::Present(_) => report(
             "suspect-open",
-            "it was never closed: a writer may live; recover it with a BookKeeper client (which fences the writer) first",
+            "the ledger was never closed and may have a live writer; recover it with a BookKeeper client first, \
+                 which fences the writer",
         ),
-        Evidence::Absent | Evidence::Unknown(_) => unknown("whether it is closed is not known"),
+        Evidence::Absent | Evidence::Unknown(_) => unknown("cannot tell whether the ledger is closed"),
     }
 }
 
-fn ours_to_judge(
+fn require_unprotected(
     ledger: &OrphanCandidate,
     owner: &LedgerOwner,
     policy: &Policy,
@@ -232,9 +242,11 @@ fn ours_to_judge(
 ) -> Result<(), Ruled> {
     match owner.class {
         TopicClass::User => {}
-        TopicClass::System => return keep("system-topic", "a system topic's: the broker keeps its own house there"),
-        TopicClass::LegacyName => return keep("legacy-name", "of a topic with a name from before Pulsar 2.0"),
-        TopicClass::UnknownName => return unknown("the form of its topic's name is not recognised"),
+        TopicClass::System => return keep("system-topic", "the ledger belongs to a topic that Pulsar manages itself"),
+        TopicClass::LegacyName => {
+            return keep("legacy-name", "the ledger belongs to a topic with a name from before Pulsar 2.0");
+        }
+        TopicClass::UnknownName => return unknown("the ledger's topic has an unrecognised name format"),
     }
     let rule = policy.effective_rule(context.target, &owner.topic, true, None);
     let protection = policy.orphan_protection(context.target, ledger, context.now_ms);
@@ -245,51 +257,57 @@ fn ours_to_judge(
     let age_s = agreed_now(ledger, context.now_ms).saturating_sub(written_ms) / 1000;
     match rule {
         Some(rule) if rule.retention_s.is_some_and(|retention_s| age_s <= retention_s) => {
-            keep("rule", format!("the ledger is {age_s} s old, within the retention of rule {}", rule.name))
+            keep("rule", format!("the ledger is {age_s} s old, within the retention of {:?}", rule.name))
         }
         Some(rule) if rule.retention_bytes > Some(0) => {
-            keep("rule", format!("rule {} sets a size, and an orphan scan does not know the topic's size", rule.name))
+            keep("rule", format!("{:?} sets a size, and an orphan scan does not know the topic's size", rule.name))
         }
-        Some(rule) if rule.action == Action::Report => report("rule", format!("rule {} only reports", rule.name)),
+        Some(rule) if rule.action == Action::Report => {
+            report("rule", format!("{:?} sets action = \"report\"", rule.name))
+        }
         _ => Ok(()),
     }
 }
 
-fn namespace(ledger: &OrphanCandidate) -> Result<(), Ruled> {
+fn require_namespace(ledger: &OrphanCandidate) -> Result<(), Ruled> {
     match &ledger.namespace {
         Evidence::Present(state) if state.deleted => {
-            keep("namespace-deleted", "its namespace is being deleted: left alone")
+            keep("namespace-deleted", "the ledger's namespace is being deleted")
         }
         Evidence::Present(_) => Ok(()),
         Evidence::Absent => report(
             "namespace-missing",
-            "its namespace has no policies here; they may be kept in another store, so it is for a person to judge",
+            "the ledger's namespace has no policies in this metadata store; they may be in another store, so \
+                 review the ledger manually",
         ),
-        Evidence::Unknown(why) => unknown(format!("whether its namespace exists is not known: {why}")),
+        Evidence::Unknown(why) => unknown(format!("cannot tell whether the ledger's namespace exists: {why}")),
     }
 }
 
-fn nothing_missing(ledger: &OrphanCandidate) -> Result<(), Ruled> {
+fn require_no_missing_ledgers(ledger: &OrphanCandidate) -> Result<(), Ruled> {
     match &ledger.missing {
         Evidence::Absent => Ok(()),
         Evidence::Present(ids) => report(
             "missing-ledgers",
-            format!("its topic names ledgers that BookKeeper does not have ({ids:?}): look at that first"),
+            format!(
+                "the ledger's topic references ledgers that BookKeeper does not have ({ids:?}); investigate that \
+                 first"
+            ),
         ),
         Evidence::Unknown(why) => {
-            unknown(format!("whether all ledgers that its topic names exist is not known: {why}"))
+            unknown(format!("cannot tell whether all ledgers of the ledger's topic exist: {why}"))
         }
     }
 }
 
-/// Deleting it is conditional on what would name it: each node must be known, there or not there.
-fn checkable(ledger: &OrphanCandidate, rules: &OrphanRules) -> Result<(), Ruled> {
+/// The deletion is conditional on the nodes that could reference the ledger, so each must be known to exist or not.
+fn require_known_guards(ledger: &OrphanCandidate, rules: &OrphanRules) -> Result<(), Ruled> {
     if ledger.guards.is_empty() {
-        return unknown("which node would name it is not known");
+        return unknown("cannot determine which node could reference the ledger");
     }
     for guard in &ledger.guards {
         match (&guard.node, guard.kind) {
-            (Evidence::Unknown(why), _) => return unknown(format!("{}: {why}", guard.path)),
+            (Evidence::Unknown(why), _) => return unknown(format!("cannot read {}: {why}", guard.path)),
             (Evidence::Absent, GuardKind::Topic) if !rules.absent_topics => {
                 return report(
                     "owner-unchecked",
@@ -303,7 +321,7 @@ fn checkable(ledger: &OrphanCandidate, rules: &OrphanRules) -> Result<(), Ruled>
     Ok(())
 }
 
-fn seen_often(ledger: &OrphanCandidate, rules: &OrphanRules, context: &Context<'_>) -> Result<(), Ruled> {
+fn require_observations(ledger: &OrphanCandidate, rules: &OrphanRules, context: &Context<'_>) -> Result<(), Ruled> {
     let same: Vec<_> = ledger
         .sightings
         .iter()
@@ -313,80 +331,15 @@ fn seen_often(ledger: &OrphanCandidate, rules: &OrphanRules, context: &Context<'
     let needed = rules.sightings.max(2) as usize;
     let seen = scans.len() + 1;
     if seen < needed {
-        return keep("sightings", format!("seen unnamed by {seen} of {needed} scans"));
+        return keep("sightings", format!("observed as unreferenced in {seen} of {} required", count(needed, "scan")));
     }
     let first = same.iter().map(|sighting| sighting.at_ms).min().unwrap_or(context.now_ms);
     let waited_s = context.now_ms.saturating_sub(first) / 1000;
     if waited_s < rules.grace_s {
-        return keep("sightings", format!("first seen unnamed {waited_s} s ago, of {} s to wait", rules.grace_s));
-    }
-    Ok(())
-}
-
-/// The promises about deleting a ledger, stated without the rules.
-///
-/// # Errors
-/// The first promise that deleting it would break.
-pub fn check_orphan(
-    decision: &Decision,
-    ledger: &OrphanCandidate,
-    rules: &OrphanRules,
-    now_ms: i64,
-) -> Result<(), Violation> {
-    let broken = |says: &str| Err(Violation(format!("ledger {}: {says}", ledger.ledger)));
-    if decision.verdict != Verdict::DeleteOrphan {
-        return broken("only deleting it can be carried out");
-    }
-    if decision.subject != ledger.subject || decision.ledgers != [ledger.ledger] || decision.seen != ledger.seen {
-        return broken("the decision is about another ledger, or another version of it");
-    }
-    if decision.orphan.as_ref().is_none_or(|orphan| orphan.path != ledger.path || Some(&orphan.owner) != ledger.owner())
-    {
-        return broken("the decision is about another node or another owner");
-    }
-    if now_ms < decision.not_before_ms || now_ms > decision.expires_ms {
-        return broken("the decision is not valid at this moment");
-    }
-    let Marks::Pulsar(LedgerOwner { class: TopicClass::User, .. }) = &ledger.marks else {
-        return broken("it is not positively a ledger of a user's topic");
-    };
-    if ledger.references != Evidence::Absent || ledger.missing != Evidence::Absent {
-        return broken("it is not known that nothing names it and that nothing is missing");
-    }
-    let Evidence::Present(LedgerContent { state: LedgerStage::Closed, created_ms, .. }) = ledger.content else {
-        return broken("it is not known to be closed");
-    };
-    if !matches!(ledger.namespace, Evidence::Present(state) if !state.deleted) {
-        return broken("its namespace is not known to exist");
-    }
-    if ledger.guards.is_empty() || ledger.guards.iter().any(|guard| guard.node.unknown().is_some()) {
-        return broken("a node that may name it is not known");
-    }
-    let topic_absent = |guard: &trimtab_events::Guard| guard.kind == GuardKind::Topic && guard.node == Evidence::Absent;
-    if !rules.absent_topics && ledger.guards.iter().any(topic_absent) {
-        return broken("that its topic does not exist is not to be checked");
-    }
-    let named = ledger.ceiling.highest_named.present().copied().unwrap_or(0);
-    let handed_out = match ledger.ceiling.handed_out {
-        Evidence::Present(next) => next,
-        Evidence::Absent if ledger.ledger >= i64::from(i32::MAX) => i64::MAX,
-        Evidence::Absent | Evidence::Unknown(_) => 0,
-    };
-    if ledger.ledger < 0 || ledger.ledger >= named.min(handed_out) {
-        return broken("it may be in creation, by its id");
-    }
-    let newest = [ledger.created_ms, ledger.seen.modified_ms, created_ms.unwrap_or(1), ledger.clock.written_after_ms];
-    let age_ms = |now: i64| now.saturating_sub(newest.into_iter().max().unwrap_or(now));
-    let zero = ledger.created_ms <= 0 || ledger.seen.modified_ms <= 0 || created_ms.is_some_and(|ms| ms <= 0);
-    if zero || age_ms(now_ms).min(age_ms(ledger.clock.newest_ms)) < rules.min_age_s.max(0).saturating_mul(1000) {
-        return broken("it may be in creation, by its age");
-    }
-    let earlier = || ledger.sightings.iter().filter(|s| s.seen == ledger.seen && s.scan != decision.scan.id);
-    let grace_ms = rules.grace_s.max(0).saturating_mul(1000);
-    let old = earlier().any(|s| now_ms.saturating_sub(s.at_ms) >= grace_ms);
-    let scans: BTreeSet<_> = earlier().map(|s| s.scan).collect();
-    if !old || scans.len() < rules.sightings.max(2) as usize - 1 {
-        return broken("too few earlier scans have seen it so, or too short a time ago");
+        return keep(
+            "sightings",
+            format!("first observed as unreferenced {waited_s} s ago; the grace period is {} s", rules.grace_s),
+        );
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use trimtab_events::{
 };
 
 use crate::config::{Action, Rule};
-use crate::decide::Context;
+use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::kept_by;
 use crate::rules::cursors::passed;
@@ -34,7 +34,8 @@ fn subscriptions(topic: &LedgerCandidate) -> impl Iterator<Item = (usize, &Curso
     topic.cursors.present().into_iter().flatten().enumerate().filter(|(_, cursor)| cursor.kind.expires())
 }
 
-/// Why a subscription's backlog must not be expired with this TTL. The limits of the topic itself are checked elsewhere.
+/// Why a subscription's backlog must not be expired with this TTL. The limits of the topic itself are checked
+/// elsewhere.
 fn keeps_backlog(
     topic: &LedgerCandidate,
     name: &str,
@@ -48,7 +49,7 @@ fn keeps_backlog(
         let shared = policy.topic_rule(context.target, topic, None).unwrap_or_default();
         let keeps_more = rule.retention_s > shared.retention_s.max(Some(ttl_s))
             || rule.retention_bytes > shared.retention_bytes.max(Some(0));
-        let limit = || reason("rule", format!("rule {} sets a retention or size", rule.name));
+        let limit = || reason("rule", format!("{:?} sets a retention or size", rule.name));
         kept_by(Some(&rule)).or_else(|| keeps_more.then(limit))
     })
 }
@@ -89,11 +90,11 @@ pub(crate) fn check_safe_to_load(
         let after = AfterLoad::of(list, &topic.last);
         let first_held = cursor.mark_delete.present().map_or(i64::MIN, |position| passed(*position, &after));
         if after.ledgers.last().is_some_and(|last| first_held <= last.id) {
-            let says = format!(
+            let message = format!(
                 "loading the topic would let the broker's TTL expire subscription {:?}: {}",
                 cursor.name, why.says
             );
-            return Err((Verdict::Keep, Reason { says, ..why }));
+            return Err((Verdict::Keep, Reason { says: message, ..why }));
         }
     }
     Ok(())
@@ -122,7 +123,8 @@ pub fn annotate(candidate: &mut Candidate, policy: &Policy, context: &Context<'_
     }
 }
 
-/// Why a topic must not be loaded as a side effect. Its broker would apply the TTL and the retention, and may delete it.
+/// Why a topic must not be loaded as a side effect. Its broker would apply the TTL and the retention, and may delete
+/// it.
 pub fn forbids_loading(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> Option<Reason> {
     let holds = policy.topic_holds(context.target, topic, context.now_ms);
     let names = subscriptions(topic).map(|(_, cursor)| Some(cursor.name.as_str()));
@@ -130,7 +132,7 @@ pub fn forbids_loading(topic: &LedgerCandidate, policy: &Policy, context: &Conte
         holds.reason(name).or_else(|| {
             let rule = policy.topic_rule(context.target, topic, name)?;
             let keeps = matches!(rule.action, Action::Keep | Action::Report) || rule.retains() || rule.ttl_s.is_some();
-            keeps.then(|| reason("rule", format!("rule {} limits what may be deleted", rule.name)))
+            keeps.then(|| reason("rule", format!("{:?} limits what may be deleted", rule.name)))
         })
     })
 }

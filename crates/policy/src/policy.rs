@@ -9,15 +9,16 @@ use std::sync::Arc;
 use trimtab_events::names::{Alias, Pattern, PatternSet};
 use trimtab_events::{LedgerCandidate, Partition};
 
-use crate::config::{AgeRule, Compiled, OrphanRules, PolicyConfig, PolicyError, Rule, names_of};
-use crate::protections::StoredProtections;
+use crate::compiled::{CompiledRule, names_of};
+use crate::config::{AgeRule, OrphanRules, PolicyConfig, PolicyError, Rule};
+use crate::stored_protections::StoredProtections;
 
-/// A policy that was found to be valid.
+/// A validated and compiled policy.
 #[derive(Debug, Clone)]
 pub struct Policy {
     config: Arc<PolicyConfig>,
     hash: String,
-    pub(crate) rules: Arc<[Compiled]>,
+    pub(crate) rules: Arc<[CompiledRule]>,
     /// The patterns of all rules, with the index of their rule.
     pub(crate) rule_patterns: Arc<PatternSet<usize>>,
     /// The top-level `protect` list.
@@ -37,13 +38,13 @@ fn parse_list(key: &str, texts: &[String]) -> Result<Arc<PatternSet<()>>, Policy
 }
 
 impl Policy {
-    /// Compiles a policy. `hash` names it in decisions: the same text must give the same hash.
+    /// Compiles a policy. `hash` identifies it in decisions, so equal configurations must have equal hashes.
     ///
     /// # Errors
-    /// When a glob or a value is not valid.
+    /// If a glob or a value is invalid.
     pub fn new(config: PolicyConfig, hash: impl Into<String>) -> Result<Policy, PolicyError> {
-        let rules: Arc<[Compiled]> =
-            config.rules.iter().enumerate().map(|(i, rule)| Compiled::new(i, rule)).collect::<Result<_, _>>()?;
+        let rules: Arc<[CompiledRule]> =
+            config.rules.iter().enumerate().map(|(i, rule)| CompiledRule::new(i, rule)).collect::<Result<_, _>>()?;
         let mut patterns = Vec::new();
         for (at, compiled) in rules.iter().enumerate() {
             patterns.extend(compiled.rule.patterns()?.into_iter().map(|pattern| (pattern, at)));
@@ -169,30 +170,30 @@ impl Policy {
         consumers.filter_map(|(_, _, rule)| rule.retention_s).max().max(stream).max(self.ages_out(target, log))
     }
 
-    /// The age, in seconds, beyond which a rule lets messages of a log go that its owner would keep, and removes only when it is told to.
+    /// The age, in seconds, beyond which a rule purges messages that the server would otherwise keep.
     pub fn ages_out(&self, target: &str, log: &str) -> Option<i64> {
         let rule =
             self.effective_rule(target, log, false, None).filter(|rule| rule.overrides && rule.allow_unguarded)?;
         Some(rule.ttl_s?.max(rule.retention_s.unwrap_or(0)))
     }
 
-    /// Whether any rule says when a subscriber of a topic is stale.
+    /// Whether any rule sets `stale_after` for the subscribers of a topic.
     pub fn judges_subscribers(&self, target: &str, log: &str, partition: bool) -> bool {
         let (name, base) = names_of(log, partition);
         self.rules.iter().any(|c| c.rule.stale_after_s.is_some() && c.matches(target, &[name, base]))
     }
 
-    /// Whether any rule says when a subscriber is stale.
+    /// Whether any rule sets `stale_after`.
     pub fn judges_any_subscriber(&self) -> bool {
         self.config.rules.iter().any(|rule| rule.stale_after_s.is_some())
     }
 
-    /// How long a decision may be carried out, milliseconds.
+    /// How long a decision stays valid, in milliseconds.
     pub(crate) fn valid_ms(&self) -> i64 {
         self.config.valid_s.saturating_mul(1000)
     }
 
-    /// When a ledger that nothing names may go.
+    /// The conditions for deleting an unreferenced ledger.
     pub fn orphans(&self) -> &OrphanRules {
         &self.config.orphans
     }

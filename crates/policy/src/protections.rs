@@ -1,15 +1,14 @@
 //! The protection lookup. Any unexpired protection applies, whatever its source or position.
 
-use std::sync::Arc;
-
-use trimtab_events::names::{Pattern, PatternSet};
+use trimtab_events::names::Pattern;
 use trimtab_events::{
     LedgerCandidate, Log, OrphanCandidate, Protection, Reason, SubscriberCandidate, Verdict, ledger_subject,
 };
 
-use crate::config::{Action, PolicyError, Protect, Rule};
+use crate::config::{Action, Protect, Rule};
 use crate::policy::Policy;
 use crate::rules::exclude::reason;
+use crate::stored_protections::is_active;
 
 /// The reason code of everything that a protection keeps.
 pub const PROTECTED: &str = "protected";
@@ -17,42 +16,6 @@ pub const PROTECTED: &str = "protected";
 /// The reason of a decision or plan item, if a protection keeps it.
 pub fn protection_of(verdict: Verdict, reasons: &[Reason]) -> Option<&Reason> {
     reasons.first().filter(|reason| verdict == Verdict::Keep && reason.rule == PROTECTED)
-}
-
-/// The protections of a store, indexed by name.
-#[derive(Debug, Clone, Default)]
-pub struct StoredProtections(pub(crate) Arc<PatternSet<Protection>>);
-
-impl StoredProtections {
-    /// Indexes protections, including expired ones.
-    ///
-    /// # Errors
-    /// If their globs are too large to compile.
-    pub fn new(protections: Vec<Protection>) -> Result<StoredProtections, PolicyError> {
-        let entries = protections.into_iter().map(|one| (Pattern::parse_lenient(&one.subject), one)).collect();
-        let set = PatternSet::new(entries).map_err(|e| PolicyError(format!("stored protections: {e}")))?;
-        Ok(StoredProtections(Arc::new(set)))
-    }
-
-    /// The protection of a topic or subscription that ends last. If it has expired, all have.
-    pub fn longest(&self, subject: &str, subscription: Option<&str>) -> Option<&Protection> {
-        let entries = self.0.matching(subject, &[]).into_iter();
-        let covering = entries.filter(|(pattern, _)| pattern.covers_subscription(subscription));
-        covering.map(|(_, protection)| protection).max_by_key(|protection| protection.until_ms.unwrap_or(i64::MAX))
-    }
-
-    /// An unexpired protection for a canonical name, which may be a subscriber's.
-    pub fn find(&self, subject: &str, now_ms: i64) -> Option<&Protection> {
-        let longest = match trimtab_events::split_subscriber(subject) {
-            Some((log, name)) => self.longest(log, Some(&name)),
-            None => self.longest(subject, None),
-        };
-        longest.filter(|protection| is_active(protection.until_ms, now_ms))
-    }
-}
-
-pub(crate) fn is_active(until_ms: Option<i64>, now_ms: i64) -> bool {
-    until_ms.is_none_or(|until| now_ms < until)
 }
 
 enum Source<'a> {
@@ -80,9 +43,9 @@ impl Hold<'_> {
     fn reason(&self) -> Reason {
         let text = self.pattern.text();
         let message = match self.source {
-            Source::List => format!("protected by the pattern {text:?}"),
+            Source::List => format!("matches {text:?} in the protect list"),
             Source::Exclusion => format!("excluded by {text:?}"),
-            Source::Rule(rule, protect) => format!("rule {} protects it for {}", rule.name, protect.by),
+            Source::Rule(rule, protect) => format!("{} protects this resource with rule {}", protect.by, rule.name),
             Source::Store(protection) => format!("{} protects {text:?}", protection.by.escape_debug()),
         };
         reason(PROTECTED, message)
@@ -181,5 +144,6 @@ impl Policy {
 
 /// The reason for a rule with `action = "keep"`.
 pub(crate) fn kept_by(rule: Option<&Rule>) -> Option<Reason> {
-    rule.filter(|rule| rule.action == Action::Keep).map(|rule| reason("rule", format!("rule {} keeps it", rule.name)))
+    let rule = rule.filter(|rule| rule.action == Action::Keep)?;
+    Some(reason("rule", format!("{:?} sets action = \"keep\"", rule.name)))
 }

@@ -1,67 +1,85 @@
-//! What is never looked at further: other people's topics, and everything about which something is not known.
+//! Excludes topics that are not user topics, and topics with unknown facts, from further evaluation.
 
 use trimtab_events::{
     CHANGE_EVENTS_OPEN, Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict,
 };
 
-use crate::unevaluated::TOPIC_POLICIES_UNKNOWN;
+use crate::config::Rule;
+use crate::wording::count;
 
-/// The name of the rule that speaks when something could not be learned. Reports count by it.
+/// The reason code for a topic whose own policies could not be read.
+pub(crate) const TOPIC_POLICIES_UNKNOWN: &str = "topic-policies-unknown";
+
+/// The reason code for a fact that could not be read. Reports count decisions by it.
 pub const UNKNOWN: &str = "unknown";
 
-/// A verdict that ends the matter, with its reason.
+/// A verdict that ends the evaluation, with its reason.
 pub type Ruled = (Verdict, Reason);
 
-pub(crate) fn reason(rule: &'static str, says: impl Into<String>) -> Reason {
-    Reason { rule: rule.into(), says: says.into(), inputs: Default::default() }
+pub(crate) fn reason(rule: &'static str, message: impl Into<String>) -> Reason {
+    Reason { rule: rule.into(), says: message.into(), inputs: Default::default() }
 }
 
-/// Excludes what is not a readable user topic of a complete namespace, in the order in which a broker would refuse it.
+/// Excludes everything but a readable user topic of an intact namespace, in the order in which a broker checks.
 ///
 /// # Errors
-/// The verdict that ends the matter.
+/// The verdict that ends the evaluation.
 pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), Ruled> {
-    let skip = |rule: &'static str, says: String| Err((Verdict::Skip, reason(rule, says)));
+    let skip = |rule: &'static str, message: String| Err((Verdict::Skip, reason(rule, message)));
     match topic.class {
         TopicClass::User => {}
         TopicClass::System => return skip("system-topic", "Pulsar manages this topic itself".into()),
         TopicClass::LegacyName => {
-            return skip("legacy-name", "a name from before Pulsar 2.0: no current admin path reaches it".into());
+            return skip(
+                "legacy-name",
+                "the topic's name has the format from before Pulsar 2.0, which the admin API no longer serves".into(),
+            );
         }
-        TopicClass::UnknownName => return skip(UNKNOWN, "the form of its name is not recognised: kept".into()),
+        TopicClass::UnknownName => return skip(UNKNOWN, "the topic's name has an unrecognised format".into()),
     }
     let policies = match &topic.policies {
         Evidence::Present(policies) if policies.deleted => {
-            return skip("namespace-deleted", "its namespace is being deleted: left alone".into());
+            return skip("namespace-deleted", "the topic's namespace is being deleted".into());
         }
         Evidence::Present(policies) => policies,
         Evidence::Absent => {
             return skip(
                 "namespace-missing",
-                "its namespace has no policies: a trim would answer with an error and delete by the broker's defaults, so no \
-                 call is made"
+                "the topic's namespace has no policies; a trim would return an error and delete by the broker's \
+                     defaults, so trimtab does not request one"
                     .into(),
             );
         }
-        Evidence::Unknown(why) => return skip(UNKNOWN, format!("the policies of its namespace are not known: {why}")),
+        Evidence::Unknown(why) => return skip(UNKNOWN, format!("cannot read the namespace's policies: {why}")),
     };
-    stray(&topic.partition)?;
+    exclude_stray_partition(&topic.partition)?;
     if topic.shadow {
         return skip("shadow-topic", "the listed ledgers belong to the source topic".into());
     }
-    // What may have been set since a broker opened the topic of policies, that broker heeds itself when it trims; see
-    // `expires_unseen` for what it would not heed.
+    // A broker that has `__change_events` open applies the policies set since then when it trims. It does not apply
+    // them to expiry; see `expires_unseen`.
     if let Some(why) = policies.topic_level_unknown.as_ref().filter(|why| *why != CHANGE_EVENTS_OPEN) {
         return Err(policies_unknown("retention or TTL", why));
     }
     match &topic.ledgers {
         Evidence::Present(ledgers) if !in_order(ledgers) => {
-            skip(UNKNOWN, "its list of ledgers is not in order of id, or has one twice".into())
+            skip(UNKNOWN, "the topic's ledger list is not sorted by id, or has a duplicate".into())
         }
         Evidence::Present(ledgers) if !ledgers.is_empty() => Ok((policies, ledgers)),
-        Evidence::Present(_) | Evidence::Absent => Err((Verdict::Nothing, reason("no-ledgers", "it has no ledgers"))),
-        Evidence::Unknown(why) => skip(UNKNOWN, format!("its list of ledgers is not known: {why}")),
+        Evidence::Present(_) | Evidence::Absent => {
+            Err((Verdict::Nothing, reason("no-ledgers", "the topic's ledger list is empty")))
+        }
+        Evidence::Unknown(why) => skip(UNKNOWN, format!("cannot read the topic's ledger list: {why}")),
     }
+}
+
+/// The verdict for an action that would free less than the rule's `min_reclaim`.
+pub(crate) fn below_min_reclaim(rule: &Rule, freed: String) -> Ruled {
+    let (name, minimum) = (&rule.name, count(rule.min_reclaim_bytes, "byte"));
+    (
+        Verdict::Keep,
+        reason("rule", format!("{name:?} sets min_reclaim to {minimum}, and the action would free {freed}")),
+    )
 }
 
 pub(crate) fn policies_unknown(setting: &str, why: &str) -> Ruled {
@@ -75,18 +93,19 @@ fn in_order(ledgers: &[LedgerInfo]) -> bool {
     ledgers.first().is_none_or(|first| first.id >= 0) && ledgers.windows(2).all(|pair| pair[0].id < pair[1].id)
 }
 
-/// A partition that no broker loads.
-fn stray(partition: &Partition) -> Result<(), Ruled> {
-    let Partition::Of { index, count } = partition else { return Ok(()) };
-    match count {
-        Evidence::Present(count) if index < count => Ok(()),
-        Evidence::Present(count) => Err((
+/// Excludes a partition that a broker refuses to load.
+fn exclude_stray_partition(partition: &Partition) -> Result<(), Ruled> {
+    let Partition::Of { index, count: partition_count } = partition else { return Ok(()) };
+    match partition_count {
+        Evidence::Present(partitions) if index < partitions => Ok(()),
+        Evidence::Present(partitions) => Err((
             Verdict::Report,
             reason(
                 "stray-partition",
                 format!(
-                    "partition {index} of a topic with {count} partitions: a broker refuses to load it (409), so it cannot be \
-                     trimmed; create the missing partitions or delete this one"
+                    "this is partition {index} of a topic with {}, so a broker refuses to load or trim it (409); \
+                     create the missing partitions or delete this one",
+                    count(*partitions, "partition")
                 ),
             ),
         )),
@@ -94,23 +113,23 @@ fn stray(partition: &Partition) -> Result<(), Ruled> {
             Verdict::Report,
             reason(
                 "stray-partition",
-                "its partitioned topic has no metadata: a broker refuses to load it (409), so it cannot be trimmed; create the \
-                 partitioned topic again or delete the partition",
+                "the partitioned topic has no metadata, so a broker refuses to load or trim this partition \
+                     (409); recreate the partitioned topic or delete the partition",
             ),
         )),
-        // Read only where something could be done, see `needs`; `unread` refuses to act without it.
-        Evidence::Unknown(_) if count.is_not_read() => Ok(()),
+        // The count is read only if an action is possible (see `needs`). `unread` refuses to act without it.
+        Evidence::Unknown(_) if partition_count.is_not_read() => Ok(()),
         Evidence::Unknown(why) => {
-            Err((Verdict::Skip, reason(UNKNOWN, format!("how many partitions its topic has is not known: {why}"))))
+            Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the topic's partition count: {why}"))))
         }
     }
 }
 
-/// Refuses to have messages expired where a topic may have set another TTL for itself that only its broker has seen: asked to
-/// expire, the broker does not look at it.
+/// Refuses expiry if the topic may have its own TTL that only its broker has read. The broker ignores that TTL in an
+/// expiry request.
 ///
 /// # Errors
-/// The verdict that ends the matter.
+/// The verdict that ends the evaluation.
 pub fn expires_unseen(verdict: Verdict, policies: &Policies) -> Result<(), Ruled> {
     match (verdict, &policies.topic_level_unknown) {
         (Verdict::ExpireThenTrim, Some(why)) => Err(policies_unknown("TTL", why)),
@@ -118,21 +137,21 @@ pub fn expires_unseen(verdict: Verdict, policies: &Policies) -> Result<(), Ruled
     }
 }
 
-/// Refuses to act on a partition whose number of partitions was never read.
+/// Refuses to act on a partition if its topic's partition count was not read.
 ///
 /// # Errors
-/// The verdict that ends the matter.
+/// The verdict that ends the evaluation.
 pub fn unread(partition: &Partition) -> Result<(), Ruled> {
     match partition {
         Partition::Of { count, .. } if count.is_not_read() => {
-            Err((Verdict::Skip, reason(UNKNOWN, "how many partitions its topic has was not read")))
+            Err((Verdict::Skip, reason(UNKNOWN, "the topic's partition count was not read")))
         }
         Partition::Of { .. } | Partition::None => Ok(()),
     }
 }
 
-/// A closed ledger whose entries the list does not give: loading the topic may drop it, and what it holds is not known. Of
-/// the last one the list need not say anything while it does not say that it is closed: BookKeeper does.
+/// The first closed ledger without an entry count in the list. Its content is unknown, and loading the topic may drop
+/// it. The last ledger needs no count until the list marks it as closed, because BookKeeper has the count.
 pub fn unknown_entries(ledgers: &[LedgerInfo]) -> Option<i64> {
     let count = ledgers.len();
     let closed = ledgers.iter().enumerate().filter(|(i, info)| i + 1 < count || info.closed_ms > 0);

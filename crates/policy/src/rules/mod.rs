@@ -1,4 +1,4 @@
-//! The rules, one a file. Each is a function over values; none knows the others.
+//! The rules for Pulsar topics, as pure functions.
 
 pub mod cursors;
 pub mod exclude;

@@ -1,47 +1,47 @@
-//! Retention: which ledgers the broker's own trimming frees, and in what order.
+//! Predicts which ledgers the broker's trim frees.
 //!
-//! Source: `internalTrimLedgers` of `ManagedLedgerImpl` (Pulsar 4.2). Ledgers are walked from the oldest; the first that
-//! stays ends the walk. Retention counts from the closing of a ledger.
+//! Source: `internalTrimLedgers` in `ManagedLedgerImpl` (Pulsar 4.2). The broker starts at the oldest ledger and stops
+//! at the first one that must stay. Retention is measured from a ledger's close time.
 
 use trimtab_events::{LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Retention};
 
 const MIB: i64 = 1024 * 1024;
 
-/// One ledger as it will be once the broker has loaded the topic.
+/// A ledger as the broker sees it after loading the topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ledger {
-    /// Its id.
+    /// The ledger id.
     pub id: i64,
-    /// Entries in it; more than 0.
+    /// The number of entries, above 0.
     pub entries: i64,
-    /// Bytes, one replica.
+    /// The size of one replica, in bytes.
     pub bytes: i64,
-    /// The closing time the broker will count from; none when it counts from the moment of loading.
+    /// The close time that the broker measures retention from. `None` if it uses the time of loading.
     pub closed_ms: Option<i64>,
-    /// When it was really closed, if that is known: what message ages are judged by.
+    /// The actual close time, if known. Message ages are based on it.
     pub really_closed_ms: Option<i64>,
-    /// It is the last of the list.
+    /// Whether this is the last ledger of the list.
     pub last: bool,
-    /// It is open: nobody can free it.
+    /// Whether the ledger is open, and so cannot be freed.
     pub open: bool,
 }
 
-/// The list as the broker will see it after loading the topic.
+/// The ledger list as the broker sees it after loading the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AfterLoad {
-    /// Ledgers that stay in the list, in order.
+    /// The ledgers that stay in the list, in order.
     pub ledgers: Vec<Ledger>,
-    /// Ledgers that leave it by the loading alone: empty ones, and a last one that BookKeeper lost.
+    /// The ledgers that loading alone removes: empty ones, and a last ledger that BookKeeper has lost.
     pub dropped: Vec<i64>,
 }
 
 impl AfterLoad {
-    /// Applies what loading does to a list. The last ledger gets the time of loading whatever the list says; empty ledgers go.
+    /// Simulates loading: the last ledger gets the load time as its close time, and empty ledgers are removed.
     pub fn of(list: &[LedgerInfo], last: &LastLedger) -> AfterLoad {
         let mut after = AfterLoad { ledgers: Vec::with_capacity(list.len()), dropped: Vec::new() };
         for (index, info) in list.iter().enumerate() {
             let is_last = index + 1 == list.len();
-            let ledger = if is_last { last_ledger(info, last) } else { listed(info) };
+            let ledger = if is_last { last_ledger(info, last) } else { earlier_ledger(info) };
             match ledger {
                 Some(ledger) => after.ledgers.push(ledger),
                 None => after.dropped.push(info.id),
@@ -50,12 +50,12 @@ impl AfterLoad {
         after
     }
 
-    /// Bytes of all of them.
+    /// The total size of the ledgers.
     pub fn bytes(&self) -> i64 {
         self.ledgers.iter().fold(0, |sum: i64, ledger| sum.saturating_add(ledger.bytes))
     }
 
-    /// Bytes of those named.
+    /// The total size of the ledgers with these ids.
     pub fn bytes_of(&self, ids: &[i64]) -> i64 {
         let ids = LedgerSet::new(ids);
         let named = self.ledgers.iter().filter(|ledger| ids.contains(ledger.id));
@@ -63,8 +63,8 @@ impl AfterLoad {
     }
 }
 
-fn listed(info: &LedgerInfo) -> Option<Ledger> {
-    // Entries that the list does not give make the ledger unknown, see `exclude::unknown_entries`; here it counts as data.
+fn earlier_ledger(info: &LedgerInfo) -> Option<Ledger> {
+    // A ledger without an entry count is treated as non-empty here. `exclude::unknown_entries` prevents any action.
     let entries = info.entries.unwrap_or(i64::MAX);
     let closed_ms = (info.closed_ms > 0 || mutant!(ZeroTimeInRules)).then_some(info.closed_ms);
     (entries > 0).then(|| Ledger {
@@ -99,7 +99,7 @@ fn last_ledger(info: &LedgerInfo, last: &LastLedger) -> Option<Ledger> {
         (LastLedger::Open | LastLedger::Unknown { .. }, false) => {
             Some(Ledger { open: true, entries: i64::MAX, ..base })
         }
-        // The list closed it: its own figures count, unless BookKeeper says that somebody writes it.
+        // The list marks the ledger as closed, so its figures apply, unless BookKeeper reports it as open.
         (LastLedger::Open, true) => Some(Ledger { open: true, entries: i64::MAX, ..base }),
         (_, true) => {
             let entries = info.entries.unwrap_or(i64::MAX);
@@ -108,7 +108,7 @@ fn last_ledger(info: &LedgerInfo, last: &LastLedger) -> Option<Ledger> {
     }
 }
 
-/// Whether a ledger of this closing time is past the time limit. A time in the future is never past.
+/// Whether a ledger with this close time is past the time limit. A time in the future never is.
 pub fn past_time(retention: Retention, closed_ms: Option<i64>, now_ms: i64) -> bool {
     match (retention.minutes, closed_ms) {
         (..0, _) => false,
@@ -119,7 +119,7 @@ pub fn past_time(retention: Retention, closed_ms: Option<i64>, now_ms: i64) -> b
     }
 }
 
-/// Ledgers that a trim frees: a prefix of the list that ends before `first_kept`.
+/// The ledgers that a trim frees: a prefix of the list that ends before `first_kept`.
 pub fn freed(
     topic: &LedgerCandidate,
     after: &AfterLoad,
@@ -128,7 +128,7 @@ pub fn freed(
     now_ms: i64,
 ) -> Vec<i64> {
     let total = after.bytes();
-    // Loading drops an empty or lost last ledger first, so the one before it is the last then.
+    // Loading drops an empty or lost last ledger first, which makes its predecessor the last.
     let kept_last = after.ledgers.last().filter(|_| topic.terminated).map(|ledger| ledger.id);
     let mut to_delete: i64 = 0;
     let mut ids = Vec::new();
@@ -147,8 +147,8 @@ pub fn freed(
     ids
 }
 
-/// Ledgers whose BookKeeper copy the broker deletes because a complete copy in tiered storage is older than the lag. Where the
-/// cursors stand does not matter.
+/// The ledgers whose BookKeeper copy the broker deletes because a complete copy in tiered storage is older than the
+/// lag. Cursor positions do not matter.
 pub fn offloaded_copies(list: &[LedgerInfo], lag_ms: i64, freed: &[i64], now_ms: i64) -> Vec<i64> {
     let freed = LedgerSet::new(freed);
     let due = |info: &&LedgerInfo| {

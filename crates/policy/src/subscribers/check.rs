@@ -1,4 +1,4 @@
-//! The promises about subscribers, stated without the rules.
+//! The safety invariants for actions on subscribers, checked independently of the rules.
 
 use trimtab_events::subjects::overlap;
 use trimtab_events::{
@@ -9,74 +9,81 @@ use trimtab_events::{
 
 use crate::check::Violation;
 
-/// Checks a decision about a subscriber against what was seen.
+/// Checks a decision about a subscriber against the observed state of its log.
 ///
 /// # Errors
-/// The first promise that it would break.
+/// The first invariant that the decision would violate.
 pub fn check_subscriber(decision: &Decision, log: &SubscriberCandidate, now_ms: i64) -> Result<(), Violation> {
-    let broken = |says: String| Err(Violation(says));
+    let violation = |message: String| Err(Violation(message));
     if !decision.verdict.acts() {
         return match decision.ledgers.as_slice() {
             [] => Ok(()),
-            ids => broken(format!("{} frees nothing, but names ledgers {}", decision.verdict, show_ledgers(ids))),
+            ids => violation(format!(
+                "the verdict {} frees nothing, but the decision lists ledgers {}",
+                decision.verdict,
+                show_ledgers(ids)
+            )),
         };
     }
     let Some(consume) = decision.consume.as_ref().filter(|_| decision.verdict.on_subscriber()) else {
-        return broken(format!("a {} is not an act on a subscriber", decision.verdict));
+        return violation(format!("this {} decision is not an action on a subscriber", decision.verdict));
     };
     if now_ms < decision.not_before_ms || now_ms > decision.expires_ms {
-        return broken("it is not valid at this moment".into());
+        return violation("the decision has expired or is not valid yet".into());
     }
     if let (Log::JetStream(stream), true) = (&log.log, consume.subscription.is_empty()) {
-        return whole_stream(decision, consume, log, stream);
+        return check_stream_purge(decision, consume, log, stream);
     }
     let Some(index) = log.subscribers.iter().position(|subscriber| subscriber.name == consume.subscription) else {
-        return broken("the subscriber does not exist".into());
+        return violation("the subscriber does not exist".into());
     };
     let subscriber = &log.subscribers[index];
     if consume.log != log.subject || decision.subject != subscriber_subject(&log.subject, &subscriber.name) {
-        return broken(format!("it is about {}, not {}", decision.subject, log.subject));
+        return violation(format!("the decision is for {}, not {}", decision.subject, log.subject));
     }
     if decision.seen != subscriber.seen {
-        return broken("it was made on another version of the subscriber".into());
+        return violation("the decision was made on another version of the subscriber".into());
     }
     if subscriber.class != SubscriberClass::User {
-        return broken("it is not a plain subscriber of a user".into());
+        return violation("the subscriber is replicated or belongs to the system".into());
     }
-    if subscriber.protected.as_ref().is_some_and(|wish| wish.until_ms.is_none_or(|until| now_ms < until)) {
-        return broken("somebody asked to leave it alone".into());
+    if subscriber.protected.as_ref().is_some_and(|protection| protection.until_ms.is_none_or(|until| now_ms < until)) {
+        return violation("the subscriber is protected".into());
     }
     if matches!(subscriber.connected, Evidence::Present(1..)) {
-        return broken("a consumer is connected".into());
+        return violation("a consumer is connected".into());
     }
     if log.has_delayed_messages(subscriber) {
-        return broken("the subscription has pending delayed messages".into());
+        return violation("the subscription has pending delayed messages".into());
     }
     if !consume.stale.iter().any(|stale| stale.subscription == consume.subscription) {
-        return broken("nothing says that it is stale".into());
+        return violation("the decision has no evidence that the subscriber is stale".into());
     }
     for stale in &consume.stale {
         let Some(other) = log.subscribers.iter().find(|other| other.name == stale.subscription) else {
-            return broken(format!("it counts on {:?}, which does not exist", stale.subscription));
+            return violation(format!(
+                "the decision depends on subscriber {:?}, which does not exist",
+                stale.subscription
+            ));
         };
         if other.progress.present() != Some(&stale.progress) {
-            return broken(format!("{:?} has moved", stale.subscription));
+            return violation(format!("subscriber {:?} has moved", stale.subscription));
         }
         if stale.history.since_ms <= 0 || stale.history.since_ms > now_ms || other.alive_ms > stale.history.since_ms {
-            return broken(format!("{:?} showed a sign of life", stale.subscription));
+            return violation(format!("subscriber {:?} has been active", stale.subscription));
         }
     }
     if position_of(log, index) != Some(consume.from) {
-        return broken(format!("it does not stand at {}", consume.from));
+        return violation(format!("the subscriber is not at {}", consume.from));
     }
-    bounds(consume, log)?;
+    check_bounds(consume, log)?;
     if let Log::JetStream(stream) = &log.log {
-        return on_stream(decision, consume, log, stream, index);
+        return check_consumer_action(decision, consume, log, stream, index);
     }
     if decision.verdict == Verdict::Purge {
-        return broken("no log but a stream can be purged".into());
+        return violation("only a JetStream stream can be purged".into());
     }
-    not_past_others(decision, consume, log)
+    check_other_subscribers(decision, consume, log)
 }
 
 fn position_of(log: &SubscriberCandidate, index: usize) -> Option<Position> {
@@ -98,8 +105,8 @@ fn position_of(log: &SubscriberCandidate, index: usize) -> Option<Position> {
     }
 }
 
-/// It goes forward, to the end of something closed and no further.
-fn bounds(consume: &Consume, log: &SubscriberCandidate) -> Result<(), Violation> {
+/// Requires a forward move to the end of a closed ledger, or to a sequence within the stream.
+fn check_bounds(consume: &Consume, log: &SubscriberCandidate) -> Result<(), Violation> {
     let to = consume.to;
     let end = match &log.log {
         Log::Pulsar(topic) => {
@@ -127,8 +134,8 @@ fn bounds(consume: &Consume, log: &SubscriberCandidate) -> Result<(), Violation>
     }
 }
 
-/// What goes is a prefix, and nobody who is not stale as well stands before its end.
-fn not_past_others(decision: &Decision, consume: &Consume, log: &SubscriberCandidate) -> Result<(), Violation> {
+/// Requires the freed ledgers to be a prefix that every subscriber has passed, except the stale ones.
+fn check_other_subscribers(decision: &Decision, consume: &Consume, log: &SubscriberCandidate) -> Result<(), Violation> {
     let Some(highest) = decision.ledgers.last().copied() else { return Ok(()) };
     let ids: Vec<i64> = match &log.log {
         Log::Pulsar(topic) => {
@@ -140,7 +147,7 @@ fn not_past_others(decision: &Decision, consume: &Consume, log: &SubscriberCandi
     };
     if !ids.starts_with(&decision.ledgers) || ids.len() == decision.ledgers.len() {
         return Err(Violation(format!(
-            "{} is not a prefix of its ledgers {} without the last",
+            "{} is not a prefix of the topic's ledgers {} without the last",
             show_ledgers(&decision.ledgers),
             show_ledgers(&ids)
         )));
@@ -177,54 +184,56 @@ fn not_past_others(decision: &Decision, consume: &Consume, log: &SubscriberCandi
     Ok(())
 }
 
-/// Nothing is done to a stream that is not a user's interest stream, nor to a consumer that somebody paused or labelled, nor to one that
-/// its servers take away themselves; and a purge takes nothing from anybody who is not stale as well.
-fn on_stream(
+/// Requires a user's interest stream, and a consumer that is not paused, labelled, in use or subject to an
+/// `inactive_threshold`. A purge must not remove messages that a consumer needs, unless that one is stale too.
+fn check_consumer_action(
     decision: &Decision,
     consume: &Consume,
     log: &SubscriberCandidate,
     stream: &JetStreamStream,
     index: usize,
 ) -> Result<(), Violation> {
-    let broken = |says: String| Err(Violation(says));
+    let violation = |message: String| Err(Violation(message));
     if stream.owner != StreamOwner::User || stream.keep.is_some() || stream.sealed {
-        return broken("the stream is not a user's, or its label or seal protects it".into());
+        return violation("the stream is not a user stream, is sealed or has a trimtab.keep label".into());
     }
     if stream.retention != StreamRetention::Interest {
-        return broken("a consumer of the stream holds nothing that moving it would free".into());
+        return violation("the stream does not have interest retention, so moving a consumer frees nothing".into());
     }
     if !decision.ledgers.is_empty() {
-        return broken("a stream has no ledgers".into());
+        return violation("the decision lists ledgers, but a stream has none".into());
     }
     let Some(consumer) = stream.consumers.get(index).and_then(Evidence::present) else {
-        return broken("the consumer's state is not known".into());
+        return violation("the consumer's state is unknown".into());
     };
-    let free = |consumer: &JetStreamConsumer| {
+    let is_unrestricted = |consumer: &JetStreamConsumer| {
         consumer.keep.is_none() && consumer.paused_until_ms.is_none() && consumer.inactive_threshold_ms.is_none()
     };
-    if !free(consumer) || consumer.waiting > 0 || consumer.push_bound || !consumer.holds() {
-        return broken("the consumer is protected, paused, in use, its servers' own business, or holds nothing".into());
+    if !is_unrestricted(consumer) || consumer.waiting > 0 || consumer.push_bound || !consumer.holds() {
+        return violation(
+            "the consumer is protected, paused or in use, has an inactive_threshold, or holds no messages".into(),
+        );
     }
-    spares_implied_readers(decision.verdict, consume, log, stream, consumer)?;
+    check_implied_readers(decision.verdict, consume, log, stream, consumer)?;
     let movable = consumer.deliver.movable() && stream.can_reset;
     match decision.verdict {
-        Verdict::Consume if !movable => return broken("its servers cannot move the consumer".into()),
-        Verdict::Purge if stream.deny_purge => return broken("nobody may purge the stream".into()),
+        Verdict::Consume if !movable => return violation("the server cannot reset this consumer".into()),
+        Verdict::Purge if stream.deny_purge => return violation("the stream has deny_purge".into()),
         Verdict::Purge => {}
         _ => return Ok(()),
     }
-    let idle = |subscriber: &Subscriber, other: &JetStreamConsumer| {
+    let is_stale = |subscriber: &Subscriber, other: &JetStreamConsumer| {
         consume.stale.iter().any(|stale| stale.subscription == subscriber.name)
             && subscriber.class == SubscriberClass::User
-            && free(other)
+            && is_unrestricted(other)
             && other.waiting == 0
             && !other.push_bound
     };
-    passed_by_all(consume, log, stream, stream.purge_filter(consumer), &idle)
+    check_other_consumers(consume, log, stream, stream.purge_filter(consumer), &is_stale)
 }
 
 /// An action on a consumer keeps its dead letters, overtakes no copy and respects the stream's options.
-fn spares_implied_readers(
+fn check_implied_readers(
     verdict: Verdict,
     consume: &Consume,
     log: &SubscriberCandidate,
@@ -247,54 +256,59 @@ fn spares_implied_readers(
     Ok(())
 }
 
-/// A stream is purged as a whole only up to what everybody has passed, and only where nobody forbids it.
-fn whole_stream(
+/// Allows a purge of a whole stream only up to what every reader has passed, and only if no setting forbids it.
+fn check_stream_purge(
     decision: &Decision,
     consume: &Consume,
     log: &SubscriberCandidate,
     stream: &JetStreamStream,
 ) -> Result<(), Violation> {
-    let broken = |says: &str| Err(Violation(says.to_owned()));
+    let violation = |message: &str| Err(Violation(message.to_owned()));
     if decision.verdict != Verdict::Purge || decision.subject != log.subject || consume.log != log.subject {
-        return broken("without a consumer a stream can be purged only, and only itself");
+        return violation("a decision without a consumer must be a purge of this stream");
     }
     if stream.owner != StreamOwner::User || stream.keep.is_some() || stream.sealed || stream.deny_purge || stream.mirror
     {
-        return broken("the stream is not a user's own, or its label, seal or configuration protects it");
+        return violation(
+            "the stream is not a user stream, is sealed or a mirror, or has deny_purge or a trimtab.keep label",
+        );
     }
     if !matches!(stream.retention, StreamRetention::Interest | StreamRetention::Limits) {
-        return broken("what is in a work queue waits for whoever comes");
+        return violation("the stream is a work queue or has an unknown retention policy");
     }
     let aged = stream.aged.is_some_and(|aged| i64::try_from(aged.first_younger).is_ok_and(|at| consume.to.entry < at));
     if !aged || log.position("") != Some(consume.from) || !consume.stale.is_empty() {
-        return broken("not all of what it purges was seen to be old, or it counts on somebody");
+        return violation(
+            "the purge includes messages that are not known to be old, starts at another sequence or depends on a \
+             stale consumer",
+        );
     }
-    bounds(consume, log)?;
-    passed_by_all(consume, log, stream, &[], &|_, _| false)
+    check_bounds(consume, log)?;
+    check_other_consumers(consume, log, stream, &[], &|_, _| false)
 }
 
-/// Nobody needs what a purge removes, but those of whom `idle` says that they let go.
-fn passed_by_all(
+/// Requires that no consumer needs the purged messages, except those for which `is_stale` is true.
+fn check_other_consumers(
     consume: &Consume,
     log: &SubscriberCandidate,
     stream: &JetStreamStream,
     subjects: &[String],
-    idle: &dyn Fn(&Subscriber, &JetStreamConsumer) -> bool,
+    is_stale: &dyn Fn(&Subscriber, &JetStreamConsumer) -> bool,
 ) -> Result<(), Violation> {
     let to = u64::try_from(consume.to.entry).unwrap_or(u64::MAX);
     let holds = |name: &str| Err(Violation(format!("{name:?} has not passed sequence {to}")));
     if stream.consumers.len() != log.subscribers.len() {
-        return holds("one that is not known");
+        return holds("(unknown consumer)");
     }
     for (subscriber, other) in log.subscribers.iter().zip(&stream.consumers) {
         let Some(other) = other.present() else { return holds(&subscriber.name) };
-        if other.needs() && other.floor < to && overlap(&other.filters, subjects) && !idle(subscriber, other) {
+        if other.needs() && other.floor < to && overlap(&other.filters, subjects) && !is_stale(subscriber, other) {
             return holds(&subscriber.name);
         }
     }
     let needs = |rest: &JetStreamRest| rest.floor.is_some_and(|floor| floor < to) && overlap(&rest.filters, subjects);
     match stream.rest.iter().find(|rest| rest.unknown || needs(rest)) {
-        Some(_) => holds("one that is not listed"),
+        Some(_) => holds("(unlisted consumer)"),
         None => Ok(()),
     }
 }

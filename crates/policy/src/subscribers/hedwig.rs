@@ -1,78 +1,86 @@
-//! Subscribers of a Hedwig topic. Only closed ranges can be freed, and only those that every subscriber has consumed.
+//! Evaluates the subscribers of a Hedwig topic. A range can be freed only if it is closed and every subscriber has
+//! consumed it.
 
 use trimtab_events::{
     Consume, Evidence, HedwigRange, HedwigTopic, Holder, Position, Stale, SubscriberCandidate, Verdict,
 };
 
-use super::{Candidate, Judged, Prediction, grace_of, limits, settle, stale};
+use super::grace::grace_period_s;
+use super::verdicts::{Prediction, StaleSubscriber, assign_verdicts};
+use super::{Evaluation, limits, stale};
 use crate::config::Action;
-use crate::decide::Context;
+use crate::context::Context;
 use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::wording::count;
 
-/// The order of the tests is that of the spec: the first that speaks ends the matter.
-pub(super) fn judge(
+/// Evaluates every subscriber. The first check that applies determines the verdict.
+pub(super) fn evaluate(
     log: &SubscriberCandidate,
     topic: &HedwigTopic,
     settings: &stale::Settings<'_>,
     context: &Context<'_>,
-) -> Vec<Judged> {
-    let all = |ruled: Ruled| log.subscribers.iter().map(|_| Judged::from(ruled.clone())).collect();
+) -> Vec<Evaluation> {
+    let all = |ruled: Ruled| log.subscribers.iter().map(|_| Evaluation::from(ruled.clone())).collect();
     let ranges = match &topic.ranges {
         Evidence::Present(ranges) => ranges.as_slice(),
         Evidence::Absent => &[],
         Evidence::Unknown(why) => {
-            return all((Verdict::Skip, reason(UNKNOWN, format!("unreadable: its ranges are not known: {why}"))));
+            return all((Verdict::Skip, reason(UNKNOWN, format!("cannot read the topic's ledger ranges: {why}"))));
         }
     };
-    if let Err(says) = in_order(ranges) {
-        return all((Verdict::Skip, reason(UNKNOWN, says)));
+    if let Err(message) = validate_ranges(ranges) {
+        return all((Verdict::Skip, reason(UNKNOWN, message)));
     }
     if topic.pointers.len() != log.subscribers.len() {
-        return all((Verdict::Skip, reason(UNKNOWN, "not every subscriber's position was read: kept")));
+        return all((Verdict::Skip, reason(UNKNOWN, "the positions of some subscribers were not read")));
     }
     let closed = ranges.iter().rev().find_map(|range| Some((range.ledger, range.end?)));
     let bounded = !topic.pointers.is_empty() && topic.pointers.iter().all(|pointer| pointer.bound > 0);
-    let mut judged: Vec<Option<Judged>> = log.subscribers.iter().map(|_| None).collect();
+    let mut results: Vec<Option<Evaluation>> = log.subscribers.iter().map(|_| None).collect();
     let mut found = Vec::new();
     for (index, (subscriber, pointer)) in log.subscribers.iter().zip(&topic.pointers).enumerate() {
         let one = (|| {
             let consumed = match &pointer.consumed {
                 Evidence::Present(consumed) => *consumed,
-                Evidence::Absent => return Err((Verdict::Skip, reason(UNKNOWN, "unreadable: it has no position"))),
+                Evidence::Absent => {
+                    return Err((Verdict::Skip, reason(UNKNOWN, "the subscriber has no stored position")));
+                }
                 Evidence::Unknown(why) => {
                     return Err((
                         Verdict::Skip,
-                        reason(UNKNOWN, format!("unreadable: {why}; a hub counts it as standing at 0")),
+                        reason(UNKNOWN, format!("cannot read the subscriber's position: {why}; a hub treats it as 0")),
                     ));
                 }
             };
             if ranges.is_empty() {
-                return Err((Verdict::Nothing, reason("no-ledgers", "the topic has no ranges of messages")));
+                return Err((Verdict::Nothing, reason("no-ledgers", "the topic has no ledger ranges")));
             }
-            let rule = stale::touchable(log, index, settings, context)?;
-            let stale = stale::stale(subscriber, None, rule, context)?;
+            let rule = stale::require_unprotected(log, index, settings, context)?;
+            let stale = stale::require_stale(subscriber, None, rule, context)?;
             if rule.is_some_and(|rule| rule.action == Action::Delete) {
-                let says = "a hub deletes a subscriber whether it is online or not, so it is never asked to; use action = \"reclaim\"";
-                return Err((Verdict::Report, reason("no-delete", says)));
+                let message = "a hub would delete the subscriber even while it is connected, \
+                    so trimtab never requests that; use action = \"reclaim\"";
+                return Err((Verdict::Report, reason("no-delete", message)));
             }
             if bounded {
-                let says = "every subscriber of the topic has a bound: the hub lets go of older messages by itself";
-                return Err((Verdict::Keep, reason("bounded", says)));
+                let message =
+                    "every subscriber of the topic has a message bound, so the hub releases older messages itself";
+                return Err((Verdict::Keep, reason("bounded", message)));
             }
             let Some((ledger, end)) = closed.filter(|(_, end)| consumed < *end) else {
                 return Err((
                     Verdict::Nothing,
-                    reason("caught-up", "no closed range has a message that it has not consumed"),
+                    reason("caught-up", "the subscriber has consumed all closed ledger ranges"),
                 ));
             };
             let gap = end - consumed;
             if u64::try_from(gap).is_ok_and(|gap| gap < topic.consume_interval) {
-                let says = format!(
-                    "gap-below-interval: {gap} messages are fewer than the hubs' consume_interval, {}: a hub would note the move in \
-                     memory only",
+                let message = format!(
+                    "the move of {} is below the hubs' consume_interval ({}), so a hub would not persist it",
+                    count(gap, "message"),
                     topic.consume_interval
                 );
-                return Err((Verdict::Nothing, reason("gap-below-interval", says)));
+                return Err((Verdict::Nothing, reason("gap-below-interval", message)));
             }
             if let Some(rule) = rule.filter(|rule| rule.retains()) {
                 limits::hedwig(topic, rule, context.now_ms)?;
@@ -84,24 +92,23 @@ pub(super) fn judge(
                 from,
                 to: Position { ledger, entry: end },
                 messages: gap,
-                grace_s: grace_of(rule),
+                grace_s: grace_period_s(rule),
                 stale: vec![Stale {
                     subscription: subscriber.name.clone(),
                     progress: stale.progress,
                     history: stale.history,
                 }],
             };
-            Ok(Candidate { index, rule: stale.rule, consume, why: stale.why })
+            Ok(StaleSubscriber { index, rule: stale.rule, consume, why: stale.why })
         })();
         match one {
             Ok(candidate) => found.push(candidate),
-            Err(ruled) => judged[index] = Some(ruled.into()),
+            Err(ruled) => results[index] = Some(ruled.into()),
         }
     }
-    let predict = |moved: &[&Candidate<'_>]| prediction(log, topic, ranges, moved);
-    settle(log, &mut judged, found, context, &predict);
-    let lost = || Judged::from((Verdict::Skip, reason(UNKNOWN, "it was not judged: kept")));
-    judged.into_iter().map(|one| one.unwrap_or_else(lost)).collect()
+    let predict = |moved: &[&StaleSubscriber<'_>]| predict_freed(log, topic, ranges, moved);
+    assign_verdicts(log, &mut results, found, context, &predict);
+    results.into_iter().map(|one| one.unwrap_or_else(Evaluation::not_evaluated)).collect()
 }
 
 pub(super) fn holds(topic: &HedwigTopic, index: usize) -> bool {
@@ -111,45 +118,53 @@ pub(super) fn holds(topic: &HedwigTopic, index: usize) -> bool {
     end.is_some_and(|end| consumed.is_none_or(|consumed| *consumed < end))
 }
 
-/// Ends grow, and only the last range may be open: anything else is an error for a hub too.
-fn in_order(ranges: &[HedwigRange]) -> Result<(), String> {
+/// Requires range ends that never decrease, and that only the last range is open. A hub rejects anything else too.
+fn validate_ranges(ranges: &[HedwigRange]) -> Result<(), String> {
     let mut before = 0;
     for (index, range) in ranges.iter().enumerate() {
         match range.end {
             Some(end) if end >= before => before = end,
-            Some(end) => return Err(format!("unreadable: range {index} ends at {end}, before the one before it")),
+            Some(end) => {
+                return Err(format!(
+                    "the topic's ledger ranges are invalid: range {index} ends at {end}, before the previous range"
+                ));
+            }
             None if index + 1 == ranges.len() => {}
-            None => return Err(format!("unreadable: range {index} is open and not the last")),
+            None => {
+                return Err(format!(
+                    "the topic's ledger ranges are invalid: range {index} is open, but is not the last"
+                ));
+            }
         }
     }
     Ok(())
 }
 
-/// The ledger that the message after this one is in, or the last one.
+/// The ledger of the first unconsumed message, or else the last ledger.
 fn ledger_of(ranges: &[HedwigRange], consumed: i64) -> i64 {
     let holds = |range: &&HedwigRange| range.end.is_none_or(|end| consumed < end);
     ranges.iter().find(holds).or(ranges.last()).map_or(-1, |range| range.ledger)
 }
 
-fn prediction(
+fn predict_freed(
     log: &SubscriberCandidate,
     topic: &HedwigTopic,
     ranges: &[HedwigRange],
-    moved: &[&Candidate<'_>],
+    moved: &[&StaleSubscriber<'_>],
 ) -> Prediction {
-    let stands = log.subscribers.iter().zip(&topic.pointers).map(|(subscriber, pointer)| {
+    let positions = log.subscribers.iter().zip(&topic.pointers).map(|(subscriber, pointer)| {
         let moved = moved.iter().find(|candidate| candidate.consume.subscription == subscriber.name);
-        // A hub takes a position that it cannot read for 0, and so do we.
+        // Like a hub, treat an unreadable position as 0.
         let now = pointer.consumed.present().copied().unwrap_or(0);
         (subscriber, moved.map_or(now, |candidate| now.max(candidate.consume.to.entry)))
     });
-    let slowest = stands.min_by_key(|(_, at)| *at);
+    let slowest = positions.min_by_key(|(_, at)| *at);
     let kept = slowest.map_or(i64::MAX, |(_, at)| at);
     let ledgers: Vec<i64> =
         ranges.iter().take_while(|range| range.end.is_some_and(|end| end <= kept)).map(|range| range.ledger).collect();
     if !ledgers.is_empty() {
-        // How large a range is only BookKeeper knows.
-        return Prediction { ledgers, bytes: 0, because: None, holder: None };
+        // Only BookKeeper knows the size of a range.
+        return Prediction { ledgers, bytes: 0, refusal: None, holder: None };
     }
     let holder = slowest.map(|(subscriber, at)| Holder {
         cursor: subscriber.name.clone(),
@@ -157,12 +172,13 @@ fn prediction(
         bytes: 0,
         since_ms: subscriber.seen.modified_ms,
     });
-    let says = match &holder {
+    let message = match &holder {
         Some(holder) => format!(
-            "pinned-by-other: subscriber {:?} stands at {}, so moving this one would cost it its messages and free nothing",
+            "subscriber {:?} is at message {}, so moving this subscriber would discard its backlog and free \
+                 nothing",
             holder.cursor, holder.position.entry
         ),
         None => "nothing would be freed".to_owned(),
     };
-    Prediction { ledgers, bytes: 0, because: Some((Verdict::Blocked, reason("pinned-by-other", says))), holder }
+    Prediction { ledgers, bytes: 0, refusal: Some((Verdict::Blocked, reason("pinned-by-other", message))), holder }
 }

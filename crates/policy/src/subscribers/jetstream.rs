@@ -1,8 +1,8 @@
-//! Consumers of a JetStream stream. A message of an interest stream stays until every consumer that reads its subject has acknowledged
-//! it, so one that nobody comes back for holds everything from its floor on.
+//! Evaluates the consumers of a JetStream stream. An interest stream keeps a message until every consumer of its
+//! subject has acknowledged it, so an abandoned consumer holds everything after its acknowledgement floor.
 //!
-//! The servers do not say how many bytes lie between two sequences. What is said of that is an estimate: the messages, as far as they can
-//! be counted, times the average size of the stream's messages.
+//! The server does not report the bytes between two sequences. Sizes are estimates: the number of messages, as far as
+//! it is known, times the stream's average message size.
 
 use trimtab_events::subjects::{covers, overlap};
 use trimtab_events::{
@@ -10,229 +10,239 @@ use trimtab_events::{
     StreamRetention, SubscriberCandidate, Verdict,
 };
 
+use super::grace::{grace_period_s, grace_verdict};
 use super::readers::{self, Readers};
-use super::{Judged, grace_of, limits, notice, stale};
+use super::{Evaluation, limits, stale};
 use crate::config::{Action, Rule, Trust};
-use crate::decide::Context;
-use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::context::Context;
+use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, reason};
+use crate::wording::{OTHERS_IN_GRACE, count, keep_label};
 
-/// How many consumers of one stream are acted on at once. Each decision names all those that it counts on.
-const AT_ONCE: usize = 64;
+/// The maximum number of actions on one stream's consumers in a scan. Each decision lists all that it depends on.
+const MAX_ACTIONS: usize = 64;
 
-pub(super) fn judge(
+pub(super) fn evaluate(
     log: &SubscriberCandidate,
     stream: &JetStreamStream,
     settings: &stale::Settings<'_>,
     context: &Context<'_>,
-) -> Vec<Judged> {
-    if let Some(ruled) = whole(log, stream) {
-        return log.subscribers.iter().map(|_| Judged::from(ruled.clone())).collect();
+) -> Vec<Evaluation> {
+    if let Some(ruled) = stream_verdict(log, stream) {
+        return log.subscribers.iter().map(|_| Evaluation::from(ruled.clone())).collect();
     }
-    let mut judged: Vec<Option<Judged>> = log.subscribers.iter().map(|_| None).collect();
+    let mut results: Vec<Option<Evaluation>> = log.subscribers.iter().map(|_| None).collect();
     let mut found = Vec::new();
     let readers = Readers::of(log, stream);
-    for (index, verdict) in judged.iter_mut().enumerate() {
-        match one(log, index, stream, &readers, settings, context) {
-            Ok(idle) => found.push(idle),
+    for (index, verdict) in results.iter_mut().enumerate() {
+        match evaluate_consumer(log, index, stream, &readers, settings, context) {
+            Ok(candidate) => found.push(candidate),
             Err(ruled) => *verdict = Some(ruled.into()),
         }
     }
-    found.sort_by_key(|idle| (idle.consumer.floor, idle.index));
-    let case = Case { log, stream, found: &found, others: others(log, stream, &found), context };
-    case.settle(&mut judged);
-    let lost = || Judged::from((Verdict::Skip, reason(UNKNOWN, "it was not judged: kept")));
-    judged.into_iter().map(|one| one.unwrap_or_else(lost)).collect()
+    found.sort_by_key(|candidate| (candidate.consumer.floor, candidate.index));
+    let inputs = StreamInputs { log, stream, found: &found, others: others(log, stream, &found), context };
+    inputs.assign_verdicts(&mut results);
+    results.into_iter().map(|one| one.unwrap_or_else(Evaluation::not_evaluated)).collect()
 }
 
-/// Whether a consumer keeps messages from going, and is free to take them. One that somebody paused cannot be seen taking any.
+/// Whether a consumer holds messages and is able to receive them. A paused consumer cannot show activity.
 pub(super) fn holds(stream: &JetStreamStream, index: usize) -> bool {
     match stream.consumers.get(index) {
         Some(Evidence::Present(consumer)) => {
             stream.retention != StreamRetention::WorkQueue && consumer.holds() && consumer.paused_until_ms.is_none()
         }
-        // Where it stands is not known; then nobody can say that it holds nothing.
+        // A consumer with an unknown position may hold anything.
         _ => true,
     }
 }
 
-/// What ends the matter for all consumers of a stream.
-fn whole(log: &SubscriberCandidate, stream: &JetStreamStream) -> Option<Ruled> {
-    let skip = |rule: &'static str, says: &str| Some((Verdict::Skip, reason(rule, says)));
+/// The verdict that applies to all consumers of a stream, if there is one.
+fn stream_verdict(log: &SubscriberCandidate, stream: &JetStreamStream) -> Option<Ruled> {
+    let skip = |rule: &'static str, message: &str| Some((Verdict::Skip, reason(rule, message)));
     if stream.consumers.len() != log.subscribers.len() {
-        return skip(UNKNOWN, "not every consumer was read: kept");
+        return skip(UNKNOWN, "some of the stream's consumers were not read");
     }
     match stream.owner {
         StreamOwner::User => {}
-        StreamOwner::System => return skip("protected", "a stream of the servers' or the client libraries' own"),
-        StreamOwner::Trimtab => return skip("protected", "a stream of trimtab's own"),
+        StreamOwner::System => {
+            return skip("protected", "the stream is internal to the NATS server or a client library");
+        }
+        StreamOwner::Trimtab => return skip("protected", "the stream belongs to trimtab"),
     }
     if let Some(label) = &stream.keep {
-        return Some((Verdict::Keep, reason("protected", format!("the stream's label says trimtab.keep = {label:?}"))));
+        return Some((Verdict::Keep, reason("protected", keep_label("stream", label))));
     }
     match stream.retention {
         StreamRetention::Interest | StreamRetention::Limits => {}
         StreamRetention::WorkQueue => {
-            let says =
-                "a work queue keeps each message until a consumer acknowledges it, so moving a consumer frees nothing";
-            return skip("work-queue", says);
+            let message = "the stream keeps each message until a consumer acknowledges it, so moving a consumer frees \
+                     nothing";
+            return skip("work-queue", message);
         }
         StreamRetention::Unknown => {
-            return skip(UNKNOWN, "what keeps its messages is of a kind that is not known: kept");
+            return skip(UNKNOWN, "the stream has a retention policy that this trimtab release does not know");
         }
     }
     if i64::try_from(stream.last).is_err() {
-        return skip(UNKNOWN, "its sequences are beyond what a position can say: kept");
+        return skip(UNKNOWN, "the stream's sequence numbers exceed the supported range");
     }
-    stream.sealed.then(|| (Verdict::Nothing, reason("sealed", "the stream is sealed: nothing leaves it any more")))
+    stream.sealed.then(|| (Verdict::Nothing, reason("sealed", "no message can be removed from the stream")))
 }
 
-/// How a consumer can be made to let go.
+/// How a stale consumer's messages are released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Means {
-    /// Its servers move it.
+enum Method {
+    /// The server moves the consumer forward.
     Reset,
-    /// It goes.
+    /// The consumer is deleted.
     Delete,
-    /// It cannot be moved, so the messages are removed for everybody.
+    /// The consumer cannot be moved, so the messages are removed for all consumers.
     Purge,
 }
 
 /// A stale consumer.
-struct Idle<'a> {
-    /// Place among the stream's consumers.
+struct StaleConsumer<'a> {
+    /// The index among the stream's consumers.
     index: usize,
     name: &'a str,
     consumer: &'a JetStreamConsumer,
     rule: Option<&'a Rule>,
-    means: Means,
+    method: Method,
     /// The highest sequence that the rule's `retention` and `size` allow it to pass.
     bound: u64,
-    /// Why nothing is done about it but saying so.
-    only_told: Option<String>,
+    /// Why the consumer is only reported.
+    report_only: Option<String>,
     stale: Stale,
     why: Reason,
 }
 
-/// Judges one consumer by itself.
-fn one<'a>(
+/// Evaluates one consumer without regard to the others.
+fn evaluate_consumer<'a>(
     log: &'a SubscriberCandidate,
     index: usize,
     stream: &'a JetStreamStream,
     readers: &Readers<'_>,
     settings: &'a stale::Settings<'_>,
     context: &Context<'_>,
-) -> Result<Idle<'a>, Ruled> {
+) -> Result<StaleConsumer<'a>, Ruled> {
     let subscriber = &log.subscribers[index];
     let consumer = match &stream.consumers[index] {
         Evidence::Present(consumer) => consumer,
-        Evidence::Absent => return Err((Verdict::Skip, reason(UNKNOWN, "it has no state"))),
+        Evidence::Absent => {
+            return Err((Verdict::Skip, reason(UNKNOWN, "the server returned no state for the consumer")));
+        }
         Evidence::Unknown(why) => {
-            return Err((Verdict::Skip, reason(UNKNOWN, format!("its state is not known: {why}"))));
+            return Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the consumer's state: {why}"))));
         }
     };
     if let Some(reader) = ImpliedReader::parse(&subscriber.name) {
         return Err(readers::explain(reader, consumer));
     }
-    let rule = stale::touchable(log, index, settings, context)?;
-    let keep = |rule: &'static str, says: String| Err((Verdict::Keep, reason(rule, says)));
+    let rule = stale::require_unprotected(log, index, settings, context)?;
+    let keep = |rule: &'static str, message: String| Err((Verdict::Keep, reason(rule, message)));
     if let Some(label) = &consumer.keep {
-        return keep("protected", format!("its label says trimtab.keep = {label:?}"));
+        return keep("protected", keep_label("consumer", label));
     }
     if consumer.paused_until_ms.is_some() {
-        return keep("paused", "somebody paused it".into());
+        return keep("paused", "the consumer is not evaluated until it is resumed".into());
     }
     if let Some(threshold_ms) = consumer.inactive_threshold_ms {
-        let says =
-            format!("inactive_threshold: its servers delete it after {} s without a client", threshold_ms / 1000);
-        return keep("inactive-threshold", says);
+        let message =
+            format!("the server deletes the consumer itself after {} s without a client", threshold_ms / 1000);
+        return keep("inactive-threshold", message);
     }
     if stream.retention == StreamRetention::Limits {
         return Err((
             Verdict::Nothing,
-            reason("limits", "consumers of a limits stream hold nothing, unless they delay the purge of a ttl rule"),
+            reason(
+                "limits",
+                "the stream's retention ignores consumers, so this one holds no data; it can only delay the purge \
+                 of a ttl rule",
+            ),
         ));
     }
     let dead_letters = readers.dead_letters(&subscriber.name, stream);
     if !consumer.holds() {
-        let caught_up = || (Verdict::Nothing, reason("caught-up", "there is nothing that it has not acknowledged"));
+        let caught_up = || (Verdict::Nothing, reason("caught-up", "the consumer has acknowledged all its messages"));
         return Err(dead_letters.unwrap_or_else(caught_up));
     }
     if rule.is_some_and(|rule| rule.trust == Trust::Field) && consumer.last_active_ms.is_none() {
-        let says = "when it was last used is not known: its server forgets that when it restarts";
-        return keep("activity", says.into());
+        let message = "the consumer's last use is unknown, because the server does not keep it across a restart";
+        return keep("activity", message.into());
     }
-    let found = stale::stale(subscriber, None, rule, context)?;
+    let found = stale::require_stale(subscriber, None, rule, context)?;
     let bound = match rule.filter(|rule| rule.retains()) {
         Some(rule) => limits::jetstream(stream, consumer.floor, rule)?,
         None => u64::MAX,
     };
-    let means = match rule.map(|rule| rule.action) {
-        Some(Action::Delete) => Means::Delete,
-        _ if consumer.deliver.movable() && stream.can_reset => Means::Reset,
-        _ => Means::Purge,
+    let method = match rule.map(|rule| rule.action) {
+        Some(Action::Delete) => Method::Delete,
+        _ if consumer.deliver.movable() && stream.can_reset => Method::Reset,
+        _ => Method::Purge,
     };
     let stale = Stale { subscription: subscriber.name.clone(), progress: found.progress, history: found.history };
-    let only_told = readers
-        .report_only(means == Means::Purge)
+    let report_only = readers
+        .report_only(method == Method::Purge)
         .or(dead_letters.map(|(_, why)| why.says))
-        .or_else(|| only_told(found.rule, means, stream));
-    Ok(Idle {
+        .or_else(|| report_only(found.rule, method, stream));
+    Ok(StaleConsumer {
         index,
         name: &subscriber.name,
         consumer,
         rule: found.rule,
-        means,
+        method,
         bound,
-        only_told,
+        report_only,
         stale,
         why: found.why,
     })
 }
 
-/// Why nothing may be done about a stale consumer, if so.
-fn only_told(rule: Option<&Rule>, means: Means, stream: &JetStreamStream) -> Option<String> {
-    if rule.is_some_and(|rule| rule.action == Action::Report) {
-        return Some("a rule only reports it".to_owned());
+/// Why a stale consumer may only be reported, if that is the case.
+fn report_only(rule: Option<&Rule>, method: Method, stream: &JetStreamStream) -> Option<String> {
+    if let Some(rule) = rule.filter(|rule| rule.action == Action::Report) {
+        return Some(format!("{:?} sets action = \"report\"", rule.name));
     }
     if !rule.is_some_and(|rule| rule.allow_unguarded) {
-        let how = match means {
-            Means::Reset => "move a consumer",
-            Means::Delete => "delete a consumer",
-            Means::Purge => "purge a stream",
+        let how = match method {
+            Method::Reset => "move a consumer",
+            Method::Delete => "delete a consumer",
+            Method::Purge => "purge a stream",
         };
         return Some(format!(
-            "JetStream's servers {how} without looking whether somebody is back, so a rule must say allow_unguarded = true"
+            "JetStream would {how} even if a client has reconnected; set allow_unguarded = true in a rule to \
+                 accept that"
         ));
     }
-    (means == Means::Purge && stream.deny_purge).then(|| {
-        "its servers cannot move it, because of where it began or their version, and the stream's deny_purge forbids the other way; \
-         action = \"delete\" deletes it"
+    (method == Method::Purge && stream.deny_purge).then(|| {
+        "the consumer's deliver_policy or the server's version allows no reset, and the stream has deny_purge; \
+             use action = \"delete\" to delete the consumer"
             .to_owned()
     })
 }
 
-/// Somebody who keeps messages that a stale consumer lets go.
+/// A reader that stays in place, and so keeps messages that a stale consumer releases.
 #[derive(Clone, Copy)]
-struct Other<'a> {
+struct OtherReader<'a> {
     name: &'a str,
     filters: &'a [String],
-    /// Beyond this it was sent nothing, and it holds everything there.
+    /// The last delivered sequence. The reader holds everything after it.
     delivered: Option<u64>,
-    /// Beyond this removing messages would take something from it.
+    /// The acknowledgement floor. The reader still needs the messages after it.
     floor: Option<u64>,
     ack_pending: u64,
     since_ms: i64,
-    /// It is stale too, and is not acted on now.
+    /// The reader is stale too, but gets no action in this scan.
     stale: bool,
-    /// It is a mirror or source that the server may not keep messages for.
+    /// The reader is a mirror or source that the server may not keep messages for.
     copy: bool,
-    /// Why nothing is known of it.
+    /// Why the reader's state is unknown.
     unknown: Option<&'a str>,
 }
 
-impl<'a> Other<'a> {
-    fn of(name: &'a str, consumer: &'a JetStreamConsumer, stale: bool) -> Other<'a> {
-        Other {
+impl<'a> OtherReader<'a> {
+    fn of(name: &'a str, consumer: &'a JetStreamConsumer, stale: bool) -> OtherReader<'a> {
+        OtherReader {
             name,
             filters: &consumer.filters,
             delivered: (consumer.pending > 0).then(|| consumer.delivered.max(consumer.floor)),
@@ -246,14 +256,18 @@ impl<'a> Other<'a> {
     }
 }
 
-/// Everybody who is not stale.
-fn others<'a>(log: &'a SubscriberCandidate, stream: &'a JetStreamStream, found: &[Idle<'_>]) -> Vec<Other<'a>> {
-    let idle: Vec<usize> = {
-        let mut places: Vec<usize> = found.iter().map(|idle| idle.index).collect();
-        places.sort_unstable();
-        places
+/// The readers that are not stale.
+fn others<'a>(
+    log: &'a SubscriberCandidate,
+    stream: &'a JetStreamStream,
+    found: &[StaleConsumer<'_>],
+) -> Vec<OtherReader<'a>> {
+    let stale_indexes: Vec<usize> = {
+        let mut indexes: Vec<usize> = found.iter().map(|candidate| candidate.index).collect();
+        indexes.sort_unstable();
+        indexes
     };
-    let lost = |name, why| Other {
+    let unknown_reader = |name, why| OtherReader {
         name,
         filters: &[],
         delivered: Some(0),
@@ -266,18 +280,18 @@ fn others<'a>(log: &'a SubscriberCandidate, stream: &'a JetStreamStream, found: 
     };
     let listed = log.subscribers.iter().zip(&stream.consumers).enumerate();
     let listed =
-        listed.filter(|(index, _)| idle.binary_search(index).is_err()).map(
-            |(_, (subscriber, consumer))| match consumer {
-                Evidence::Present(consumer) => Other::of(&subscriber.name, consumer, false),
-                Evidence::Absent => lost(&subscriber.name, "it has no state"),
-                Evidence::Unknown(why) => lost(&subscriber.name, why.as_str()),
-            },
-        );
+        listed.filter(|(index, _)| stale_indexes.binary_search(index).is_err()).map(|(_, (subscriber, consumer))| {
+            match consumer {
+                Evidence::Present(consumer) => OtherReader::of(&subscriber.name, consumer, false),
+                Evidence::Absent => unknown_reader(&subscriber.name, "the server returned no state for it"),
+                Evidence::Unknown(why) => unknown_reader(&subscriber.name, why.as_str()),
+            }
+        });
     let rest = stream.rest.iter().map(|rest| {
         if rest.unknown {
-            return lost(UNLISTED, "it is not listed");
+            return unknown_reader(UNLISTED, "the event does not list it");
         }
-        Other {
+        OtherReader {
             name: UNLISTED,
             filters: &rest.filters,
             delivered: rest.delivered,
@@ -294,201 +308,220 @@ fn others<'a>(log: &'a SubscriberCandidate, stream: &'a JetStreamStream, found: 
     listed.chain(rest).filter(|other| other.floor.is_some() && !restriction(other.name)).collect()
 }
 
-/// What a consumer is called that is not listed.
+/// The name that stands for the summarised consumers.
 const UNLISTED: &str = "(others)";
 
-/// A stream while its stale consumers are decided about.
-struct Case<'a> {
+/// The inputs for deciding the stale consumers of a stream.
+struct StreamInputs<'a> {
     log: &'a SubscriberCandidate,
     stream: &'a JetStreamStream,
-    /// By floor.
-    found: &'a [Idle<'a>],
-    others: Vec<Other<'a>>,
+    /// Sorted by acknowledgement floor.
+    found: &'a [StaleConsumer<'a>],
+    others: Vec<OtherReader<'a>>,
     context: &'a Context<'a>,
 }
 
 /// Where a stale consumer is moved, and what that frees.
-struct Prospect {
+struct Estimate {
     to: u64,
-    /// Messages of its own that go, about, once all that are acted on have let go.
+    /// The estimated number of its messages that are freed once all actions are executed.
     messages: u64,
-    /// Those of them that are counted on it: up to where the next one stands.
+    /// The part of `messages` that is attributed to this consumer: up to the position of the next stale one.
     share: u64,
-    /// Who keeps the rest.
+    /// The reader that keeps the rest.
     holder: Option<Holder>,
 }
 
-/// What was found out about some stale consumers.
-type Of<'a, T> = Vec<(&'a Idle<'a>, T)>;
+/// A result for each of several stale consumers.
+type PerConsumer<'a, T> = Vec<(&'a StaleConsumer<'a>, T)>;
 
-impl<'a> Case<'a> {
-    fn settle(&self, judged: &mut [Option<Judged>]) {
-        let (told, movable): (Vec<&'a Idle<'a>>, Vec<&'a Idle<'a>>) =
-            self.found.iter().partition(|idle| idle.only_told.is_some());
-        let (chosen, later) = movable.split_at(movable.len().min(AT_ONCE));
-        for idle in later {
-            let says = format!("{AT_ONCE} other consumers that stand lower come first; a later scan takes this one");
-            judged[idle.index] = Some(idle.with((Verdict::Keep, reason("later", says))));
+impl<'a> StreamInputs<'a> {
+    fn assign_verdicts(&self, results: &mut [Option<Evaluation>]) {
+        let (reported, movable): (Vec<&'a StaleConsumer<'a>>, Vec<&'a StaleConsumer<'a>>) =
+            self.found.iter().partition(|candidate| candidate.report_only.is_some());
+        let (chosen, later) = movable.split_at(movable.len().min(MAX_ACTIONS));
+        for candidate in later {
+            let message = format!(
+                "one scan handles the {MAX_ACTIONS} consumers that are furthest behind; a later scan handles this one"
+            );
+            results[candidate.index] = Some(candidate.evaluation((Verdict::Keep, reason("later", message))));
         }
-        for (place, idle) in told.iter().enumerate() {
-            judged[idle.index] = Some(self.told(idle, &told, chosen, place < AT_ONCE));
+        for (rank, candidate) in reported.iter().enumerate() {
+            results[candidate.index] = Some(self.build_report(candidate, &reported, chosen, rank < MAX_ACTIONS));
         }
-        let (agreed, pinned) = self.agree(chosen.to_vec());
-        for (idle, why) in pinned {
-            judged[idle.index] = Some(match why {
-                Ok(holder) => idle.pinned(holder),
-                Err(ruled) => idle.with(ruled),
+        let (effective, pinned) = self.partition_by_effect(chosen.to_vec());
+        for (candidate, why) in pinned {
+            results[candidate.index] = Some(match why {
+                Ok(holder) => candidate.pinned(holder),
+                Err(ruled) => candidate.evaluation(ruled),
             });
         }
-        let all = self.stream.estimate_bytes(agreed.iter().map(|(_, prospect)| prospect.share).sum());
-        let announced: Vec<&Idle<'a>> = agreed.iter().map(|(idle, _)| *idle).collect();
+        let all = self.stream.estimate_bytes(effective.iter().map(|(_, estimate)| estimate.share).sum());
+        let announced: Vec<&StaleConsumer<'a>> = effective.iter().map(|(candidate, _)| *candidate).collect();
         let mut ready = Vec::new();
-        for (idle, prospect) in &agreed {
-            let subscriber = &self.log.subscribers[idle.index];
-            let consume = || self.consume(idle, prospect.to, &announced);
-            judged[idle.index] = if let Some(rule) = idle.rule.filter(|rule| all < rule.min_reclaim_bytes) {
-                let least = rule.min_reclaim_bytes;
-                let says = format!("rule {}: about {all} bytes are less than min_reclaim, {least}", rule.name);
-                Some(idle.with((Verdict::Keep, reason("rule", says))))
-            } else if let Some(mut noticed) = notice(subscriber, idle.rule, self.context.now_ms, consume) {
-                noticed.reasons.push(idle.why.clone());
-                Some(noticed)
+        for (candidate, estimate) in &effective {
+            let subscriber = &self.log.subscribers[candidate.index];
+            let consume = || self.consume(candidate, estimate.to, &announced);
+            results[candidate.index] = if let Some(rule) = candidate.rule.filter(|rule| all < rule.min_reclaim_bytes) {
+                Some(candidate.evaluation(below_min_reclaim(rule, format!("about {}", count(all, "byte")))))
+            } else if let Some(mut deferred) = grace_verdict(subscriber, candidate.rule, self.context.now_ms, consume) {
+                deferred.reasons.push(candidate.why.clone());
+                Some(deferred)
             } else {
-                ready.push(*idle);
+                ready.push(*candidate);
                 None
             };
         }
-        let (agreed, waiting) = self.agree(ready);
-        for (idle, _) in waiting {
-            let says = "others that must move as well for anything to be freed are still in their grace period";
-            judged[idle.index] = Some(idle.with((Verdict::Keep, reason("grace", says))));
+        let (effective, waiting) = self.partition_by_effect(ready);
+        for (candidate, _) in waiting {
+            results[candidate.index] = Some(candidate.evaluation((Verdict::Keep, reason("grace", OTHERS_IN_GRACE))));
         }
-        let moved: Vec<&Idle<'a>> = agreed.iter().map(|(idle, _)| *idle).collect();
-        for (idle, prospect) in &agreed {
-            judged[idle.index] = Some(self.act(idle, prospect, &moved));
+        let moved: Vec<&StaleConsumer<'a>> = effective.iter().map(|(candidate, _)| *candidate).collect();
+        for (candidate, estimate) in &effective {
+            results[candidate.index] = Some(self.build_action(candidate, estimate, &moved));
         }
     }
 
-    /// Those of some consumers that free something if all who are returned let go, and the others, with who holds everything. Whoever
-    /// would free nothing stays, and then holds for the rest.
-    fn agree(&self, mut moved: Vec<&'a Idle<'a>>) -> (Of<'a, Prospect>, Of<'a, Result<Option<Holder>, Ruled>>) {
+    /// Splits consumers into those that free something if all of them are moved, and the others with their holder. A
+    /// consumer that would free nothing stays in place and may then block more, so this repeats until nothing changes.
+    fn partition_by_effect(
+        &self,
+        mut moved: Vec<&'a StaleConsumer<'a>>,
+    ) -> (PerConsumer<'a, Estimate>, PerConsumer<'a, Result<Option<Holder>, Ruled>>) {
         let mut staying = Vec::new();
         loop {
-            let prospects: Vec<_> = moved.iter().map(|idle| (*idle, self.prospect(idle, &moved))).collect();
-            let mut agreed = Vec::new();
+            let estimates: Vec<_> =
+                moved.iter().map(|candidate| (*candidate, self.estimate(candidate, &moved))).collect();
+            let mut effective = Vec::new();
             let before = staying.len();
-            for (idle, prospect) in prospects {
-                match prospect {
-                    Ok(prospect) if prospect.messages > 0 => agreed.push((idle, prospect)),
-                    Ok(prospect) => staying.push((idle, Ok(prospect.holder))),
-                    Err(ruled) => staying.push((idle, Err(ruled))),
+            for (candidate, estimate) in estimates {
+                match estimate {
+                    Ok(estimate) if estimate.messages > 0 => effective.push((candidate, estimate)),
+                    Ok(estimate) => staying.push((candidate, Ok(estimate.holder))),
+                    Err(ruled) => staying.push((candidate, Err(ruled))),
                 }
             }
             if staying.len() == before {
-                return (agreed, staying);
+                return (effective, staying);
             }
-            moved = agreed.into_iter().map(|(idle, _)| idle).collect();
+            moved = effective.into_iter().map(|(candidate, _)| candidate).collect();
         }
     }
 
-    /// What is done about one of those that let go together.
-    fn act(&self, idle: &Idle<'a>, prospect: &Prospect, moved: &[&Idle<'a>]) -> Judged {
-        let (verdict, how) = match idle.means {
-            Means::Reset => (Verdict::Consume, "the consumer is reset"),
-            Means::Delete => (Verdict::DeleteSubscription, "the consumer is deleted"),
-            Means::Purge => (
+    /// The action for one of the consumers that are moved together.
+    fn build_action(
+        &self,
+        candidate: &StaleConsumer<'a>,
+        estimate: &Estimate,
+        moved: &[&StaleConsumer<'a>],
+    ) -> Evaluation {
+        let (verdict, how) = match candidate.method {
+            Method::Reset => (Verdict::Consume, "the consumer is reset"),
+            Method::Delete => (Verdict::DeleteSubscription, "the consumer is deleted"),
+            Method::Purge => (
                 Verdict::Purge,
                 "the consumer's deliver_policy or the server's version allows no reset, so the stream is purged",
             ),
         };
-        let mut one = Judged::from((verdict, idle.why.clone()));
-        one.bytes = self.stream.estimate_bytes(prospect.share);
-        let says = format!("{how}; this frees about {1} messages up to sequence {0}", prospect.to, prospect.share);
-        one.reasons.push(reason("estimate", says));
-        if let (Means::Purge, [filter]) = (idle.means, self.affected_subjects(idle)) {
+        let mut one = Evaluation::from((verdict, candidate.why.clone()));
+        one.bytes = self.stream.estimate_bytes(estimate.share);
+        let message =
+            format!("{how}; this frees about {} up to sequence {}", count(estimate.share, "message"), estimate.to);
+        one.reasons.push(reason("estimate", message));
+        if let (Method::Purge, [filter]) = (candidate.method, self.affected_subjects(candidate)) {
             one.reasons.push(reason("filter", format!("only the subject {filter:?} is purged")));
         }
         // From 2.14 on, the server itself keeps the messages of an interest stream for its copies.
-        if idle.means == Means::Purge || !self.stream.can_reset {
+        if candidate.method == Method::Purge || !self.stream.can_reset {
             one.reasons.push(readers::remote_copies());
         }
-        one.consume = Some(self.consume(idle, prospect.to, moved));
+        one.consume = Some(self.consume(candidate, estimate.to, moved));
         one
     }
 
-    /// A stale consumer of which a person is only told. What could go is worked out for the first ones only: each is compared with all.
-    fn told(&self, idle: &Idle<'a>, told: &[&Idle<'a>], chosen: &[&Idle<'a>], work_out: bool) -> Judged {
-        let moved = || -> Vec<&Idle<'a>> { told.iter().take(AT_ONCE).chain(chosen).copied().collect() };
-        let could = match work_out.then(|| self.prospect(idle, &moved())) {
-            Some(Ok(prospect)) => format!("about {} bytes could go", self.stream.estimate_bytes(prospect.share)),
-            Some(Err((_, why))) => format!("what could go is not known: {}", why.says),
-            None => format!("at most {} bytes could go", self.stream.estimate_bytes(idle.held())),
+    /// The result for a report-only consumer. `with_estimate` is set only for the first ones, because the estimate
+    /// compares the consumer with all others.
+    fn build_report(
+        &self,
+        candidate: &StaleConsumer<'a>,
+        reported: &[&StaleConsumer<'a>],
+        chosen: &[&StaleConsumer<'a>],
+        with_estimate: bool,
+    ) -> Evaluation {
+        let moved =
+            || -> Vec<&StaleConsumer<'a>> { reported.iter().take(MAX_ACTIONS).chain(chosen).copied().collect() };
+        let could = match with_estimate.then(|| self.estimate(candidate, &moved())) {
+            Some(Ok(estimate)) => format!("about {} bytes could be freed", self.stream.estimate_bytes(estimate.share)),
+            Some(Err((_, why))) => format!("cannot estimate what could be freed: {}", why.says),
+            None => format!("at most {} bytes could be freed", self.stream.estimate_bytes(candidate.held())),
         };
-        let why = idle.only_told.as_deref().unwrap_or_default();
-        idle.with((Verdict::Report, reason("rule", format!("{why}; {could}"))))
+        let why = candidate.report_only.as_deref().unwrap_or_default();
+        candidate.evaluation((Verdict::Report, reason("rule", format!("{why}; {could}"))))
     }
 
-    fn consume(&self, idle: &Idle<'a>, to: u64, moved: &[&Idle<'a>]) -> Consume {
-        let subjects = self.affected_subjects(idle);
-        let counts_on = |other: &&&Idle<'a>| overlap(&other.consumer.filters, subjects);
+    fn consume(&self, candidate: &StaleConsumer<'a>, to: u64, moved: &[&StaleConsumer<'a>]) -> Consume {
+        let subjects = self.affected_subjects(candidate);
+        let depends_on = |other: &&&StaleConsumer<'a>| overlap(&other.consumer.filters, subjects);
         Consume {
             log: self.log.subject.clone(),
-            subscription: idle.name.to_owned(),
-            from: Position::of_sequence(idle.consumer.floor),
+            subscription: candidate.name.to_owned(),
+            from: Position::of_sequence(candidate.consumer.floor),
             to: Position::of_sequence(to),
-            messages: i64::try_from(self.between(idle, to)).unwrap_or(i64::MAX),
-            grace_s: grace_of(idle.rule),
-            stale: moved.iter().filter(counts_on).map(|other| other.stale.clone()).collect(),
+            messages: i64::try_from(self.held_up_to(candidate, to)).unwrap_or(i64::MAX),
+            grace_s: grace_period_s(candidate.rule),
+            stale: moved.iter().filter(depends_on).map(|other| other.stale.clone()).collect(),
         }
     }
 
     /// The subjects on which the action for this consumer can remove messages; all if empty.
-    fn affected_subjects(&self, idle: &Idle<'a>) -> &'a [String] {
-        match idle.means {
-            Means::Purge => self.stream.purge_filter(idle.consumer),
-            Means::Reset | Means::Delete => &idle.consumer.filters,
+    fn affected_subjects(&self, candidate: &StaleConsumer<'a>) -> &'a [String] {
+        match candidate.method {
+            Method::Purge => self.stream.purge_filter(candidate.consumer),
+            Method::Reset | Method::Delete => &candidate.consumer.filters,
         }
     }
 
-    /// Messages that a consumer holds up to a sequence, at most.
-    fn between(&self, idle: &Idle<'a>, to: u64) -> u64 {
-        let behind = idle.consumer.floor.max(self.stream.first.saturating_sub(1));
-        to.saturating_sub(behind).min(idle.held())
+    /// The maximum number of messages that a consumer holds up to a sequence.
+    fn held_up_to(&self, candidate: &StaleConsumer<'a>, to: u64) -> u64 {
+        let behind = candidate.consumer.floor.max(self.stream.first.saturating_sub(1));
+        to.saturating_sub(behind).min(candidate.held())
     }
 
-    /// Where one of `moved` goes, and what that frees once all of them have let go.
-    fn prospect(&self, idle: &Idle<'a>, moved: &[&Idle<'a>]) -> Result<Prospect, Ruled> {
-        let idling = self.found.iter().filter(|other| moved.iter().all(|moved| moved.index != other.index));
-        let idling = idling.map(|other| Other::of(other.name, other.consumer, other.only_told.is_none()));
-        let staying: Vec<Other<'_>> = idling.chain(self.others.iter().copied()).collect();
-        let filters = &idle.consumer.filters;
+    /// How far one of `moved` can be moved, and what that frees once all of them have moved.
+    fn estimate(&self, candidate: &StaleConsumer<'a>, moved: &[&StaleConsumer<'a>]) -> Result<Estimate, Ruled> {
+        let unmoved = self.found.iter().filter(|other| moved.iter().all(|moved| moved.index != other.index));
+        let unmoved = unmoved.map(|other| OtherReader::of(other.name, other.consumer, other.report_only.is_none()));
+        let staying: Vec<OtherReader<'_>> = unmoved.chain(self.others.iter().copied()).collect();
+        let filters = &candidate.consumer.filters;
         // A purge also removes the messages of the other stale consumers.
-        let subjects = self.affected_subjects(idle);
-        let affected =
-            moved.iter().filter(|other| idle.means == Means::Purge && overlap(&other.consumer.filters, subjects));
-        let bound = affected.map(|other| other.bound).fold(idle.bound, u64::min);
+        let subjects = self.affected_subjects(candidate);
+        let affected = moved
+            .iter()
+            .filter(|other| candidate.method == Method::Purge && overlap(&other.consumer.filters, subjects));
+        let bound = affected.map(|other| other.bound).fold(candidate.bound, u64::min);
         let end = self.stream.last.min(self.stream.until.unwrap_or(u64::MAX)).min(bound);
-        let (mut to, mut reach, mut in_hand) = (end, end, 0_u64);
-        let mut lowest: Option<(u64, &Other<'_>)> = None;
+        let (mut to, mut reach, mut in_flight) = (end, end, 0_u64);
+        let mut lowest: Option<(u64, &OtherReader<'_>)> = None;
         for other in &staying {
             if let Some(why) = other.unknown {
-                let says = format!(
-                    "where consumer {:?} stands is not known, so what would go is not either: {why}",
+                let message = format!(
+                    "cannot predict what would be freed, because the position of consumer {:?} is unknown: \
+                         {why}",
                     other.name
                 );
-                return Err((Verdict::Skip, reason(UNKNOWN, says)));
+                return Err((Verdict::Skip, reason(UNKNOWN, message)));
             }
             // The server does not keep messages for this reader, so the action must stop at its position.
-            let exposed = idle.means == Means::Purge || other.copy;
+            let exposed = candidate.method == Method::Purge || other.copy;
             let at = match exposed {
                 true => other.floor.filter(|_| overlap(other.filters, subjects)),
                 false => other.delivered.filter(|_| covers(other.filters, filters)),
             };
             if let Some(at) = at {
                 // A deletion cannot stop at a position.
-                reach = reach.min(if exposed && idle.means == Means::Delete { 0 } else { at });
-                // To go beyond what others have taken frees nothing now. Those who are stale as well let go of it later. A decision that
-                // is looked at again has its place already.
+                reach = reach.min(if exposed && candidate.method == Method::Delete { 0 } else { at });
+                // Moving past another reader frees nothing now. A stale reader releases those messages later, though,
+                // and a revalidated decision already has its position.
                 if exposed || !(other.stale || self.stream.until.is_some()) {
                     to = to.min(at);
                 }
@@ -496,56 +529,59 @@ impl<'a> Case<'a> {
                     lowest = Some((at, other));
                 }
             }
-            if idle.means != Means::Purge && overlap(other.filters, filters) {
-                in_hand = in_hand.saturating_add(other.ack_pending);
+            if candidate.method != Method::Purge && overlap(other.filters, filters) {
+                in_flight = in_flight.saturating_add(other.ack_pending);
             }
         }
-        let messages = self.between(idle, reach).saturating_sub(in_hand);
-        let after = |other: &&&Idle<'a>| {
-            (other.consumer.floor, other.index) > (idle.consumer.floor, idle.index)
+        let messages = self.held_up_to(candidate, reach).saturating_sub(in_flight);
+        let after = |other: &&&StaleConsumer<'a>| {
+            (other.consumer.floor, other.index) > (candidate.consumer.floor, candidate.index)
                 && covers(&other.consumer.filters, filters)
         };
         let next = moved.iter().filter(after).map(|other| other.consumer.floor).min();
-        let share = messages.min(next.map_or(u64::MAX, |next| self.between(idle, next)));
-        let most_in_hand =
+        let share = messages.min(next.map_or(u64::MAX, |next| self.held_up_to(candidate, next)));
+        let most_in_flight =
             || staying.iter().filter(|other| overlap(other.filters, filters)).max_by_key(|o| o.ack_pending);
-        let holder = lowest.or_else(|| most_in_hand().map(|other| (other.floor.unwrap_or(0), other)));
+        let holder = lowest.or_else(|| most_in_flight().map(|other| (other.floor.unwrap_or(0), other)));
         let holder = holder.map(|(at, other)| Holder {
             cursor: other.name.to_owned(),
             position: Position::of_sequence(at),
-            bytes: self.stream.estimate_bytes(self.between(idle, end).saturating_sub(messages)),
+            bytes: self.stream.estimate_bytes(self.held_up_to(candidate, end).saturating_sub(messages)),
             since_ms: other.since_ms,
         });
-        Ok(Prospect { to, messages, share, holder })
+        Ok(Estimate { to, messages, share, holder })
     }
 }
 
-impl Idle<'_> {
-    /// Messages that it holds.
+impl StaleConsumer<'_> {
+    /// The number of messages that the consumer holds.
     fn held(&self) -> u64 {
         self.consumer.pending.saturating_add(self.consumer.ack_pending)
     }
 
-    /// It, when that ends the matter.
-    fn with(&self, ruled: Ruled) -> Judged {
-        let mut one = Judged::from(ruled);
+    /// The result with this verdict, followed by the reason why the consumer is stale.
+    fn evaluation(&self, ruled: Ruled) -> Evaluation {
+        let mut one = Evaluation::from(ruled);
         one.reasons.push(self.why.clone());
         one
     }
 
-    /// It, when moving it would free nothing.
-    fn pinned(&self, holder: Option<Holder>) -> Judged {
+    /// The result for a consumer whose move would free nothing.
+    fn pinned(&self, holder: Option<Holder>) -> Evaluation {
         let Some(holder) = holder else {
-            return self.with((Verdict::Nothing, reason("caught-up", "nothing that it holds is still there")));
+            return self.evaluation((
+                Verdict::Nothing,
+                reason("caught-up", "the consumer's unacknowledged messages are no longer in the stream"),
+            ));
         };
-        let mut says = format!(
-            "pinned by another: {} stands at {}, so moving this one would cost it its messages and free nothing",
+        let mut message = format!(
+            "{} is at sequence {}, so moving this consumer would discard its backlog and free nothing",
             readers::describe(&holder.cursor),
             holder.position.entry
         );
-        if self.means == Means::Purge && !ImpliedReader::parse(&holder.cursor).is_some_and(ImpliedReader::is_copy) {
-            says.push_str("; action = \"delete\" frees the messages that only this consumer holds");
+        if self.method == Method::Purge && !ImpliedReader::parse(&holder.cursor).is_some_and(ImpliedReader::is_copy) {
+            message.push_str("; action = \"delete\" frees the messages that only this consumer holds");
         }
-        Judged { holder: Some(holder), ..self.with((Verdict::Blocked, reason("pinned-by-other", says))) }
+        Evaluation { holder: Some(holder), ..self.evaluation((Verdict::Blocked, reason("pinned-by-other", message))) }
     }
 }

@@ -1,28 +1,31 @@
-//! Subscriptions of a Pulsar topic. The last ledger of the list is never counted on: a load makes another one the last, so its turn
-//! comes with the next scan, and what is decided does not depend on whether somebody reads or loads it meanwhile.
+//! Evaluates the subscriptions of a Pulsar topic. The last ledger is never counted as freed, so the decision does not
+//! depend on whether the topic is read or loaded meanwhile. Loading adds a new last ledger, and the next scan handles
+//! the old one.
 
 use trimtab_events::{
     BROKER_NOT_ASKED, Consume, Cursor, Evidence, Holder, LastLedger, LedgerCandidate, LedgerInfo, Policies, Position,
     Stale, Subscriber, SubscriberCandidate, Verdict,
 };
 
-use super::{Candidate, Judged, Prediction, grace_of, limits, settle, stale};
+use super::grace::grace_period_s;
+use super::verdicts::{Prediction, StaleSubscriber, assign_verdicts};
+use super::{Evaluation, limits, stale};
 use crate::config::{Action, Rule};
-use crate::decide::Context;
+use crate::context::Context;
 use crate::pinned::check_safe_to_load;
 use crate::policy::Policy;
 use crate::rules::exclude::{self, Ruled, UNKNOWN, reason};
 use crate::rules::retention::{self, AfterLoad};
 use crate::unevaluated::CONSUMERS_UNKNOWN;
 
-pub(super) fn judge(
+pub(super) fn evaluate(
     log: &SubscriberCandidate,
     topic: &LedgerCandidate,
     settings: &stale::Settings<'_>,
     policy: &Policy,
     context: &Context<'_>,
-) -> Vec<Judged> {
-    let all = |ruled: Ruled| log.subscribers.iter().map(|_| Judged::from(ruled.clone())).collect();
+) -> Vec<Evaluation> {
+    let all = |ruled: Ruled| log.subscribers.iter().map(|_| Evaluation::from(ruled.clone())).collect();
     let (policies, list) = match exclude::readable(topic) {
         Ok(found) => found,
         Err(ruled) => return all(ruled),
@@ -34,23 +37,23 @@ pub(super) fn judge(
         Evidence::Present(cursors) => cursors.as_slice(),
         Evidence::Absent => &[],
         Evidence::Unknown(why) => {
-            return all((Verdict::Skip, reason(UNKNOWN, format!("its cursors are not known: {why}"))));
+            return all((Verdict::Skip, reason(UNKNOWN, format!("cannot read the topic's cursors: {why}"))));
         }
     };
-    let mut judged: Vec<Option<Judged>> = log.subscribers.iter().map(|_| None).collect();
+    let mut results: Vec<Option<Evaluation>> = log.subscribers.iter().map(|_| None).collect();
     let mut found = Vec::new();
     for (index, subscriber) in log.subscribers.iter().enumerate() {
-        let one = stale::touchable(log, index, settings, context).and_then(|rule| {
+        let one = stale::require_unprotected(log, index, settings, context).and_then(|rule| {
             let cursor = cursors.iter().find(|cursor| cursor.name == subscriber.name);
             let position = position_of(cursor)?;
-            let (mut to, mut messages) = behind(list, position)?;
+            let (mut to, mut messages) = backlog_of(list, position)?;
             exclude::unread(&topic.partition)?;
             let level = policies.subscription_expiration_minutes.map(|setting| setting.level);
-            let stale = stale::stale(subscriber, level, rule, context)?;
+            let stale = stale::require_stale(subscriber, level, rule, context)?;
             check_abandoned(log, subscriber, policies, rule)?;
             if let Some(rule) = rule.filter(|rule| rule.retains()) {
                 let first_kept = limits::pulsar(topic, list, rule, context.now_ms)?;
-                (to, messages) = behind(&list[..=first_kept], position).map_err(|_| limits::retained(rule, ""))?;
+                (to, messages) = backlog_of(&list[..=first_kept], position).map_err(|_| limits::retained(rule, ""))?;
             }
             let consume = Consume {
                 log: log.subject.clone(),
@@ -58,31 +61,30 @@ pub(super) fn judge(
                 from: position,
                 to,
                 messages,
-                grace_s: grace_of(rule),
+                grace_s: grace_period_s(rule),
                 stale: vec![Stale {
                     subscription: subscriber.name.clone(),
                     progress: stale.progress,
                     history: stale.history,
                 }],
             };
-            Ok(Candidate { index, rule: stale.rule, consume, why: stale.why })
+            Ok(StaleSubscriber { index, rule: stale.rule, consume, why: stale.why })
         });
         match one {
             Ok(candidate) => found.push(candidate),
-            Err(ruled) => judged[index] = Some(ruled.into()),
+            Err(ruled) => results[index] = Some(ruled.into()),
         }
     }
-    let predict = |moved: &[&Candidate<'_>]| {
-        let predicted = prediction(topic, list, policies, cursors, moved, context.now_ms);
+    let predict = |moved: &[&StaleSubscriber<'_>]| {
+        let predicted = predict_freed(topic, list, policies, cursors, moved, context.now_ms);
         let names: Vec<&str> = moved.iter().map(|one| one.consume.subscription.as_str()).collect();
-        match predicted.because.is_none().then(|| check_safe_to_load(topic, &names, policy, context)) {
+        match predicted.refusal.is_none().then(|| check_safe_to_load(topic, &names, policy, context)) {
             Some(Err(ruled)) => nothing(ruled, None),
             _ => predicted,
         }
     };
-    settle(log, &mut judged, found, context, &predict);
-    let lost = || Judged::from((Verdict::Skip, reason(UNKNOWN, "it was not judged: kept")));
-    judged.into_iter().map(|one| one.unwrap_or_else(lost)).collect()
+    assign_verdicts(log, &mut results, found, context, &predict);
+    results.into_iter().map(|one| one.unwrap_or_else(Evaluation::not_evaluated)).collect()
 }
 
 /// Refuses a subscription whose idleness does not prove that it is abandoned.
@@ -93,9 +95,9 @@ fn check_abandoned(
     rule: Option<&Rule>,
 ) -> Result<(), Ruled> {
     if log.has_delayed_messages(subscriber) {
-        let says = "the subscription is idle, but cannot advance before its delayed messages are due; if it is \
+        let message = "the subscription is idle, but cannot advance before its delayed messages are due; if it is \
                     abandoned, delete it with `pulsar-admin topics unsubscribe`";
-        return Err((Verdict::Report, reason("delayed-messages", says)));
+        return Err((Verdict::Report, reason("delayed-messages", message)));
     }
     let ignores_expiration = rule.is_some_and(|rule| rule.overrides && rule.stale_after_s.is_some());
     if let Some(why) = policies.topic_level_unknown.as_ref().filter(|_| !ignores_expiration) {
@@ -111,35 +113,36 @@ pub(super) fn holds(topic: &LedgerCandidate, subscription: &str) -> bool {
     let cursors = topic.cursors.present().map_or(&[][..], Vec::as_slice);
     let cursor = cursors.iter().find(|cursor| cursor.name == subscription);
     let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
-    // Where it stands may not be known; then nobody can say that it holds nothing.
+    // A subscription with an unknown position may hold anything.
     position_of(cursor).is_err()
-        || !matches!(position_of(cursor).and_then(|at| behind(list, at)), Err((Verdict::Nothing, _)))
+        || !matches!(position_of(cursor).and_then(|at| backlog_of(list, at)), Err((Verdict::Nothing, _)))
 }
 
 fn position_of(cursor: Option<&Cursor>) -> Result<Position, Ruled> {
-    let unknown = |why: &str| Err((Verdict::Skip, reason(UNKNOWN, format!("its position is not known: {why}"))));
+    let unknown =
+        |why: &str| Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the subscription's position: {why}"))));
     match cursor.map(|cursor| &cursor.mark_delete) {
         Some(Evidence::Present(position)) => Ok(*position),
         Some(Evidence::Unknown(why)) => unknown(why),
-        Some(Evidence::Absent) | None => unknown("it has no cursor"),
+        Some(Evidence::Absent) | None => unknown("the subscription has no cursor"),
     }
 }
 
-/// The last message of the last ledger but one that has any, and how many messages a subscriber at this position has up to there.
-fn behind(list: &[LedgerInfo], position: Position) -> Result<(Position, i64), Ruled> {
+/// The last entry before the last ledger, and the number of entries between `position` and that entry.
+fn backlog_of(list: &[LedgerInfo], position: Position) -> Result<(Position, i64), Ruled> {
     let closed = list.split_last().map_or(&[][..], |(_, before)| before);
     if let Some(id) = closed.iter().find(|info| info.entries.is_none_or(|entries| entries < 0)).map(|info| info.id) {
-        let says = format!("the list does not say how many entries ledger {id} has");
-        return Err((Verdict::Skip, reason(UNKNOWN, says)));
+        let message = format!("the ledger list has no entry count for ledger {id}");
+        return Err((Verdict::Skip, reason(UNKNOWN, message)));
     }
     let filled = || closed.iter().filter_map(|info| Some((info.id, info.entries.filter(|entries| *entries > 0)?)));
-    let nothing = |says: &str| Err((Verdict::Nothing, reason("caught-up", says)));
+    let nothing = |message: &str| Err((Verdict::Nothing, reason("caught-up", message)));
     let Some((ledger, entries)) = filled().next_back() else {
-        return nothing("it holds nothing before the last ledger");
+        return nothing("the subscription has no backlog before the last ledger");
     };
     let to = Position { ledger, entry: entries - 1 };
     if position >= to {
-        return nothing("it holds nothing before the last ledger");
+        return nothing("the subscription has no backlog before the last ledger");
     }
     let messages = filled().fold(0_i64, |sum, (id, entries)| match id.cmp(&position.ledger) {
         std::cmp::Ordering::Less => sum,
@@ -149,15 +152,15 @@ fn behind(list: &[LedgerInfo], position: Position) -> Result<(Position, i64), Ru
     Ok((to, messages))
 }
 
-fn prediction(
+fn predict_freed(
     topic: &LedgerCandidate,
     list: &[LedgerInfo],
     policies: &Policies,
     cursors: &[Cursor],
-    moved: &[&Candidate<'_>],
+    moved: &[&StaleSubscriber<'_>],
     now_ms: i64,
 ) -> Prediction {
-    // Whatever the last ledger is, it stays: an open one holds everything from it on, and has no size that anything may count on.
+    // The last ledger always stays. Treating it as open excludes it and its size from the prediction.
     let after = AfterLoad::of(list, &LastLedger::Open);
     let retention = policies.retention.value;
     let mut slowest: Option<(&Cursor, i64)> = None;
@@ -170,9 +173,9 @@ fn prediction(
             }
             (None, Some(position)) => crate::rules::cursors::passed(*position, &after),
             (_, None) => {
-                let why = cursor.mark_delete.unknown().unwrap_or("its node has no position");
-                let says = format!("the position of cursor {:?} is not known: {why}", cursor.name);
-                return nothing((Verdict::Skip, reason(UNKNOWN, says)), None);
+                let why = cursor.mark_delete.unknown().unwrap_or("the cursor's node has no position");
+                let message = format!("cannot read the position of cursor {:?}: {why}", cursor.name);
+                return nothing((Verdict::Skip, reason(UNKNOWN, message)), None);
             }
         };
         if slowest.is_none_or(|(_, kept)| first_kept < kept) {
@@ -181,26 +184,34 @@ fn prediction(
     }
     let freed = retention::freed(topic, &after, retention, slowest.map(|(_, kept)| kept), now_ms);
     if !freed.is_empty() {
-        return Prediction { bytes: after.bytes_of(&freed), ledgers: freed, because: None, holder: None };
+        return Prediction { bytes: after.bytes_of(&freed), ledgers: freed, refusal: None, holder: None };
     }
     let due = retention::freed(topic, &after, retention, None, now_ms);
     match slowest {
         Some((cursor, _)) if !due.is_empty() => {
             let position = cursor.mark_delete.present().copied().unwrap_or(Position { ledger: -1, entry: -1 });
-            let says = format!(
-                "cursor {:?} is at {position}, so moving this one would cost it its messages and free nothing",
+            let message = format!(
+                "cursor {:?} is at {position}, so moving this subscription would discard its backlog and free \
+                     nothing",
                 cursor.name
             );
             let holder = crate::rules::cursors::holder(cursor, position, &after, &due);
-            nothing((Verdict::Blocked, reason("pinned-by-other", says)), Some(holder))
+            nothing((Verdict::Blocked, reason("pinned-by-other", message)), Some(holder))
         }
         _ => nothing(
-            (Verdict::Keep, reason("retention", "retention keeps what it holds: moving it would free nothing")),
+            (
+                Verdict::Keep,
+                reason(
+                    "retention",
+                    "the backlog is within the topic's time and size limits, so moving the subscription would free \
+                 nothing",
+                ),
+            ),
             None,
         ),
     }
 }
 
-fn nothing(because: Ruled, holder: Option<Holder>) -> Prediction {
-    Prediction { ledgers: Vec::new(), bytes: 0, because: Some(because), holder }
+fn nothing(refusal: Ruled, holder: Option<Holder>) -> Prediction {
+    Prediction { ledgers: Vec::new(), bytes: 0, refusal: Some(refusal), holder }
 }

@@ -41,11 +41,11 @@ impl<'a> Readers<'a> {
                 (Verdict::Report, format!("up to {count} messages (about {} bytes)", stream.estimate_bytes(count)))
             }
         };
-        let says = format!(
+        let message = format!(
             "{amount} reached max_deliver and are kept for dead-letter handling; process and remove them, \
              or delete the consumer yourself"
         );
-        Some((verdict, reason("max-deliver", says)))
+        Some((verdict, reason("max-deliver", message)))
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) fn describe(name: &str) -> String {
 /// The verdict for an implied reader's own entry.
 pub(super) fn explain(reader: ImpliedReader<'_>, state: &JetStreamConsumer) -> Ruled {
     let name = describe(&reader.name());
-    let says = match reader {
+    let message = match reader {
         _ if reader.forbids(true) => restriction(reader),
         _ if !state.needs() => format!("{name} has copied all messages"),
         _ if reader.is_copy() => {
@@ -93,12 +93,12 @@ pub(super) fn explain(reader: ImpliedReader<'_>, state: &JetStreamConsumer) -> R
         }
         _ => format!("{name} prevents any purge of that consumer's subjects"),
     };
-    (Verdict::Keep, reason("reader", says))
+    (Verdict::Keep, reason("reader", message))
 }
 
 /// The warning on an action that could overtake a copy that the scan cannot see.
 pub(super) fn remote_copies() -> Reason {
-    let says =
+    let message =
         "mirrors and sources in other accounts, in other domains or on leaf nodes cannot be seen and were not checked";
-    reason("remote-copies", says)
+    reason("remote-copies", message)
 }

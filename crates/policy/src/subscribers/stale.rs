@@ -1,4 +1,4 @@
-//! Whether one subscriber is stale: nothing of it has changed for longer than the limit, as far as we saw ourselves.
+//! Decides whether one subscriber is stale: unchanged for longer than the limit, by trimtab's own observations.
 
 use std::borrow::Cow;
 
@@ -7,16 +7,18 @@ use trimtab_events::{
 };
 
 use crate::config::{Rule, SIGHTINGS, Trust};
-use crate::decide::Context;
+use crate::context::Context;
 use crate::policy::Policy;
-use crate::protections::{Holds, PROTECTED, is_active, kept_by};
+use crate::protections::{Holds, PROTECTED, kept_by};
 use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::stored_protections::is_active;
+use crate::wording::count;
 
-/// The name of the rule that finds a subscriber stale.
+/// The reason code for a stale subscriber.
 pub(super) const STALE: &str = "stale";
 
-/// A subscriber found to be stale.
-pub(super) struct Found<'a> {
+/// The evidence that a subscriber is stale.
+pub(super) struct Staleness<'a> {
     pub(super) rule: Option<&'a Rule>,
     pub(super) progress: String,
     pub(super) history: History,
@@ -38,11 +40,11 @@ impl<'a> Settings<'a> {
     }
 }
 
-/// Why a subscriber is not to be touched, whatever it holds: it is somebody else's, protected, or it cannot be seen.
+/// Returns the effective rule of a subscriber that may be acted on.
 ///
 /// # Errors
-/// The verdict that ends the matter.
-pub(super) fn touchable<'a>(
+/// The verdict for a subscriber that is protected, kept by a rule, replicated or part of the system.
+pub(super) fn require_unprotected<'a>(
     log: &SubscriberCandidate,
     index: usize,
     settings: &'a Settings<'_>,
@@ -52,16 +54,16 @@ pub(super) fn touchable<'a>(
     match subscriber.class {
         SubscriberClass::User => {}
         SubscriberClass::System => {
-            return Err((Verdict::Skip, reason("protected", "it belongs to the system itself: never touched")));
+            return Err((Verdict::Skip, reason("protected", "the subscriber belongs to the system itself")));
         }
         SubscriberClass::Replicated => {
-            let says = "a replicated subscription: its position is also kept in other clusters";
-            return Err((Verdict::Skip, reason("protected", says)));
+            let message = "the subscription is replicated, so other clusters share its position";
+            return Err((Verdict::Skip, reason("protected", message)));
         }
     }
     let annotated = || {
         let protection = subscriber.protected.as_ref().filter(|one| is_active(one.until_ms, context.now_ms))?;
-        Some(reason(PROTECTED, format!("protected by {}", protection.by.escape_debug())))
+        Some(reason(PROTECTED, format!("{} protects this resource", protection.by.escape_debug())))
     };
     let rule = settings.rules[index].as_deref();
     match settings.holds.reason(Some(&subscriber.name)).or_else(annotated).or_else(|| kept_by(rule)) {
@@ -74,85 +76,88 @@ fn is_partition(log: &Log) -> bool {
     matches!(log, Log::Pulsar(topic) if matches!(topic.partition, Partition::Of { .. }))
 }
 
-/// The time after which a subscriber is stale, and who says so.
-fn limit(subscriber: &Subscriber, level: Option<Level>, rule: Option<&Rule>) -> Option<(i64, String)> {
+/// The idle time after which a subscriber is stale, in seconds, and the name of the setting that defines it.
+fn idle_limit(subscriber: &Subscriber, level: Option<Level>, rule: Option<&Rule>) -> Option<(i64, String)> {
     let own = subscriber.expiration_s.filter(|seconds| *seconds > 0);
-    let set = match level {
-        Some(Level::Topic) => "the topic's expiration",
-        Some(Level::Namespace) => "the namespace's expiration",
-        Some(Level::Broker) | None => "the broker's expiration",
+    let setting = match level {
+        Some(Level::Topic) => "the topic's subscription expiration",
+        Some(Level::Namespace) => "the namespace's subscription expiration",
+        Some(Level::Broker) | None => "the broker's subscription expiration",
     };
-    // A 0 that somebody set means never; one that is only the default says nothing.
+    // An explicit 0 on a topic or namespace means never. The broker's default of 0 does not override a rule.
     let never =
         own.is_none() && subscriber.expiration_s == Some(0) && matches!(level, Some(Level::Topic | Level::Namespace));
     let asked = rule.and_then(|rule| Some((rule.stale_after_s?, rule)));
     match (own, asked) {
         (None, None) => None,
-        (Some(own), None) => Some((own, set.to_owned())),
+        (Some(own), None) => Some((own, setting.to_owned())),
         (_, Some((asked, rule))) if rule.overrides => Some((asked, format!("rule {}", rule.name))),
         (_, Some(_)) if never => None,
-        (Some(own), Some((asked, _))) if own >= asked => Some((own, set.to_owned())),
+        (Some(own), Some((asked, _))) if own >= asked => Some((own, setting.to_owned())),
         (_, Some((asked, rule))) => Some((asked, format!("rule {}", rule.name))),
     }
 }
 
-/// Judges whether a subscriber that may be touched and that holds something is stale.
+/// Decides whether an unprotected subscriber with a backlog is stale.
 ///
 /// # Errors
-/// The verdict that ends the matter.
-pub(super) fn stale<'a>(
+/// The verdict for a subscriber that is not known to be stale.
+pub(super) fn require_stale<'a>(
     subscriber: &Subscriber,
     level: Option<Level>,
     rule: Option<&'a Rule>,
     context: &Context<'_>,
-) -> Result<Found<'a>, Ruled> {
-    let keep = |rule: &'static str, says: String| Err((Verdict::Keep, reason(rule, says)));
-    let Some((limit_s, who)) = limit(subscriber, level, rule) else {
-        return keep("activity", "no rule says when it is stale".into());
+) -> Result<Staleness<'a>, Ruled> {
+    let keep = |rule: &'static str, message: String| Err((Verdict::Keep, reason(rule, message)));
+    let Some((limit_s, source)) = idle_limit(subscriber, level, rule) else {
+        return keep("activity", "no stale_after rule or expiration setting applies".into());
     };
     let progress = match &subscriber.progress {
         Evidence::Present(progress) => progress.clone(),
-        Evidence::Absent => return Err((Verdict::Skip, reason(UNKNOWN, "its progress is not known: kept"))),
+        Evidence::Absent => {
+            return Err((Verdict::Skip, reason(UNKNOWN, "the metadata has no acknowledgement state")));
+        }
         Evidence::Unknown(why) => {
-            return Err((Verdict::Skip, reason(UNKNOWN, format!("its progress is not known: {why}"))));
+            return Err((Verdict::Skip, reason(UNKNOWN, format!("cannot read the acknowledgement state: {why}"))));
         }
     };
     match subscriber.connected {
         Evidence::Present(0) | Evidence::Unknown(_) => {}
-        Evidence::Present(count) => return keep("online", format!("{count} consumers are connected")),
+        Evidence::Present(1) => return keep("online", "1 consumer is connected".into()),
+        Evidence::Present(consumers) => return keep("online", format!("{consumers} consumers are connected")),
         Evidence::Absent => {}
     }
     let trust = rule.map_or(Trust::History, |rule| rule.trust);
     let now = context.now_ms;
     let (history, basis) = match trust {
         Trust::History => {
-            let wanted = rule.and_then(|rule| rule.sightings).unwrap_or(SIGHTINGS);
-            let Some(history) = subscriber.history.filter(|history| history.sightings >= wanted.min(2)) else {
-                return keep("activity", "seen for the first time: nothing is known of its activity".into());
+            let required = rule.and_then(|rule| rule.sightings).unwrap_or(SIGHTINGS);
+            let Some(history) = subscriber.history.filter(|history| history.sightings >= required.min(2)) else {
+                return keep("activity", "first observation; more scans are needed to measure the idle time".into());
             };
-            if history.sightings < wanted {
-                let says = format!("seen unchanged by {} scans, {wanted} are wanted", history.sightings);
-                return keep("activity", says);
+            if history.sightings < required {
+                let message = format!("unchanged in {} of {} required", history.sightings, count(required, "scan"));
+                return keep("activity", message);
             }
             let since_ms = history.since_ms.max(subscriber.alive_ms);
-            let says = format!("unchanged in {} scans", history.sightings);
-            (History { since_ms, ..history }, says)
+            let message = format!("unchanged in {}", count(history.sightings, "scan"));
+            (History { since_ms, ..history }, message)
         }
         Trust::Field => {
             let since_ms = subscriber.stored_ms.max(subscriber.alive_ms);
             let history = History { since_ms, last_ms: now, sightings: subscriber.history.map_or(0, |h| h.sightings) };
-            (history, "by stored times alone, which nobody confirmed (trust = \"field\")".to_owned())
+            (history, "by stored timestamps only, trust = \"field\"".to_owned())
         }
     };
-    // No moment of ours, or one from the future: clocks were wrong, and nothing can be said.
+    // An unset or future time means that a clock was wrong, so the idle time is unknown.
     if history.since_ms <= 0 || history.since_ms > now {
-        return keep("activity", "the time since when it is idle is not plausible".into());
+        return keep("activity", "the last activity has an invalid or future timestamp; check the clocks".into());
     }
     let idle_s = now.saturating_sub(history.since_ms) / 1000;
     if idle_s <= limit_s && !mutant!(IgnoreIdleTime) {
-        return keep("activity", format!("idle for {idle_s} s, {who} says {limit_s} s"));
+        return keep("activity", format!("idle for {idle_s} s, within the limit of {limit_s} s from {source}"));
     }
-    let mut why = reason(STALE, format!("idle for {idle_s} s ({basis}), {who} says {limit_s} s"));
+    let mut why = reason(STALE, format!("idle for {idle_s} s ({basis}), over the limit of {limit_s} s from {source}"));
     why.inputs = [
         ("idle_since_ms", history.since_ms.to_string()),
         ("sightings", history.sightings.to_string()),
@@ -161,5 +166,5 @@ pub(super) fn stale<'a>(
     ]
     .map(|(name, value)| (name.into(), value.into()))
     .into();
-    Ok(Found { rule, progress, history, why })
+    Ok(Staleness { rule, progress, history, why })
 }

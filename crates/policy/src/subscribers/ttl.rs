@@ -1,5 +1,5 @@
-//! Messages of a stream that are older than a rule lets them grow. The servers do that themselves for whoever sets `max_age`; this is for
-//! streams whose owners did not, and stays below everybody who has not taken them.
+//! Purges the messages of a stream that are older than a rule's `ttl`. The server does this itself for streams with
+//! `max_age`; this covers streams without it, and never passes a reader that still needs the messages.
 
 use trimtab_events::{
     Consume, Evidence, JetStreamStream, Position, Reason, Seen, StreamOwner, StreamRetention, SubscriberCandidate,
@@ -7,15 +7,16 @@ use trimtab_events::{
 };
 
 use super::readers::{self, Readers};
-use super::{Judged, limits};
+use super::{Evaluation, limits};
 use crate::config::{Action, Rule};
-use crate::decide::Context;
+use crate::context::Context;
 use crate::policy::Policy;
 use crate::protections::kept_by;
-use crate::rules::exclude::{Ruled, UNKNOWN, reason};
+use crate::rules::exclude::{Ruled, UNKNOWN, below_min_reclaim, reason};
+use crate::wording::{count, keep_label};
 
-/// Version of a stream: it changes with its beginning.
-pub(super) fn seen(stream: &JetStreamStream) -> Seen {
+/// The version of a stream, which changes with its first sequence.
+pub(super) fn version_of(stream: &JetStreamStream) -> Seen {
     Seen {
         version: 0,
         created_zxid: stream.created_ns,
@@ -24,16 +25,16 @@ pub(super) fn seen(stream: &JetStreamStream) -> Seen {
     }
 }
 
-/// What is to be done about a stream by the age of its messages; none where no rule says anything of it.
-pub(super) fn judge(
+/// Evaluates a stream by the age of its messages. `None` if no rule sets a `ttl` for it.
+pub(super) fn evaluate(
     log: &SubscriberCandidate,
     stream: &JetStreamStream,
     policy: &Policy,
     context: &Context<'_>,
-) -> Option<Judged> {
+) -> Option<Evaluation> {
     let rule = policy.effective_rule(context.target, &log.subject, false, None)?;
     rule.ttl_s?;
-    Some(purge(log, stream, policy, &rule, context).unwrap_or_else(Judged::from))
+    Some(purge(log, stream, policy, &rule, context).unwrap_or_else(Evaluation::from))
 }
 
 /// Names the settings that a rule with a `ttl` lacks.
@@ -43,13 +44,13 @@ fn missing_settings(rule: &Rule) -> Ruled {
         (false, true) => "override = true",
         (false, false) => "override = true and allow_unguarded = true",
     };
-    let says = format!("the ttl of rule {} has no effect on a stream; add {missing} to purge old messages", rule.name);
-    (Verdict::Report, reason("ttl", says))
+    let message = format!("rule {} has no effect on a stream yet; add {missing} to purge old messages", rule.name);
+    (Verdict::Report, reason("ttl", message))
 }
 
 /// The reader that has acknowledged the least, and its position. `None` if no reader needs a message.
 fn slowest_reader(log: &SubscriberCandidate, stream: &JetStreamStream) -> Result<Option<(u64, String)>, Ruled> {
-    let unknown = |says: String| Err((Verdict::Skip, reason(UNKNOWN, says)));
+    let unknown = |message: String| Err((Verdict::Skip, reason(UNKNOWN, message)));
     let mut needing = Vec::new();
     for (subscriber, state) in log.subscribers.iter().zip(&stream.consumers) {
         match state {
@@ -57,12 +58,12 @@ fn slowest_reader(log: &SubscriberCandidate, stream: &JetStreamStream) -> Result
                 needing.extend(state.needs().then_some((state.floor, subscriber.name.as_str())))
             }
             Evidence::Absent | Evidence::Unknown(_) => {
-                return unknown(format!("where consumer {:?} stands is not known: kept", subscriber.name));
+                return unknown(format!("cannot read the position of consumer {:?}", subscriber.name));
             }
         }
     }
     if stream.rest.iter().any(|rest| rest.unknown) || stream.consumers.len() != log.subscribers.len() {
-        return unknown("not every consumer is known: kept".to_owned());
+        return unknown("the positions of some consumers are unknown".to_owned());
     }
     let listed = needing.into_iter().min().map(|(floor, name)| (floor, readers::describe(name)));
     let unlisted = stream.rest.iter().filter_map(|rest| rest.floor).min().map(|floor| (floor, "a consumer".to_owned()));
@@ -75,14 +76,14 @@ fn purge(
     policy: &Policy,
     rule: &Rule,
     context: &Context<'_>,
-) -> Result<Judged, Ruled> {
-    let skip = |rule: &'static str, says: &str| Err((Verdict::Skip, reason(rule, says)));
-    let keep = |rule: &'static str, says: String| Err((Verdict::Keep, reason(rule, says)));
+) -> Result<Evaluation, Ruled> {
+    let skip = |rule: &'static str, message: &str| Err((Verdict::Skip, reason(rule, message)));
+    let keep = |rule: &'static str, message: String| Err((Verdict::Keep, reason(rule, message)));
     if stream.owner != StreamOwner::User {
-        return skip("protected", "a stream of the servers', the client libraries' or trimtab's own");
+        return skip("protected", "the stream is internal to the NATS server, a client library or trimtab");
     }
     if let Some(label) = &stream.keep {
-        return keep("protected", format!("the stream's label says trimtab.keep = {label:?}"));
+        return keep("protected", keep_label("stream", label));
     }
     let protection = policy.protection(context.target, &log.subject, None, context.now_ms);
     if let Some(reason) = protection.or_else(|| kept_by(Some(rule))) {
@@ -91,10 +92,10 @@ fn purge(
     match stream.retention {
         StreamRetention::Interest | StreamRetention::Limits => {}
         StreamRetention::WorkQueue => {
-            return skip("work-queue", "a work queue keeps each message until a consumer acknowledges it");
+            return skip("work-queue", "the stream keeps each message until a consumer acknowledges it");
         }
         StreamRetention::Unknown => {
-            return skip(UNKNOWN, "what keeps its messages is of a kind that is not known: kept");
+            return skip(UNKNOWN, "the stream has a retention policy that this trimtab release does not know");
         }
     }
     let unpurgeable = [
@@ -106,21 +107,24 @@ fn purge(
         return skip("not-purged", why);
     }
     if stream.messages == 0 {
-        return Err((Verdict::Nothing, reason("ttl", "it is empty")));
+        return Err((Verdict::Nothing, reason("ttl", "the stream is empty")));
     }
     let ttl_s = policy.ages_out(context.target, &log.subject).ok_or_else(|| missing_settings(rule))?;
     let report_only = Readers::of(log, stream).report_only(true);
     let aged = match (stream.aged, &report_only) {
         (Some(aged), _) if aged.age_s >= ttl_s => aged,
         (_, Some(why)) => return Err((Verdict::Report, reason("ttl", why))),
-        (Some(_), None) => return skip(UNKNOWN, "where its old messages end was read for a shorter time"),
-        (None, None) => return skip(UNKNOWN, "where its old messages end was not read"),
+        (Some(_), None) => return skip(UNKNOWN, "the scan read the age boundary for a shorter ttl; scan again"),
+        (None, None) => return skip(UNKNOWN, "the scan did not read which messages are older than the ttl"),
     };
     let begin = stream.first.saturating_sub(1);
     let old = aged.first_younger.saturating_sub(1).min(stream.last).min(stream.until.unwrap_or(u64::MAX));
     let slowest = slowest_reader(log, stream)?.filter(|(floor, _)| *floor < old);
     if old <= begin {
-        return Err((Verdict::Nothing, reason("ttl", format!("nothing in it is older than {} s", aged.age_s))));
+        return Err((
+            Verdict::Nothing,
+            reason("ttl", format!("the stream has no message older than {} s", aged.age_s)),
+        ));
     }
     let expired = format!("messages up to sequence {old} are older than {} s", aged.age_s);
     if let Some(why) = report_only {
@@ -143,18 +147,17 @@ fn purge(
     let messages = (to - begin).min(stream.messages);
     let above_size = i64::try_from(stream.bytes.saturating_sub(keep_bytes.unwrap_or(0))).unwrap_or(i64::MAX);
     let bytes = stream.estimate_bytes(messages).min(above_size);
-    let says = format!(
-        "older than {} s, and no known reader needs them: up to sequence {to}, about {bytes} bytes",
+    let message = format!(
+        "messages up to sequence {to} (about {bytes} bytes) are older than {} s, and no known reader needs them",
         aged.age_s
     );
     if rule.action == Action::Report {
-        return Err((Verdict::Report, reason("ttl", says)));
+        return Err((Verdict::Report, reason("ttl", message)));
     }
     if bytes < rule.min_reclaim_bytes {
-        let least = rule.min_reclaim_bytes;
-        return keep("rule", format!("rule {}: about {bytes} bytes are less than min_reclaim, {least}", rule.name));
+        return Err(below_min_reclaim(rule, format!("about {}", count(bytes, "byte"))));
     }
-    let mut one = Judged::from((Verdict::Purge, reason("ttl", says)));
+    let mut one = Evaluation::from((Verdict::Purge, reason("ttl", message)));
     one.bytes = bytes;
     one.reasons.extend(slowest.map(|(_, name)| reason("reader", format!("{name} still needs the later messages"))));
     one.reasons.extend(keep_bytes.map(Reason::measured_steps));

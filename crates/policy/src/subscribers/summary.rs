@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trimtab_events::{ImpliedReader, JetStreamConsumer, JetStreamRest, Log, SubscriberCandidate};
 
-/// How many groups of unlisted consumers a stream has at most. What reads other subjects beyond that is taken to read everything.
-const GROUPS: usize = 128;
+/// The maximum number of groups of unlisted consumers. Beyond that, all are treated as reading every subject.
+const MAX_GROUPS: usize = 128;
 
-/// Lists only the consumers that `keep` says, and sums up the others; of those `idle` says whether they are stale as well.
-pub(super) fn fold(
+/// Lists only the consumers that `keep` selects, and summarises the others. `is_stale` marks the stale ones.
+pub(super) fn summarise_consumers(
     log: &mut SubscriberCandidate,
     keep: &dyn Fn(usize, &str) -> bool,
-    idle: &dyn Fn(usize, &str) -> bool,
+    is_stale: &dyn Fn(usize, &str) -> bool,
 ) {
     let Log::JetStream(stream) = &mut log.log else { return };
     if stream.consumers.len() != log.subscribers.len() {
@@ -36,19 +36,19 @@ pub(super) fn fold(
             stream.consumers.push(consumer);
             continue;
         }
-        let stale = idle(index, &subscriber.name);
+        let stale = is_stale(index, &subscriber.name);
         let filters = consumer.present().map(|consumer| consumer.filters.clone()).unwrap_or_default();
-        add(&mut rest, filters, stale, &one_of(consumer.present()));
+        add_to_group(&mut rest, filters, stale, &summarise_one(consumer.present()));
     }
-    if rest.len() > GROUPS {
+    if rest.len() > MAX_GROUPS {
         for ((_, stale), known) in std::mem::take(&mut rest) {
-            add(&mut rest, Vec::new(), stale, &known);
+            add_to_group(&mut rest, Vec::new(), stale, &known);
         }
     }
     stream.rest = rest.into_values().collect();
 }
 
-fn one_of(consumer: Option<&JetStreamConsumer>) -> JetStreamRest {
+fn summarise_one(consumer: Option<&JetStreamConsumer>) -> JetStreamRest {
     let Some(consumer) = consumer else {
         return JetStreamRest { consumers: 1, unknown: true, ..JetStreamRest::default() };
     };
@@ -61,7 +61,12 @@ fn one_of(consumer: Option<&JetStreamConsumer>) -> JetStreamRest {
     }
 }
 
-fn add(to: &mut BTreeMap<(Vec<String>, bool), JetStreamRest>, filters: Vec<String>, stale: bool, more: &JetStreamRest) {
+fn add_to_group(
+    to: &mut BTreeMap<(Vec<String>, bool), JetStreamRest>,
+    filters: Vec<String>,
+    stale: bool,
+    more: &JetStreamRest,
+) {
     let lower = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
     let known = to.entry((filters.clone(), stale)).or_insert_with(|| JetStreamRest {
         filters,

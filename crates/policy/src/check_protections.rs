@@ -6,7 +6,7 @@ use trimtab_events::{
     Candidate, Consume, Decision, JetStreamStream, LedgerCandidate, Log, Reason, SubscriberCandidate, Verdict,
 };
 
-use crate::check::{Violation, bytes_of, closed_of, holds_something};
+use crate::check::{Violation, bytes_of, close_time_of, is_non_empty};
 use crate::config::Rule;
 use crate::policy::Policy;
 
@@ -31,10 +31,10 @@ impl Released {
     }
 
     fn up_to_ledger(topic: &LedgerCandidate, highest: i64, now_ms: i64) -> Released {
-        let ledgers = || topic.ledgers.present().into_iter().flatten().filter(|info| holds_something(topic, info));
+        let ledgers = || topic.ledgers.present().into_iter().flatten().filter(|info| is_non_empty(topic, info));
         let ages = ledgers()
             .filter(|info| info.id <= highest)
-            .map(|info| Some(now_ms.saturating_sub(closed_of(topic, info)?)));
+            .map(|info| Some(now_ms.saturating_sub(close_time_of(topic, info)?)));
         let sizes = ledgers().filter(|info| info.id > highest).map(|info| bytes_of(topic, info));
         Released { age_ms: ages.min().unwrap_or(Some(i64::MAX)), remaining: Some(sizes.fold(0, i64::saturating_add)) }
     }
@@ -72,7 +72,7 @@ fn require_unprotected(protection: Option<Reason>) -> Result<(), Violation> {
     protection.map_or(Ok(()), |why| Err(Violation(format!("the action affects a protected resource: {}", why.says))))
 }
 
-pub(crate) fn check_kept(
+pub(crate) fn check_protections(
     decision: &Decision,
     candidate: &Candidate,
     policy: &Policy,
@@ -103,7 +103,7 @@ pub(crate) fn check_kept(
             require_unprotected(holds.reason(None))?;
             let Some(consume) = &decision.consume else { return Ok(()) };
             let released = Released::by_subscriber(log, decision, consume, now_ms);
-            let rule = |name| policy.effective_rule(target, &log.subject, log.whole() != log.subject, name);
+            let rule = |name| policy.effective_rule(target, &log.subject, log.parent_subject() != log.subject, name);
             for name in consume.stale.iter().map(|stale| stale.subscription.as_str()) {
                 require_unprotected(holds.reason(Some(name)))?;
                 if name == consume.subscription || decision.verdict == Verdict::Purge {
