@@ -1,9 +1,9 @@
-//! Measures the bus over a NATS server, for comparison with `nats bench js pub async` and `nats bench js consume` against
-//! the same server in the same minute:
+//! Measures the throughput of the bus on a NATS server. Compare it with `nats bench js pub async` and `nats bench js
+//! consume` against the same server in the same minute:
 //!
 //! `cargo run --release -p trimtab-bus --features conformance --example rates -- nats://127.0.0.1:4222 100000`
 //!
-//! It creates the streams and leaves them empty. Use a server of its own.
+//! The program creates the streams and leaves them empty. Use a dedicated server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use trimtab_bus::conformance::event;
 use trimtab_bus::{Bus, BusOptions, JetStream, NatsOptions, Published, Result, Role};
 use trimtab_events::Event;
 
-/// Publishes under way at once.
+/// Concurrent publishes.
 const PUBLISHERS: u64 = 1_024;
 /// Workers of each role.
 const WORKERS: u64 = 128;
@@ -32,18 +32,18 @@ async fn main() -> Result<()> {
     let run: &'static str = uuid::Uuid::now_v7().simple().to_string().leak();
 
     if let Some(server) = std::env::var("SERVER_PID").ok().and_then(|pid| ticks(&pid)) {
-        LAST[1].store(server, Ordering::Relaxed);
+        LAST_CPU_TICKS[1].store(server, Ordering::Relaxed);
     }
     let started = Instant::now();
     publish_all(&bus, events, move |n| event(Role::Executor, &format!("{run}-{n}"), &format!("{run}-{n}"))).await;
-    show("publish keyed, one a message", events, started.elapsed());
+    print_rate("publish, one keyed event per message", events, started.elapsed());
     let started = Instant::now();
-    work(&bus, Role::Executor, events, |_| None).await.wait().await;
-    show("take and settle", events, started.elapsed());
+    spawn_workers(&bus, Role::Executor, events, |_| None).await.wait().await;
+    print_rate("consume and acknowledge", events, started.elapsed());
 
     let started = Instant::now();
-    let executor = work(&bus, Role::Executor, events, |_| None).await;
-    let decider = work(&bus, Role::Decider, events, |got| {
+    let executor = spawn_workers(&bus, Role::Executor, events, |_| None).await;
+    let decider = spawn_workers(&bus, Role::Decider, events, |got| {
         let name = got.id.replace("-c", "-d");
         Some(event(Role::Executor, &name, &name))
     })
@@ -51,14 +51,14 @@ async fn main() -> Result<()> {
     publish_all(&bus, events, move |n| event(Role::Decider, &format!("{run}-c{n}"), "shard")).await;
     decider.wait().await;
     executor.wait().await;
-    show("three roles, one a message", events, started.elapsed());
+    print_rate("three roles, one event per message", events, started.elapsed());
 
     let pages = events / 4;
     let page = format!("[{}]", vec![format!("{{\"x\":\"{}\"}}", "x".repeat(290)); PAGE as usize].join(","));
     let page = trimtab_events::Data::from(serde_json::value::RawValue::from_string(page).unwrap_or_default());
     let started = Instant::now();
-    let audit = work(&bus, Role::Audit, pages, |_| None).await;
-    let decider = work(&bus, Role::Decider, pages, |got| {
+    let audit = spawn_workers(&bus, Role::Audit, pages, |_| None).await;
+    let decider = spawn_workers(&bus, Role::Decider, pages, |got| {
         let mut out = event(Role::Audit, &got.id.replace("-p", "-r"), "shard");
         out.data = got.data;
         Some(out)
@@ -72,24 +72,26 @@ async fn main() -> Result<()> {
     .await;
     decider.wait().await;
     audit.wait().await;
-    show("three roles, candidates in pages of 32", pages * PAGE, started.elapsed());
+    print_rate("three roles, candidates in pages of 32", pages * PAGE, started.elapsed());
     bus.flush().await
 }
 
-fn show(what: &str, events: u64, took: Duration) {
+fn print_rate(what: &str, events: u64, took: Duration) {
     let us = |ticks: u64| ticks as f64 * 10_000.0 / events as f64;
     let mut cpu = String::new();
-    for (whose, last) in [("self".to_owned(), &LAST[0]), (std::env::var("SERVER_PID").unwrap_or_default(), &LAST[1])] {
-        if let Some(ticks) = ticks(&whose) {
+    for (pid, last) in
+        [("self".to_owned(), &LAST_CPU_TICKS[0]), (std::env::var("SERVER_PID").unwrap_or_default(), &LAST_CPU_TICKS[1])]
+    {
+        if let Some(ticks) = ticks(&pid) {
             cpu += &format!("{:>8.1}", us(ticks - last.swap(ticks, Ordering::Relaxed)));
         }
     }
-    println!("{what:<40} {:>9.0}/s   CPU of client and server, us an event:{cpu}", events as f64 / took.as_secs_f64());
+    println!("{what:<40} {:>9.0}/s   client and server CPU, us per event:{cpu}", events as f64 / took.as_secs_f64());
 }
 
-static LAST: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
+static LAST_CPU_TICKS: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
 
-/// CPU time of a process in hundredths of a second, where the system tells it.
+/// The CPU time of a process in hundredths of a second, if the system reports it.
 fn ticks(pid: &str) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
@@ -111,7 +113,7 @@ async fn publish_all(bus: &Arc<JetStream>, events: u64, make: impl Fn(u64) -> Ev
     futures::future::join_all(tasks.collect::<Vec<_>>()).await;
 }
 
-/// Workers of one role, until they handled so many.
+/// The workers of one role. `finished` is set once they have handled the expected number of events.
 struct Workers {
     tasks: Vec<tokio::task::JoinHandle<()>>,
     finished: tokio::sync::watch::Receiver<bool>,
@@ -126,16 +128,17 @@ impl Workers {
     }
 }
 
-async fn work(
+async fn spawn_workers(
     bus: &Arc<JetStream>,
     role: Role,
     events: u64,
     handle: impl Fn(Event) -> Option<Event> + Clone + Send + 'static,
 ) -> Workers {
-    let (tell, finished) = tokio::sync::watch::channel(false);
-    let (tell, left) = (Arc::new(tell), Arc::new(AtomicU64::new(events)));
+    let (finished_sender, finished) = tokio::sync::watch::channel(false);
+    let (finished_sender, left) = (Arc::new(finished_sender), Arc::new(AtomicU64::new(events)));
     let tasks = (0..WORKERS).map(|_| {
-        let (bus, handle, tell, left) = (Arc::clone(bus), handle.clone(), Arc::clone(&tell), Arc::clone(&left));
+        let (bus, handle, finished_sender, left) =
+            (Arc::clone(bus), handle.clone(), Arc::clone(&finished_sender), Arc::clone(&left));
         tokio::spawn(async move {
             while let Ok(got) = bus.take(role).await {
                 if let Some(out) = got.event.ok().and_then(&handle)
@@ -147,7 +150,7 @@ async fn work(
                     eprintln!("{error}");
                 }
                 if left.fetch_sub(1, Ordering::Relaxed) == 1 {
-                    tell.send_replace(true);
+                    finished_sender.send_replace(true);
                 }
             }
         })

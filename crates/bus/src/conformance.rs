@@ -1,6 +1,6 @@
-//! The suites that every [`Bus`] and every [`Store`] must pass: what a worker may rely on, whichever it has.
+//! Conformance suites for [`Bus`] and [`Store`]: the behaviour that a worker can rely on with any implementation.
 //!
-//! A check panics when it fails. All times are `tokio::time`, so that a bus in process passes in no time on a paused clock.
+//! A failed check panics. All timing uses `tokio::time`, so the in-process bus passes instantly on a paused clock.
 
 mod bus;
 mod store;
@@ -16,13 +16,13 @@ use crate::{Bus, BusOptions, Role, Store};
 pub use bus::BUS_CHECKS;
 pub use store::STORE_CHECKS;
 
-/// Makes the buses that are checked.
+/// Creates the buses under test.
 pub trait BusRig: Send + Sync {
-    /// An empty bus with these options.
+    /// Creates an empty bus with these options.
     fn fresh(&self, options: BusOptions) -> BoxFuture<'_, BusUnderTest>;
 }
 
-/// A bus, and a way to put bytes into a queue that [`Bus::publish`] would not.
+/// A bus, and a way to queue bytes that [`Bus::publish`] would reject.
 pub struct BusUnderTest {
     /// The bus.
     pub bus: Arc<dyn Bus>,
@@ -30,28 +30,28 @@ pub struct BusUnderTest {
     pub inject: Box<dyn Fn(Role, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
-/// Makes the stores that are checked.
+/// Creates the stores under test.
 pub trait StoreRig: Send + Sync {
-    /// An empty store.
+    /// Creates an empty store.
     fn fresh(&self) -> BoxFuture<'_, Arc<dyn Store>>;
 }
 
-/// A check of a bus, by name.
+/// A named bus check.
 pub type BusCheck = (&'static str, for<'a> fn(&'a dyn BusRig) -> BoxFuture<'a, ()>);
 
-/// A check of a store, by name.
+/// A named store check.
 pub type StoreCheck = (&'static str, for<'a> fn(&'a dyn StoreRig) -> BoxFuture<'a, ()>);
 
-/// Runs every check of a bus, one after the other, each on a bus of its own.
+/// Runs all bus checks in sequence, each on a new bus.
 pub async fn bus(rig: &dyn BusRig) {
     for (name, check) in BUS_CHECKS {
-        // Seen only when the check fails: test output is kept back otherwise.
+        // The test harness shows this only if a check fails.
         eprintln!("bus check: {name}");
         check(rig).await;
     }
 }
 
-/// Runs every check of a store, one after the other, each on a store of its own.
+/// Runs all store checks in sequence, each on a new store.
 pub async fn store(rig: &dyn StoreRig) {
     for (name, check) in STORE_CHECKS {
         eprintln!("store check: {name}");
@@ -59,7 +59,7 @@ pub async fn store(rig: &dyn StoreRig) {
     }
 }
 
-/// The options the checks begin with: small times and few tries.
+/// The default options of the checks: short timeouts and few deliveries.
 pub fn quick() -> BusOptions {
     BusOptions {
         ack_wait: Duration::from_secs(1),
@@ -69,7 +69,7 @@ pub fn quick() -> BusOptions {
     }
 }
 
-/// An event for `role`, with data that has no meaning. Its target (the lane, for roles that have lanes) is `t`.
+/// A test event for `role` with arbitrary data. Its target, and therefore its lane, is `t`.
 pub fn event(role: Role, id: &str, subject: &str) -> Event {
     let (kind, action) = match role {
         Role::Scanner => ("dev.trimtab.scan.request.v1", "request"),
@@ -134,12 +134,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn in_process_on_a_paused_clock() {
+    async fn in_process_bus_conforms_on_a_paused_clock() {
         bus(&InProcessRig).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn sqlite() {
+    async fn sqlite_store_conforms() {
         store(&SqliteRig(tempfile::tempdir().expect("folder"), Default::default())).await;
     }
 }

@@ -1,9 +1,8 @@
-//! The bus inside one process: bounded queues, no durability. Whatever is in it when the process dies is found again by
-//! the next scan.
+//! The in-process bus: bounded queues without durability. Events lost in a crash are found again by the next scan.
 //!
-//! [`queue`] holds the rules of one queue without waiting for anything; this file waits, wakes and tells the time. There is
-//! no task in the background: whoever publishes, takes or looks first brings the queue up to date, and whoever waits wakes
-//! itself when the next thing falls due.
+//! [`queue`] has the non-blocking logic of one queue; this module adds waiting, wake-ups and the clock. There is no
+//! background task: every operation first processes the expired deliveries, and a waiting caller sets a timer for the
+//! next expiry.
 
 mod queue;
 
@@ -17,18 +16,19 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use trimtab_events::{Event, MAX_EVENT_BYTES};
 
-use crate::names::{self, event_of, letter, letter_text, read_event, worn_out};
-use crate::{Bus, BusError, BusOptions, DeadLetter, Delivery, Published, Result, Role, Settle};
-use queue::{GivenUp, Offer, Offered, Payload, Queue};
+use crate::bus::read_event;
+use crate::dead_letter::{event_of, format_payload, max_deliver_reason, new_dead_letter};
+use crate::{Bus, BusError, BusOptions, DeadLetter, Delivery, Published, Result, Role, Settle, validate};
+use queue::{Offer, Offered, Payload, Queue, RemovedEntry};
 
-/// Dead letters that are kept, the newest ones.
-const DEAD_LETTERS: usize = 10_000;
-/// Lane of bytes that are no event: they name none.
+/// The most dead letters to keep. The oldest are dropped first.
+const MAX_DEAD_LETTERS: usize = 10_000;
+/// The lane for raw bytes, which have no target.
 const RAW_LANE: &str = "t";
-/// Bytes of dead letters that are kept.
-const DEAD_BYTES: usize = 64 * 1024 * 1024;
+/// The most bytes of dead letters to keep.
+const MAX_DEAD_LETTER_BYTES: usize = 64 * 1024 * 1024;
 
-/// The bus inside one process.
+/// A [`Bus`] for workers that run in one process.
 pub struct InProcess {
     shared: Arc<Shared>,
 }
@@ -36,35 +36,35 @@ pub struct InProcess {
 struct Shared {
     options: BusOptions,
     lanes: [Arc<Lane>; 4],
-    /// Queues of laned roles, made when they are first named.
+    /// The queues of roles with lanes, created on first use.
     laned: Mutex<HashMap<(Role, String), Arc<Lane>>>,
-    letters: Mutex<Letters>,
+    dead_letters: Mutex<DeadLetters>,
     closed: AtomicBool,
 }
 
-/// One role's queue and those who wait for it.
+/// A queue and its waiting receivers and publishers.
 struct Lane {
     role: Role,
     queue: Mutex<Queue>,
-    /// Takers: an event came, or there is room for one more outstanding.
-    work: Notify,
-    /// Publishers: an event left.
-    room: Notify,
+    /// Wakes receivers when an event is queued or the number of outstanding events drops.
+    deliverable: Notify,
+    /// Wakes publishers when an event leaves the queue.
+    capacity: Notify,
 }
 
 #[derive(Default)]
-struct Letters {
+struct DeadLetters {
     kept: VecDeque<DeadLetter>,
     bytes: usize,
     last_id: u64,
 }
 
-impl Letters {
+impl DeadLetters {
     fn push(&mut self, letter: DeadLetter) {
         self.bytes += letter.event.len();
         self.last_id += 1;
         self.kept.push_back(DeadLetter { id: self.last_id.to_string(), ..letter });
-        while self.kept.len() > DEAD_LETTERS || (self.bytes > DEAD_BYTES && self.kept.len() > 1) {
+        while self.kept.len() > MAX_DEAD_LETTERS || (self.bytes > MAX_DEAD_LETTER_BYTES && self.kept.len() > 1) {
             if let Some(oldest) = self.kept.pop_front() {
                 self.bytes -= oldest.event.len();
             }
@@ -83,21 +83,21 @@ impl Letters {
     }
 }
 
-// Nothing that holds one of these locks can panic half-way through a change, so a poisoned one is still in order.
+// No holder of these locks can panic in the middle of a change, so poisoned data is still consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl InProcess {
-    /// An empty bus.
+    /// Creates an empty bus.
     pub fn new(options: BusOptions) -> InProcess {
         let lanes = Role::ALL.map(|role| Arc::new(Lane::new(role, &options)));
-        let (laned, letters, closed) = (Mutex::default(), Mutex::default(), AtomicBool::new(false));
-        InProcess { shared: Arc::new(Shared { options, lanes, laned, letters, closed }) }
+        let (laned, dead_letters, closed) = (Mutex::default(), Mutex::default(), AtomicBool::new(false));
+        InProcess { shared: Arc::new(Shared { options, lanes, laned, dead_letters, closed }) }
     }
 
-    /// Queues bytes for `role` that need not be an event, as anyone with access to a NATS server could: for tests of what
-    /// becomes of them. Waits for room as [`Bus::publish`] does.
+    /// Queues arbitrary bytes for `role`, as any client of a NATS server could, to test the handling of malformed
+    /// messages. Waits for capacity like [`Bus::publish`].
     ///
     /// # Errors
     /// [`BusError::Full`], as [`Bus::publish`].
@@ -109,7 +109,7 @@ impl InProcess {
 }
 
 impl Shared {
-    /// The queue of a role; `lane` counts for laned ones only.
+    /// The queue of a role. `lane` is ignored for roles without lanes.
     fn lane(&self, role: Role, lane: &str) -> Arc<Lane> {
         match role {
             Role::Scanner => Arc::clone(&self.lanes[0]),
@@ -124,48 +124,48 @@ impl Shared {
         }
     }
 
-    fn each_lane(&self) -> Vec<Arc<Lane>> {
+    fn all_lanes(&self) -> Vec<Arc<Lane>> {
         self.lanes.iter().chain(lock(&self.laned).values()).cloned().collect()
     }
 
-    /// Locks the queue after bringing it up to `now`.
-    fn current<'a>(&self, lane: &'a Lane, now: Instant) -> MutexGuard<'a, Queue> {
+    /// Locks the queue and processes the deliveries that have expired by `now`.
+    fn lock_and_sweep<'a>(&self, lane: &'a Lane, now: Instant) -> MutexGuard<'a, Queue> {
         let mut queue = lock(&lane.queue);
-        let worn = queue.sweep(now);
-        for given_up in worn {
-            let why = worn_out(given_up.tries);
-            self.bury(lane, given_up, why);
-            lane.room.notify_one();
+        let exhausted = queue.sweep(now);
+        for removed in exhausted {
+            let why = max_deliver_reason(removed.tries);
+            self.add_dead_letter(lane, removed, why);
+            lane.capacity.notify_one();
         }
         queue
     }
 
-    fn bury(&self, lane: &Lane, given_up: GivenUp, why: String) {
+    fn add_dead_letter(&self, lane: &Lane, removed: RemovedEntry, why: String) {
         let role = lane.role.name();
-        tracing::error!(role, tries = given_up.tries, why, "event given up");
-        let event = match &given_up.payload {
+        tracing::error!(role, tries = removed.tries, why, "event moved to the dead letters");
+        let event = match &removed.payload {
             Payload::Event(event) => {
-                event.to_bytes().map(|bytes| letter_text(&bytes)).unwrap_or_else(|e| e.to_string())
+                event.to_bytes().map(|bytes| format_payload(&bytes)).unwrap_or_else(|e| e.to_string())
             }
-            Payload::Bytes(bytes) => letter_text(bytes),
+            Payload::Bytes(bytes) => format_payload(bytes),
         };
-        lock(&self.letters).push(letter(role, why, given_up.tries, event));
+        lock(&self.dead_letters).push(new_dead_letter(role, why, removed.tries, event));
     }
 
     async fn publish(&self, lane: &Lane, mut offer: Offer) -> Result<Published> {
         let deadline = Instant::now() + self.options.full_wait;
         loop {
-            // Registered before looking, so that room made in between is not missed.
-            let mut room = std::pin::pin!(lane.room.notified());
-            room.as_mut().enable();
+            // Register before checking the queue, so that capacity freed in between is not missed.
+            let mut capacity = std::pin::pin!(lane.capacity.notified());
+            capacity.as_mut().enable();
             let now = Instant::now();
             let due = {
-                let mut queue = self.current(lane, now);
+                let mut queue = self.lock_and_sweep(lane, now);
                 match queue.offer(offer, now) {
                     Offered::Is(published) => {
-                        lane.work.notify_one();
+                        lane.deliverable.notify_one();
                         if queue.has_room() {
-                            lane.room.notify_one();
+                            lane.capacity.notify_one();
                         }
                         return Ok(published);
                     }
@@ -174,14 +174,14 @@ impl Shared {
                 queue.next_due()
             };
             if now >= deadline {
-                // Whatever woke this one is for the next.
-                lane.room.notify_one();
+                // Pass on a wake-up that this call may have consumed.
+                lane.capacity.notify_one();
                 return Err(BusError::Full { queue: lane.role.name().to_owned() });
             }
             let until = due.map_or(deadline, |due| due.min(deadline));
             tokio::select! {
                 biased;
-                () = room => {}
+                () = capacity => {}
                 () = tokio::time::sleep_until(until) => {}
             }
         }
@@ -189,21 +189,21 @@ impl Shared {
 
     async fn take(self: &Arc<Self>, lane: Arc<Lane>) -> Result<Delivery> {
         loop {
-            let mut work = std::pin::pin!(lane.work.notified());
-            work.as_mut().enable();
+            let mut deliverable = std::pin::pin!(lane.deliverable.notified());
+            deliverable.as_mut().enable();
             if self.closed.load(Ordering::Acquire) {
                 return Err(BusError::Closed);
             }
             let due = {
                 let now = Instant::now();
-                let mut queue = self.current(&lane, now);
+                let mut queue = self.lock_and_sweep(&lane, now);
                 let due_before = queue.next_due();
                 if let Some(taken) = queue.take(now) {
                     if queue.is_ready() {
-                        lane.work.notify_one();
+                        lane.deliverable.notify_one();
                     }
                     if queue.next_due() != due_before {
-                        lane.due_changed();
+                        lane.notify_deadline_changed();
                     }
                     drop(queue);
                     let event = match taken.payload {
@@ -211,7 +211,7 @@ impl Shared {
                         Payload::Bytes(bytes) => read_event(&bytes),
                     };
                     let (number, tries) = (taken.number, taken.tries);
-                    let held = Held { shared: Arc::clone(self), lane: Arc::clone(&lane), number, tries };
+                    let held = AckHandle { shared: Arc::clone(self), lane: Arc::clone(&lane), number, tries };
                     return Ok(Delivery { event, tries: taken.tries, settle: Box::new(held) });
                 }
                 queue.next_due()
@@ -219,10 +219,10 @@ impl Shared {
             match due {
                 Some(due) => tokio::select! {
                     biased;
-                    () = work => {}
+                    () = deliverable => {}
                     () = tokio::time::sleep_until(due) => {}
                 },
-                None => work.await,
+                None => deliverable.await,
             }
         }
     }
@@ -230,34 +230,34 @@ impl Shared {
 
 impl Lane {
     fn new(role: Role, options: &BusOptions) -> Lane {
-        Lane { role, queue: Mutex::new(Queue::new(role, options)), work: Notify::new(), room: Notify::new() }
+        Lane { role, queue: Mutex::new(Queue::new(role, options)), deliverable: Notify::new(), capacity: Notify::new() }
     }
 
-    /// Those who sleep until something falls due must reckon anew.
-    fn due_changed(&self) {
-        self.work.notify_waiters();
-        self.room.notify_waiters();
+    /// Makes all waiters recompute their timers.
+    fn notify_deadline_changed(&self) {
+        self.deliverable.notify_waiters();
+        self.capacity.notify_waiters();
     }
 }
 
 impl Bus for InProcess {
     fn publish<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, Result<Published>> {
         Box::pin(async move {
-            let (role, offer) = offer_of(event)?;
+            let (role, offer) = build_offer(event)?;
             self.shared.publish(&self.shared.lane(role, &event.target), offer).await
         })
     }
 
     fn take(&self, role: Role) -> BoxFuture<'_, Result<Delivery>> {
         Box::pin(async move {
-            names::shared(role)?;
+            validate::single_queue_role(role)?;
             self.shared.take(self.shared.lane(role, RAW_LANE)).await
         })
     }
 
     fn take_lane<'a>(&'a self, role: Role, lane: &'a str) -> BoxFuture<'a, Result<Delivery>> {
         Box::pin(async move {
-            names::lane(role, lane)?;
+            validate::lane(role, lane)?;
             self.shared.take(self.shared.lane(role, lane)).await
         })
     }
@@ -265,59 +265,59 @@ impl Bus for InProcess {
     fn depth(&self, role: Role) -> BoxFuture<'_, Result<u64>> {
         Box::pin(async move {
             let of_role = |lane: &Arc<Lane>| lane.role == role;
-            let lanes = self.shared.each_lane().into_iter().filter(of_role);
-            Ok(lanes.map(|lane| self.shared.current(&lane, Instant::now()).depth()).sum())
+            let lanes = self.shared.all_lanes().into_iter().filter(of_role);
+            Ok(lanes.map(|lane| self.shared.lock_and_sweep(&lane, Instant::now()).depth()).sum())
         })
     }
 
     fn dead(&self, limit: usize) -> BoxFuture<'_, Result<Vec<DeadLetter>>> {
         Box::pin(async move {
-            for lane in self.shared.each_lane() {
-                drop(self.shared.current(&lane, Instant::now()));
+            for lane in self.shared.all_lanes() {
+                drop(self.shared.lock_and_sweep(&lane, Instant::now()));
             }
-            let letters = lock(&self.shared.letters);
-            let skip = letters.kept.len().saturating_sub(limit);
-            Ok(letters.kept.iter().skip(skip).cloned().collect())
+            let dead_letters = lock(&self.shared.dead_letters);
+            let skip = dead_letters.kept.len().saturating_sub(limit);
+            Ok(dead_letters.kept.iter().skip(skip).cloned().collect())
         })
     }
 
     fn letter<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<DeadLetter>>> {
-        Box::pin(async move { Ok(lock(&self.shared.letters).find(id).cloned()) })
+        Box::pin(async move { Ok(lock(&self.shared.dead_letters).find(id).cloned()) })
     }
 
     fn retry<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Published>>> {
         Box::pin(async move {
-            let Some(letter) = lock(&self.shared.letters).find(id).cloned() else { return Ok(None) };
+            let Some(letter) = lock(&self.shared.dead_letters).find(id).cloned() else { return Ok(None) };
             let event = event_of(&letter)?;
-            let (role, offer) = offer_of(&event)?;
+            let (role, offer) = build_offer(&event)?;
             let offer = Offer { id: offer.id.map(|_| format!("retry-{id}")), ..offer };
             let published = self.shared.publish(&self.shared.lane(role, &event.target), offer).await?;
             if published != Published::Outstanding {
-                lock(&self.shared.letters).remove(id);
+                lock(&self.shared.dead_letters).remove(id);
             }
             Ok(Some(published))
         })
     }
 
     fn forget<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move { Ok(lock(&self.shared.letters).remove(id).is_some()) })
+        Box::pin(async move { Ok(lock(&self.shared.dead_letters).remove(id).is_some()) })
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.shared.closed.store(true, Ordering::Release);
-            for lane in self.shared.each_lane() {
-                lane.work.notify_waiters();
+            for lane in self.shared.all_lanes() {
+                lane.deliverable.notify_waiters();
             }
         })
     }
 }
 
-/// Whose queue an event goes to, and what is offered to it.
-fn offer_of(event: &Event) -> Result<(Role, Offer)> {
-    let role = names::role_of(event)?;
-    let bytes = size_of(event)?;
-    // As over NATS: a decision is held back by its key while one is outstanding, and by nothing afterwards.
+/// The role that receives an event, and the offer to its queue.
+fn build_offer(event: &Event) -> Result<(Role, Offer)> {
+    let role = validate::event(event)?;
+    let bytes = estimate_size(event)?;
+    // As on NATS, decisions and segment jobs are deduplicated by key while one is outstanding, and not afterwards.
     let (key, id) = match role {
         Role::Executor | Role::Recovery => (Some(event.key.clone()), None),
         _ => (None, Some(event.id.clone())),
@@ -325,9 +325,9 @@ fn offer_of(event: &Event) -> Result<(Role, Offer)> {
     Ok((role, Offer { payload: Payload::Event(Box::new(event.clone())), key, id, bytes }))
 }
 
-/// The event's size as JSON, or a bound of it where that is far from the limit: writing every event only to measure it
+/// The event's size as JSON, or an estimate if it is far below the limit. Serialising every event only to measure it
 /// would cost more than the rest of the bus.
-fn size_of(event: &Event) -> Result<u64> {
+fn estimate_size(event: &Event) -> Result<u64> {
     const ATTRIBUTES: usize = 1024;
     let text = [
         &*event.id,
@@ -350,22 +350,22 @@ fn size_of(event: &Event) -> Result<u64> {
     Ok(bytes.len() as u64)
 }
 
-/// A delivery in somebody's hands. Dropping it does nothing: the event comes back after the acknowledgement time.
-struct Held {
+/// The acknowledgement handle of a delivery. If it is dropped, the event is redelivered after `ack_wait`.
+struct AckHandle {
     shared: Arc<Shared>,
     lane: Arc<Lane>,
     number: u64,
     tries: u64,
 }
 
-impl Settle for Held {
+impl Settle for AckHandle {
     fn done(self: Box<Self>) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let lane = &self.lane;
-            let gone = self.shared.current(lane, Instant::now()).remove(self.number);
+            let gone = self.shared.lock_and_sweep(lane, Instant::now()).remove(self.number);
             if gone.is_some() {
-                lane.room.notify_one();
-                lane.work.notify_one();
+                lane.capacity.notify_one();
+                lane.deliverable.notify_one();
             }
             Ok(())
         })
@@ -375,11 +375,11 @@ impl Settle for Held {
         Box::pin(async move {
             let lane = &self.lane;
             let now = Instant::now();
-            let mut queue = self.shared.current(lane, now);
+            let mut queue = self.shared.lock_and_sweep(lane, now);
             let due_before = queue.next_due();
             queue.hold_until(self.number, self.tries, now + after);
             if queue.next_due() != due_before {
-                lane.due_changed();
+                lane.notify_deadline_changed();
             }
             Ok(())
         })
@@ -388,11 +388,11 @@ impl Settle for Held {
     fn dead(self: Box<Self>, why: String) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             let lane = &self.lane;
-            let gone = self.shared.current(lane, Instant::now()).remove(self.number);
-            if let Some(given_up) = gone {
-                self.shared.bury(lane, given_up, why);
-                lane.room.notify_one();
-                lane.work.notify_one();
+            let gone = self.shared.lock_and_sweep(lane, Instant::now()).remove(self.number);
+            if let Some(removed) = gone {
+                self.shared.add_dead_letter(lane, removed, why);
+                lane.capacity.notify_one();
+                lane.deliverable.notify_one();
             }
             Ok(())
         })
@@ -402,7 +402,7 @@ impl Settle for Held {
         Box::pin(async move {
             let lane = &self.lane;
             let now = Instant::now();
-            let mut queue = self.shared.current(lane, now);
+            let mut queue = self.shared.lock_and_sweep(lane, now);
             queue.hold_until(self.number, self.tries, now + self.shared.options.ack_wait);
             Ok(())
         })

@@ -6,25 +6,28 @@
 //! | `TT_CAND` | `trimtab.cand.<target>.<kind>.<shard>` | `decider` |
 //! | `TT_DEC` | `trimtab.dec.<target>.<action>.<shard>.<key>` | `executor` |
 //! | `TT_RES` | `trimtab.res.<target>.<outcome>` | `audit` |
-//! | `TT_JOB` | `trimtab.job.<lane>.<shard>.<key>` | `recovery-<lane>`, made by who takes |
-//! | `TT_REP` | `trimtab.rep.<lane>.<state>` | `finisher-<lane>`, made by who takes |
+//! | `TT_JOB` | `trimtab.job.<lane>.<shard>.<key>` | `recovery-<lane>`, created on first use |
+//! | `TT_REP` | `trimtab.rep.<lane>.<state>` | `finisher-<lane>`, created on first use |
 //! | `TT_DLQ` | `trimtab.dlq.<role>.<target>` | none |
 //! | `TT_ADV` | the server's advisories about those consumers | `janitor` |
 //!
-//! [`connect`](self) reaches the servers, `streams` knows what must be there, `publish` stores, `answers` says whether it did,
-//! `pull` gets, `packed` makes pages small, `letters` keeps what is given up, `results` reads what others take.
+//! `streams` defines them. An event goes out through `publish` and `publish_acks` and comes in through `pull`. `kv` is
+//! the store on the same connection.
 
-mod answers;
 mod capacity;
+mod compression;
 mod connect;
-mod letters;
-mod packed;
+mod dead_letters;
+mod kv;
+mod link;
+mod options;
 mod provision;
 mod publish;
+mod publish_acks;
 mod pull;
 mod results;
 mod servers;
-mod settings;
+mod stored_message;
 mod streams;
 
 use std::collections::HashMap;
@@ -38,43 +41,42 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use trimtab_events::Event;
 
-use crate::names::{self, event_of, read_event, role_of, shared};
-use crate::{Bus, BusError, DeadLetter, Delivery, Malformed, Published, Result, Role, Settle};
-use connect::Empty;
-use letters::Letters;
-use publish::{Flow, headers_of, store, subject_of};
-use pull::{Puller, Taken};
+use crate::bus::read_event;
+use crate::dead_letter::event_of;
+use crate::{Bus, BusError, DeadLetter, Delivery, Malformed, Published, Result, Role, Settle, validate};
+use connect::format_error_chain;
+use dead_letters::DeadLetters;
+use link::{Empty, Link};
+use options::max_bytes;
+use publish::{PublishWindow, headers_of, publish_with_retry, subject_of};
+use pull::{PulledMessage, Puller};
 use streams::stream_of;
 
 pub use capacity::Requirements;
-pub use connect::{Connection, Credentials, NatsOptions, Tls};
-pub(crate) use connect::{Link, chain, jitter};
-pub(crate) use letters::Stored;
-pub(crate) use publish::Attempt;
-pub use results::{Place, Results};
-pub(crate) use settings::max_bytes;
-pub use settings::{BusSizes, NatsSettings};
+pub use connect::Connection;
+pub use kv::KvStore;
+pub use options::{BusSizes, Credentials, NatsOptions, NatsSettings, Tls};
+pub use results::{Results, ResultsCursor};
 pub use streams::Definition;
-pub(crate) use streams::ensure_stream;
 
-/// The bus over NATS JetStream.
+/// A [`Bus`] on NATS JetStream.
 pub struct JetStream {
     link: Link,
     settings: NatsSettings,
-    flows: [Flow; 6],
+    windows: [PublishWindow; 6],
     pullers: [OnceLock<Puller>; 4],
-    /// Those of lanes, made when they are first asked for.
+    /// The pullers of lanes, created on first use.
     laned: Mutex<HashMap<(Role, String), Arc<Puller>>>,
-    letters: Arc<Letters>,
+    dead_letters: Arc<DeadLetters>,
     closed: std::sync::atomic::AtomicBool,
 }
 
-/// What the servers say of the dead letters, and of the time.
+/// The number of dead letters, and the server's time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Glance {
-    /// Dead letters.
+pub struct DeadLetterStats {
+    /// The number of dead letters.
     pub dead: u64,
-    /// What the clock of the server that answered says. Servers before 2.10 do not tell.
+    /// The clock of the server that replied. Servers before 2.10 do not report it.
     pub clock: Option<std::time::SystemTime>,
 }
 
@@ -90,10 +92,10 @@ fn index(role: Role) -> usize {
 }
 
 impl JetStream {
-    /// Connects, and sets the streams up if the options say so ([`JetStream::setup`]).
+    /// Connects, and calls [`JetStream::setup`] if `options.create` is set.
     ///
     /// # Errors
-    /// [`BusError::Unavailable`] when no server answers, [`BusError::Refused`] when the servers or the set-up refuse.
+    /// [`BusError::Unavailable`] if no server responds; [`BusError::Refused`] if the login or the setup is refused.
     pub async fn connect(options: NatsOptions) -> Result<JetStream> {
         JetStream::connect_with(options.into()).await
     }
@@ -105,10 +107,10 @@ impl JetStream {
     pub async fn connect_with(settings: NatsSettings) -> Result<JetStream> {
         let link = Link::connect(&settings).await?;
         let bus = JetStream {
-            flows: std::array::from_fn(|_| Flow::new(settings.options.window)),
+            windows: std::array::from_fn(|_| PublishWindow::new(settings.options.window)),
             pullers: std::array::from_fn(|_| OnceLock::new()),
             laned: Mutex::default(),
-            letters: Arc::new(Letters::new(&link)),
+            dead_letters: Arc::new(DeadLetters::new(&link)),
             closed: false.into(),
             link,
             settings,
@@ -119,18 +121,19 @@ impl JetStream {
         Ok(bus)
     }
 
-    /// Creates the streams and consumers that are missing. Nothing that exists is changed.
+    /// Creates the missing streams and consumers. Existing ones are never changed.
     ///
     /// # Errors
-    /// [`BusError::Refused`] when one exists and is not as the options say, naming each difference.
+    /// [`BusError::Refused`], with a list of differences, if an existing one does not match the options.
     pub async fn setup(&self) -> Result<()> {
         streams::setup(&self.link, &self.settings).await
     }
 
-    /// What [`JetStream::setup`] and [`crate::KvStore::setup`] make, for somebody else to make it: streams first.
+    /// The definitions of everything that [`JetStream::setup`] and [`crate::KvStore::setup`] create, for creating it
+    /// with other tools. Streams come first.
     ///
     /// # Errors
-    /// [`BusError::Refused`] when the options are such that the servers would refuse it.
+    /// [`BusError::Refused`] if the options are invalid.
     pub fn definitions(options: &NatsOptions, buckets: &[&str]) -> Result<Vec<Definition>> {
         JetStream::definitions_with(&options.clone().into(), buckets)
     }
@@ -143,8 +146,8 @@ impl JetStream {
         streams::definitions(settings, buckets)
     }
 
-    /// Checks that all streams and consumers are there and keep the promises of this bus. Limits (sizes, ages, copies) may
-    /// differ from the options and are only logged: they are the owner's.
+    /// Checks that all streams and consumers exist and provide the delivery guarantees of the bus. Differences in
+    /// limits (size, age, replicas) are the operator's choice and are only logged.
     ///
     /// # Errors
     /// [`BusError::Refused`], naming each difference.
@@ -152,7 +155,7 @@ impl JetStream {
         streams::verify(&self.link, &self.settings).await
     }
 
-    /// [`JetStream::verify`] for the consumer of one role, with the rights that its workers have anyway.
+    /// [`JetStream::verify`] for the consumer of one role. Needs only the permissions of that role.
     ///
     /// # Errors
     /// [`BusError::Refused`], naming each difference.
@@ -160,46 +163,47 @@ impl JetStream {
         streams::verify_role(&self.link, &self.settings, role).await
     }
 
-    /// Moves to the dead letters what the server stopped delivering because nobody ever settled it. To be called now and
-    /// then by one process with the right to read and delete messages; it does no harm if two do. The number moved.
+    /// Dead-letters the events that the server has stopped delivering because no worker acknowledged them, and returns
+    /// their number. Call it periodically from a process that may read and delete messages. Concurrent calls are safe.
     ///
     /// # Errors
-    /// When the streams cannot be read; what was not moved is moved by a later call.
+    /// If the streams cannot be read. A later call moves the remaining events.
     pub async fn janitor_pass(&self) -> Result<u64> {
-        letters::janitor_pass(&self.letters).await
+        dead_letters::janitor_pass(&self.dead_letters).await
     }
 
-    /// What the servers say of the dead letters, and of the time.
+    /// Reads the number of dead letters and the server's time.
     ///
     /// # Errors
-    /// When they do not answer, or refuse.
-    pub async fn glance(&self) -> Result<Glance> {
-        self.letters.glance().await
+    /// If the server does not respond or refuses the request.
+    pub async fn dead_letter_stats(&self) -> Result<DeadLetterStats> {
+        self.dead_letters.dead_letter_stats().await
     }
 
-    /// Reads results from a place on, at most `most`, and takes nothing from the audit. The default place is the oldest that is kept.
+    /// Reads at most `most` results from `cursor` on, without consuming them. The default cursor starts at the oldest
+    /// retained result.
     ///
     /// # Errors
-    /// When they cannot be read; the place stays where it was.
-    pub async fn results(&self, place: &Place, most: u64) -> Result<Results> {
-        results::after(&self.link, place, most).await
+    /// If the stream cannot be read. The same cursor can be used again.
+    pub async fn results(&self, cursor: &ResultsCursor, most: u64) -> Result<Results> {
+        results::read_page(&self.link, cursor, most).await
     }
 
-    /// Waits until all that was settled has left this process. To be called before it ends.
+    /// Waits until all acknowledgements have been sent. Call it before the process exits.
     ///
     /// # Errors
-    /// When the connection is gone; what was settled may then be delivered again.
+    /// If the connection is lost. Acknowledged events may then be redelivered.
     pub async fn flush(&self) -> Result<()> {
         let flushed = tokio::time::timeout(Duration::from_secs(5), self.link.client.flush()).await;
         let why = match flushed {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(e)) => chain(&e),
-            Err(_) => "not within 5 s".to_owned(),
+            Ok(Err(e)) => format_error_chain(&e),
+            Err(_) => "timed out after 5 s".to_owned(),
         };
-        Err(BusError::Unavailable { what: "send what was settled".to_owned(), why })
+        Err(BusError::Unavailable { what: "flush acknowledgements to NATS".to_owned(), why })
     }
 
-    /// The connection itself, for requests that are no events.
+    /// The NATS client, for requests that are not events.
     pub fn client(&self) -> async_nats::Client {
         self.link.client.clone()
     }
@@ -211,7 +215,7 @@ impl JetStream {
 
     fn puller(&self, role: Role) -> &Puller {
         self.pullers[index(role)]
-            .get_or_init(|| Puller::new(&self.link, role, None, &self.settings.options.bus, &self.letters))
+            .get_or_init(|| Puller::new(&self.link, role, None, &self.settings.options.bus, &self.dead_letters))
     }
 
     async fn puller_of_lane(&self, role: Role, lane: &str) -> Result<Arc<Puller>> {
@@ -221,41 +225,42 @@ impl JetStream {
             return Ok(Arc::clone(puller));
         }
         streams::ensure_lane(&self.link, &self.settings.options.bus, role, lane).await?;
-        let make = || Arc::new(Puller::new(&self.link, role, Some(lane), &self.settings.options.bus, &self.letters));
+        let make =
+            || Arc::new(Puller::new(&self.link, role, Some(lane), &self.settings.options.bus, &self.dead_letters));
         Ok(Arc::clone(laned().entry(key).or_insert_with(make)))
     }
 
-    /// `id`: what de-duplication knows it by, if not by its own.
+    /// Publishes an event. `id` replaces the event's own id for deduplication.
     async fn publish(&self, event: &Event, id: Option<&str>) -> Result<Published> {
-        let (role, subject, payload, headers) = message_of(event, id)?;
-        let (flow, patience) = (&self.flows[index(role)], self.settings.options.bus.full_wait);
-        store(&self.link, flow, stream_of(role), &subject, headers, payload, patience).await
+        let (role, subject, payload, headers) = build_message(event, id)?;
+        let (window, timeout) = (&self.windows[index(role)], self.settings.options.bus.full_wait);
+        publish_with_retry(&self.link, window, stream_of(role), &subject, headers, payload, timeout).await
     }
 
-    /// As many as the windows have places for are sent before the first answer is waited for. The others, and what does not go well
-    /// at the first try, are published each by itself.
+    /// Sends as many events as the publish windows allow before waiting for the first acknowledgement. The rest, and
+    /// those whose first attempt failed, are published individually.
     async fn publish_all(&self, events: &[Event]) -> Vec<Result<Published>> {
         let mut sent = Vec::with_capacity(events.len());
         for (at, event) in events.iter().enumerate() {
-            if let Ok((role, subject, payload, headers)) = message_of(event, None)
-                && let flow = &self.flows[index(role)]
-                && let Some(permit) = flow.try_enter()
+            if let Ok((role, subject, payload, headers)) = build_message(event, None)
+                && let window = &self.windows[index(role)]
+                && let Some(permit) = window.try_enter()
             {
-                let trying = self.link.send(&subject, headers(), payload).await;
-                sent.push((at, flow, permit, subject, trying));
+                let pending = self.link.send(&subject, headers(), payload).await;
+                sent.push((at, window, permit, subject, pending));
             }
         }
-        let mut told = vec![None; events.len()];
-        for (at, flow, permit, subject, trying) in sent {
-            let attempt = self.link.answered(&subject, trying).await;
-            told[at] = flow.leave(permit, &attempt);
+        let mut results = vec![None; events.len()];
+        for (at, window, permit, subject, pending) in sent {
+            let attempt = self.link.await_ack(&subject, pending).await;
+            results[at] = window.leave(permit, &attempt);
         }
-        if let Some(told) = told.iter().copied().collect::<Option<Vec<_>>>() {
-            return told.into_iter().map(Ok).collect();
+        if let Some(results) = results.iter().copied().collect::<Option<Vec<_>>>() {
+            return results.into_iter().map(Ok).collect();
         }
-        // Only now, when no place is held: who holds some and waits for more may wait for ever.
-        let rest = told.into_iter().zip(events).map(|(told, event)| async move {
-            match told {
+        // Retry only after all permits are released: waiting for a permit while holding others could deadlock.
+        let rest = results.into_iter().zip(events).map(|(results, event)| async move {
+            match results {
                 Some(published) => Ok(published),
                 None => self.publish(event, None).await,
             }
@@ -263,44 +268,42 @@ impl JetStream {
         join_all(rest).await
     }
 
-    fn open(&self) -> Result<()> {
+    fn check_open(&self) -> Result<()> {
         if self.closed.load(std::sync::atomic::Ordering::Acquire) { Err(BusError::Closed) } else { Ok(()) }
     }
 
     async fn take(&self, role: Role) -> Result<Delivery> {
-        shared(role)?;
-        self.open()?;
+        validate::single_queue_role(role)?;
+        self.check_open()?;
         Ok(self.delivery(role, self.puller(role).next().await?))
     }
 
     async fn take_lane(&self, role: Role, lane: &str) -> Result<Delivery> {
-        names::lane(role, lane)?;
-        self.open()?;
+        validate::lane(role, lane)?;
+        self.check_open()?;
         let puller = self.puller_of_lane(role, lane).await?;
         Ok(self.delivery(role, puller.next().await?))
     }
 
-    fn delivery(&self, role: Role, taken: Taken) -> Delivery {
-        // From here on nothing waits, so a dropped future cannot lose it.
-        let (tries, message) = (taken.delivered, &taken.message);
+    fn delivery(&self, role: Role, pulled: PulledMessage) -> Delivery {
+        // There is no await point from here on, so cancellation cannot lose the message.
+        let (tries, message) = (pulled.delivered, &pulled.message);
         let event = match message.headers.as_ref().and_then(|headers| headers.get(async_nats::header::NATS_STREAM)) {
-            // The servers answer a read to any subject the reader names: whoever may read may so place a message where he
-            // may not publish. Such answers carry this header.
+            // The server replies to a direct get on any subject that the client names, so read permission can be used
+            // to inject a message without publish permission. Such replies carry this header.
             Some(stream) => Err(Malformed {
                 bytes: message.payload.to_vec(),
-                why: format!(
-                    "it is a copy out of stream {stream}, placed here by a read: nobody published it as an event"
-                ),
+                why: format!("the message was not published as an event: it is a copy read from stream {stream}"),
             }),
-            None => packed::unpack(encoding_of(message), &message.payload, read_event)
+            None => compression::decode(encoding_of(message), &message.payload, read_event)
                 .unwrap_or_else(|why| Err(Malformed { bytes: message.payload.to_vec(), why })),
         };
-        let settle = Held { taken, role, letters: Arc::clone(&self.letters) };
+        let settle = AckHandle { pulled, role, dead_letters: Arc::clone(&self.dead_letters) };
         Delivery { event, tries, settle: Box::new(settle) }
     }
 
     async fn depth(&self, role: Role) -> Result<u64> {
-        let what = format!("ask for the depth of {}", stream_of(role));
+        let what = format!("read the depth of {}", stream_of(role));
         if Role::LANED.contains(&role) {
             let subject = format!("STREAM.INFO.{}", stream_of(role));
             let info = self.link.api::<stream::Info>(&what, &subject, &Empty {}).await?;
@@ -335,28 +338,28 @@ impl Bus for JetStream {
     }
 
     fn dead(&self, limit: usize) -> BoxFuture<'_, Result<Vec<DeadLetter>>> {
-        Box::pin(self.letters.read(limit))
+        Box::pin(self.dead_letters.read(limit))
     }
 
     fn letter<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<DeadLetter>>> {
-        Box::pin(self.letters.one(id))
+        Box::pin(self.dead_letters.get(id))
     }
 
     fn retry<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Published>>> {
         Box::pin(async move {
-            let Some(letter) = self.letters.one(id).await? else { return Ok(None) };
+            let Some(letter) = self.dead_letters.get(id).await? else { return Ok(None) };
             let event = event_of(&letter)?;
-            // Stored first, then taken away: what comes between may store it twice, and loses nothing.
+            // Publish before deleting: a crash in between can duplicate the event, but cannot lose it.
             let published = self.publish(&event, Some(&format!("retry-{id}"))).await?;
             if published != Published::Outstanding {
-                self.letters.forget(id).await?;
+                self.dead_letters.forget(id).await?;
             }
             Ok(Some(published))
         })
     }
 
     fn forget<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(self.letters.forget(id))
+        Box::pin(self.dead_letters.forget(id))
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
@@ -369,55 +372,54 @@ impl Bus for JetStream {
     }
 }
 
-/// Whose event it is, its subject, its bytes, and what makes its headers.
-fn message_of(event: &Event, id: Option<&str>) -> Result<(Role, String, Bytes, impl Fn() -> HeaderMap)> {
-    let role = role_of(event)?;
+/// The role, subject, payload and header builder of an event's message.
+fn build_message(event: &Event, id: Option<&str>) -> Result<(Role, String, Bytes, impl Fn() -> HeaderMap)> {
+    let role = validate::event(event)?;
     let unfit = |e: trimtab_events::Invalid| BusError::Unfit { id: event.id.clone(), why: e.to_string() };
-    let (payload, encoding) = packed::pack(role, event).map_err(unfit)?;
+    let (payload, encoding) = compression::encode(role, event).map_err(unfit)?;
     let shard = event.shard();
     let subject = subject_of(role, event, shard);
     Ok((role, subject, payload, move || headers_of(role, event, id, shard, encoding)))
 }
 
-/// How a message says that it is encoded.
 fn encoding_of(message: &async_nats::Message) -> Option<&str> {
-    const NAME: HeaderName = HeaderName::from_static(packed::ENCODING);
+    const NAME: HeaderName = HeaderName::from_static(compression::ENCODING);
     message.headers.as_ref()?.get(NAME).map(HeaderValue::as_str)
 }
 
-/// A delivery in somebody's hands. Dropping it does nothing: the server delivers it again after the acknowledgement time.
-struct Held {
-    taken: Taken,
+/// The acknowledgement handle of a delivery. If it is dropped, the server redelivers the event after `ack_wait`.
+struct AckHandle {
+    pulled: PulledMessage,
     role: Role,
-    letters: Arc<Letters>,
+    dead_letters: Arc<DeadLetters>,
 }
 
-impl Held {
-    async fn answer(&self, kind: AckKind) -> Result<()> {
-        pull::settle(self.letters.client(), &self.taken.message, kind).await.map_err(|e| BusError::Unavailable {
-            what: format!("settle an event of {}", stream_of(self.role)),
+impl AckHandle {
+    async fn send_ack(&self, kind: AckKind) -> Result<()> {
+        pull::settle(self.dead_letters.client(), &self.pulled.message, kind).await.map_err(|e| BusError::Unavailable {
+            what: format!("acknowledge an event of {}", stream_of(self.role)),
             why: e.to_string(),
         })
     }
 }
 
-impl Settle for Held {
+impl Settle for AckHandle {
     fn done(self: Box<Self>) -> BoxFuture<'static, Result<()>> {
-        // Not confirmed by the server: if it is lost the event comes again and is found to be done.
-        Box::pin(async move { self.answer(AckKind::Ack).await })
+        // The server does not confirm this. If it is lost, the event is redelivered and recognised as already handled.
+        Box::pin(async move { self.send_ack(AckKind::Ack).await })
     }
 
     fn again(self: Box<Self>, after: Duration) -> BoxFuture<'static, Result<()>> {
-        Box::pin(async move { self.answer(AckKind::Nak(Some(after).filter(|after| !after.is_zero()))).await })
+        Box::pin(async move { self.send_ack(AckKind::Nak(Some(after).filter(|after| !after.is_zero()))).await })
     }
 
     fn dead(self: Box<Self>, why: String) -> BoxFuture<'static, Result<()>> {
-        Box::pin(
-            async move { letters::give_up(&self.letters, self.role, &self.taken, self.taken.delivered, why).await },
-        )
+        Box::pin(async move {
+            dead_letters::dead_letter(&self.dead_letters, self.role, &self.pulled, self.pulled.delivered, why).await
+        })
     }
 
     fn working(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.answer(AckKind::Progress))
+        Box::pin(self.send_ack(AckKind::Progress))
     }
 }

@@ -1,4 +1,4 @@
-//! The store in memory, on the runtime's clock: for tests that run thousands of workers' lives on a clock that does not wait.
+//! An in-memory store that uses the Tokio clock, for simulations that run many workers on a paused clock.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,16 +7,16 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt, ready};
 use tokio::time::Instant;
 
-use crate::{BusError, Document, Expect, Lease, Result, Store, names};
+use crate::{BusError, Document, Expect, Lease, Result, Store, validate};
 
-/// The store in memory. Every call is done at once.
+/// An in-memory [`Store`]. Every call completes immediately.
 #[derive(Default)]
 pub struct MemoryStore(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     buckets: BTreeMap<String, Bucket>,
-    leases: BTreeMap<String, Held>,
+    leases: BTreeMap<String, HeldLease>,
     fence: u64,
 }
 
@@ -26,7 +26,7 @@ struct Bucket {
     revision: u64,
 }
 
-struct Held {
+struct HeldLease {
     holder: String,
     lease: Lease,
     until: Instant,
@@ -37,34 +37,34 @@ fn conflict(bucket: &str, key: &str) -> BusError {
 }
 
 impl MemoryStore {
-    // Nothing that holds this lock can panic half-way through a change.
+    // No holder of this lock can panic in the middle of a change.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has a lease end before its time, as a store that lost it would.
+    /// Ends a lease early, to simulate a store that has lost it.
     pub fn lose_lease(&self, name: &str) {
         self.lock().leases.remove(name);
     }
 
     fn read(&self, bucket: &str, key: &str) -> Result<Option<Document>> {
-        names::bucket(bucket)?;
-        names::key(bucket, key)?;
+        validate::bucket(bucket)?;
+        validate::key(bucket, key)?;
         let state = self.lock();
         let found = state.buckets.get(bucket).and_then(|bucket| bucket.documents.get(key));
         Ok(found.map(|(value, revision)| Document { key: key.to_owned(), value: value.clone(), revision: *revision }))
     }
 
-    /// Writes or, without a value, removes.
+    /// Writes a document, or deletes it if `value` is `None`.
     fn write(&self, bucket: &str, key: &str, value: Option<&[u8]>, expect: Expect) -> Result<u64> {
-        names::bucket(bucket)?;
-        names::key(bucket, key)?;
+        validate::bucket(bucket)?;
+        validate::key(bucket, key)?;
         if let Some(value) = value {
-            names::value(bucket, key, value)?;
+            validate::value(bucket, key, value)?;
         }
         let mut state = self.lock();
-        let there = state.buckets.entry(bucket.to_owned()).or_default();
-        let found = there.documents.get(key).map(|(_, revision)| *revision);
+        let stored = state.buckets.entry(bucket.to_owned()).or_default();
+        let found = stored.documents.get(key).map(|(_, revision)| *revision);
         let as_expected = match expect {
             Expect::Anything => true,
             Expect::Absent => found.is_none(),
@@ -73,20 +73,20 @@ impl MemoryStore {
         if !as_expected {
             return Err(conflict(bucket, key));
         }
-        there.revision += 1;
+        stored.revision += 1;
         match value {
-            Some(value) => drop(there.documents.insert(key.to_owned(), (value.to_vec(), there.revision))),
-            None => drop(there.documents.remove(key)),
+            Some(value) => drop(stored.documents.insert(key.to_owned(), (value.to_vec(), stored.revision))),
+            None => drop(stored.documents.remove(key)),
         }
-        Ok(there.revision)
+        Ok(stored.revision)
     }
 
-    fn page(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<Document>> {
-        names::bucket(bucket)?;
-        names::prefix(bucket, prefix)?;
+    fn list_page(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<Document>> {
+        validate::bucket(bucket)?;
+        validate::prefix(bucket, prefix)?;
         let state = self.lock();
-        let Some(there) = state.buckets.get(bucket) else { return Ok(Vec::new()) };
-        let of_prefix = there.documents.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
+        let Some(stored) = state.buckets.get(bucket) else { return Ok(Vec::new()) };
+        let of_prefix = stored.documents.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
         let later = of_prefix.filter(|(key, _)| after.is_none_or(|after| key.as_str() > after));
         let document = |(key, (value, revision)): (&String, &(Vec<u8>, u64))| Document {
             key: key.clone(),
@@ -97,7 +97,7 @@ impl MemoryStore {
     }
 
     fn take(&self, name: &str, holder: &str, ttl: Duration) -> Result<Option<Lease>> {
-        names::lease(name, holder)?;
+        validate::lease(name, holder)?;
         let mut state = self.lock();
         let now = Instant::now();
         if state.leases.get(name).is_some_and(|held| held.until > now) {
@@ -105,18 +105,18 @@ impl MemoryStore {
         }
         state.fence += 1;
         let lease = Lease { name: name.to_owned(), fence: state.fence, revision: state.fence, ttl };
-        let held = Held { holder: holder.to_owned(), lease: lease.clone(), until: now + ttl };
+        let held = HeldLease { holder: holder.to_owned(), lease: lease.clone(), until: now + ttl };
         state.leases.insert(name.to_owned(), held);
         Ok(Some(lease))
     }
 
-    fn prolong(&self, lease: &mut Lease, holder: &str) -> Result<()> {
-        names::lease(&lease.name, holder)?;
+    fn renew_lease(&self, lease: &mut Lease, holder: &str) -> Result<()> {
+        validate::lease(&lease.name, holder)?;
         let mut state = self.lock();
         let now = Instant::now();
         let revision = state.fence + 1;
         let held = state.leases.get_mut(&lease.name);
-        // An expired one is lost even if nobody took it yet: whoever looks now may believe it is free.
+        // An expired lease is lost even if it has no new holder: another process may already have seen it as free.
         let Some(held) = held.filter(|held| held.holder == holder && held.lease == *lease && held.until > now) else {
             return Err(conflict("lease", &lease.name));
         };
@@ -147,7 +147,7 @@ impl Store for MemoryStore {
         after: Option<&'a str>,
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<Document>>> {
-        async move { self.page(bucket, prefix, after, limit) }.boxed()
+        async move { self.list_page(bucket, prefix, after, limit) }.boxed()
     }
 
     fn acquire<'a>(&'a self, name: &'a str, holder: &'a str, ttl: Duration) -> BoxFuture<'a, Result<Option<Lease>>> {
@@ -155,7 +155,7 @@ impl Store for MemoryStore {
     }
 
     fn renew<'a>(&'a self, lease: &'a mut Lease, holder: &'a str) -> BoxFuture<'a, Result<()>> {
-        async move { self.prolong(lease, holder) }.boxed()
+        async move { self.renew_lease(lease, holder) }.boxed()
     }
 
     fn release(&self, lease: Lease) -> BoxFuture<'_, Result<()>> {

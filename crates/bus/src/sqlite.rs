@@ -1,7 +1,7 @@
-//! The store in one SQLite file, for everything in one process. `sqlite3 FILE 'select * from documents'` shows it.
+//! The store in a SQLite file, for a single process. Inspect it with `sqlite3 FILE 'select * from documents'`.
 //!
-//! One worker process at a time: SQLite would let two write in turn, but leases and counters of two processes that do not know of
-//! each other are a mistake in the set-up, and it is told as one.
+//! Only one worker process may use the file. SQLite could serialise two writers, but two independent processes that
+//! share leases and counters are a configuration mistake, so the second one gets an error.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
@@ -11,16 +11,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior, params};
 
-use crate::{BusError, Document, Expect, Lease, Result, Store, names};
+use crate::{BusError, Document, Expect, Lease, Result, Store, validate, wall_clock_ms};
 
-/// `trim` in ASCII: marks the file as ours.
+/// `trim` in ASCII. Identifies the file as a trimtab store.
 const APPLICATION_ID: i32 = 0x7472_696d;
-/// Version of the tables.
-const LAYOUT: i32 = 2;
-/// The first one had documents without row ids.
-const FIRST_LAYOUT: i32 = 1;
+/// The current schema version.
+const SCHEMA_VERSION: i32 = 2;
+/// The first schema, whose `documents` table had no row ids.
+const FIRST_SCHEMA_VERSION: i32 = 1;
 
-// With row ids, and the value last: values are large, and neither a search for a key nor a look at a revision may read any.
+// Values are large. Row ids and a trailing value column let SQLite find a key or revision without reading any value.
 const DOCUMENTS: &str = "
     CREATE TABLE documents (
         bucket TEXT NOT NULL, key TEXT NOT NULL, revision INTEGER NOT NULL, value BLOB NOT NULL,
@@ -37,15 +37,10 @@ const OTHER_TABLES: &str = "
     ) WITHOUT ROWID;
 ";
 
-/// Under this name the leases count in `revisions`; no bucket may be called so.
+/// The row of `revisions` that leases use. It is not a valid bucket name, so it cannot collide.
 const LEASES: &str = ".leases";
 
-/// Milliseconds since 1970 by the system's clock.
-pub fn wall_clock_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
-}
-
-/// The store in one SQLite file.
+/// A [`Store`] in a SQLite file.
 #[derive(Clone)]
 pub struct SqliteStore {
     inner: Arc<Inner>,
@@ -55,27 +50,27 @@ struct Inner {
     path: PathBuf,
     connection: Mutex<Connection>,
     clock: fn() -> i64,
-    /// Locked as long as it is open; the system frees it when the process dies, however it dies.
+    /// The process lock. The operating system releases it when the process exits or crashes.
     _lock: Option<File>,
 }
 
 impl SqliteStore {
-    /// Opens the file, or makes it. Blocks for a moment.
+    /// Opens or creates the file. Blocks briefly.
     ///
     /// # Errors
-    /// [`BusError::Refused`], saying what to do, when another process has it, when it is not a store of ours or a newer
-    /// one, when it is damaged, or when it cannot be read and written.
+    /// [`BusError::Refused`] if the file is in use by another process, is not a trimtab store, has a newer schema, is
+    /// damaged, or is not readable and writable.
     pub fn open(path: impl AsRef<Path>) -> Result<SqliteStore> {
         SqliteStore::open_with_clock(path, wall_clock_ms)
     }
 
-    /// The same with another clock for leases, in milliseconds since 1970.
+    /// [`SqliteStore::open`] with a custom clock for leases, in milliseconds since the Unix epoch.
     ///
     /// # Errors
     /// As [`SqliteStore::open`].
     pub fn open_with_clock(path: impl AsRef<Path>, clock: fn() -> i64) -> Result<SqliteStore> {
         let path = path.as_ref().to_path_buf();
-        let lock = lock_beside(&path)?;
+        let lock = acquire_process_lock(&path)?;
         SqliteStore::connect(path, clock, Some(lock))
     }
 
@@ -89,7 +84,7 @@ impl SqliteStore {
     }
 
     fn connect(path: PathBuf, clock: fn() -> i64, lock: Option<File>) -> Result<SqliteStore> {
-        let connection = prepare(&path, lock.is_some()).map_err(|e| unusable(&path, &e))?;
+        let connection = open_database(&path, lock.is_some()).map_err(|e| open_error(&path, &e))?;
         Ok(SqliteStore { inner: Arc::new(Inner { path, connection: Mutex::new(connection), clock, _lock: lock }) })
     }
 
@@ -107,59 +102,62 @@ impl SqliteStore {
             let outcome =
                 connection.transaction_with_behavior(TransactionBehavior::Immediate).and_then(|transaction| {
                     let answer = work(&transaction, now_ms)?;
-                    // Refusals changed nothing; committing them would cost a write to the disk.
+                    // A conflict changes nothing, and committing would cost a disk write.
                     if answer.is_ok() {
                         transaction.commit()?;
                     }
                     Ok(answer)
                 });
-            outcome.unwrap_or_else(|e| Err(failed(what, &inner.path, &e)))
+            outcome.unwrap_or_else(|e| Err(query_error(what, &inner.path, &e)))
         });
         task.await.unwrap_or_else(|e| {
-            Err(BusError::Unavailable { what: "use the store".to_owned(), why: format!("its thread ended: {e}") })
+            Err(BusError::Unavailable {
+                what: "use the store".to_owned(),
+                why: format!("the database task failed: {e}"),
+            })
         })
     }
 }
 
-fn lock_beside(path: &Path) -> Result<File> {
+fn acquire_process_lock(path: &Path) -> Result<File> {
     let mut name = path.as_os_str().to_owned();
     name.push(".lock");
     let lock_path = PathBuf::from(name);
     let what = || format!("open store {}", path.display());
     let file = OpenOptions::new().create(true).append(true).open(&lock_path).map_err(|e| BusError::Refused {
         what: what(),
-        why: format!("cannot open {}: {e}; its folder must exist and be writable", lock_path.display()),
+        why: format!("cannot open {}: {e}; the directory must exist and be writable", lock_path.display()),
     })?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(BusError::Refused {
             what: what(),
             why: format!(
-                "another process uses it (it holds {}); stop that one, or give this one another file",
+                "another process uses it and holds {}; stop that process, or use another file",
                 lock_path.display()
             ),
         }),
         Err(TryLockError::Error(e)) => Err(BusError::Refused {
             what: what(),
-            why: format!("cannot lock {}: {e}; use a file system that has locks", lock_path.display()),
+            why: format!("cannot lock {}: {e}; use a file system that supports locks", lock_path.display()),
         }),
     }
 }
 
-fn prepare(path: &Path, exclusive: bool) -> std::result::Result<Connection, Unusable> {
+fn open_database(path: &Path, exclusive: bool) -> std::result::Result<Connection, OpenError> {
     let mut connection = Connection::open(path)?;
     connection.busy_timeout(Duration::from_secs(5))?;
     let pragma = |name: &str| connection.pragma_query_value(None, name, |row| row.get::<_, i32>(0));
-    let (application, layout) = (pragma("application_id")?, pragma("user_version")?);
+    let (application, version) = (pragma("application_id")?, pragma("user_version")?);
     let tables: i64 = connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
-    match (application, layout, tables) {
-        (APPLICATION_ID, FIRST_LAYOUT | LAYOUT, _) => {}
-        (APPLICATION_ID, newer, _) => return Err(Unusable::Layout(newer)),
+    match (application, version, tables) {
+        (APPLICATION_ID, FIRST_SCHEMA_VERSION | SCHEMA_VERSION, _) => {}
+        (APPLICATION_ID, newer, _) => return Err(OpenError::UnknownSchema(newer)),
         (0, 0, 0) => {}
-        _ => return Err(Unusable::Foreign),
+        _ => return Err(OpenError::Foreign),
     }
-    // WAL: readers from outside (sqlite3) and our writer do not wait for each other. FULL: a write is on the disk when it
-    // is answered, in WAL mode too.
+    // With WAL, external readers such as `sqlite3` and the writer do not block each other. FULL makes a write durable
+    // before it returns, also in WAL mode.
     connection.pragma_update(None, "journal_mode", "WAL")?;
     connection.pragma_update(None, "synchronous", "FULL")?;
     if tables == 0 {
@@ -167,80 +165,81 @@ fn prepare(path: &Path, exclusive: bool) -> std::result::Result<Connection, Unus
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
         transaction.execute_batch(DOCUMENTS)?;
         transaction.execute_batch(OTHER_TABLES)?;
-        transaction.pragma_update(None, "user_version", LAYOUT)?;
+        transaction.pragma_update(None, "user_version", SCHEMA_VERSION)?;
         transaction.pragma_update(None, "application_id", APPLICATION_ID)?;
         transaction.commit()?;
         return Ok(connection);
     }
     let check: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
     if check != "ok" {
-        return Err(Unusable::Damaged(check));
+        return Err(OpenError::Damaged(check));
     }
     if !exclusive {
         return Ok(connection);
     }
-    if layout == FIRST_LAYOUT {
-        renew(&mut connection)?;
+    if version == FIRST_SCHEMA_VERSION {
+        migrate_schema(&mut connection)?;
     }
-    // Nobody else can have the file open: whoever held a lease is gone, however long it says that it lasts. Fencing numbers go on.
+    // This process holds the lock, so every earlier lease holder has exited. Fencing tokens keep increasing.
     connection.execute("DELETE FROM leases", [])?;
     Ok(connection)
 }
 
-/// Brings the documents of the first layout into the present one, or leaves the file as it is.
-fn renew(connection: &mut Connection) -> rusqlite::Result<()> {
+/// Migrates the first schema to the current one, in one transaction.
+fn migrate_schema(connection: &mut Connection) -> rusqlite::Result<()> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute_batch("ALTER TABLE documents RENAME TO before")?;
     transaction.execute_batch(DOCUMENTS)?;
     transaction.execute_batch("INSERT INTO documents SELECT bucket, key, revision, value FROM before")?;
     transaction.execute_batch("DROP TABLE before")?;
-    transaction.pragma_update(None, "user_version", LAYOUT)?;
+    transaction.pragma_update(None, "user_version", SCHEMA_VERSION)?;
     transaction.commit()
 }
 
-enum Unusable {
+enum OpenError {
     Foreign,
-    Layout(i32),
+    UnknownSchema(i32),
     Damaged(String),
     Sqlite(rusqlite::Error),
 }
 
-impl From<rusqlite::Error> for Unusable {
+impl From<rusqlite::Error> for OpenError {
     fn from(error: rusqlite::Error) -> Self {
-        Unusable::Sqlite(error)
+        OpenError::Sqlite(error)
     }
 }
 
-/// What is lost with the file, in one place, because three messages end with it.
-const WITHOUT_IT: &str = "move it away to begin with an empty one: subscriber history starts over, and all stored \
-                          protections are lost, so add them again before you apply anything";
+/// The advice for a file that cannot be used.
+const RESET_ADVICE: &str = "move the file away to start with an empty store: subscriber history starts over, and all \
+    stored protections are lost, so add them again before you apply anything";
 
-fn unusable(path: &Path, error: &Unusable) -> BusError {
+fn open_error(path: &Path, error: &OpenError) -> BusError {
     let why = match error {
-        Unusable::Foreign => "it is a SQLite database of another program; give another file".to_owned(),
-        Unusable::Layout(newer) => {
+        OpenError::Foreign => "the file is a SQLite database of another program; use another file".to_owned(),
+        OpenError::UnknownSchema(newer) => {
             format!(
-                "its tables have version {newer}, this program knows {LAYOUT}; use the newer program, or {WITHOUT_IT}"
+                "the file has schema version {newer}, but this trimtab supports {SCHEMA_VERSION}; upgrade trimtab, or \
+                     {RESET_ADVICE}"
             )
         }
-        Unusable::Damaged(why) => format!("it is damaged ({why}); {WITHOUT_IT}"),
-        Unusable::Sqlite(e) => match e.sqlite_error_code() {
-            Some(ErrorCode::NotADatabase) => "it is not a SQLite database; give another file".to_owned(),
-            Some(ErrorCode::DatabaseCorrupt) => format!("it is damaged ({e}); {WITHOUT_IT}"),
-            _ => format!("{e}; the file and its folder must be readable and writable"),
+        OpenError::Damaged(why) => format!("the file is damaged ({why}); {RESET_ADVICE}"),
+        OpenError::Sqlite(e) => match e.sqlite_error_code() {
+            Some(ErrorCode::NotADatabase) => "the file is not a SQLite database; use another file".to_owned(),
+            Some(ErrorCode::DatabaseCorrupt) => format!("the file is damaged ({e}); {RESET_ADVICE}"),
+            _ => format!("{e}; the file and its directory must be readable and writable"),
         },
     };
     BusError::Refused { what: format!("open store {}", path.display()), why }
 }
 
-fn failed(what: String, path: &Path, error: &rusqlite::Error) -> BusError {
+fn query_error(what: String, path: &Path, error: &rusqlite::Error) -> BusError {
     let what = format!("{what} in {}", path.display());
     match error.sqlite_error_code() {
         Some(
             ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked | ErrorCode::SystemIoFailure | ErrorCode::DiskFull,
         ) => BusError::Unavailable { what, why: error.to_string() },
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
-            BusError::Refused { what, why: format!("the file is damaged ({error}); stop, then {WITHOUT_IT}") }
+            BusError::Refused { what, why: format!("the file is damaged ({error}); stop trimtab, then {RESET_ADVICE}") }
         }
         _ => BusError::Refused { what, why: error.to_string() },
     }
@@ -281,8 +280,8 @@ fn document(row: &rusqlite::Row<'_>) -> rusqlite::Result<Document> {
 impl Store for SqliteStore {
     fn get<'a>(&'a self, bucket: &'a str, key: &'a str) -> BoxFuture<'a, Result<Option<Document>>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::key(bucket, key)?;
+            validate::bucket(bucket)?;
+            validate::key(bucket, key)?;
             let (b, k) = (bucket.to_owned(), key.to_owned());
             self.run(format!("read document {bucket}/{key}"), move |transaction, _| {
                 transaction
@@ -297,9 +296,9 @@ impl Store for SqliteStore {
 
     fn put<'a>(&'a self, bucket: &'a str, key: &'a str, value: &'a [u8], expect: Expect) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::key(bucket, key)?;
-            names::value(bucket, key, value)?;
+            validate::bucket(bucket)?;
+            validate::key(bucket, key)?;
+            validate::value(bucket, key, value)?;
             let (b, k, v) = (bucket.to_owned(), key.to_owned(), value.to_vec());
             self.run(format!("write document {bucket}/{key}"), move |transaction, _| {
                 if !is_as_expected(revision_of(transaction, &b, &k)?, expect) {
@@ -320,8 +319,8 @@ impl Store for SqliteStore {
 
     fn delete<'a>(&'a self, bucket: &'a str, key: &'a str, expect: Expect) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::key(bucket, key)?;
+            validate::bucket(bucket)?;
+            validate::key(bucket, key)?;
             let (b, k) = (bucket.to_owned(), key.to_owned());
             self.run(format!("delete document {bucket}/{key}"), move |transaction, _| {
                 if !is_as_expected(revision_of(transaction, &b, &k)?, expect) {
@@ -344,12 +343,12 @@ impl Store for SqliteStore {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<Document>>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::prefix(bucket, prefix)?;
+            validate::bucket(bucket)?;
+            validate::prefix(bucket, prefix)?;
             let (b, p, a) = (bucket.to_owned(), prefix.to_owned(), after.unwrap_or_default().to_owned());
             let limit = i64::try_from(limit).unwrap_or(i64::MAX);
             self.run(format!("list documents of {bucket} with prefix {prefix:?}"), move |transaction, _| {
-                // '~' sorts after every character a key may have, so this is the range of the prefix, and uses the index.
+                // '~' sorts after every valid key character, so this range covers the prefix and can use the index.
                 let end = format!("{p}~");
                 transaction
                     .prepare_cached(
@@ -366,9 +365,9 @@ impl Store for SqliteStore {
 
     fn acquire<'a>(&'a self, name: &'a str, holder: &'a str, ttl: Duration) -> BoxFuture<'a, Result<Option<Lease>>> {
         Box::pin(async move {
-            names::lease(name, holder)?;
+            validate::lease(name, holder)?;
             let (n, h) = (name.to_owned(), holder.to_owned());
-            self.run(format!("take lease {name}"), move |transaction, now_ms| {
+            self.run(format!("acquire lease {name}"), move |transaction, now_ms| {
                 let expires_ms: Option<i64> = transaction
                     .query_row("SELECT expires_ms FROM leases WHERE name = ?1", [&n], |row| row.get(0))
                     .optional()?;
@@ -378,7 +377,7 @@ impl Store for SqliteStore {
                 let fence = next_revision(transaction, LEASES)?;
                 transaction.execute(
                     "INSERT OR REPLACE INTO leases VALUES (?1, ?2, ?3, ?3, ?4)",
-                    params![n, h, fence, end_of(now_ms, ttl)],
+                    params![n, h, fence, expiry_ms(now_ms, ttl)],
                 )?;
                 let fence = fence.cast_unsigned();
                 Ok(Ok(Some(Lease { name: n, fence, revision: fence, ttl })))
@@ -389,18 +388,19 @@ impl Store for SqliteStore {
 
     fn renew<'a>(&'a self, lease: &'a mut Lease, holder: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            names::lease(&lease.name, holder)?;
+            validate::lease(&lease.name, holder)?;
             let (mine, h) = (lease.clone(), holder.to_owned());
             lease.revision = self
                 .run(format!("renew lease {}", lease.name), move |transaction, now_ms| {
                     let revision = next_revision(transaction, LEASES)?;
-                    // An expired one is lost even if nobody took it yet: whoever looks now may believe it is free.
+                    // An expired lease is lost even if it has no new holder: another process may already have seen it
+                    // as free.
                     let renewed = transaction.execute(
                         "UPDATE leases SET revision = ?1, expires_ms = ?2
                          WHERE name = ?3 AND holder = ?4 AND fence = ?5 AND revision = ?6 AND expires_ms > ?7",
                         params![
                             revision,
-                            end_of(now_ms, mine.ttl),
+                            expiry_ms(now_ms, mine.ttl),
                             mine.name,
                             h,
                             mine.fence.cast_signed(),
@@ -429,7 +429,7 @@ impl Store for SqliteStore {
     }
 }
 
-fn end_of(now_ms: i64, ttl: Duration) -> i64 {
+fn expiry_ms(now_ms: i64, ttl: Duration) -> i64 {
     now_ms.saturating_add(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX))
 }
 
@@ -444,9 +444,9 @@ mod tests {
     }
 
     #[test]
-    fn a_second_opener_is_told_which_file_and_what_to_do() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("state.db");
+    fn second_process_is_refused_with_the_file_name() {
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("state.db");
         let first = SqliteStore::open(&path).expect("new");
         let text = why(SqliteStore::open(&path));
         assert!(text.contains("state.db") && text.contains("another process uses it"), "{text}");
@@ -455,32 +455,32 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_no_store_are_left_alone() {
-        let folder = tempfile::tempdir().expect("folder");
-        let text = folder.path().join("notes.txt");
+    fn foreign_files_are_not_modified() {
+        let dir = tempfile::tempdir().expect("folder");
+        let text = dir.path().join("notes.txt");
         std::fs::write(&text, "not a database, but long enough to have a header of one hundred bytes ".repeat(20))
             .expect("written");
         let before = std::fs::read(&text).expect("read");
         assert!(why(SqliteStore::open(&text)).contains("not a SQLite database"));
         assert_eq!(std::fs::read(&text).expect("read"), before);
 
-        let foreign = folder.path().join("foreign.db");
+        let foreign = dir.path().join("foreign.db");
         Connection::open(&foreign).expect("open").execute_batch("CREATE TABLE t (x)").expect("table");
         assert!(why(SqliteStore::open(&foreign)).contains("another program"));
 
-        let newer = folder.path().join("newer.db");
+        let newer = dir.path().join("newer.db");
         drop(SqliteStore::open(&newer).expect("new"));
         Connection::open(&newer).expect("open").pragma_update(None, "user_version", 99).expect("set");
         assert!(why(SqliteStore::open(&newer)).contains("version 99"));
 
-        assert!(why(SqliteStore::open(folder.path().join("absent/state.db"))).contains("folder"));
-        assert!(why(SqliteStore::open(folder.path())).contains("open store"));
+        assert!(why(SqliteStore::open(dir.path().join("absent/state.db"))).contains("directory"));
+        assert!(why(SqliteStore::open(dir.path())).contains("open store"));
     }
 
     #[tokio::test]
-    async fn documents_of_the_first_layout_are_found_with_their_revisions() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("state.db");
+    async fn migration_keeps_documents_and_revisions() {
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("state.db");
         let first = "
             CREATE TABLE documents (
                 bucket TEXT NOT NULL, key TEXT NOT NULL, value BLOB NOT NULL, revision INTEGER NOT NULL,
@@ -492,7 +492,7 @@ mod tests {
         let connection = Connection::open(&path).expect("open");
         connection.execute_batch(OTHER_TABLES).expect("tables");
         connection.execute_batch(first).expect("tables");
-        connection.pragma_update(None, "user_version", FIRST_LAYOUT).expect("set");
+        connection.pragma_update(None, "user_version", FIRST_SCHEMA_VERSION).expect("set");
         connection.pragma_update(None, "application_id", APPLICATION_ID).expect("set");
         drop(connection);
         for _ in 0..2 {
@@ -506,9 +506,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_damaged_file_is_told_and_never_a_panic() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("state.db");
+    async fn damaged_file_is_reported_without_panic() {
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("state.db");
         let store = SqliteStore::open(&path).expect("new");
         for n in 0..200 {
             store.put("b", &format!("key-{n}"), &[b'x'; 2000], Expect::Anything).await.expect("written");
@@ -523,7 +523,7 @@ mod tests {
             bytes[at..end].fill(0xA5);
             std::fs::write(&path, bytes).expect("written");
             for extra in ["-wal", "-shm"] {
-                let _ = std::fs::remove_file(folder.path().join(format!("state.db{extra}")));
+                let _ = std::fs::remove_file(dir.path().join(format!("state.db{extra}")));
             }
             found += usize::from(SqliteStore::open(&path).is_err());
         }
@@ -532,8 +532,8 @@ mod tests {
 
     #[tokio::test]
     async fn documents_and_revisions_outlive_the_process() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("state.db");
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("state.db");
         let store = SqliteStore::open(&path).expect("new");
         let first = store.put("b", "k", b"1", Expect::Absent).await.expect("written");
         store.delete("b", "k", Expect::Revision(first)).await.expect("gone");
@@ -543,10 +543,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn leases_end_by_the_given_clock() {
+    async fn leases_expire_by_the_given_clock() {
         static NOW_MS: AtomicI64 = AtomicI64::new(1_000);
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("state.db");
+        let dir = tempfile::tempdir().expect("folder");
+        let path = dir.path().join("state.db");
         let store = SqliteStore::open_with_clock(&path, || NOW_MS.load(Ordering::Relaxed)).expect("new");
         let ttl = Duration::from_secs(30);
         let mut first = store.acquire("scan/x", "a", ttl).await.expect("works").expect("free");
@@ -565,7 +565,7 @@ mod tests {
         store.release(second.clone()).await.expect("given up");
         let third = store.acquire("scan/x", "a", ttl).await.expect("works").expect("free");
         assert!(third.fence > second.fence);
-        // A process that died with a lease does not keep the next one waiting, wherever the clock stands by then.
+        // A crashed process's lease does not block the next process, even if the clock has gone back.
         drop(store);
         NOW_MS.fetch_sub(86_400_000, Ordering::Relaxed);
         let store = SqliteStore::open_with_clock(&path, || NOW_MS.load(Ordering::Relaxed)).expect("opens");

@@ -1,4 +1,6 @@
-//! What every store must do.
+//! The checks that every [`Store`] must pass.
+//!
+//! [`Store`]: crate::Store
 
 use std::time::Duration;
 
@@ -9,45 +11,45 @@ use crate::{BusError, Expect, MAX_VALUE_BYTES, Result};
 
 macro_rules! checks {
     ($($name:ident,)+) => {
-        /// Every check, in the order in which they are run.
+        /// All store checks, in the order in which they run.
         pub const STORE_CHECKS: &[StoreCheck] = &[$((stringify!($name), |rig| Box::pin($name(rig))),)+];
     };
 }
 
 checks! {
-    writes_expect_what_they_find,
+    writes_check_the_expected_revision,
     deleted_is_absent,
-    lists_go_in_pages,
-    keys_do_not_run_together,
-    counting_together_is_exact,
+    list_is_paginated,
+    similar_keys_do_not_collide,
+    concurrent_increments_are_not_lost,
     values_have_a_limit,
     bad_names_are_refused,
-    a_lease_is_held_by_one,
-    a_lease_ends_by_itself,
-    a_released_lease_is_free_at_once,
-    a_renewed_lease_goes_on,
+    lease_has_one_holder,
+    lease_expires,
+    released_lease_is_free_immediately,
+    renewal_extends_a_lease,
 }
 
-/// The shortest that every store can do.
+/// The shortest TTL that every store supports.
 const TTL: Duration = Duration::from_secs(2);
 
-fn conflict<T>(result: Result<T>) -> bool {
+fn is_conflict<T>(result: Result<T>) -> bool {
     matches!(result, Err(BusError::Conflict { .. }))
 }
 
-fn refused<T>(result: Result<T>) -> bool {
+fn is_refused<T>(result: Result<T>) -> bool {
     matches!(result, Err(BusError::Refused { .. }))
 }
 
-async fn writes_expect_what_they_find(rig: &dyn StoreRig) {
+async fn writes_check_the_expected_revision(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     assert_eq!(store.get("b", "k").await.expect("works"), None);
-    assert!(conflict(store.put("b", "k", b"0", Expect::Revision(1)).await));
+    assert!(is_conflict(store.put("b", "k", b"0", Expect::Revision(1)).await));
     let first = store.put("b", "k", b"1", Expect::Absent).await.expect("absent");
-    assert!(conflict(store.put("b", "k", b"x", Expect::Absent).await));
+    assert!(is_conflict(store.put("b", "k", b"x", Expect::Absent).await));
     let second = store.put("b", "k", b"2", Expect::Revision(first)).await.expect("as read");
     assert!(second > first);
-    assert!(conflict(store.put("b", "k", b"x", Expect::Revision(first)).await));
+    assert!(is_conflict(store.put("b", "k", b"x", Expect::Revision(first)).await));
     let third = store.put("b", "k", b"", Expect::Anything).await.expect("anything");
     let found = store.get("b", "k").await.expect("works").expect("there");
     assert_eq!((found.key.as_str(), &*found.value, found.revision), ("k", &b""[..], third));
@@ -59,23 +61,23 @@ async fn writes_expect_what_they_find(rig: &dyn StoreRig) {
 async fn deleted_is_absent(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     let first = store.put("b", "k", b"1", Expect::Absent).await.expect("absent");
-    assert!(conflict(store.delete("b", "k", Expect::Absent).await));
-    assert!(conflict(store.delete("b", "k", Expect::Revision(first + 1)).await));
+    assert!(is_conflict(store.delete("b", "k", Expect::Absent).await));
+    assert!(is_conflict(store.delete("b", "k", Expect::Revision(first + 1)).await));
     store.delete("b", "k", Expect::Revision(first)).await.expect("as read");
     assert_eq!(store.get("b", "k").await.expect("works"), None);
     assert_eq!(store.list("b", "", None, 10).await.expect("works"), []);
     store.delete("b", "k", Expect::Anything).await.expect("nothing to do");
     store.delete("b", "k", Expect::Absent).await.expect("nothing to do");
-    assert!(conflict(store.delete("b", "k", Expect::Revision(first)).await));
-    assert!(conflict(store.put("b", "k", b"x", Expect::Revision(first)).await), "it is no longer at this revision");
+    assert!(is_conflict(store.delete("b", "k", Expect::Revision(first)).await));
+    assert!(is_conflict(store.put("b", "k", b"x", Expect::Revision(first)).await), "it is no longer at this revision");
     let second = store.put("b", "k", b"2", Expect::Absent).await.expect("absent");
-    assert!(second > first, "a revision never comes twice");
+    assert!(second > first, "a revision is never reused");
     store.delete("b", "k", Expect::Anything).await.expect("works");
     store.put("b", "k", b"3", Expect::Anything).await.expect("works");
     assert_eq!(store.get("b", "k").await.expect("works").expect("there").value, b"3");
 }
 
-async fn lists_go_in_pages(rig: &dyn StoreRig) {
+async fn list_is_paginated(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     let mut keys: Vec<String> = (0..30).map(|n| format!("s/{:02}/x", n * 7 % 30)).collect();
     for key in keys.iter().map(String::as_str).chain(["s", "sa/b", "t/00", "S/00", "s.a/b"]) {
@@ -99,7 +101,7 @@ async fn lists_go_in_pages(rig: &dyn StoreRig) {
     assert!(whole.is_sorted());
     let part: Vec<String> = store.list("b", "s/0", None, 3).await.expect("works").into_iter().map(|d| d.key).collect();
     assert_eq!(part, keys[..3], "a prefix may end inside a part");
-    // Deleted ones do not use up the limit.
+    // Deleted documents do not count towards the limit.
     for key in &keys[..9] {
         store.delete("b", key, Expect::Anything).await.expect("works");
     }
@@ -110,7 +112,7 @@ async fn lists_go_in_pages(rig: &dyn StoreRig) {
     assert_eq!(store.list("nothing", "", None, 5).await.expect("works"), []);
 }
 
-async fn keys_do_not_run_together(rig: &dyn StoreRig) {
+async fn similar_keys_do_not_collide(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     let keys = ["a/b", "a.b", "a-b", "a_b", "ab", "A/b", "a/b/c", "a.b/c", "a/b.c"];
     for key in keys {
@@ -122,7 +124,7 @@ async fn keys_do_not_run_together(rig: &dyn StoreRig) {
     store.put("B", "a/b", b"", Expect::Absent).await.expect("buckets differ by case, too");
 }
 
-async fn counting_together_is_exact(rig: &dyn StoreRig) {
+async fn concurrent_increments_are_not_lost(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     let counters: Vec<_> = (0..6)
         .map(|_| {
@@ -157,40 +159,40 @@ async fn values_have_a_limit(rig: &dyn StoreRig) {
     store.put("b", "k", &large, Expect::Absent).await.expect("fits");
     assert_eq!(store.get("b", "k").await.expect("works").expect("there").value, large);
     large.push(0);
-    assert!(refused(store.put("b", "k", &large, Expect::Anything).await));
+    assert!(is_refused(store.put("b", "k", &large, Expect::Anything).await));
 }
 
 async fn bad_names_are_refused(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     for bad in ["", "a b", "a//b", "/a", "a/", "a..b", "*", ">", "a.>", "\u{e9}", "a\0b", "a\r\nb", "a=b", "$a"] {
-        assert!(refused(store.get("b", bad).await), "{bad:?}");
-        assert!(refused(store.put("b", bad, b"", Expect::Anything).await), "{bad:?}");
-        assert!(refused(store.delete("b", bad, Expect::Anything).await), "{bad:?}");
-        assert!(refused(store.acquire(bad, "me", TTL).await), "{bad:?}");
-        assert!(refused(store.get(bad, "k").await), "{bad:?}");
+        assert!(is_refused(store.get("b", bad).await), "{bad:?}");
+        assert!(is_refused(store.put("b", bad, b"", Expect::Anything).await), "{bad:?}");
+        assert!(is_refused(store.delete("b", bad, Expect::Anything).await), "{bad:?}");
+        assert!(is_refused(store.acquire(bad, "me", TTL).await), "{bad:?}");
+        assert!(is_refused(store.get(bad, "k").await), "{bad:?}");
     }
-    assert!(refused(store.list("b", "*", None, 1).await));
-    assert!(refused(store.acquire("a", "", TTL).await));
+    assert!(is_refused(store.list("b", "*", None, 1).await));
+    assert!(is_refused(store.acquire("a", "", TTL).await));
 }
 
-async fn a_lease_is_held_by_one(rig: &dyn StoreRig) {
+async fn lease_has_one_holder(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
-    let takers: Vec<_> = (0..8)
+    let contenders: Vec<_> = (0..8)
         .map(|n| {
             let store = store.clone();
             tokio::spawn(async move { store.acquire("scan/x", &format!("holder-{n}"), TTL * 5).await.expect("works") })
         })
         .collect();
     let mut held = Vec::new();
-    for taker in takers {
-        held.extend(taker.await.expect("no panic"));
+    for contender in contenders {
+        held.extend(contender.await.expect("no panic"));
     }
     assert_eq!(held.len(), 1, "{held:?}");
     assert_eq!(store.acquire("scan/x", "again", TTL).await.expect("works"), None);
     assert!(store.acquire("scan/y", "other", TTL).await.expect("works").is_some());
 }
 
-async fn a_lease_ends_by_itself(rig: &dyn StoreRig) {
+async fn lease_expires(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     let started = Instant::now();
     let mut first = store.acquire("scan/x", "a", TTL).await.expect("works").expect("free");
@@ -198,17 +200,17 @@ async fn a_lease_ends_by_itself(rig: &dyn StoreRig) {
         if let Some(lease) = store.acquire("scan/x", "b", TTL * 5).await.expect("works") {
             break lease;
         }
-        assert!(started.elapsed() < TTL * 4, "it does not end");
+        assert!(started.elapsed() < TTL * 4, "the lease did not expire");
         sleep(Duration::from_millis(50)).await;
     };
     assert!(started.elapsed() >= TTL * 9 / 10, "ended after {:?}", started.elapsed());
     assert!(second.fence > first.fence);
-    assert!(conflict(store.renew(&mut first, "a").await), "it was taken over");
+    assert!(is_conflict(store.renew(&mut first, "a").await), "it was taken over");
     store.release(first).await.expect("nothing happens");
     assert_eq!(store.acquire("scan/x", "a", TTL).await.expect("works"), None, "b still has it");
 }
 
-async fn a_released_lease_is_free_at_once(rig: &dyn StoreRig) {
+async fn released_lease_is_free_immediately(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     let mut fence = 0;
     for n in 0..5 {
@@ -218,12 +220,12 @@ async fn a_released_lease_is_free_at_once(rig: &dyn StoreRig) {
         if n % 2 == 0 {
             store.renew(&mut lease, "a").await.expect("mine");
         }
-        store.release(lease.clone()).await.expect("given up");
-        assert!(conflict(store.renew(&mut lease, "a").await), "it was given up");
+        store.release(lease.clone()).await.expect("released");
+        assert!(is_conflict(store.renew(&mut lease, "a").await), "the lease was released");
     }
 }
 
-async fn a_renewed_lease_goes_on(rig: &dyn StoreRig) {
+async fn renewal_extends_a_lease(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
     let mut lease = store.acquire("scan/x", "a", TTL).await.expect("works").expect("free");
     let (fence, stale) = (lease.fence, lease.clone());
@@ -235,6 +237,6 @@ async fn a_renewed_lease_goes_on(rig: &dyn StoreRig) {
         assert_eq!(store.acquire("scan/x", "b", TTL).await.expect("works"), None);
     }
     let mut stale = stale;
-    assert!(conflict(store.renew(&mut stale, "a").await), "only the last renewal can be renewed");
+    assert!(is_conflict(store.renew(&mut stale, "a").await), "only the last renewal can be renewed");
     store.renew(&mut lease, "a").await.expect("and it did no harm");
 }

@@ -1,4 +1,4 @@
-//! The rules of one queue. Nothing here waits: every call says what time it is.
+//! The logic of one queue. It never blocks or reads the clock: callers pass the current time.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -9,41 +9,41 @@ use trimtab_events::Event;
 
 use crate::{BusOptions, Published, Role};
 
-/// Ids are forgotten before their time when there are more of them than this many queues full.
-const REMEMBERED_QUEUES: usize = 8;
+/// The deduplication set holds at most this many times the queue's capacity. Beyond that, ids are forgotten early.
+const DEDUPLICATION_FACTOR: usize = 8;
 
-/// What travels.
+/// The content of a queue entry.
 #[derive(Clone)]
 pub(super) enum Payload {
     Event(Box<Event>),
     Bytes(Arc<[u8]>),
 }
 
-/// Something to be queued.
+/// A request to add an entry.
 pub(super) struct Offer {
     pub(super) payload: Payload,
-    /// Refused while another of this key is in the queue.
+    /// Rejected while the queue holds another entry with this key.
     pub(super) key: Option<String>,
-    /// Refused when seen inside the window.
+    /// Rejected if this id was seen within the deduplication window.
     pub(super) id: Option<String>,
     pub(super) bytes: u64,
 }
 
-/// What became of an offer.
+/// The result of [`Queue::offer`]. A full queue returns the offer.
 pub(super) enum Offered {
     Is(Published),
     Full(Offer),
 }
 
-/// A delivery.
+/// An entry that was handed to a receiver.
 pub(super) struct Taken {
     pub(super) payload: Payload,
     pub(super) number: u64,
     pub(super) tries: u64,
 }
 
-/// An event that left without being handled.
-pub(super) struct GivenUp {
+/// An entry that was removed from the queue.
+pub(super) struct RemovedEntry {
     pub(super) payload: Payload,
     pub(super) tries: u64,
 }
@@ -53,11 +53,11 @@ struct Entry {
     key: Option<String>,
     bytes: u64,
     tries: u64,
-    /// When it comes back; none while it waits for a taker.
+    /// When the entry is redelivered. `None` while it waits for a receiver.
     held_until: Option<Instant>,
 }
 
-/// One queue.
+/// A bounded queue with deduplication and redelivery.
 pub(super) struct Queue {
     ack_wait: Duration,
     duplicate_window: Duration,
@@ -67,11 +67,11 @@ pub(super) struct Queue {
     max_outstanding: u64,
 
     entries: HashMap<u64, Entry>,
-    /// Numbers that came back, to be delivered before those that wait for the first time. Both lists may name numbers that
-    /// are gone: a late acknowledgement removes the entry only.
-    returned: VecDeque<u64>,
+    /// Entries to redeliver, which go before those in `ready`. Both lists can name removed entries, because a late
+    /// acknowledgement only updates `entries`.
+    redeliveries: VecDeque<u64>,
     ready: VecDeque<u64>,
-    /// When each held entry comes back.
+    /// The redelivery time of each outstanding entry.
     due: BTreeSet<(Instant, u64)>,
     keys: HashSet<String>,
     ids: HashSet<Arc<str>>,
@@ -90,7 +90,7 @@ impl Queue {
             max_bytes: options.queue_bytes,
             max_outstanding: options.outstanding(role),
             entries: HashMap::new(),
-            returned: VecDeque::new(),
+            redeliveries: VecDeque::new(),
             ready: VecDeque::new(),
             due: BTreeSet::new(),
             keys: HashSet::new(),
@@ -101,9 +101,9 @@ impl Queue {
         }
     }
 
-    /// Brings back what fell due; what was delivered too often leaves instead.
-    pub(super) fn sweep(&mut self, now: Instant) -> Vec<GivenUp> {
-        let mut given_up = Vec::new();
+    /// Requeues the expired deliveries. Removes and returns those that have reached `max_deliver`.
+    pub(super) fn sweep(&mut self, now: Instant) -> Vec<RemovedEntry> {
+        let mut exhausted = Vec::new();
         while let Some(&(due, number)) = self.due.first() {
             if due > now {
                 break;
@@ -112,17 +112,17 @@ impl Queue {
             let Some(entry) = self.entries.get_mut(&number) else { continue };
             entry.held_until = None;
             if entry.tries >= self.max_deliver {
-                given_up.extend(self.remove(number));
+                exhausted.extend(self.remove(number));
             } else {
-                self.returned.push_back(number);
+                self.redeliveries.push_back(number);
             }
         }
         self.forget_ids(now);
-        given_up
+        exhausted
     }
 
     fn forget_ids(&mut self, now: Instant) {
-        let most = (self.max_events as usize).saturating_mul(REMEMBERED_QUEUES);
+        let most = (self.max_events as usize).saturating_mul(DEDUPLICATION_FACTOR);
         while let Some((seen, _)) = self.id_ages.front() {
             if now.duration_since(*seen) < self.duplicate_window && self.id_ages.len() <= most {
                 break;
@@ -133,8 +133,8 @@ impl Queue {
         }
     }
 
-    /// Queues `offer`, unless it is there already or there is no room. In this order, as a JetStream stream does: a repeat
-    /// is no reason to wait.
+    /// Queues `offer` unless it is a duplicate or the queue is full. As in JetStream, duplicates are checked first, so
+    /// they never wait for capacity.
     pub(super) fn offer(&mut self, offer: Offer, now: Instant) -> Offered {
         if offer.id.as_ref().is_some_and(|id| self.ids.contains(id.as_str())) {
             return Offered::Is(Published::Duplicate);
@@ -142,7 +142,7 @@ impl Queue {
         if offer.key.as_ref().is_some_and(|key| self.keys.contains(key)) {
             return Offered::Is(Published::Outstanding);
         }
-        // An empty queue takes anything, or an event larger than the whole queue would wait for ever.
+        // An empty queue accepts any size. Otherwise an event larger than the queue would wait forever.
         let fits = self.entries.is_empty() || self.bytes.saturating_add(offer.bytes) <= self.max_bytes;
         if !fits || self.depth() >= self.max_events {
             return Offered::Full(offer);
@@ -164,12 +164,12 @@ impl Queue {
         Offered::Is(Published::Stored)
     }
 
-    /// Hands out the next entry, if there is one and not too many are out.
+    /// Delivers the next entry, unless `max_outstanding` is reached.
     pub(super) fn take(&mut self, now: Instant) -> Option<Taken> {
         if self.due.len() as u64 >= self.max_outstanding {
             return None;
         }
-        while let Some(number) = self.returned.pop_front().or_else(|| self.ready.pop_front()) {
+        while let Some(number) = self.redeliveries.pop_front().or_else(|| self.ready.pop_front()) {
             let Some(entry) = self.entries.get_mut(&number) else { continue };
             let until = now + self.ack_wait;
             entry.tries += 1;
@@ -180,11 +180,11 @@ impl Queue {
         None
     }
 
-    /// Holds delivery `tries` of an entry until `until`. A later delivery of the same entry is not touched.
+    /// Sets the redelivery time of an entry. Does nothing if the entry has been redelivered since delivery `tries`.
     pub(super) fn hold_until(&mut self, number: u64, tries: u64, until: Instant) {
         let Some(entry) = self.entries.get_mut(&number).filter(|entry| entry.tries == tries) else { return };
         let Some(held_until) = entry.held_until.replace(until) else {
-            // It came back already and waits; it goes on waiting.
+            // The delivery has already expired, and the entry stays queued.
             entry.held_until = None;
             return;
         };
@@ -192,8 +192,8 @@ impl Queue {
         self.due.insert((until, number));
     }
 
-    /// Takes an entry away, whoever has it: an acknowledgement that comes late is one all the same.
-    pub(super) fn remove(&mut self, number: u64) -> Option<GivenUp> {
+    /// Removes an entry in any state, because a late acknowledgement is still valid.
+    pub(super) fn remove(&mut self, number: u64) -> Option<RemovedEntry> {
         let entry = self.entries.remove(&number)?;
         if let Some(held_until) = entry.held_until {
             self.due.remove(&(held_until, number));
@@ -202,7 +202,7 @@ impl Queue {
             self.keys.remove(key);
         }
         self.bytes -= entry.bytes;
-        Some(GivenUp { payload: entry.payload, tries: entry.tries })
+        Some(RemovedEntry { payload: entry.payload, tries: entry.tries })
     }
 
     pub(super) fn depth(&self) -> u64 {
@@ -213,12 +213,12 @@ impl Queue {
         self.depth() < self.max_events && self.bytes < self.max_bytes
     }
 
-    /// Whether another [`Queue::take`] may find something.
+    /// Whether [`Queue::take`] may return an entry.
     pub(super) fn is_ready(&self) -> bool {
-        !(self.ready.is_empty() && self.returned.is_empty()) && (self.due.len() as u64) < self.max_outstanding
+        !(self.ready.is_empty() && self.redeliveries.is_empty()) && (self.due.len() as u64) < self.max_outstanding
     }
 
-    /// When something comes back next.
+    /// The time of the next redelivery.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.due.first().map(|(due, _)| *due)
     }

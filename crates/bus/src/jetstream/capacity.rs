@@ -6,7 +6,7 @@ use std::fmt;
 use async_nats::jetstream::stream::Config;
 use serde::Deserialize;
 
-use super::connect::{Empty, Link};
+use super::link::{Empty, Link};
 use super::{NatsSettings, streams};
 use crate::{BusError, Result};
 
@@ -52,13 +52,13 @@ impl fmt::Display for Requirements {
             "{streams} streams with {replicas} replica{}, {} of file storage per replica (at most {} per stream) and a \
              max_ack_pending of {max_ack_pending}",
             if *replicas == 1 { "" } else { "s" },
-            show(self.bytes),
-            show(self.largest_stream),
+            format_mib(self.bytes),
+            format_mib(self.largest_stream),
         )
     }
 }
 
-fn show(bytes: u64) -> String {
+fn format_mib(bytes: u64) -> String {
     format!("{} MiB", bytes.div_ceil(1024 * 1024))
 }
 
@@ -94,7 +94,7 @@ impl Account {
         let (tier, copies) = match self.tiers.get(&format!("R{}", needed.replicas)) {
             Some(tier) => (tier, 1),
             None if self.tiers.is_empty() => (&self.all, needed.replicas),
-            None => return vec![format!("it has no tier R{}; change nats.replicas", needed.replicas)],
+            None => return vec![format!("the account has no tier R{}; change nats.replicas", needed.replicas)],
         };
         let (limits, mut found) = (&tier.limits, Vec::new());
         let below = |limit: i64, needed: u64| u64::try_from(limit).ok().filter(|limit| (1..needed).contains(limit));
@@ -104,7 +104,7 @@ impl Account {
         if let Some(limit) = limits.max_storage.and_then(|limit| u64::try_from(limit).ok())
             && bytes > limit.saturating_sub(reserved)
         {
-            let (limit, reserved, bytes) = (show(limit), show(reserved), show(bytes));
+            let (limit, reserved, bytes) = (format_mib(limit), format_mib(reserved), format_mib(bytes));
             found.push(format!("max_storage is {limit} with {reserved} reserved, and {bytes} more are needed"));
         }
         if let Some(limit) = below(limits.max_streams, tier.streams + needed.streams) {
@@ -112,7 +112,7 @@ impl Account {
             found.push(format!("max_streams is {limit} with {used} in use, and {more} more are needed at any size"));
         }
         if let Some(limit) = below(limits.storage_max_stream_bytes, needed.largest_stream) {
-            let (limit, largest) = (show(limit), show(needed.largest_stream));
+            let (limit, largest) = (format_mib(limit), format_mib(needed.largest_stream));
             found.push(format!("storage_max_stream_bytes is {limit}, and {largest} are needed"));
         }
         if let Some(limit) = below(limits.max_ack_pending, needed.max_ack_pending) {

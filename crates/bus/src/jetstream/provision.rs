@@ -4,7 +4,7 @@ use async_nats::jetstream::stream::Config;
 use serde::de::IgnoredAny;
 
 use super::capacity::{self, ADVICE, Requirements};
-use super::connect::{Empty, Link};
+use super::link::{Empty, Link};
 use super::{JetStream, streams};
 use crate::{BusError, Result};
 
@@ -46,7 +46,7 @@ impl JetStream {
 async fn delete_empty<'a>(link: &Link, created: &'a [Config]) -> Vec<&'a str> {
     let mut left = Vec::new();
     for Config { name, max_bytes, .. } in created {
-        let gone = match streams::look(link, name).await {
+        let gone = match streams::stream_info(link, name).await {
             // Another process created this one meanwhile.
             Ok(Ok(info)) if info.config.max_bytes != *max_bytes => true,
             Ok(Ok(info)) if info.state.messages == 0 => {

@@ -1,5 +1,4 @@
-//! Storing a message, whatever the servers are doing: what may be repeated is repeated, a full stream slows everyone down
-//! who fills it.
+//! Publishes to a stream, with retries for transient failures and backpressure when the stream is full.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,109 +11,110 @@ use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use trimtab_events::Event;
 
-use super::answers::Answer;
-use super::connect::{ApiError, Link, chain, jitter};
+use super::connect::{format_error_chain, jitter};
+use super::link::{ApiError, Link};
+use super::publish_acks::PublishAck;
 use crate::{BusError, Published, Result, Role};
 
 /// "maximum messages exceeded", "maximum bytes exceeded" and "maximum messages per subject exceeded" share this code.
 const STORE_FAILED: u64 = 10_077;
-/// The subject has another last sequence than expected. The second code is that of a replicated stream that has the other
-/// message under way.
+/// The subject's last sequence is not the expected one. A replicated stream returns the second code while the
+/// conflicting message is still being replicated.
 const WRONG_SEQUENCE: [u64; 2] = [10_071, 10_164];
 
 const FIRST_DELAY: Duration = Duration::from_millis(20);
 const LONGEST_DELAY: Duration = Duration::from_secs(2);
-/// A full stream is asked again at least this often.
-const LONGEST_GATE: Duration = Duration::from_millis(500);
+/// The longest pause before a full stream is tried again.
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// How many publishes into one stream are under way. Their number grows by one with each success and is halved when the
-/// stream is full; while it is full, all wait together instead of each asking for itself. (With a fixed window of 256 and
-/// a slow reader, 10,000 events cost 14,651 refused publishes.)
-pub(super) struct Flow {
+/// Limits the publishes in flight to one stream. The limit grows by one with each success and is halved when the stream
+/// is full. All publishers then pause together instead of retrying individually. (With a fixed window of 256 and a slow
+/// consumer, 10,000 events caused 14,651 rejected publishes.)
+pub(super) struct PublishWindow {
     most: usize,
     permits: Semaphore,
-    state: Mutex<FlowState>,
+    state: Mutex<WindowState>,
 }
 
-struct FlowState {
+struct WindowState {
     limit: usize,
-    closed_until: Option<Instant>,
+    paused_until: Option<Instant>,
     delay: Duration,
 }
 
-impl Flow {
-    pub(super) fn new(most: usize) -> Flow {
+impl PublishWindow {
+    pub(super) fn new(most: usize) -> PublishWindow {
         let most = most.clamp(1, 4_096);
-        let state = FlowState { limit: most, closed_until: None, delay: FIRST_DELAY };
-        Flow { most, permits: Semaphore::new(most), state: Mutex::new(state) }
+        let state = WindowState { limit: most, paused_until: None, delay: FIRST_DELAY };
+        PublishWindow { most, permits: Semaphore::new(most), state: Mutex::new(state) }
     }
 
-    fn state(&self) -> MutexGuard<'_, FlowState> {
-        // Nothing panics while it holds this.
+    fn state(&self) -> MutexGuard<'_, WindowState> {
+        // No holder of this lock can panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a place; none when there is none before the deadline.
+    /// Waits for a permit. Returns `None` if there is none before the deadline.
     async fn enter(&self, deadline: Instant) -> Option<SemaphorePermit<'_>> {
         loop {
-            let closed_until = self.state().closed_until;
-            if let Some(until) = closed_until.filter(|until| *until > Instant::now()) {
+            let paused_until = self.state().paused_until;
+            if let Some(until) = paused_until.filter(|until| *until > Instant::now()) {
                 sleep_until(until.min(deadline)).await;
                 if until > deadline {
                     return None;
                 }
             }
-            // The semaphore is never closed. Without a timer as long as there is a place.
+            // The semaphore is never closed. Trying first avoids a timer when a permit is free.
             let permit = match self.permits.try_acquire() {
                 Ok(permit) => permit,
                 Err(_) => timeout_at(deadline, self.permits.acquire()).await.ok()?.ok()?,
             };
-            // The gate may have closed while this one waited for a place.
-            if self.state().closed_until.is_none_or(|until| until <= Instant::now()) {
+            // A pause may have started during the wait for the permit.
+            if self.state().paused_until.is_none_or(|until| until <= Instant::now()) {
                 return Some(permit);
             }
         }
     }
 
-    /// A place, if there is one now.
+    /// Returns a permit if one is available now.
     pub(super) fn try_enter(&self) -> Option<SemaphorePermit<'_>> {
-        if self.state().closed_until.is_some_and(|until| until > Instant::now()) {
+        if self.state().paused_until.is_some_and(|until| until > Instant::now()) {
             return None;
         }
         self.permits.try_acquire().ok()
     }
 
-    /// Gives the place of an attempt back. What it came to, if that settles the matter.
+    /// Releases the permit and adjusts the window. Returns the result if the attempt succeeded.
     pub(super) fn leave(&self, permit: SemaphorePermit<'_>, attempt: &Attempt) -> Option<Published> {
         drop(permit);
         match attempt {
             Attempt::Stored { duplicate, .. } => {
-                self.succeeded();
+                self.record_success();
                 Some(if *duplicate { Published::Duplicate } else { Published::Stored })
             }
-            Attempt::NotAsExpected => Some(Published::Outstanding),
+            Attempt::WrongSequence => Some(Published::Outstanding),
             Attempt::Full => {
-                self.is_full();
+                self.record_full();
                 None
             }
-            Attempt::Passing(_) | Attempt::Never(_) => None,
+            Attempt::Transient(_) | Attempt::Permanent(_) => None,
         }
     }
 
-    fn is_full(&self) {
+    fn record_full(&self) {
         let now = Instant::now();
         let mut state = self.state();
-        if state.closed_until.is_some_and(|until| until > now) {
-            // The others of the same window are told the same; it counts once.
+        if state.paused_until.is_some_and(|until| until > now) {
+            // The other publishes in flight get the same error. Count it once.
             return;
         }
         let take = state.limit - (state.limit / 2).max(1);
         state.limit -= self.permits.forget_permits(take);
-        state.closed_until = Some(now + state.delay / 2 + jitter(state.delay / 2));
-        state.delay = (state.delay * 2).min(LONGEST_GATE);
+        state.paused_until = Some(now + state.delay / 2 + jitter(state.delay / 2));
+        state.delay = (state.delay * 2).min(LONGEST_PAUSE);
     }
 
-    fn succeeded(&self) {
+    fn record_success(&self) {
         let mut state = self.state();
         state.delay = FIRST_DELAY;
         if state.limit < self.most {
@@ -124,7 +124,7 @@ impl Flow {
     }
 }
 
-/// Where an event goes.
+/// The subject that an event is published to.
 pub(super) fn subject_of(role: Role, event: &Event, shard: u32) -> String {
     let Event { target, action, key, .. } = event;
     match role {
@@ -137,7 +137,7 @@ pub(super) fn subject_of(role: Role, event: &Event, shard: u32) -> String {
     }
 }
 
-/// The headers of an event. `id`: what de-duplication knows it by, if not by its own.
+/// The headers of an event. `id` replaces the event's own id for deduplication.
 pub(super) fn headers_of(
     role: Role,
     event: &Event,
@@ -146,156 +146,159 @@ pub(super) fn headers_of(
     encoding: Option<&'static str>,
 ) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    // Names that are known before cost nothing to make.
+    // Constant header names cost nothing at run time.
     headers.insert(const { HeaderName::from_static("Content-Type") }, "application/cloudevents+json");
     if let Some(encoding) = encoding {
-        headers.insert(const { HeaderName::from_static(super::packed::ENCODING) }, encoding);
+        headers.insert(const { HeaderName::from_static(super::compression::ENCODING) }, encoding);
     }
     for (name, value) in [("traceparent", &event.traceparent), ("tracestate", &event.tracestate)] {
-        // A value that is no header is still in the event.
+        // A value that is not a valid header is still available in the event itself.
         if let Some(value) = value.as_deref().and_then(|value| value.parse::<HeaderValue>().ok()) {
             headers.insert(name, value);
         }
     }
     if role == Role::Recovery {
-        // The stream takes one of each key. No id: what was given up may be wanted again at once.
+        // The stream allows one message per key. There is no message id, because a dead-lettered job may be requested
+        // again immediately.
     } else if role == Role::Executor {
-        // No message about this key whatever the verdict: the stream's limit of one per subject alone would let two
-        // verdicts about one resource be outstanding. It remains as the second line.
+        // Require that the key has no message for any action. The stream's limit of one message per subject would allow
+        // two different actions on one resource, so it is only a second safeguard.
         headers.insert(async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
-        let any_verdict = format!("trimtab.dec.{}.*.{shard}.{}", event.target, event.key);
-        headers.insert(const { HeaderName::from_static("Nats-Expected-Last-Subject-Sequence-Subject") }, any_verdict);
+        let any_action = format!("trimtab.dec.{}.*.{shard}.{}", event.target, event.key);
+        headers.insert(const { HeaderName::from_static("Nats-Expected-Last-Subject-Sequence-Subject") }, any_action);
     } else {
         headers.insert(async_nats::header::NATS_MESSAGE_ID, id.unwrap_or(&event.id));
     }
     headers
 }
 
-/// What the servers said to one attempt.
+/// The result of one publish attempt.
 pub(crate) enum Attempt {
-    /// Stored under this sequence, now or before.
+    /// The message is in the stream.
     Stored {
-        /// Its sequence.
+        /// The message's stream sequence.
         sequence: u64,
-        /// Stored before.
+        /// An earlier publish had already stored the message.
         duplicate: bool,
     },
-    /// The subject is at another sequence.
-    NotAsExpected,
-    /// There is no room.
+    /// The subject's last sequence is not the expected one.
+    WrongSequence,
+    /// The stream is full.
     Full,
-    /// Something that passes.
-    Passing(String),
-    /// Something that does not pass.
-    Never(String),
+    /// A failure that a retry may fix.
+    Transient(String),
+    /// A failure that a retry cannot fix.
+    Permanent(String),
 }
 
-/// A message that was sent, or why it was not.
-pub(crate) struct Trying {
+/// A publish that awaits its acknowledgement, or that could not be sent.
+pub(crate) struct PendingPublish {
     started: Instant,
-    answer: std::result::Result<oneshot::Receiver<Answer>, Attempt>,
+    ack: std::result::Result<oneshot::Receiver<PublishAck>, Attempt>,
 }
 
 impl Link {
-    /// Publishes once and waits for the answer.
+    /// Publishes once and waits for the acknowledgement.
     pub(crate) async fn attempt(&self, subject: &str, headers: HeaderMap, payload: Bytes) -> Attempt {
-        let trying = self.send(subject, headers, payload).await;
-        self.answered(subject, trying).await
+        let pending = self.send(subject, headers, payload).await;
+        self.await_ack(subject, pending).await
     }
 
-    /// Publishes once, without waiting for the answer.
-    pub(super) async fn send(&self, subject: &str, headers: HeaderMap, payload: Bytes) -> Trying {
+    /// Publishes once without waiting for the acknowledgement.
+    pub(super) async fn send(&self, subject: &str, headers: HeaderMap, payload: Bytes) -> PendingPublish {
         let started = Instant::now();
-        let (reply, mut answer) = self.answers.expect();
-        let answer = tokio::select! {
-            biased;
-            sent = self.client.publish_with_reply_and_headers(subject.to_owned(), reply, headers, payload) => match sent {
-                Ok(()) => Ok(answer),
-                Err(error) if error.kind() == PublishErrorKind::MaxPayloadExceeded => {
-                    Err(Attempt::Never(format!("{}; raise max_payload of the servers to 1 MB", chain(&error))))
-                }
-                Err(error) => Err(Attempt::Passing(chain(&error))),
-            },
-            // Without a connection even sending may wait, longer than anybody wants to.
-            _ = &mut answer => Err(Attempt::Passing("not sent in time".to_owned())),
-        };
-        Trying { started, answer }
+        let (reply, mut ack) = self.acks.register();
+        let ack = tokio::select! {
+                    biased;
+                    sent = self.client.publish_with_reply_and_headers(subject.to_owned(), reply, headers, payload) => match sent {
+                        Ok(()) => Ok(ack),
+                        Err(error) if error.kind() == PublishErrorKind::MaxPayloadExceeded => {
+        let cause = format_error_chain(&error);
+                            Err(Attempt::Permanent(format!("{cause}; raise max_payload of the servers to 1 MB")))
+                        }
+                        Err(error) => Err(Attempt::Transient(format_error_chain(&error))),
+                    },
+                    // While disconnected, even sending can block indefinitely.
+                    _ = &mut ack => Err(Attempt::Transient("timed out sending the message".to_owned())),
+                };
+        PendingPublish { started, ack }
     }
 
-    /// Waits for the answer to what was sent.
-    pub(super) async fn answered(&self, subject: &str, trying: Trying) -> Attempt {
-        let Trying { started, answer } = trying;
-        let answer = match answer {
-            Ok(answer) => answer.await,
+    /// Waits for the acknowledgement of [`Link::send`].
+    pub(super) async fn await_ack(&self, subject: &str, pending: PendingPublish) -> Attempt {
+        let PendingPublish { started, ack } = pending;
+        let ack = match ack {
+            Ok(ack) => ack.await,
             Err(attempt) => return attempt,
         };
-        match answer {
-            Ok(Answer::Stored { sequence, duplicate }) => Attempt::Stored { sequence, duplicate },
-            Ok(Answer::Refused(error)) => judge(&error),
-            Ok(Answer::NoStream) => Attempt::Passing(format!(
-                "no stream takes {subject}: it is missing (run the set-up), or its servers are electing a leader"
+        match ack {
+            Ok(PublishAck::Stored { sequence, duplicate }) => Attempt::Stored { sequence, duplicate },
+            Ok(PublishAck::Refused(error)) => classify_error(&error),
+            Ok(PublishAck::NoStream) => Attempt::Transient(format!(
+                "no stream listens on {subject}: the stream is missing (run `trimtab nats setup`) or is \
+                     electing a leader"
             )),
-            Ok(Answer::Other(why)) => Attempt::Passing(why),
-            Ok(Answer::Late) => match self.health.refusal(subject, started) {
-                Some(why) => Attempt::Never(why),
-                None => Attempt::Passing("not answered in time".to_owned()),
+            Ok(PublishAck::Other(why)) => Attempt::Transient(why),
+            Ok(PublishAck::TimedOut) => match self.health.refusal(subject, started) {
+                Some(why) => Attempt::Permanent(why),
+                None => Attempt::Transient("timed out waiting for the publish acknowledgement".to_owned()),
             },
-            Err(_) => Attempt::Passing("the connection was closed".to_owned()),
+            Err(_) => Attempt::Transient("the connection was closed".to_owned()),
         }
     }
 }
 
-fn judge(answer: &ApiError) -> Attempt {
-    let (code, text) = (answer.error_code().0, answer.to_string());
+fn classify_error(ack: &ApiError) -> Attempt {
+    let (code, text) = (ack.error_code().0, ack.to_string());
     if WRONG_SEQUENCE.contains(&code) {
-        Attempt::NotAsExpected
+        Attempt::WrongSequence
     } else if code == STORE_FAILED && text.contains("per subject exceeded") {
-        // Already queued. A full stream, too, says so of a key that it has.
-        Attempt::NotAsExpected
+        // The key is already queued. A full stream also returns this error for a key that it holds.
+        Attempt::WrongSequence
     } else if code == STORE_FAILED && text.contains("exceeded") {
         Attempt::Full
-    } else if answer.code() == 503 {
-        Attempt::Passing(text)
+    } else if ack.code() == 503 {
+        Attempt::Transient(text)
     } else {
-        Attempt::Never(text)
+        Attempt::Permanent(text)
     }
 }
 
-/// Stores one message; `NotAsExpected` counts as an answer. Gives up at the deadline.
-pub(super) async fn store(
+/// Publishes one message, retrying until `timeout` has passed. A sequence mismatch is [`Published::Outstanding`].
+pub(super) async fn publish_with_retry(
     link: &Link,
-    flow: &Flow,
+    window: &PublishWindow,
     what: &str,
     subject: &str,
     headers: impl Fn() -> HeaderMap,
     payload: Bytes,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Published> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let full = || BusError::Full { queue: what.to_owned() };
     let mut delay = FIRST_DELAY;
     let mut last: Option<String> = None;
     let mut failures = 0_u32;
     loop {
-        let Some(permit) = flow.enter(deadline).await else {
+        let Some(permit) = window.enter(deadline).await else {
             return Err(last.map_or_else(full, |why| unavailable(what, subject, why)));
         };
         let attempt = link.attempt(subject, headers(), payload.clone()).await;
-        if let Some(published) = flow.leave(permit, &attempt) {
+        if let Some(published) = window.leave(permit, &attempt) {
             return Ok(published);
         }
         match attempt {
-            Attempt::Never(why) => {
+            Attempt::Permanent(why) => {
                 return Err(BusError::Refused { what: format!("publish to {what} ({subject})"), why });
             }
-            Attempt::Stored { .. } | Attempt::NotAsExpected | Attempt::Full => last = None,
-            Attempt::Passing(why) => {
+            Attempt::Stored { .. } | Attempt::WrongSequence | Attempt::Full => last = None,
+            Attempt::Transient(why) => {
                 if Instant::now() >= deadline {
                     return Err(unavailable(what, subject, why));
                 }
                 failures += 1;
                 if u32::is_power_of_two(failures) {
-                    tracing::warn!(what, subject, why, failures, "publishing again");
+                    tracing::warn!(what, subject, why, failures, "publish failed; retrying");
                 }
                 last = Some(why);
                 sleep(delay / 2 + jitter(delay / 2)).await;

@@ -1,9 +1,9 @@
-//! Getting messages: one task per role asks the servers for as many as there are takers (and a few more for roles that
-//! are quick), and keeps what arrives until it is taken.
+//! Receives messages. One task per role pulls as many as there are waiting receivers, plus a prefetch for fast roles,
+//! and buffers them until they are taken.
 //!
-//! The client's own streams ask ahead of need, so that messages age in this process while others are idle, and a dropped
-//! request takes its message with it until the acknowledgement time is over. Here a message that arrives for a taker who
-//! went away waits for the next one.
+//! The message streams of `async-nats` prefetch, so messages age in this process while other workers are idle, and a
+//! cancelled fetch holds its message until `ack_wait` expires. Here, a message pulled for a cancelled receiver goes to
+//! the next one.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,26 +16,26 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::connect::{Link, jitter};
-use super::letters::{Letters, give_up};
+use super::connect::jitter;
+use super::dead_letters::{DeadLetters, dead_letter};
+use super::link::Link;
 use super::streams::{ensure_lane, lane_consumer, stream_of};
-use crate::names::worn_out;
+use crate::dead_letter::max_deliver_reason;
 use crate::{BusError, BusOptions, Result, Role};
 
-/// How long the servers remember what was asked for. What was forgotten by a leader that died is asked for again then.
+/// The expiry of a pull request. A request that was lost with a stream leader is repeated after this time.
 const PULL_EXPIRES: Duration = Duration::from_secs(10);
-/// A request is taken for lost this long after it should have ended.
+/// A pull request counts as lost this long after its expiry.
 const PULL_GRACE: Duration = Duration::from_secs(1);
-/// A role that is quick goes on asking ahead this long after its last take.
-const LIVELY: Duration = Duration::from_secs(1);
-/// Between two attempts when the servers refuse to be asked.
-const REFUSED_DELAY: Duration = Duration::from_millis(500);
-/// How long it may take to give back what nobody took.
-const CLOSING: Duration = Duration::from_secs(2);
+/// Prefetching continues for this long after the last `take`.
+const PREFETCH_WINDOW: Duration = Duration::from_secs(1);
+/// The delay after a failed pull request.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The time allowed for returning buffered messages on close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Messages that are asked for ahead of need. A message ages from the moment it arrives here, so roles whose work may take
-/// long ask for none.
-fn ahead(role: Role) -> usize {
+/// The number of messages to prefetch. `ack_wait` runs while a message is buffered, so slow roles prefetch none.
+fn prefetch_count(role: Role) -> usize {
     match role {
         Role::Scanner | Role::Executor | Role::Recovery => 0,
         Role::Decider | Role::Finisher => 32,
@@ -43,28 +43,28 @@ fn ahead(role: Role) -> usize {
     }
 }
 
-/// A message from a consumer.
-pub(super) struct Taken {
+/// A message delivered by a consumer.
+pub(super) struct PulledMessage {
     pub(super) message: Message,
-    /// How often it was delivered, this time included.
+    /// The number of deliveries, including this one.
     pub(super) delivered: u64,
-    /// Where it is stored.
+    /// The stream sequence.
     pub(super) sequence: u64,
 }
 
-impl Taken {
-    /// None when no consumer sent it. What is known of it is in the subject that settles it:
-    /// `$JS.ACK.[<domain>.<account>.]<stream>.<consumer>.<delivered>.<sequence>.<its number>.<time>.<pending>`, see ADR-15.
-    fn new(message: Message) -> Option<Taken> {
+impl PulledMessage {
+    /// Returns `None` if the message did not come from a consumer. The metadata is in the reply subject (NATS ADR-15):
+    /// `$JS.ACK.[<domain>.<account>.]<stream>.<consumer>.<delivered>.<sequence>.<consumer sequence>.<time>.<pending>`
+    fn new(message: Message) -> Option<PulledMessage> {
         let of_delivery = message.reply.as_deref()?.strip_prefix("$JS.ACK.")?;
         let skip = if of_delivery.split('.').count() > 7 { 4 } else { 2 };
         let mut numbers = of_delivery.split('.').skip(skip).map(|number| number.parse().ok());
         let (delivered, sequence) = (numbers.next()??, numbers.next()??);
-        Some(Taken { message, delivered, sequence })
+        Some(PulledMessage { message, delivered, sequence })
     }
 }
 
-/// Tells the servers what became of a message; they do not confirm it.
+/// Sends an acknowledgement without waiting for the server to confirm it.
 pub(super) async fn settle(
     client: &Client,
     message: &Message,
@@ -76,16 +76,15 @@ pub(super) async fn settle(
     }
 }
 
-/// A message that waits here.
-struct Waiting {
-    taken: Taken,
+struct Buffered {
+    pulled: PulledMessage,
     arrived: Instant,
 }
 
 #[derive(Default)]
 struct State {
-    buffer: VecDeque<Waiting>,
-    takers: usize,
+    buffer: VecDeque<Buffered>,
+    receivers: usize,
     last_take: Option<Instant>,
     closed: bool,
 }
@@ -93,22 +92,22 @@ struct State {
 struct Shared {
     client: Client,
     state: Mutex<State>,
-    /// Takers: a message came.
+    /// Wakes receivers when a message is buffered.
     arrived: Notify,
-    /// The task: somebody wants one.
+    /// Wakes the pull task when a receiver starts to wait.
     wanted: Notify,
-    /// Whoever closes: the task has come to its end.
+    /// Wakes [`Puller::close`] when the pull task has ended.
     ended: Notify,
 }
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it holds this.
+        // No holder of this lock can panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The messages of one role.
+/// The source of messages for one role or lane.
 pub(super) struct Puller {
     shared: Arc<Shared>,
     ack_wait: Duration,
@@ -118,38 +117,38 @@ pub(super) struct Puller {
 impl Drop for Puller {
     fn drop(&mut self) {
         self.task.abort();
-        // Others can have them at once.
+        // Make the buffered messages available to other workers immediately.
         let buffer = std::mem::take(&mut self.shared.state().buffer);
         if !buffer.is_empty()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(give_back(Arc::clone(&self.shared), buffer));
+            runtime.spawn(nak_all(Arc::clone(&self.shared), buffer));
         }
     }
 }
 
-async fn give_back(shared: Arc<Shared>, all: VecDeque<Waiting>) {
-    for Waiting { taken, .. } in all {
-        if let Err(error) = settle(&shared.client, &taken.message, AckKind::Nak(None)).await {
-            tracing::debug!(%error, "could not give a message back; it comes back by itself");
+async fn nak_all(shared: Arc<Shared>, all: VecDeque<Buffered>) {
+    for Buffered { pulled, .. } in all {
+        if let Err(error) = settle(&shared.client, &pulled.message, AckKind::Nak(None)).await {
+            tracing::debug!(%error, "cannot return a buffered message; NATS will redeliver it after ack_wait");
         }
     }
 }
 
-/// Counts a taker for as long as it waits, however it ends.
-struct Taker<'a>(&'a Shared);
+/// Counts a waiting receiver until it is dropped, which covers cancellation.
+struct ReceiverGuard<'a>(&'a Shared);
 
-impl<'a> Taker<'a> {
-    fn new(shared: &'a Shared) -> Taker<'a> {
-        shared.state().takers += 1;
+impl<'a> ReceiverGuard<'a> {
+    fn new(shared: &'a Shared) -> ReceiverGuard<'a> {
+        shared.state().receivers += 1;
         shared.wanted.notify_one();
-        Taker(shared)
+        ReceiverGuard(shared)
     }
 }
 
-impl Drop for Taker<'_> {
+impl Drop for ReceiverGuard<'_> {
     fn drop(&mut self) {
-        self.0.state().takers -= 1;
+        self.0.state().receivers -= 1;
     }
 }
 
@@ -159,7 +158,7 @@ impl Puller {
         role: Role,
         lane: Option<&str>,
         options: &BusOptions,
-        letters: &Arc<Letters>,
+        dead_letters: &Arc<DeadLetters>,
     ) -> Puller {
         let shared = Arc::new(Shared {
             client: link.client.clone(),
@@ -168,7 +167,7 @@ impl Puller {
             wanted: Notify::new(),
             ended: Notify::new(),
         });
-        let asker = Asker {
+        let pull_task = PullTask {
             link: link.clone(),
             role,
             lane: lane.map(str::to_owned),
@@ -176,21 +175,21 @@ impl Puller {
             options: options.clone(),
             ack_wait: options.ack_wait,
             max_deliver: options.max_deliver.max(1),
-            letters: Arc::clone(letters),
+            dead_letters: Arc::clone(dead_letters),
             shared: Arc::clone(&shared),
-            asked: 0,
-            asked_until: Instant::now(),
+            requested: 0,
+            requests_expire: Instant::now(),
             not_before: Instant::now(),
             refusals: 0,
             refused: false,
         };
-        let task = tokio::spawn(asker.run());
+        let task = tokio::spawn(pull_task.run());
         Puller { shared, ack_wait: options.ack_wait, task }
     }
 
-    /// The next message. Nothing is lost when the future is dropped: it takes the message in its last step.
-    pub(super) async fn next(&self) -> Result<Taken> {
-        let mut taker = None;
+    /// Returns the next message. Cancel-safe: there is no await point after the message leaves the buffer.
+    pub(super) async fn next(&self) -> Result<PulledMessage> {
+        let mut guard = None;
         loop {
             let mut arrived = std::pin::pin!(self.shared.arrived.notified());
             arrived.as_mut().enable();
@@ -206,37 +205,38 @@ impl Puller {
                 found
             };
             match found {
-                // The server has handed it to another by now.
+                // The delivery has expired, so the server redelivers the message.
                 Some(waiting) if waiting.arrived.elapsed() >= self.ack_wait => {}
                 Some(waiting) => {
                     if waiting.arrived.elapsed() > self.ack_wait / 4 {
-                        // Whoever takes it may rely on most of the time. If this is lost it comes twice, as it may.
-                        let (shared, message) = (Arc::clone(&self.shared), waiting.taken.message.clone());
+                        // Restart `ack_wait`, so that the receiver has most of it. If this is lost, the message may be
+                        // delivered twice, which is allowed.
+                        let (shared, message) = (Arc::clone(&self.shared), waiting.pulled.message.clone());
                         tokio::spawn(async move { settle(&shared.client, &message, AckKind::Progress).await.is_ok() });
                     }
-                    return Ok(waiting.taken);
+                    return Ok(waiting.pulled);
                 }
                 None => {
-                    taker.get_or_insert_with(|| Taker::new(&self.shared));
+                    guard.get_or_insert_with(|| ReceiverGuard::new(&self.shared));
                     arrived.await;
                 }
             }
         }
     }
 
-    /// Asks for nothing any more, and gives back what nobody took. The task does that: only once the servers know that this process waits
-    /// for nothing, or they would send it here again, which counts as a try each time.
+    /// Stops pulling and returns the buffered messages. The task unsubscribes first. Otherwise the server would
+    /// redeliver them to this process, and each redelivery counts towards `max_deliver`.
     pub(super) async fn close(&self) {
         self.shared.state().closed = true;
         self.shared.arrived.notify_waiters();
         self.shared.wanted.notify_one();
-        // Who does not come to its end in time leaves them to come back by themselves.
-        let _ = timeout(CLOSING, self.shared.ended.notified()).await;
+        // After a timeout, the server redelivers them when `ack_wait` expires.
+        let _ = timeout(CLOSE_TIMEOUT, self.shared.ended.notified()).await;
     }
 }
 
-/// The task of one role.
-struct Asker {
+/// The background task that sends pull requests.
+struct PullTask {
     link: Link,
     role: Role,
     lane: Option<String>,
@@ -244,46 +244,46 @@ struct Asker {
     options: BusOptions,
     ack_wait: Duration,
     max_deliver: u64,
-    letters: Arc<Letters>,
+    dead_letters: Arc<DeadLetters>,
     shared: Arc<Shared>,
-    /// Messages asked for that have not come, and until when they may.
-    asked: usize,
-    asked_until: Instant,
-    /// After a refusal: when to ask again, and how many there were without a message between them.
+    /// The number of requested messages that have not arrived, and when those requests expire.
+    requested: usize,
+    requests_expire: Instant,
+    /// The earliest retry after a failure, and the number of failures since the last message.
     not_before: Instant,
     refusals: u32,
-    /// The last answer was a refusal.
+    /// The server rejected the last pull request.
     refused: bool,
 }
 
-impl Asker {
+impl PullTask {
     async fn run(mut self) {
         let mut connections = self.link.health.connections.subscribe();
         while !self.shared.state().closed {
             let inbox = self.link.client.new_inbox();
             match self.link.client.subscribe(inbox.clone()).await {
                 Ok(mut subscription) => {
-                    self.asked = 0;
-                    self.life(&inbox, &mut subscription, &mut connections).await;
-                    // Tells the servers that nobody waits for what was asked, so that they keep it for others.
+                    self.requested = 0;
+                    self.pull_until_closed(&inbox, &mut subscription, &mut connections).await;
+                    // Unsubscribing cancels the open pull requests, so the server keeps the messages for other workers.
                     let _ = subscription.unsubscribe().await;
                     while let Some(message) = subscription.next().await {
-                        self.received(message);
+                        self.handle_message(message);
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(role = self.role.name(), %error, "cannot subscribe; trying again");
-                    sleep(REFUSED_DELAY).await;
+                    tracing::warn!(role = self.role.name(), %error, "cannot subscribe to the pull inbox; retrying");
+                    sleep(RETRY_DELAY).await;
                 }
             }
         }
         let buffer = std::mem::take(&mut self.shared.state().buffer);
-        give_back(Arc::clone(&self.shared), buffer).await;
+        nak_all(Arc::clone(&self.shared), buffer).await;
         self.shared.ended.notify_one();
     }
 
-    /// As long as the subscription lives. No message ends it, whatever it says.
-    async fn life(
+    /// Pulls until the subscription ends or the puller is closed. No status message ends the loop.
+    async fn pull_until_closed(
         &mut self,
         inbox: &str,
         subscription: &mut Subscriber,
@@ -293,57 +293,60 @@ impl Asker {
             if self.shared.state().closed {
                 return;
             }
-            let next_look = self.ask(inbox).await;
+            let next_check = self.request_messages(inbox).await;
             tokio::select! {
                 message = subscription.next() => match message {
                     Some(message) => {
-                        self.received(message);
-                        // What has come with it costs a look at the clock and the wishes only once.
+                        self.handle_message(message);
+                        // Drain the messages that have already arrived, so that demand is recomputed once for all of
+                        // them.
                         while let Some(Some(message)) = subscription.next().now_or_never() {
-                            self.received(message);
+                            self.handle_message(message);
                         }
                     }
                     None => return,
                 },
                 () = self.shared.wanted.notified() => {}
                 Ok(()) = connections.changed() => {
-                    // The servers forgot what was asked before.
-                    self.asked = 0;
+                    // A reconnect loses the open pull requests.
+                    self.requested = 0;
                 }
-                () = sleep_until(next_look) => {}
+                () = sleep_until(next_check) => {}
             }
-            self.return_aged().await;
+            self.nak_aged().await;
         }
     }
 
-    /// Asks for what is wanted; when to look again at the latest.
-    async fn ask(&mut self, inbox: &str) -> Instant {
+    /// Sends a pull request if there is demand. Returns the latest time to call this again.
+    async fn request_messages(&mut self, inbox: &str) -> Instant {
         let now = Instant::now();
-        if now >= self.asked_until {
-            self.asked = 0;
+        if now >= self.requests_expire {
+            self.requested = 0;
         }
         let (wanted, buffered) = {
             let state = self.shared.state();
-            let lively = state.takers > 0 || state.last_take.is_some_and(|last| now.duration_since(last) < LIVELY);
-            (if lively { state.takers.max(ahead(self.role)) } else { 0 }, state.buffer.len())
+            let is_active =
+                state.receivers > 0 || state.last_take.is_some_and(|last| now.duration_since(last) < PREFETCH_WINDOW);
+            (if is_active { state.receivers.max(prefetch_count(self.role)) } else { 0 }, state.buffer.len())
         };
-        let missing = wanted.saturating_sub(self.asked + buffered);
-        // In halves: asking for each single one would cost the servers more than the messages do.
+        let missing = wanted.saturating_sub(self.requested + buffered);
+        // Wait until half of the demand is unmet. A request per message would cost the server more than the messages.
         if missing == 0 || missing * 2 < wanted || now < self.not_before {
             let idle = if buffered > 0 { now + self.ack_wait / 8 } else { now + PULL_EXPIRES };
             return if now < self.not_before {
                 self.not_before
             } else {
-                idle.min(self.asked_until.max(now + PULL_GRACE))
+                idle.min(self.requests_expire.max(now + PULL_GRACE))
             };
         }
-        // A lane's consumer goes when nobody could ask for long, and with a stream that is made anew.
+        // A lane's consumer is deleted after a long inactivity, and when its stream is recreated.
         if let Some(lane) = self.lane.as_deref().filter(|_| self.refused) {
             match ensure_lane(&self.link, &self.options, self.role, lane).await {
                 Ok(()) => self.refused = false,
                 Err(error) => {
-                    tracing::warn!(role = self.role.name(), lane, %error, "cannot make the lane's consumer; trying again");
-                    self.not_before = Instant::now() + REFUSED_DELAY;
+                    let role = self.role.name();
+                    tracing::warn!(role, lane, %error, "cannot create the lane's consumer; retrying");
+                    self.not_before = Instant::now() + RETRY_DELAY;
                     return self.not_before;
                 }
             }
@@ -352,46 +355,46 @@ impl Asker {
         let subject = self.link.api_subject(&format!("CONSUMER.MSG.NEXT.{}.{}", stream_of(self.role), self.consumer));
         match self.link.client.publish_with_reply(subject, inbox.to_owned(), request.into()).await {
             Ok(()) => {
-                self.asked += missing;
-                self.asked_until = now + PULL_EXPIRES + PULL_GRACE;
-                self.asked_until
+                self.requested += missing;
+                self.requests_expire = now + PULL_EXPIRES + PULL_GRACE;
+                self.requests_expire
             }
             Err(error) => {
-                tracing::warn!(role = self.role.name(), %error, "cannot ask for messages; trying again");
-                self.not_before = now + REFUSED_DELAY;
+                tracing::warn!(role = self.role.name(), %error, "cannot send a pull request; retrying");
+                self.not_before = now + RETRY_DELAY;
                 self.not_before
             }
         }
     }
 
-    fn received(&mut self, message: async_nats::Message) {
+    fn handle_message(&mut self, message: async_nats::Message) {
         if let Some(status) = message.status
             && (status != StatusCode::OK || message.reply.is_none())
         {
             self.status(status, &message);
             return;
         }
-        self.asked = self.asked.saturating_sub(1);
+        self.requested = self.requested.saturating_sub(1);
         self.refusals = 0;
-        let Some(taken) = Taken::new(message) else {
-            // Somebody published to our inbox. There is nothing to settle.
-            tracing::error!(role = self.role.name(), "a message came that no consumer sent; ignored");
+        let Some(pulled) = PulledMessage::new(message) else {
+            // Another client published to the inbox. There is nothing to acknowledge.
+            tracing::error!(role = self.role.name(), "ignoring a message that did not come from a consumer");
             return;
         };
-        if taken.delivered > self.max_deliver {
-            let (letters, role, tries) = (Arc::clone(&self.letters), self.role, taken.delivered - 1);
+        if pulled.delivered > self.max_deliver {
+            let (dead_letters, role, tries) = (Arc::clone(&self.dead_letters), self.role, pulled.delivered - 1);
             tokio::spawn(async move {
-                if let Err(error) = give_up(&letters, role, &taken, tries, worn_out(tries)).await {
-                    tracing::error!(role = role.name(), %error, "cannot give an event up; it comes back");
+                if let Err(error) = dead_letter(&dead_letters, role, &pulled, tries, max_deliver_reason(tries)).await {
+                    tracing::error!(role = role.name(), %error, "cannot dead-letter an event; NATS will redeliver it");
                 }
             });
             return;
         }
-        self.shared.state().buffer.push_back(Waiting { taken, arrived: Instant::now() });
+        self.shared.state().buffer.push_back(Buffered { pulled, arrived: Instant::now() });
         self.shared.arrived.notify_one();
     }
 
-    /// A request ended without having got all it asked for.
+    /// Handles a status message, which usually ends a pull request early.
     fn status(&mut self, status: StatusCode, message: &async_nats::Message) {
         let pending = message
             .headers
@@ -400,44 +403,39 @@ impl Asker {
             .and_then(|value| value.as_str().parse::<usize>().ok());
         match status.as_u16() {
             100 => return,
-            // Its time is over, or there is nothing: as always.
+            // No messages, or the request expired. Both are normal.
             404 | 408 => {}
             other => {
                 let (role, text) = (self.role.name(), message.description.as_deref().unwrap_or_default());
                 self.refusals = self.refusals.saturating_add(1);
                 self.refused = true;
-                // A consumer that is missing is told again and again; not every time in the log.
+                // A missing consumer fails every request, so log with exponential backoff.
                 if self.refusals.is_power_of_two() {
                     let refusals = self.refusals;
-                    tracing::warn!(
-                        role,
-                        status = other,
-                        text,
-                        refusals,
-                        "the servers hand out no events; trying again"
-                    );
+                    tracing::warn!(role, status = other, text, refusals, "NATS rejected a pull request; retrying");
                 }
-                self.not_before = Instant::now() + REFUSED_DELAY / 2 + jitter(REFUSED_DELAY);
-                self.asked = 0;
+                self.not_before = Instant::now() + RETRY_DELAY / 2 + jitter(RETRY_DELAY);
+                self.requested = 0;
                 return;
             }
         }
-        self.asked = pending.map_or(0, |pending| self.asked.saturating_sub(pending));
+        self.requested = pending.map_or(0, |pending| self.requested.saturating_sub(pending));
     }
 
-    /// What nobody took for long goes to other processes. It counts as a try, which is why it is only then.
-    async fn return_aged(&self) {
+    /// Returns messages that were buffered for half of `ack_wait`, so that other workers can take them. This counts as
+    /// a delivery, so it is not done earlier.
+    async fn nak_aged(&self) {
         let mut aged = VecDeque::new();
         {
             let mut state = self.shared.state();
-            if state.takers == 0 {
+            if state.receivers == 0 {
                 while state.buffer.front().is_some_and(|waiting| waiting.arrived.elapsed() > self.ack_wait / 2) {
                     aged.extend(state.buffer.pop_front());
                 }
             }
         }
         if !aged.is_empty() {
-            give_back(Arc::clone(&self.shared), aged).await;
+            nak_all(Arc::clone(&self.shared), aged).await;
         }
     }
 }

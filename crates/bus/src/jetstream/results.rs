@@ -1,46 +1,46 @@
-//! Reading what executors say without taking it from the audit: message by message, from a place on, as a page that goes on by itself needs it.
+//! Reads the results stream from a cursor without consuming it, for the console's live updates.
 //!
-//! Reads, not a consumer: whoever may make one may have the servers send what is stored to any subject, as it is, and one that nobody
-//! removes stays behind. The answer to such a read is an envelope that is no event wherever it goes. Where the reader is, it knows itself, so a
-//! server that was away changes nothing.
+//! This uses single-message reads instead of a consumer. Permission to create a consumer would let a client have stored
+//! messages delivered unchanged to any subject, and an abandoned consumer stays on the server. The reply to a read is
+//! an envelope, which is never a valid event. The reader keeps the cursor, so a server outage does not affect it.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 use trimtab_events::Event;
 
-use super::connect::{Empty, Link};
+use super::link::{Empty, Link};
 use super::streams::stream_of;
 use crate::{BusError, Result, Role};
 
-/// Messages that are read at once.
-const READS: usize = 32;
+/// Concurrent message reads.
+const CONCURRENT_READS: usize = 32;
 
-/// Where somebody is who reads the results.
+/// A position in the results stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Place {
-    /// When the stream was made: another one begins anew. Empty before the first read.
+pub struct ResultsCursor {
+    /// The creation time of the stream, to detect that it was recreated. Empty before the first read.
     created: String,
     /// The next sequence.
     next: u64,
 }
 
-/// What was read.
+/// A page of the results stream.
 #[derive(Debug, Default)]
 pub struct Results {
-    /// In the order in which they were stored. What is no event is left out: the audit gives it up, and the dead letters show it.
+    /// The events in stream order. Malformed messages are omitted; the audit worker dead-letters them.
     pub events: Vec<Event>,
-    /// Where to go on.
-    pub place: Place,
-    /// Messages that were gone before they were read.
+    /// The cursor for the next read.
+    pub place: ResultsCursor,
+    /// The number of messages that were deleted before they could be read.
     pub missed: u64,
-    /// It is not the stream that was read before: what that one held and was not read is not known.
+    /// The stream was recreated since the last read, so an unknown number of results was missed.
     pub anew: bool,
-    /// There is more already.
+    /// More messages are available now.
     pub more: bool,
 }
 
 #[derive(Deserialize)]
-struct Told {
+struct StreamInfo {
     created: String,
     state: State,
 }
@@ -51,28 +51,28 @@ struct State {
     last_seq: u64,
 }
 
-/// What follows `place`, at most `most` messages.
-pub(super) async fn after(link: &Link, place: &Place, most: u64) -> Result<Results> {
+/// Reads at most `most` messages from `cursor` on.
+pub(super) async fn read_page(link: &Link, cursor: &ResultsCursor, most: u64) -> Result<Results> {
     let (what, results) = ("read the results", stream_of(Role::Audit));
-    let told = link.api::<Told>(what, &format!("STREAM.INFO.{results}"), &Empty {}).await?;
-    let told = told.map_err(|e| BusError::Refused { what: what.to_owned(), why: e.to_string() })?;
-    let (first, end) = (told.state.first_seq.max(1), told.state.last_seq + 1);
-    let known = place.created == told.created;
-    let from = if known { place.next.clamp(first, end.max(first)) } else { first };
+    let info = link.api::<StreamInfo>(what, &format!("STREAM.INFO.{results}"), &Empty {}).await?;
+    let info = info.map_err(|e| BusError::Refused { what: what.to_owned(), why: e.to_string() })?;
+    let (first, end) = (info.state.first_seq.max(1), info.state.last_seq + 1);
+    let is_same_stream = cursor.created == info.created;
+    let from = if is_same_stream { cursor.next.clamp(first, end.max(first)) } else { first };
     let to = end.min(from.saturating_add(most)).max(from);
     let read: Vec<_> = stream::iter(from..to)
         .map(|sequence| link.raw_message(what, results, sequence))
-        .buffered(READS)
+        .buffered(CONCURRENT_READS)
         .try_collect()
         .await?;
     let gone = read.iter().filter(|found| found.is_none()).count() as u64;
-    // What a read has placed there is nobody's word; see `JetStream::delivery`.
+    // Skip the replies to direct gets, which no worker published; see `JetStream::delivery`.
     let published = read.iter().flatten().filter(|stored| stored.header("Nats-Stream").is_none());
     Ok(Results {
         events: published.filter_map(|stored| Event::from_bytes(&stored.payload).ok()).collect(),
-        missed: gone + if known { from.saturating_sub(place.next) } else { 0 },
-        anew: !known && !place.created.is_empty(),
+        missed: gone + if is_same_stream { from.saturating_sub(cursor.next) } else { 0 },
+        anew: !is_same_stream && !cursor.created.is_empty(),
         more: to < end,
-        place: Place { created: told.created, next: to },
+        place: ResultsCursor { created: info.created, next: to },
     })
 }

@@ -4,7 +4,7 @@ use async_nats::{Client, ServerAddr};
 use trimtab_events::secret::SecretUrl;
 
 use super::Credentials;
-use crate::TOO_OLD;
+use crate::error::TOO_OLD;
 
 /// Parses addresses without their credentials, which the client would ignore but log.
 pub(super) fn parse(servers: &SecretUrl) -> Result<Vec<ServerAddr>, String> {

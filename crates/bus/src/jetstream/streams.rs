@@ -1,6 +1,6 @@
-//! The streams and consumers: what they must be, making them, and saying in what they differ.
+//! Defines, creates and verifies the streams and consumers.
 //!
-//! Nothing that exists is altered: somebody else may own it, and a changed limit may drop what is inside.
+//! Existing ones are never changed: the operator may manage them, and lowering a limit can drop messages.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -9,28 +9,28 @@ use async_nats::jetstream::consumer::{self, AckPolicy, DeliverPolicy, IntoConsum
 use async_nats::jetstream::stream::{Compression, Config, DiscardPolicy, Info, RetentionPolicy, StorageType};
 use trimtab_events::MAX_EVENT_BYTES;
 
-use super::connect::{ApiError, Empty, Link, NatsOptions};
-use super::{NatsSettings, capacity, max_bytes};
-use crate::{BusError, BusOptions, Result, Role, kv};
+use super::link::{ApiError, Empty, Link};
+use super::{NatsOptions, NatsSettings, capacity, kv, max_bytes};
+use crate::{BusError, BusOptions, Result, Role};
 
-/// Deliveries beyond `max_deliver` before the server stops by itself. Up to then whoever gets the event next gives it up
-/// in order; beyond it only the janitor sees it.
+/// Deliveries that the server allows beyond `max_deliver`. A worker that receives one of them dead-letters the event.
+/// After the last one, only the janitor can.
 pub(super) const SPARE_DELIVERIES: u64 = 3;
-/// Dead letters, and copies of what nobody settled.
-pub(super) const DEAD: &str = "TT_DLQ";
-/// The server's own notes about events it gave up.
+/// The dead-letter stream.
+pub(super) const DEAD_LETTERS: &str = "TT_DLQ";
+/// The stream of the server's max-deliveries advisories.
 pub(super) const ADVISORIES: &str = "TT_ADV";
 /// The janitor's consumer of [`ADVISORIES`].
 pub(super) const JANITOR: &str = "janitor";
 
-/// An event and its headers.
+/// The limit for an event with its headers.
 const MAX_MESSAGE_BYTES: i32 = (MAX_EVENT_BYTES + 64 * 1024) as i32;
 const MIB: i64 = 1024 * 1024;
-/// The code of "stream not found" and of "consumer not found".
-const STREAM_ABSENT: u64 = 10_059;
-const CONSUMER_ABSENT: u64 = 10_014;
+/// JetStream API error codes.
+const STREAM_NOT_FOUND: u64 = 10_059;
+const CONSUMER_NOT_FOUND: u64 = 10_014;
 
-/// The stream a role's events wait in.
+/// The stream that holds a role's events.
 pub(super) fn stream_of(role: Role) -> &'static str {
     match role {
         Role::Scanner => "TT_REQ",
@@ -42,9 +42,9 @@ pub(super) fn stream_of(role: Role) -> &'static str {
     }
 }
 
-/// How long segments and what is said of them are kept: whoever wanted them is long gone then.
-const LANED_AGE: Duration = Duration::from_secs(3600);
-/// A lane's consumer goes when nobody has asked for so long: log dirs come and go.
+/// The maximum age of segment jobs and reports. The recovery that requested them has ended by then.
+const LANE_MAX_AGE: Duration = Duration::from_secs(3600);
+/// A lane's consumer is deleted after this much inactivity, because log dirs come and go.
 const LANE_IDLE: Duration = Duration::from_secs(3600);
 
 /// The name of a lane's consumer.
@@ -52,7 +52,7 @@ pub(super) fn lane_consumer(role: Role, lane: &str) -> String {
     format!("{}-{lane}", role.name())
 }
 
-/// Every stream, as it must be.
+/// The required configuration of every stream.
 pub(super) fn streams(settings: &NatsSettings) -> Vec<Config> {
     let NatsSettings { options, sizes, .. } = settings;
     let bus = &options.bus;
@@ -70,13 +70,13 @@ pub(super) fn streams(settings: &NatsSettings) -> Vec<Config> {
         max_message_size: MAX_MESSAGE_BYTES,
         storage: StorageType::File,
         num_replicas: options.replicas,
-        // Pages come packed, and the rest is gone before a server's block of it would be rewritten.
+        // Pages are already compressed, and other events are consumed before the server would compress their block.
         compression: None,
         ..Config::default()
     };
     let laned = |role: Role, subjects: &str, bytes: i64| Config {
-        max_age: options.waiting_age.min(LANED_AGE),
-        duplicate_window: bus.duplicate_window.min(options.waiting_age).min(LANED_AGE),
+        max_age: options.waiting_age.min(LANE_MAX_AGE),
+        duplicate_window: bus.duplicate_window.min(options.waiting_age).min(LANE_MAX_AGE),
         ..queue(role, subjects, bytes)
     };
     let queue_bytes = i64::try_from(bus.queue_bytes.max(MAX_MESSAGE_BYTES as u64 * 2)).unwrap_or(i64::MAX);
@@ -106,7 +106,7 @@ pub(super) fn streams(settings: &NatsSettings) -> Vec<Config> {
         },
         queue(Role::Decider, "trimtab.cand.*.*.*", queue_bytes),
         Config {
-            // At most one outstanding act per resource, without a time window; see also `publish::keyed_headers`.
+            // At most one outstanding action per resource, with no time window; see also `publish::headers_of`.
             max_messages_per_subject: 1,
             discard_new_per_subject: true,
             ..queue(Role::Executor, "trimtab.dec.*.*.*.*", queue_bytes)
@@ -120,10 +120,10 @@ pub(super) fn streams(settings: &NatsSettings) -> Vec<Config> {
                 options.results_age,
             )
         },
-        kept(DEAD, vec!["trimtab.dlq.*.*".to_owned()], max_bytes(sizes.dead_letters), options.dead_age),
+        kept(DEAD_LETTERS, vec!["trimtab.dlq.*.*".to_owned()], max_bytes(sizes.dead_letters), options.dead_age),
         kept(ADVISORIES, advisories, max_bytes(sizes.dead_letters / 16), options.dead_age),
         Config {
-            // A segment that is wanted already is not wanted twice.
+            // A segment is queued at most once.
             max_messages_per_subject: 1,
             discard_new_per_subject: true,
             ..laned(Role::Recovery, "trimtab.job.*.*.*", queue_bytes.min(64 * MIB))
@@ -144,7 +144,7 @@ pub(super) fn with_buckets(settings: &NatsSettings, buckets: &[&str]) -> Vec<Con
     streams(settings).into_iter().chain(buckets).collect()
 }
 
-/// Every consumer with the stream it reads, as it must be.
+/// The required configuration of every consumer, with the name of its stream.
 pub(super) fn consumers(settings: &NatsSettings) -> Vec<(&'static str, pull::Config)> {
     let of_role = |role: Role| {
         let mut consumer = durable_of_role(role, role.name().to_owned(), &settings.options.bus);
@@ -163,13 +163,13 @@ pub(super) fn consumers(settings: &NatsSettings) -> Vec<(&'static str, pull::Con
 pub struct Definition {
     /// The stream.
     pub stream: String,
-    /// The consumer, if it is one.
+    /// The consumer's name, or `None` if this defines the stream.
     pub consumer: Option<String>,
-    /// What it must be, in the server's own words.
+    /// The configuration in the JSON format of the JetStream API.
     pub config: serde_json::Value,
 }
 
-/// Everything that must be there, streams first.
+/// The definitions of all streams, followed by those of the consumers.
 pub(super) fn definitions(settings: &NatsSettings, buckets: &[&str]) -> Result<Vec<Definition>> {
     check(&settings.options)?;
     let json = |what: &str, config: serde_json::Result<serde_json::Value>| {
@@ -205,7 +205,7 @@ fn durable_of_role(role: Role, name: String, bus: &BusOptions) -> pull::Config {
     durable(name, bus.ack_wait, tries, signed(bus.outstanding(role)))
 }
 
-/// Makes sure that a lane's consumer is there. Whoever takes from a lane makes it: nobody can know all log dirs beforehand.
+/// Creates a lane's consumer if it is missing. Receivers do this, because the log dirs are not known at setup.
 pub(super) async fn ensure_lane(link: &Link, bus: &BusOptions, role: Role, lane: &str) -> Result<()> {
     let subject = match role {
         Role::Finisher => format!("trimtab.rep.{lane}.*"),
@@ -219,93 +219,112 @@ pub(super) async fn ensure_lane(link: &Link, bus: &BusOptions, role: Role, lane:
     ensure_consumer(link, stream_of(role), &wanted, true, false).await
 }
 
-/// Differences found, those that change what is promised and those that only change when it gets full or old.
+/// Differences from the required configuration. `breaking` ones affect the delivery guarantees; `limits` only affect
+/// when a stream is full or drops old messages.
 #[derive(Default)]
 struct Differences {
-    grave: Vec<String>,
-    slight: Vec<String>,
+    breaking: Vec<String>,
+    limits: Vec<String>,
 }
 
 impl Differences {
-    fn add<T: PartialEq + Debug>(list: &mut Vec<String>, field: &str, is: T, wanted: T) {
-        if is != wanted {
-            list.push(format!("{field} is {is:?}, wanted {wanted:?}"));
+    fn add<T: PartialEq + Debug>(list: &mut Vec<String>, field: &str, actual: T, wanted: T) {
+        if actual != wanted {
+            list.push(format!("{field} is {actual:?}, wanted {wanted:?}"));
         }
     }
 
-    fn of_stream(is: &Config, wanted: &Config) -> Differences {
+    fn of_stream(actual: &Config, wanted: &Config) -> Differences {
         let mut found = Differences::default();
-        let grave = &mut found.grave;
-        Self::add(grave, "subjects", sorted(&is.subjects), sorted(&wanted.subjects));
-        Self::add(grave, "retention", is.retention, wanted.retention);
-        Self::add(grave, "discard", is.discard, wanted.discard);
+        let breaking = &mut found.breaking;
+        Self::add(breaking, "subjects", sorted(&actual.subjects), sorted(&wanted.subjects));
+        Self::add(breaking, "retention", actual.retention, wanted.retention);
+        Self::add(breaking, "discard", actual.discard, wanted.discard);
         Self::add(
-            grave,
+            breaking,
             "max_msgs_per_subject",
-            limit(is.max_messages_per_subject),
-            limit(wanted.max_messages_per_subject),
+            normalize_limit(actual.max_messages_per_subject),
+            normalize_limit(wanted.max_messages_per_subject),
         );
-        Self::add(grave, "discard_new_per_subject", is.discard_new_per_subject, wanted.discard_new_per_subject);
-        Self::add(grave, "storage", is.storage, wanted.storage);
-        Self::add(grave, "no_ack", is.no_ack, wanted.no_ack);
-        Self::add(grave, "sealed", is.sealed, wanted.sealed);
-        Self::add(grave, "allow_rollup_hdrs", is.allow_rollup, wanted.allow_rollup);
-        Self::add(grave, "allow_msg_ttl", is.allow_message_ttl, wanted.allow_message_ttl);
-        Self::add(grave, "subject_delete_marker_ttl", is.subject_delete_marker_ttl.unwrap_or_default(), Duration::ZERO);
-        Self::add(grave, "mirror", is.mirror.is_some(), false);
-        Self::add(grave, "sources", is.sources.as_ref().is_some_and(|sources| !sources.is_empty()), false);
-        Self::add(grave, "subject_transform", is.subject_transform.is_some(), false);
-        if wanted.max_message_size > 0 && is.max_message_size > 0 && is.max_message_size < wanted.max_message_size {
-            Self::add(grave, "max_msg_size", is.max_message_size, wanted.max_message_size);
+        Self::add(breaking, "discard_new_per_subject", actual.discard_new_per_subject, wanted.discard_new_per_subject);
+        Self::add(breaking, "storage", actual.storage, wanted.storage);
+        Self::add(breaking, "no_ack", actual.no_ack, wanted.no_ack);
+        Self::add(breaking, "sealed", actual.sealed, wanted.sealed);
+        Self::add(breaking, "allow_rollup_hdrs", actual.allow_rollup, wanted.allow_rollup);
+        Self::add(breaking, "allow_msg_ttl", actual.allow_message_ttl, wanted.allow_message_ttl);
+        Self::add(
+            breaking,
+            "subject_delete_marker_ttl",
+            actual.subject_delete_marker_ttl.unwrap_or_default(),
+            Duration::ZERO,
+        );
+        Self::add(breaking, "mirror", actual.mirror.is_some(), false);
+        Self::add(breaking, "sources", actual.sources.as_ref().is_some_and(|sources| !sources.is_empty()), false);
+        Self::add(breaking, "subject_transform", actual.subject_transform.is_some(), false);
+        if wanted.max_message_size > 0
+            && actual.max_message_size > 0
+            && actual.max_message_size < wanted.max_message_size
+        {
+            Self::add(breaking, "max_msg_size", actual.max_message_size, wanted.max_message_size);
         }
-        let slight = &mut found.slight;
-        Self::add(slight, "max_msgs", limit(is.max_messages), limit(wanted.max_messages));
-        Self::add(slight, "max_bytes", limit(is.max_bytes), limit(wanted.max_bytes));
-        Self::add(slight, "max_age", is.max_age, wanted.max_age);
-        Self::add(slight, "duplicate_window", is.duplicate_window, wanted.duplicate_window);
-        Self::add(slight, "num_replicas", is.num_replicas, wanted.num_replicas);
+        let limits = &mut found.limits;
+        Self::add(limits, "max_msgs", normalize_limit(actual.max_messages), normalize_limit(wanted.max_messages));
+        Self::add(limits, "max_bytes", normalize_limit(actual.max_bytes), normalize_limit(wanted.max_bytes));
+        Self::add(limits, "max_age", actual.max_age, wanted.max_age);
+        Self::add(limits, "duplicate_window", actual.duplicate_window, wanted.duplicate_window);
+        Self::add(limits, "num_replicas", actual.num_replicas, wanted.num_replicas);
         found
     }
 
-    fn of_consumer(is: &consumer::Config, wanted: &pull::Config) -> Differences {
+    fn of_consumer(actual: &consumer::Config, wanted: &pull::Config) -> Differences {
         let mut found = Differences::default();
-        let grave = &mut found.grave;
-        Self::add(grave, "deliver_subject", is.deliver_subject.as_deref(), None);
-        Self::add(grave, "deliver_policy", is.deliver_policy, wanted.deliver_policy);
-        Self::add(grave, "ack_policy", is.ack_policy, wanted.ack_policy);
-        Self::add(grave, "ack_wait", is.ack_wait, wanted.ack_wait);
-        Self::add(grave, "backoff", &is.backoff, &wanted.backoff);
-        Self::add(grave, "filter_subject", &is.filter_subject, &wanted.filter_subject);
-        Self::add(grave, "filter_subjects", &is.filter_subjects, &wanted.filter_subjects);
-        Self::add(grave, "headers_only", is.headers_only, wanted.headers_only);
-        Self::add(grave, "inactive_threshold", is.inactive_threshold, wanted.inactive_threshold);
-        if wanted.max_deliver > 0 && is.max_deliver > 0 && is.max_deliver < wanted.max_deliver {
-            // With fewer the server leaves the event lying before a worker can give it up.
-            Self::add(grave, "max_deliver", is.max_deliver, wanted.max_deliver);
+        let breaking = &mut found.breaking;
+        Self::add(breaking, "deliver_subject", actual.deliver_subject.as_deref(), None);
+        Self::add(breaking, "deliver_policy", actual.deliver_policy, wanted.deliver_policy);
+        Self::add(breaking, "ack_policy", actual.ack_policy, wanted.ack_policy);
+        Self::add(breaking, "ack_wait", actual.ack_wait, wanted.ack_wait);
+        Self::add(breaking, "backoff", &actual.backoff, &wanted.backoff);
+        Self::add(breaking, "filter_subject", &actual.filter_subject, &wanted.filter_subject);
+        Self::add(breaking, "filter_subjects", &actual.filter_subjects, &wanted.filter_subjects);
+        Self::add(breaking, "headers_only", actual.headers_only, wanted.headers_only);
+        Self::add(breaking, "inactive_threshold", actual.inactive_threshold, wanted.inactive_threshold);
+        if wanted.max_deliver > 0 && actual.max_deliver > 0 && actual.max_deliver < wanted.max_deliver {
+            // With fewer, the server stops delivering before a worker can dead-letter the event.
+            Self::add(breaking, "max_deliver", actual.max_deliver, wanted.max_deliver);
         } else {
-            Self::add(&mut found.slight, "max_deliver", limit(is.max_deliver), limit(wanted.max_deliver));
+            Self::add(
+                &mut found.limits,
+                "max_deliver",
+                normalize_limit(actual.max_deliver),
+                normalize_limit(wanted.max_deliver),
+            );
         }
-        Self::add(&mut found.slight, "max_ack_pending", limit(is.max_ack_pending), limit(wanted.max_ack_pending));
+        Self::add(
+            &mut found.limits,
+            "max_ack_pending",
+            normalize_limit(actual.max_ack_pending),
+            normalize_limit(wanted.max_ack_pending),
+        );
         found
     }
 
-    /// Refuses grave ones, and slight ones too when `strict`; logs what it lets pass.
-    fn judge(self, what: &str, strict: bool, remedy: &str) -> Result<()> {
-        let Differences { mut grave, slight } = self;
+    /// Fails on breaking differences, and on any difference if `strict`. Logs the others.
+    fn enforce(self, what: &str, strict: bool, remedy: &str) -> Result<()> {
+        let Differences { mut breaking, limits } = self;
         if strict {
-            grave.extend(slight);
-        } else if !slight.is_empty() {
-            tracing::warn!(differences = slight.join("; "), "{what} is not as configured here");
+            breaking.extend(limits);
+        } else if !limits.is_empty() {
+            tracing::warn!(differences = limits.join("; "), "{what} differs from trimtab's configuration");
         }
-        if grave.is_empty() {
+        if breaking.is_empty() {
             return Ok(());
         }
-        Err(BusError::Refused { what: format!("use {what}"), why: format!("{}; {remedy}", grave.join("; ")) })
+        Err(BusError::Refused { what: format!("use {what}"), why: format!("{}; {remedy}", breaking.join("; ")) })
     }
 }
 
-/// The servers say "no limit" as 0 or as -1.
-fn limit(number: i64) -> i64 {
+/// The server reports "unlimited" as 0 or -1.
+fn normalize_limit(number: i64) -> i64 {
     if number <= 0 { -1 } else { number }
 }
 
@@ -319,77 +338,83 @@ fn refused(what: String, error: &ApiError) -> BusError {
     BusError::Refused { what, why: error.to_string() }
 }
 
-pub(super) async fn look(link: &Link, name: &str) -> Result<std::result::Result<Info, ApiError>> {
-    link.api::<Info>(&format!("look at stream {name}"), &format!("STREAM.INFO.{name}"), &Empty {}).await
+pub(super) async fn stream_info(link: &Link, name: &str) -> Result<std::result::Result<Info, ApiError>> {
+    link.api::<Info>(&format!("read the configuration of stream {name}"), &format!("STREAM.INFO.{name}"), &Empty {})
+        .await
 }
 
 pub(super) fn is_absent(error: &ApiError) -> bool {
-    error.error_code().0 == STREAM_ABSENT
+    error.error_code().0 == STREAM_NOT_FOUND
 }
 
 /// The streams of `wanted` that do not exist.
 pub(super) async fn missing(link: &Link, wanted: &[Config]) -> Result<Vec<Config>> {
     let mut missing = Vec::new();
     for stream in wanted {
-        if look(link, &stream.name).await?.is_err_and(|error| is_absent(&error)) {
+        if stream_info(link, &stream.name).await?.is_err_and(|error| is_absent(&error)) {
             missing.push(stream.clone());
         }
     }
     Ok(missing)
 }
 
-/// Makes sure that a stream is there and as wanted.
+/// Checks a stream's configuration, after creating the stream if it is missing and `create` is set.
 pub(crate) async fn ensure_stream(link: &Link, wanted: &Config, create: bool, strict: bool) -> Result<()> {
     let name = &wanted.name;
-    let info = match look(link, name).await? {
+    let info = match stream_info(link, name).await? {
         Ok(info) => info,
         Err(error) if is_absent(&error) && create => {
             let what = format!("create stream {name}");
             match link.api::<Info>(&what, &format!("STREAM.CREATE.{name}"), wanted).await? {
                 Ok(info) => info,
-                // Another worker may have made it at this moment: look once more, and say what failed if it did not.
-                Err(error) => look(link, name).await?.map_err(|_| refused(what, &error))?,
+                // Another worker may have just created it. Report the error only if it is still missing.
+                Err(error) => stream_info(link, name).await?.map_err(|_| refused(what, &error))?,
             }
         }
         Err(error) if is_absent(&error) => {
-            let why =
-                "it does not exist; run `trimtab nats setup`, or a worker with create = true, or create it yourself";
+            let why = "the stream does not exist; run `trimtab nats setup`, start a worker with create = true, or \
+                     create it yourself";
             return Err(BusError::Refused { what: format!("use stream {name}"), why: why.to_owned() });
         }
-        Err(error) => return Err(refused(format!("look at stream {name}"), &error)),
+        Err(error) => return Err(refused(format!("read the configuration of stream {name}"), &error)),
     };
-    let remedy = format!("nothing was changed: change the options here, or the stream with `nats stream edit {name}`");
-    Differences::of_stream(&info.config, wanted).judge(&format!("stream {name}"), strict, &remedy)
+    let remedy = format!("nothing was changed; adjust trimtab's configuration, or run `nats stream edit {name}`");
+    Differences::of_stream(&info.config, wanted).enforce(&format!("stream {name}"), strict, &remedy)
 }
 
 async fn ensure_consumer(link: &Link, stream: &str, wanted: &pull::Config, create: bool, strict: bool) -> Result<()> {
     let name = wanted.durable_name.as_deref().unwrap_or_default();
-    let whose = format!("consumer {name} of stream {stream}");
-    let look = format!("look at {whose}");
-    let answer = link.api::<consumer::Info>(&look, &format!("CONSUMER.INFO.{stream}.{name}"), &Empty {}).await?;
+    let description = format!("consumer {name} of stream {stream}");
+    let operation = format!("read the configuration of {description}");
+    let answer = link.api::<consumer::Info>(&operation, &format!("CONSUMER.INFO.{stream}.{name}"), &Empty {}).await?;
     let info = match answer {
         Ok(info) => info,
-        Err(error) if error.error_code().0 == CONSUMER_ABSENT && create => {
-            let made = link.context.create_consumer_strict_on_stream(wanted.clone(), stream).await;
-            match made {
+        Err(error) if error.error_code().0 == CONSUMER_NOT_FOUND && create => {
+            let created = link.context.create_consumer_strict_on_stream(wanted.clone(), stream).await;
+            match created {
                 Ok(consumer) => consumer.cached_info().clone(),
-                // Another worker may have made it meanwhile: look once more, and say what failed if it did not.
-                Err(e) => match link.api(&look, &format!("CONSUMER.INFO.{stream}.{name}"), &Empty {}).await? {
+                // Another worker may have just created it. Report the error only if it is still missing.
+                Err(e) => match link.api(&operation, &format!("CONSUMER.INFO.{stream}.{name}"), &Empty {}).await? {
                     Ok(info) => info,
-                    Err(_) => return Err(BusError::Refused { what: format!("create {whose}"), why: e.to_string() }),
+                    Err(_) => {
+                        return Err(BusError::Refused { what: format!("create {description}"), why: e.to_string() });
+                    }
                 },
             }
         }
         Err(error) => {
-            let why = format!("{error}; run once with the right to create it (create = true), or make it yourself");
-            return Err(BusError::Refused { what: format!("use {whose}"), why });
+            let why = format!(
+                "{error}; run once with permission to create the consumer (create = true), or create it yourself"
+            );
+            return Err(BusError::Refused { what: format!("use {description}"), why });
         }
     };
-    let remedy = format!("nothing was changed: change the options here, or `nats consumer edit {stream} {name}`");
-    Differences::of_consumer(&info.config, wanted).judge(&whose, strict, &remedy)
+    let remedy =
+        format!("nothing was changed; adjust trimtab's configuration, or run `nats consumer edit {stream} {name}`");
+    Differences::of_consumer(&info.config, wanted).enforce(&description, strict, &remedy)
 }
 
-/// Creates what is missing; any difference of what is there is an error.
+/// Creates the missing streams and consumers. Any difference in an existing one is an error.
 pub(super) async fn setup(link: &Link, settings: &NatsSettings) -> Result<()> {
     check(&settings.options)?;
     capacity::check(link, settings, &streams(settings)).await?;
@@ -398,16 +423,16 @@ pub(super) async fn setup(link: &Link, settings: &NatsSettings) -> Result<()> {
 
 /// [`setup`] without its checks of the options and the account.
 pub(super) async fn create(link: &Link, settings: &NatsSettings) -> Result<()> {
-    each(link, settings, true, true).await
+    ensure_all(link, settings, true, true).await
 }
 
-/// Looks only; differences that break a promise are an error, others are logged.
+/// Checks without creating anything. Breaking differences are an error, and others are logged.
 pub(super) async fn verify(link: &Link, settings: &NatsSettings) -> Result<()> {
     check(&settings.options)?;
-    each(link, settings, false, false).await
+    ensure_all(link, settings, false, false).await
 }
 
-async fn each(link: &Link, settings: &NatsSettings, create: bool, strict: bool) -> Result<()> {
+async fn ensure_all(link: &Link, settings: &NatsSettings, create: bool, strict: bool) -> Result<()> {
     for stream in streams(settings) {
         ensure_stream(link, &stream, create, strict).await?;
     }
@@ -417,7 +442,7 @@ async fn each(link: &Link, settings: &NatsSettings, create: bool, strict: bool) 
     Ok(())
 }
 
-/// Looks at one role's consumer only, with the rights that a worker of this role has anyway.
+/// Checks only the consumer of one role, which needs no more than that role's permissions.
 pub(super) async fn verify_role(link: &Link, settings: &NatsSettings, role: Role) -> Result<()> {
     check(&settings.options)?;
     for (stream, consumer) in consumers(settings) {
@@ -428,7 +453,7 @@ pub(super) async fn verify_role(link: &Link, settings: &NatsSettings, role: Role
     Ok(())
 }
 
-/// Options that the servers would refuse or take for "no limit".
+/// Rejects options that the server would refuse or read as unlimited.
 pub(super) fn check(options: &NatsOptions) -> Result<()> {
     let refuse = |why: &str| Err(BusError::Refused { what: "set up the streams".to_owned(), why: why.to_owned() });
     if ![1, 3, 5].contains(&options.replicas) {
@@ -439,7 +464,9 @@ pub(super) fn check(options: &NatsOptions) -> Result<()> {
         return refuse("ack_wait and duplicate_window must be at least 100 ms");
     }
     if [options.waiting_age, options.results_age, options.dead_age].iter().any(|age| *age < short) {
-        return refuse("waiting_age, results_age and dead_age must be at least 100 ms: nothing is kept for ever");
+        return refuse(
+            "waiting_age, results_age and dead_age must be at least 100 ms; unlimited retention is not supported",
+        );
     }
     Ok(())
 }
@@ -462,16 +489,18 @@ mod tests {
     fn differences_are_named() {
         let wanted = streams(&NatsSettings::default()).remove(2);
         let same = Differences::of_stream(&wanted, &wanted);
-        assert!(same.judge("stream", true, "").is_ok());
-        let is = Config { discard: DiscardPolicy::Old, max_messages: 7, ..wanted.clone() };
-        let text =
-            Differences::of_stream(&is, &wanted).judge("stream x", true, "do y").expect_err("differs").to_string();
+        assert!(same.enforce("stream", true, "").is_ok());
+        let actual = Config { discard: DiscardPolicy::Old, max_messages: 7, ..wanted.clone() };
+        let text = Differences::of_stream(&actual, &wanted)
+            .enforce("stream x", true, "do y")
+            .expect_err("differs")
+            .to_string();
         assert!(
             text.contains("discard is Old, wanted New") && text.contains("max_msgs is 7") && text.ends_with("do y")
         );
-        let is = Config { max_messages: 7, ..wanted.clone() };
+        let actual = Config { max_messages: 7, ..wanted.clone() };
         assert!(
-            Differences::of_stream(&is, &wanted).judge("stream x", false, "").is_ok(),
+            Differences::of_stream(&actual, &wanted).enforce("stream x", false, "").is_ok(),
             "a limit is the owner's choice"
         );
     }

@@ -1,10 +1,10 @@
-//! The store in NATS: a bucket is a stream `KV_tt_<bucket>` with one message per key, and readable by `nats kv`.
+//! The store on NATS. A bucket is a stream `KV_tt_<bucket>` with one message per key, which `nats kv` can read.
 //!
-//! Plain publishes and reads, not the client's KV calls: those drop the time to live on an update, and so a lease that is
-//! renewed through them never ends.
+//! This module uses plain publishes and reads. The KV API of `async-nats` drops the TTL on an update, so a lease
+//! renewed through it would never expire.
 //!
-//! A key's `/` becomes the separator `.` of subjects, so that a listing by prefix is answered by the server, and its `.`
-//! becomes `=`, which no key of ours has: `a/b.c` is `a.b=c` in `nats kv ls`.
+//! In subjects, a key's `/` becomes `.`, so that the server can filter by prefix. Its `.` becomes `=`, which is not
+//! valid in a key. `nats kv ls` therefore shows `a/b.c` as `a.b=c`.
 
 mod expiry;
 
@@ -20,29 +20,34 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use self::expiry::ObservedLeases;
-use crate::jetstream::{Attempt, Link, NatsOptions, NatsSettings, Stored, ensure_stream, jitter, max_bytes};
-use crate::{BusError, Document, Expect, Lease, Result, Store, names};
+use super::connect::jitter;
+use super::link::Link;
+use super::publish::Attempt;
+use super::stored_message::StoredMessage;
+use super::streams::ensure_stream;
+use super::{NatsOptions, NatsSettings, max_bytes};
+use crate::{BusError, Document, Expect, Lease, Result, Store, validate};
 
-/// How long a write is repeated that failed for a reason that passes.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How often a write that lost a race with a mark of deletion is tried.
-const RACES: usize = 8;
-/// How long the mark of a deletion stays. It tells readers of `nats kv watch`; we need none.
-const MARK_AGE: Duration = Duration::from_secs(3600);
-/// The mark of a lease that was given up; a taker need not wait for its end.
-const RELEASED_AGE: Duration = Duration::from_secs(1);
-/// Documents that are read at once by a listing.
-const READS: usize = 32;
-/// Keys that one step of a listing keeps.
-const STEP: usize = 1_000;
-/// Marks one write, so that it is recognised after an answer that was lost.
+/// How long a write is retried after transient failures.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The most attempts for a create or delete that races with other writers.
+const MAX_ATTEMPTS: usize = 8;
+/// The TTL of a tombstone. Only `nats kv watch` clients need tombstones.
+const TOMBSTONE_TTL: Duration = Duration::from_secs(3600);
+/// The TTL of a released lease's tombstone. The lease can be acquired before it expires.
+const RELEASED_LEASE_TTL: Duration = Duration::from_secs(1);
+/// Concurrent document reads of a listing.
+const CONCURRENT_READS: usize = 32;
+/// The most keys that a listing holds in memory at a time.
+const MAX_KEYS_PER_PAGE: usize = 1_000;
+/// The header that identifies a write, so that it can be recognised if its acknowledgement is lost.
 const WRITE_ID: &str = "Trimtab-Write";
 const OPERATION: &str = "KV-Operation";
 const TTL: &str = "Nats-TTL";
 /// The bucket of leases.
 pub(crate) const LEASES: &str = "lease";
 
-/// The store in NATS.
+/// A [`Store`] on NATS key-value buckets.
 #[derive(Clone)]
 pub struct KvStore {
     inner: Arc<Inner>,
@@ -53,22 +58,22 @@ struct Inner {
     replicas: usize,
     bucket_bytes: u64,
     create: bool,
-    /// Buckets that were seen to exist.
+    /// The buckets that are known to exist.
     ready: Mutex<HashSet<String>>,
     leases: ObservedLeases,
 }
 
-/// What became of a write.
-enum Written {
+/// The result of a conditional write.
+enum WriteResult {
     At(u64),
-    NotAsExpected,
+    WrongSequence,
 }
 
 fn stream_of(bucket: &str) -> String {
     format!("KV_tt_{bucket}")
 }
 
-/// The subject of a key, whose characters were checked.
+/// The subject of a validated key.
 fn subject_of(bucket: &str, key: &str) -> String {
     let mut subject = format!("$KV.tt_{bucket}.");
     subject.extend(key.chars().map(|c| match c {
@@ -79,7 +84,7 @@ fn subject_of(bucket: &str, key: &str) -> String {
     subject
 }
 
-/// The key of a subject; none for keys that somebody else put there.
+/// The key of a subject, or `None` if it is not a valid trimtab key.
 fn key_of(bucket: &str, subject: &str) -> Option<String> {
     let name = subject.strip_prefix("$KV.tt_")?.strip_prefix(bucket)?.strip_prefix('.')?;
     let key: String = name
@@ -90,7 +95,7 @@ fn key_of(bucket: &str, subject: &str) -> Option<String> {
             other => other,
         })
         .collect();
-    names::key(bucket, &key).is_ok().then_some(key)
+    validate::key(bucket, &key).is_ok().then_some(key)
 }
 
 /// The stream behind a bucket.
@@ -109,8 +114,8 @@ pub(crate) fn config(bucket: &str, replicas: usize, bytes: u64) -> Config {
         deny_delete: true,
         allow_message_ttl: true,
         duplicate_window: Duration::from_secs(120),
-        // Revisions and fences are sequences of the stream. They begin at the time it was made: should it be lost and made
-        // anew, they go on growing, and nobody takes an old one for a new one.
+        // Revisions and fencing tokens are stream sequences. Starting them at the creation time keeps them increasing
+        // if the stream is lost and recreated.
         first_sequence: Some(crate::wall_clock_ms().max(1).cast_unsigned()),
         ..Config::default()
     }
@@ -120,18 +125,18 @@ fn conflict(bucket: &str, key: &str) -> BusError {
     BusError::Conflict { bucket: bucket.to_owned(), key: key.to_owned() }
 }
 
-/// Servers count times to live in whole seconds; a part of one counts as one, so that no lease ends early.
+/// Formats a TTL in whole seconds, as the server requires. Rounds up, so that a lease never expires early.
 fn ttl_text(ttl: Duration) -> String {
     let seconds = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
     format!("{}s", seconds.max(1))
 }
 
-/// A message that says that its key is gone.
-fn is_mark(stored: &Stored) -> bool {
+/// Whether a message marks its key as deleted.
+fn is_tombstone(stored: &StoredMessage) -> bool {
     matches!(stored.header(OPERATION), Some("DEL" | "PURGE")) || stored.header("Nats-Marker-Reason").is_some()
 }
 
-fn mark(age: Duration) -> HeaderMap {
+fn tombstone_headers(age: Duration) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert(OPERATION, "PURGE");
     headers.insert("Nats-Rollup", "sub");
@@ -140,7 +145,7 @@ fn mark(age: Duration) -> HeaderMap {
 }
 
 impl KvStore {
-    /// Connects. Buckets come into being when they are first used, if the options say so (`create`).
+    /// Connects. If `options.create` is set, buckets are created on first use.
     ///
     /// # Errors
     /// As [`crate::JetStream::connect`].
@@ -167,10 +172,10 @@ impl KvStore {
         config(bucket, self.inner.replicas, self.inner.bucket_bytes)
     }
 
-    /// Makes these buckets, and the one of leases: for the set-up of workers that may not create anything themselves.
+    /// Creates these buckets and the lease bucket, for workers that lack the permission to create them.
     ///
     /// # Errors
-    /// [`BusError::Refused`] when one exists and is not as it must be, naming each difference.
+    /// [`BusError::Refused`], with a list of differences, if an existing bucket has the wrong configuration.
     pub async fn setup(&self, buckets: &[&str]) -> Result<()> {
         self.ensure(buckets, true).await
     }
@@ -185,7 +190,7 @@ impl KvStore {
 
     async fn ensure(&self, buckets: &[&str], create: bool) -> Result<()> {
         for bucket in buckets {
-            names::bucket(bucket)?;
+            validate::bucket(bucket)?;
         }
         for bucket in buckets.iter().chain([&LEASES]) {
             ensure_stream(&self.inner.link, &self.config(bucket), create, false).await?;
@@ -197,7 +202,7 @@ impl KvStore {
         self.inner.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the bucket if it may. Without that right there is nothing to look at: the access itself tells.
+    /// Creates the bucket if that is enabled. Otherwise no check is needed: access to a missing bucket fails by itself.
     async fn prepare(&self, bucket: &str) -> Result<()> {
         if !self.inner.create || self.ready().contains(bucket) {
             return Ok(());
@@ -207,19 +212,19 @@ impl KvStore {
         Ok(())
     }
 
-    async fn last(&self, bucket: &str, key: &str) -> Result<Option<Stored>> {
+    async fn last(&self, bucket: &str, key: &str) -> Result<Option<StoredMessage>> {
         self.prepare(bucket).await?;
         let which = serde_json::json!({ "last_by_subj": subject_of(bucket, key) });
         let what = format!("read document {bucket}/{key}");
         let found = self.inner.link.get_message(&what, &stream_of(bucket), &which).await;
         if found.is_err() {
-            // Perhaps the bucket was lost: the next access looks, and makes it anew.
+            // The bucket may have been deleted. The next access checks and recreates it.
             self.ready().remove(bucket);
         }
         found
     }
 
-    /// Writes if the key's last sequence is `expected`.
+    /// Writes a key, if `expected` is `None` or equals the key's last sequence.
     async fn write(
         &self,
         bucket: &str,
@@ -227,7 +232,7 @@ impl KvStore {
         headers: HeaderMap,
         value: Bytes,
         expected: Option<u64>,
-    ) -> Result<Written> {
+    ) -> Result<WriteResult> {
         self.prepare(bucket).await?;
         let what = || format!("write document {bucket}/{key}");
         let write_id = uuid::Uuid::now_v7().to_string();
@@ -237,22 +242,22 @@ impl KvStore {
             headers.insert(async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, expected.to_string());
         }
         let subject = self.inner.link.write_subject(subject_of(bucket, key));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut delay = Duration::from_millis(50);
-        let mut unsure = false;
+        let mut may_be_stored = false;
         loop {
             match self.inner.link.attempt(&subject, headers.clone(), value.clone()).await {
-                Attempt::Stored { sequence, .. } => return Ok(Written::At(sequence)),
-                Attempt::NotAsExpected => {
-                    // Perhaps it is our own write that is in the way: stored, and the answer lost.
-                    let found = if unsure { self.last(bucket, key).await? } else { None };
+                Attempt::Stored { sequence, .. } => return Ok(WriteResult::At(sequence)),
+                Attempt::WrongSequence => {
+                    // The conflict may be with an earlier attempt of this write whose acknowledgement was lost.
+                    let found = if may_be_stored { self.last(bucket, key).await? } else { None };
                     let ours = found.filter(|found| found.header(WRITE_ID) == Some(write_id.as_str()));
-                    return Ok(ours.map_or(Written::NotAsExpected, |found| Written::At(found.sequence)));
+                    return Ok(ours.map_or(WriteResult::WrongSequence, |found| WriteResult::At(found.sequence)));
                 }
                 Attempt::Full => return Err(BusError::Full { queue: stream_of(bucket) }),
-                Attempt::Never(why) => return Err(BusError::Refused { what: what(), why }),
-                Attempt::Passing(why) => {
-                    unsure = true;
+                Attempt::Permanent(why) => return Err(BusError::Refused { what: what(), why }),
+                Attempt::Transient(why) => {
+                    may_be_stored = true;
                     if Instant::now() >= deadline {
                         self.ready().remove(bucket);
                         return Err(BusError::Unavailable { what: what(), why });
@@ -265,7 +270,7 @@ impl KvStore {
     }
 
     /// Whether this is a lease that the server should have removed by now.
-    fn is_expired_lease(&self, bucket: &str, key: &str, found: &Stored) -> bool {
+    fn is_expired_lease(&self, bucket: &str, key: &str, found: &StoredMessage) -> bool {
         let seconds = found.header(TTL).and_then(|ttl| ttl.strip_suffix('s')?.parse().ok());
         let Some(ttl) = seconds.filter(|_| bucket == LEASES).map(Duration::from_secs) else { return false };
         let expired = self.inner.leases.observe_expired(key, found.sequence, ttl);
@@ -278,15 +283,15 @@ impl KvStore {
     /// Writes a key that is absent, deleted or an expired lease. Returns `None` if the key exists.
     async fn create(&self, bucket: &str, key: &str, headers: HeaderMap, value: Bytes) -> Result<Option<u64>> {
         let mut expected = 0;
-        for _ in 0..RACES {
-            if let Written::At(revision) =
+        for _ in 0..MAX_ATTEMPTS {
+            if let WriteResult::At(revision) =
                 self.write(bucket, key, headers.clone(), value.clone(), Some(expected)).await?
             {
                 return Ok(Some(revision));
             }
             expected = match self.last(bucket, key).await? {
                 None => 0,
-                Some(found) if is_mark(&found) || self.is_expired_lease(bucket, key, &found) => found.sequence,
+                Some(found) if is_tombstone(&found) || self.is_expired_lease(bucket, key, &found) => found.sequence,
                 Some(_) => return Ok(None),
             };
         }
@@ -294,28 +299,28 @@ impl KvStore {
     }
 
     async fn remove(&self, bucket: &str, key: &str, expect: Expect) -> Result<()> {
-        for _ in 0..RACES {
-            let found = self.last(bucket, key).await?.filter(|found| !is_mark(found));
+        for _ in 0..MAX_ATTEMPTS {
+            let found = self.last(bucket, key).await?.filter(|found| !is_tombstone(found));
             let sequence = match (found.map(|found| found.sequence), expect) {
                 (None, Expect::Revision(_)) | (Some(_), Expect::Absent) => return Err(conflict(bucket, key)),
                 (None, _) => return Ok(()),
                 (Some(found), Expect::Revision(wanted)) if found != wanted => return Err(conflict(bucket, key)),
                 (Some(found), _) => found,
             };
-            match self.write(bucket, key, mark(MARK_AGE), Bytes::new(), Some(sequence)).await? {
-                Written::At(_) => return Ok(()),
-                Written::NotAsExpected if expect == Expect::Anything => {}
-                Written::NotAsExpected => return Err(conflict(bucket, key)),
+            match self.write(bucket, key, tombstone_headers(TOMBSTONE_TTL), Bytes::new(), Some(sequence)).await? {
+                WriteResult::At(_) => return Ok(()),
+                WriteResult::WrongSequence if expect == Expect::Anything => {}
+                WriteResult::WrongSequence => return Err(conflict(bucket, key)),
             }
         }
         Err(BusError::Unavailable {
             what: format!("delete document {bucket}/{key}"),
-            why: format!("others wrote it {RACES} times meanwhile"),
+            why: format!("the document was modified concurrently in each of {MAX_ATTEMPTS} attempts"),
         })
     }
 
-    /// The first keys after `after` with this prefix, at most `most`, deleted ones included. The server tells all keys
-    /// under the prefix in no order, so this takes time with their number; memory only with `most`.
+    /// The first `most` keys with this prefix after `after`, including deleted ones. The server returns all keys under
+    /// the prefix unordered, so the time depends on their number, and the memory only on `most`.
     async fn keys(&self, bucket: &str, prefix: &str, after: Option<&str>, most: usize) -> Result<BTreeSet<String>> {
         let whole_parts = prefix.rfind('/').map_or("", |end| &prefix[..=end]);
         let filter = subject_of(bucket, whole_parts) + ">";
@@ -346,18 +351,24 @@ impl KvStore {
         }
     }
 
-    async fn find(&self, bucket: &str, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<Document>> {
+    async fn list_documents(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Document>> {
         self.prepare(bucket).await?;
         let mut after = after.map(str::to_owned);
         let mut documents = Vec::new();
         while documents.len() < limit {
-            let most = (limit - documents.len()).saturating_add(READS).min(STEP);
+            let most = (limit - documents.len()).saturating_add(CONCURRENT_READS).min(MAX_KEYS_PER_PAGE);
             let keys = self.keys(bucket, prefix, after.as_deref(), most).await?;
             let was_last = keys.len() < most;
             after = keys.last().cloned().or(after);
             let found: Vec<Option<Document>> = stream::iter(keys)
                 .map(|key| async move { self.document(bucket, key).await })
-                .buffered(READS)
+                .buffered(CONCURRENT_READS)
                 .try_collect()
                 .await?;
             documents.extend(found.into_iter().flatten());
@@ -370,7 +381,7 @@ impl KvStore {
     }
 
     async fn document(&self, bucket: &str, key: String) -> Result<Option<Document>> {
-        let found = self.last(bucket, &key).await?.filter(|found| !is_mark(found));
+        let found = self.last(bucket, &key).await?.filter(|found| !is_tombstone(found));
         Ok(found.map(|found| Document { key, value: found.payload, revision: found.sequence }))
     }
 }
@@ -390,37 +401,37 @@ struct Subjects {
 impl Store for KvStore {
     fn get<'a>(&'a self, bucket: &'a str, key: &'a str) -> BoxFuture<'a, Result<Option<Document>>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::key(bucket, key)?;
+            validate::bucket(bucket)?;
+            validate::key(bucket, key)?;
             self.document(bucket, key.to_owned()).await
         })
     }
 
     fn put<'a>(&'a self, bucket: &'a str, key: &'a str, value: &'a [u8], expect: Expect) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::key(bucket, key)?;
-            names::value(bucket, key, value)?;
+            validate::bucket(bucket)?;
+            validate::key(bucket, key)?;
+            validate::value(bucket, key, value)?;
             let value = Bytes::copy_from_slice(value);
             let expected = match expect {
                 Expect::Absent => {
-                    let made = self.create(bucket, key, HeaderMap::new(), value).await?;
-                    return made.ok_or_else(|| conflict(bucket, key));
+                    let created = self.create(bucket, key, HeaderMap::new(), value).await?;
+                    return created.ok_or_else(|| conflict(bucket, key));
                 }
                 Expect::Anything => None,
                 Expect::Revision(revision) => Some(revision),
             };
             match self.write(bucket, key, HeaderMap::new(), value, expected).await? {
-                Written::At(revision) => Ok(revision),
-                Written::NotAsExpected => Err(conflict(bucket, key)),
+                WriteResult::At(revision) => Ok(revision),
+                WriteResult::WrongSequence => Err(conflict(bucket, key)),
             }
         })
     }
 
     fn delete<'a>(&'a self, bucket: &'a str, key: &'a str, expect: Expect) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::key(bucket, key)?;
+            validate::bucket(bucket)?;
+            validate::key(bucket, key)?;
             self.remove(bucket, key, expect).await
         })
     }
@@ -433,16 +444,17 @@ impl Store for KvStore {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<Document>>> {
         Box::pin(async move {
-            names::bucket(bucket)?;
-            names::prefix(bucket, prefix)?;
-            self.find(bucket, prefix, after, limit).await
+            validate::bucket(bucket)?;
+            validate::prefix(bucket, prefix)?;
+            self.list_documents(bucket, prefix, after, limit).await
         })
     }
 
     fn acquire<'a>(&'a self, name: &'a str, holder: &'a str, ttl: Duration) -> BoxFuture<'a, Result<Option<Lease>>> {
         Box::pin(async move {
-            names::lease(name, holder)?;
-            let granted = self.create(LEASES, name, lasting(ttl), Bytes::copy_from_slice(holder.as_bytes())).await?;
+            validate::lease(name, holder)?;
+            let granted =
+                self.create(LEASES, name, ttl_headers(ttl), Bytes::copy_from_slice(holder.as_bytes())).await?;
             if granted.is_some() {
                 self.inner.leases.forget(name);
             }
@@ -452,28 +464,30 @@ impl Store for KvStore {
 
     fn renew<'a>(&'a self, lease: &'a mut Lease, holder: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            names::lease(&lease.name, holder)?;
+            validate::lease(&lease.name, holder)?;
             let value = Bytes::copy_from_slice(holder.as_bytes());
-            match self.write(LEASES, &lease.name, lasting(lease.ttl), value, Some(lease.revision)).await? {
-                Written::At(revision) => {
+            match self.write(LEASES, &lease.name, ttl_headers(lease.ttl), value, Some(lease.revision)).await? {
+                WriteResult::At(revision) => {
                     lease.revision = revision;
                     Ok(())
                 }
-                Written::NotAsExpected => Err(conflict(LEASES, &lease.name)),
+                WriteResult::WrongSequence => Err(conflict(LEASES, &lease.name)),
             }
         })
     }
 
     fn release(&self, lease: Lease) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            names::key(LEASES, &lease.name)?;
-            // Not as expected: it was lost, and whoever has it keeps it.
-            self.write(LEASES, &lease.name, mark(RELEASED_AGE), Bytes::new(), Some(lease.revision)).await.map(drop)
+            validate::key(LEASES, &lease.name)?;
+            // A sequence mismatch means that the lease was lost, and its new holder keeps it.
+            self.write(LEASES, &lease.name, tombstone_headers(RELEASED_LEASE_TTL), Bytes::new(), Some(lease.revision))
+                .await
+                .map(drop)
         })
     }
 }
 
-fn lasting(ttl: Duration) -> HeaderMap {
+fn ttl_headers(ttl: Duration) -> HeaderMap {
     let mut headers = HeaderMap::new();
     headers.insert(TTL, ttl_text(ttl));
     headers
@@ -494,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn times_to_live_are_never_shortened() {
+    fn ttl_is_rounded_up() {
         assert_eq!(ttl_text(Duration::ZERO), "1s");
         assert_eq!(ttl_text(Duration::from_millis(2_001)), "3s");
         assert_eq!(ttl_text(Duration::from_secs(60)), "60s");

@@ -1,7 +1,8 @@
 //! Detects leases that the server has failed to expire.
 //!
-//! After a failed write on a full disk, nats-server can restore a lease without its timer. That lease would block its scan
-//! forever. Clocks may differ between machines, so this module only measures how long a lease has stayed unchanged.
+//! After a failed write on a full disk, nats-server can restore a lease without its timer. That lease would block its
+//! scan forever. Clocks may differ between machines, so this module only measures how long a lease has stayed
+//! unchanged.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,0 +1,105 @@
+//! The bus's connection, and JetStream API calls with retries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_nats::jetstream::context::{RequestError, RequestErrorKind};
+use async_nats::jetstream::response::Response;
+use async_nats::{Client, jetstream};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::NatsSettings;
+use super::connect::{Connection, ConnectionHealth, REQUEST_TIMEOUT, format_error_chain};
+use super::publish_acks::PublishAcks;
+use crate::{BusError, Result};
+
+/// How long a request is retried after transient failures such as a leader election or a restart.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A connection to the bus, shared by its publishers, pullers and store.
+#[derive(Clone)]
+pub(crate) struct Link {
+    pub(crate) client: Client,
+    pub(crate) context: jetstream::Context,
+    pub(crate) health: Arc<ConnectionHealth>,
+    pub(super) acks: Arc<PublishAcks>,
+    /// `$JS.<domain>.API`, if the bus is in a domain.
+    domain_prefix: Option<Arc<str>>,
+}
+
+/// An empty request body. Some API calls reject `null`.
+#[derive(Serialize)]
+pub(crate) struct Empty {}
+
+/// An error reply of the JetStream API.
+pub(crate) type ApiError = jetstream::Error;
+
+impl Link {
+    pub(crate) async fn connect(settings: &NatsSettings) -> Result<Link> {
+        let Connection { client, health, .. } = Connection::open_bus(settings).await?;
+        let domain_prefix: Option<Arc<str>> = settings.domain.as_ref().map(|name| format!("$JS.{name}.API").into());
+        let context = jetstream::context::ContextBuilder::new()
+            .timeout(REQUEST_TIMEOUT)
+            .api_prefix(domain_prefix.as_deref().unwrap_or("$JS.API"))
+            .build(client.clone());
+        let acks = PublishAcks::start(&client, REQUEST_TIMEOUT).await;
+        let what = "subscribe to publish acknowledgements".to_owned();
+        let acks = acks.map_err(|e| BusError::Refused { what, why: format_error_chain(&e) })?;
+        Ok(Link { client, context, health, acks: Arc::new(acks), domain_prefix })
+    }
+
+    /// The full subject of a JetStream API call.
+    pub(crate) fn api_subject(&self, call: &str) -> String {
+        format!("{}.{call}", self.domain_prefix.as_deref().unwrap_or("$JS.API"))
+    }
+
+    /// The subject for writing a key. Leaf nodes do not forward `$KV.>` to another domain.
+    pub(crate) fn write_subject(&self, key_subject: String) -> String {
+        match &self.domain_prefix {
+            Some(prefix) => format!("{prefix}.{key_subject}"),
+            None => key_subject,
+        }
+    }
+
+    /// Calls the JetStream API and retries transient failures. The inner error is the server's reply.
+    pub(crate) async fn api<T: DeserializeOwned>(
+        &self,
+        what: &str,
+        subject: &str,
+        request: &impl Serialize,
+    ) -> Result<std::result::Result<T, ApiError>> {
+        let started = Instant::now();
+        let mut delay = Duration::from_millis(50);
+        loop {
+            let why = match self.context.request::<_, _, Response<T>>(subject.to_owned(), request).await {
+                Ok(Response::Ok(answer)) => return Ok(Ok(answer)),
+                Ok(Response::Err { error }) if error.code() != 503 => return Ok(Err(error)),
+                Ok(Response::Err { error }) => error.to_string(),
+                Err(e) => self.request_error(what, subject, started, &e)?,
+            };
+            if started.elapsed() > RETRY_TIMEOUT {
+                return Err(BusError::Unavailable { what: what.to_owned(), why });
+            }
+            tokio::time::sleep(delay).await;
+            delay = (delay * 2).min(Duration::from_secs(2));
+        }
+    }
+
+    fn request_error(&self, what: &str, subject: &str, started: Instant, error: &RequestError) -> Result<String> {
+        // A server of the domain removes the domain from the subject before it checks permissions.
+        let subjects = [self.api_subject(subject), format!("$JS.API.{subject}")];
+        match error.kind() {
+            RequestErrorKind::TimedOut => match subjects.iter().find_map(|sent| self.health.refusal(sent, started)) {
+                Some(why) => Err(BusError::Refused { what: what.to_owned(), why }),
+                None => Ok(format!("no answer within {REQUEST_TIMEOUT:?}")),
+            },
+            RequestErrorKind::NoResponders => Ok(format!(
+                "no server answers {}; check that JetStream is enabled for this account, and check nats.domain",
+                subjects[0]
+            )),
+            _ => Ok(format_error_chain(error)),
+        }
+    }
+}
