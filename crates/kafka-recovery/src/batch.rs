@@ -1,19 +1,19 @@
-//! Record batches as they lie in a segment: headers of all magic versions, and the record inside a transaction marker.
+//! Parses record batches: the headers of all magic versions, and the record in a transaction marker.
 //!
 //! Format: Apache Kafka's message format documentation (record batch, magic 2; message set, magic 0 and 1). All
 //! integers are big-endian. Nothing is decompressed: recovery needs headers, checksums and uncompressed markers only.
 
-/// Bytes in front of what the length field counts: base offset (8) and the length itself (4).
+/// The bytes that the length field does not count: the base offset (8) and the length itself (4).
 pub(crate) const LOG_OVERHEAD: u64 = 12;
-/// Bytes up to and including the magic byte; fewer cannot be told apart from a torn header.
+/// The bytes up to and including the magic byte. Anything shorter is treated as a torn header.
 pub(crate) const HEADER_UP_TO_MAGIC: u64 = 17;
 /// Bytes of the header of magic 2.
 pub(crate) const V2_HEADER: u64 = 61;
-/// Where the bytes under the checksum begin in magic 2.
+/// The start of the checksummed bytes in magic 2.
 pub(crate) const V2_CRC_FROM: u64 = 21;
 /// The smallest value of the length field: the overhead of a magic 0 message.
 pub(crate) const MIN_LENGTH: i32 = 14;
-/// Where the bytes under the checksum begin in magic 0 and 1.
+/// The start of the checksummed bytes in magic 0 and 1.
 pub(crate) const LEGACY_CRC_FROM: u64 = 16;
 /// Header bytes of magic 1, timestamp included.
 pub(crate) const V1_HEADER: u64 = 26;
@@ -32,7 +32,7 @@ pub struct BatchHeader {
     pub size: u64,
     /// Leader epoch, -1 when none.
     pub leader_epoch: i32,
-    /// 2 for every magic of 2 and above (the byte is not under the checksum and brokers read it so), else 1 or below.
+    /// The magic byte, with values above 2 read as 2, as a broker does. The checksum does not cover this byte.
     pub magic: i8,
     /// The stored checksum.
     pub crc: u32,
@@ -76,10 +76,10 @@ impl BatchHeader {
         let length = be!(i32, bytes, 8);
         let size = u64::try_from(length).ok().filter(|_| length >= MIN_LENGTH)? + LOG_OVERHEAD;
         let magic = be!(i8, bytes, 16);
-        if magic < 2 { Self::legacy(bytes, size, magic) } else { Self::current(bytes, size) }
+        if magic < 2 { Self::parse_legacy(bytes, size, magic) } else { Self::parse_v2(bytes, size) }
     }
 
-    fn current(bytes: &[u8], size: u64) -> Option<Self> {
+    fn parse_v2(bytes: &[u8], size: u64) -> Option<Self> {
         if bytes.len() < V2_HEADER as usize || size < V2_HEADER {
             return None;
         }
@@ -100,7 +100,7 @@ impl BatchHeader {
         })
     }
 
-    fn legacy(bytes: &[u8], size: u64, magic: i8) -> Option<Self> {
+    fn parse_legacy(bytes: &[u8], size: u64, magic: i8) -> Option<Self> {
         let timestamp = if magic == 0 {
             -1
         } else if bytes.len() >= V1_HEADER as usize && size >= V1_HEADER {
@@ -168,14 +168,14 @@ impl BatchHeader {
     }
 }
 
-/// What a control batch of a producer says.
+/// The content of a producer's control batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Marker {
     /// No records: compaction removed the whole transaction.
     Empty,
     /// A transaction ended.
     End { abort: bool, coordinator_epoch: i32, timestamp: i64 },
-    /// The record cannot be read; a broker cuts the log behind this batch.
+    /// The record cannot be read. A broker truncates the log after this batch.
     Malformed(&'static str),
     /// A broker fails on it and does not start.
     Refused(&'static str),
@@ -231,7 +231,7 @@ fn read_control_record(header: &BatchHeader, record: &[u8]) -> Option<Marker> {
         0 => true,
         1 => false,
         _ => {
-            return Some(Marker::Refused("control record of a kind that ends no transaction"));
+            return Some(Marker::Refused("control record that is neither a commit nor an abort marker"));
         }
     };
     if value.len() < 6 || be!(i16, value, 0) < 0 {
@@ -243,7 +243,7 @@ fn read_control_record(header: &BatchHeader, record: &[u8]) -> Option<Marker> {
     Some(Marker::End { abort, coordinator_epoch: be!(i32, value, 2), timestamp })
 }
 
-/// A position in a slice that never leaves it.
+/// A bounds-checked reader over a slice.
 pub(crate) struct Cursor<'a> {
     pub(crate) bytes: &'a [u8],
     pub(crate) at: usize,
@@ -286,7 +286,7 @@ impl<'a> Cursor<'a> {
         Some(((raw >> 1) as i64) ^ -((raw & 1) as i64))
     }
 
-    /// Bytes behind a zig-zag length; a negative length is null.
+    /// Bytes prefixed by a zig-zag length. A negative length is null.
     pub(crate) fn nullable(&mut self) -> Option<Option<&'a [u8]>> {
         match usize::try_from(self.varint()?) {
             Ok(n) => self.take(n).map(Some),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_is_read() {
+    fn marker_is_parsed_only_when_complete() {
         let header = header(0x30, 1);
         let record = [0_u8, 4, 0, 8, 0, 0, 0, 1, 12, 0, 0, 0, 0, 0, 7, 0];
         let mut batch = vec![0; 61];

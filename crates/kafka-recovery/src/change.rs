@@ -1,4 +1,4 @@
-//! What goes into the fold of a partition and what comes out of it.
+//! The input and output of [`fold_partition`](crate::fold_partition).
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,58 +10,58 @@ use crate::spool::{Image, Spool};
 /// A report and the spool that holds its images.
 #[derive(Clone, Debug)]
 pub struct Verified<'a> {
-    /// What the segment holds.
+    /// The result of verifying the segment.
     pub report: SegmentReport,
-    /// Where its images lie.
+    /// The spool that holds the report's images.
     pub spool: &'a dyn Spool,
 }
 
-/// A replay of a flushed segment that was prepared: from which offset on, and what it found.
+/// A replay of a flushed segment that was done before the fold.
 #[derive(Clone, Debug)]
 pub struct PreparedReplay<'a> {
-    /// First offset that counts.
+    /// The first offset that was replayed.
     pub from: i64,
-    /// What was found; `None` when no batch reaches `from`.
+    /// The result, or `None` if no batch reaches `from`.
     pub found: Option<Replayed>,
-    /// Where its images lie.
+    /// The spool that holds the result's images.
     pub spool: &'a dyn Spool,
 }
 
-/// What the fold needs beside the plan.
+/// The inputs of a fold besides the plan.
 #[derive(Debug)]
 pub struct FoldInput<'a> {
-    /// The report of every segment of [`PartitionPlan::jobs`], by base offset.
+    /// The report of every segment of [`crate::PartitionPlan::jobs`], by base offset.
     pub verified: HashMap<i64, Verified<'a>>,
-    /// Replays that were prepared, by base offset; what is missing is read on the way.
+    /// The prepared replays, by base offset. The fold performs any others that it needs.
     pub replays: HashMap<i64, PreparedReplay<'a>>,
     /// Where new images (snapshots, transaction indexes) go.
     pub spool: &'a dyn Spool,
-    /// The clock, milliseconds since 1970: producers idle for too long are dropped.
+    /// The current time in milliseconds since the Unix epoch, for expiring producers.
     pub now_ms: i64,
-    /// After how long.
+    /// The idle time after which a producer expires.
     pub producer_expiration_ms: i64,
-    /// Cut at an offset that does not fit its segment, instead of refusing.
+    /// Truncate a segment at an offset that is out of its range, instead of refusing the partition.
     pub truncate_overflow: bool,
 }
 
-/// What a file must hold at the end.
+/// The required content of a file.
 #[derive(Clone, Debug)]
 pub(crate) enum Content<'a> {
     Empty,
     Image(Image, &'a dyn Spool),
 }
 
-/// What happens to one segment that stays.
+/// The changes to a segment that is kept.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentChange<'a> {
     pub(crate) base: i64,
-    /// Its final length, when bytes must be cut, and why.
+    /// The truncation, if the segment needs one.
     pub(crate) cut: Option<Cut>,
     pub(crate) offset_index: Option<Content<'a>>,
     pub(crate) time_index: Option<Content<'a>>,
     pub(crate) transaction_index: Option<Content<'a>>,
-    /// It was recovered while loading: its indexes are written last, since their absence is what makes a run that is
-    /// repeated do the same again.
+    /// Why the segment was recovered during loading. Its indexes are then written last, because their absence makes a
+    /// repeated run recover it again.
     pub(crate) early: Option<EarlyReason>,
     pub(crate) verified: bool,
 }
@@ -77,7 +77,7 @@ pub(crate) struct Cut {
     pub(crate) why: String,
 }
 
-/// A segment that goes.
+/// A segment that is removed.
 #[derive(Clone, Debug)]
 pub(crate) struct Removed {
     pub(crate) base: i64,
@@ -86,7 +86,7 @@ pub(crate) struct Removed {
     pub(crate) why: String,
 }
 
-/// All that must change in one partition.
+/// All changes that one partition needs.
 #[derive(Debug)]
 pub struct PartitionChange<'a> {
     pub(crate) segments: Vec<SegmentChange<'a>>,
@@ -96,9 +96,9 @@ pub struct PartitionChange<'a> {
     pub(crate) delete_snapshots: Vec<String>,
     pub(crate) write_snapshots: BTreeMap<i64, Image>,
     pub(crate) spool: &'a dyn Spool,
-    /// New content of the leader epochs.
+    /// The new content of the leader epoch checkpoint.
     pub(crate) epochs: Option<String>,
-    /// Where the log begins, ends, and where its first segment begins.
+    /// The log start offset, the log end offset and the base offset of the first segment.
     pub(crate) log_start: i64,
     pub(crate) log_end: i64,
     pub(crate) first_segment: i64,

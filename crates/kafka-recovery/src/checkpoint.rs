@@ -1,8 +1,8 @@
 //! The text checkpoints of a log dir and of a partition, and the leader epochs.
 //!
-//! Format: line 1 the version `0`, line 2 the number of entries, then one entry a line, fields separated by white space.
-//! A file without any line, or with the version only, means "no entries"; everything else that does not parse is an
-//! error, as it is for a broker.
+//! Format: the version `0`, the number of entries, then one entry per line with whitespace-separated fields. A file
+//! that is empty or has only the version has no entries. Anything else that does not parse is an error, as it is for a
+//! broker.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,13 +13,13 @@ use crate::error::{Error, Result};
 /// A checkpoint above this size is not read: a hundred million lines would be needed to reach it.
 const LIMIT_BYTES: u64 = 1 << 30;
 
-/// Topic and partition number, as checkpoints name them.
+/// A topic name and partition number.
 pub(crate) type TopicPartition = (String, i32);
 
-/// Splits a checkpoint into the fields of its entries. `Err` says what is wrong.
+/// Splits a checkpoint into the fields of its entries.
 pub(crate) fn parse(text: &[u8], fields: usize) -> std::result::Result<Vec<Vec<&str>>, String> {
     if !text.is_empty() && text.iter().all(|byte| *byte == 0) {
-        return Err("it contains only zero bytes".to_owned());
+        return Err("the file contains only zero bytes".to_owned());
     }
     let text = std::str::from_utf8(text).map_err(|_| "not UTF-8".to_owned())?;
     let mut lines = split_lines(text).into_iter();
@@ -32,20 +32,20 @@ pub(crate) fn parse(text: &[u8], fields: usize) -> std::result::Result<Vec<Vec<&
     let Some(count) = lines.next() else {
         return Ok(Vec::new());
     };
-    let count: i32 = count.parse().map_err(|_| format!("{} is no number of entries", printable(count)))?;
+    let count: i32 = count.parse().map_err(|_| format!("{} is not a valid entry count", printable(count)))?;
     let rows: Vec<Vec<&str>> = lines.map(|line| line.split_ascii_whitespace().collect()).collect();
     for (i, row) in rows.iter().enumerate() {
         if row.len() != fields {
-            return Err(format!("line {} has {} fields instead of {fields}", i + 3, row.len()));
+            return Err(format!("line {}: expected {fields} fields, found {}", i + 3, row.len()));
         }
     }
     if usize::try_from(count) != Ok(rows.len()) {
-        return Err(format!("{} entries instead of the {count} announced", rows.len()));
+        return Err(format!("the header's entry count is {count}, but the file has {}", rows.len()));
     }
     Ok(rows)
 }
 
-/// Lines as Java's reader sees them: ended by `\n`, `\r\n` or `\r`, the last one maybe by nothing.
+/// Splits lines as Java does: at `\n`, `\r\n` or `\r`. The last line needs no terminator.
 fn split_lines(text: &str) -> Vec<&str> {
     let mut lines = Vec::new();
     let mut rest = text;
@@ -63,11 +63,11 @@ fn printable(text: &str) -> String {
     format!("{short:?}")
 }
 
-/// Reads a checkpoint of the top folder: (topic, partition) to offset. No file is no entries.
+/// Reads an offset checkpoint of a log dir. A missing file has no entries.
 ///
-/// The inner result is what is wrong with the content; the outer one is the disk.
+/// The outer error is an I/O failure, and the inner one is invalid content.
 pub(crate) fn read_offsets(path: &Path) -> Result<std::result::Result<BTreeMap<TopicPartition, i64>, String>> {
-    let Some(bytes) = read_if_there(path)? else {
+    let Some(bytes) = read_if_exists(path)? else {
         return Ok(Ok(BTreeMap::new()));
     };
     Ok(parse_offsets(&bytes))
@@ -76,14 +76,14 @@ pub(crate) fn read_offsets(path: &Path) -> Result<std::result::Result<BTreeMap<T
 fn parse_offsets(bytes: &[u8]) -> std::result::Result<BTreeMap<TopicPartition, i64>, String> {
     let mut out = BTreeMap::new();
     for row in parse(bytes, 3)? {
-        let partition = row[1].parse().map_err(|_| format!("{} is no partition", printable(row[1])))?;
-        let offset = row[2].parse().map_err(|_| format!("{} is no offset", printable(row[2])))?;
+        let partition = row[1].parse().map_err(|_| format!("{} is not a valid partition number", printable(row[1])))?;
+        let offset = row[2].parse().map_err(|_| format!("{} is not a valid offset", printable(row[2])))?;
         out.insert((row[0].to_owned(), partition), offset);
     }
     Ok(out)
 }
 
-/// The text of a checkpoint of the top folder.
+/// Formats an offset checkpoint of a log dir.
 pub(crate) fn format_offsets(offsets: &BTreeMap<TopicPartition, i64>) -> String {
     let mut out = format!("0\n{}\n", offsets.len());
     for ((topic, partition), offset) in offsets {
@@ -92,12 +92,12 @@ pub(crate) fn format_offsets(offsets: &BTreeMap<TopicPartition, i64>) -> String 
     out
 }
 
-/// The content of a small file, `None` when there is none.
-pub(crate) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>> {
+/// Reads a small file. Returns `None` if it does not exist.
+pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>> {
     match std::fs::metadata(path) {
         Ok(metadata) if metadata.len() > LIMIT_BYTES => Err(Error::refused(
             path,
-            format!("{} bytes are no checkpoint", metadata.len()),
+            format!("the file has {} bytes, which is too large for a checkpoint", metadata.len()),
             "remove or restore the file",
         )),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -112,7 +112,7 @@ pub(crate) fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epochs {
     pub(crate) entries: Vec<(i32, i64)>,
-    /// Something changed since they were read, so the file must be written.
+    /// The entries have changed since they were read, so the file must be written.
     pub(crate) dirty: bool,
 }
 
@@ -121,15 +121,15 @@ impl Epochs {
     pub(crate) fn parse(bytes: &[u8]) -> std::result::Result<Self, String> {
         let mut epochs = Self::default();
         for row in parse(bytes, 2)? {
-            let epoch = row[0].parse().map_err(|_| format!("{} is no epoch", printable(row[0])))?;
-            let start = row[1].parse().map_err(|_| format!("{} is no offset", printable(row[1])))?;
+            let epoch = row[0].parse().map_err(|_| format!("{} is not a valid epoch", printable(row[0])))?;
+            let start = row[1].parse().map_err(|_| format!("{} is not a valid offset", printable(row[1])))?;
             epochs.assign(epoch, start);
         }
         epochs.dirty = false;
         Ok(epochs)
     }
 
-    /// A batch of `epoch` at `offset` was seen; only a rise above the last entry counts.
+    /// Records a batch with `epoch` at `offset`. Only an epoch above the last entry adds one.
     pub(crate) fn observe(&mut self, epoch: i32, offset: i64) {
         if epoch >= 0 && self.entries.last().is_none_or(|last| epoch > last.0) {
             self.assign(epoch, offset);
@@ -147,7 +147,7 @@ impl Epochs {
         self.dirty = true;
     }
 
-    /// Drops entries that start at or behind the log end.
+    /// Drops the entries that start at or after the log end.
     pub(crate) fn cut_end(&mut self, end: i64) {
         while self.entries.last().is_some_and(|last| last.1 >= end) {
             self.entries.pop();
@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn empty_files_and_versions_alone_are_no_entries() {
+    fn empty_or_version_only_file_has_no_entries() {
         for text in ["", "0", "0\n"] {
             assert_eq!(parse(text.as_bytes(), 2), Ok(Vec::new()), "{text:?}");
         }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_an_error() {
+    fn malformed_checkpoints_are_rejected() {
         for text in [
             "\0\0\0",
             "\n",

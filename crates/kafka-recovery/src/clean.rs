@@ -3,28 +3,29 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::checkpoint::{Epochs, format_offsets, read_if_there};
+use crate::checkpoint::{Epochs, format_offsets, read_if_exists};
 use crate::config::Settings;
 use crate::control::Control;
-use crate::discover::{CLEAN_MARKER, FolderKind, LOG_STARTS, LogDir};
+use crate::discover::{FolderKind, LogDir};
 use crate::epoch_repair::read_epochs;
 use crate::error::Result;
-use crate::files::{TEMPORARY, remove};
+use crate::file_names::{CLEAN_MARKER, EPOCHS_FILE, LOG_STARTS};
+use crate::files::{TEMP_SUFFIX, remove};
 use crate::finish::write_marker;
 use crate::journal::JOURNAL;
 use crate::open::OpenDir;
+use crate::options::Options;
 use crate::owner::{Owner, check_writable};
-use crate::plan::{EPOCHS_FILE, PartitionPlan, PlanInput};
+use crate::plan::{PartitionPlan, PlanInput};
 use crate::repair::replace;
 use crate::report::{DirReport, DirState};
-use crate::run::Options;
 
 /// What trimtab 0.1.0 wrote. With several log dirs, it makes the broker report the next dir's epoch as clean.
 const UNSAFE_MARKER: &[u8] = br#"{"version":0,"brokerEpoch":-1}"#;
 
 /// Empties a marker with epoch -1, and returns a warning if there was one.
 pub(crate) fn empty_unsafe_marker(dir: &Path, owner: Owner, dry_run: bool) -> Result<Option<String>> {
-    if read_if_there(&dir.join(CLEAN_MARKER))?.is_none_or(|text| text.trim_ascii() != UNSAFE_MARKER) {
+    if read_if_exists(&dir.join(CLEAN_MARKER))?.is_none_or(|text| text.trim_ascii() != UNSAFE_MARKER) {
         return Ok(None);
     }
     owner.check_reproducible(dir)?;
@@ -35,7 +36,7 @@ pub(crate) fn empty_unsafe_marker(dir: &Path, owner: Owner, dry_run: bool) -> Re
     Ok(Some(format!("{CLEAN_MARKER} held the broker epoch -1, which is unsafe; it {verb} emptied")))
 }
 
-/// Rewrites the unreadable checkpoints, or none if one repair is refused. The segments were flushed and are not verified.
+/// Rewrites the unreadable checkpoints, or none if one repair is refused. The flushed segments are not verified.
 pub(crate) fn check(open: &mut OpenDir, settings: &Settings, options: &Options) -> Result<DirReport> {
     if let Some(error) = open.unwritable.take() {
         return Err(error);
@@ -45,7 +46,7 @@ pub(crate) fn check(open: &mut OpenDir, settings: &Settings, options: &Options) 
     let empty = format_offsets(&BTreeMap::new());
     let mut repairs: Vec<_> = dir.unreadable.iter().map(|name| (dir.path.clone(), *name, empty.clone())).collect();
     for folder in &dir.folders {
-        let text = read_if_there(&dir.path.join(&folder.name).join(EPOCHS_FILE))?;
+        let text = read_if_exists(&dir.path.join(&folder.name).join(EPOCHS_FILE))?;
         if Epochs::parse(&text.unwrap_or_default()).is_err() || dir.unreadable.contains(&LOG_STARTS) {
             // Planning refuses a repair that is unsafe or was not requested.
             let input = PlanInput::new(dir, folder, settings, options.repair_checkpoints)?;
@@ -84,11 +85,11 @@ fn rebuild_epochs(plan: &PartitionPlan) -> Result<String> {
     Ok(epochs.format())
 }
 
-/// Removes what an interrupted run left before the broker recovered the log dir itself.
+/// Removes the files of an interrupted run, after which the broker recovered the log dir itself.
 fn remove_own_files(dir: &LogDir) -> Result<()> {
     let remove_temporary = |folder: &Path| {
         let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-        let mut ours = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(TEMPORARY));
+        let mut ours = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(TEMP_SUFFIX));
         ours.try_for_each(|entry| remove(&entry.path()))
     };
     dir.folders.iter().try_for_each(|folder| remove_temporary(&dir.path.join(&folder.name)))?;

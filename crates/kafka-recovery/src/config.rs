@@ -1,16 +1,15 @@
 //! The settings that recovery depends on, and where they come from.
 //!
-//! For a topic the first of these that names a value wins: a flag for that topic, the topic's setting in the KRaft
-//! metadata, a flag for all topics, the broker's dynamic setting and then the cluster's in the metadata, the broker's
-//! `server.properties`, the built-in default. That is the broker's own order with flags put in front of their level.
+//! For a topic, the first of these sources that has a value wins: a flag for that topic, the topic's setting in the
+//! KRaft metadata, a flag for all topics, the broker's and then the cluster's dynamic setting in the metadata, the
+//! broker's `server.properties`, the built-in default. This is the broker's own order, with each flag ahead of its
+//! level.
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 use crate::metadata::ClusterSettings;
-use crate::placeholders;
-use crate::properties::{self, Entry};
+use crate::properties::Properties;
 
 const INDEX_INTERVAL: &str = "index.interval.bytes";
 const SEGMENT_INDEX: &str = "segment.index.bytes";
@@ -20,7 +19,7 @@ const PRODUCER_EXPIRATION: &str = "producer.id.expiration.ms";
 const TRANSACTIONAL_EXPIRATION: &str = "transactional.id.expiration.ms";
 const WEEK_MS: i64 = 604_800_000;
 
-/// The settings that matter, with the name of the broker-wide one.
+/// The topic settings that recovery uses, each with its broker-wide name.
 const TOPIC_KEYS: [(&str, &str); 3] = [
     (INDEX_INTERVAL, "log.index.interval.bytes"),
     (SEGMENT_INDEX, "log.index.size.max.bytes"),
@@ -28,12 +27,12 @@ const TOPIC_KEYS: [(&str, &str); 3] = [
 ];
 const BROKER_KEYS: [&str; 2] = [REMOTE_SYSTEM, PRODUCER_EXPIRATION];
 
-/// What a topic's segments are recovered with.
+/// The settings that a topic's segments are recovered with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct TopicSettings {
-    /// More bytes than this between two index entries.
+    /// `index.interval.bytes`: an index entry is added after more than this many bytes.
     pub index_interval_bytes: i32,
-    /// Capacity of an index.
+    /// `segment.index.bytes`: the maximum size of an index.
     pub segment_index_bytes: i32,
     /// Old segments are in remote storage, so the log start does not follow the first local segment.
     pub remote_storage: bool,
@@ -57,98 +56,7 @@ pub(crate) struct Retention {
     pub(crate) bytes: Option<u64>,
 }
 
-/// A Java properties file, such as a broker's `server.properties`.
-#[derive(Clone, Debug, Default)]
-pub struct Properties(Vec<Entry>);
-
-impl Properties {
-    /// Reads the file.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
-    pub fn read(path: &Path) -> Result<Self> {
-        let bytes = std::fs::read(path).map_err(Error::io("read broker properties", path))?;
-        let text = properties::decode(&bytes).ok_or_else(|| {
-            Error::setting(path.display().to_string(), "a broker cannot read UTF-16; save the file as UTF-8")
-        })?;
-        Ok(Self::parse(&text))
-    }
-
-    /// Reads Java's property format: `key=value`, `key: value` or `key value`, comments with `#` or `!`, a backslash
-    /// at the end of a line continues it, the usual escapes.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        Self(properties::parse(text))
-    }
-
-    /// The last value assigned to a key.
-    #[must_use]
-    pub fn get(&self, key: &str) -> Option<&str> {
-        self.0.iter().rfind(|entry| entry.key == key).map(|entry| entry.value.as_str())
-    }
-
-    /// The line number, key and value of every assignment, in file order.
-    pub fn entries(&self) -> impl Iterator<Item = (usize, &str, &str)> {
-        self.0.iter().map(|entry| (entry.line, entry.key.as_str(), entry.value.as_str()))
-    }
-
-    /// Resolves the `${provider:…}` placeholders in the values of `keys`, as the broker does. Other values are left
-    /// alone, so that their secrets are not read.
-    ///
-    /// # Errors
-    /// When a placeholder cannot be resolved; the error names it and its key.
-    pub fn resolve(&mut self, keys: &[&str]) -> Result<()> {
-        for key in keys {
-            let Some(at) = self.0.iter().rposition(|entry| entry.key == *key) else { continue };
-            let value = &self.0[at].value;
-            self.0[at].value = placeholders::resolve(value, self).map_err(|why| {
-                Error::setting(
-                    format!("{key}={value}"),
-                    format!("{why}; correct that, or give a copy of the file with the plain value"),
-                )
-            })?;
-        }
-        Ok(())
-    }
-
-    /// As [`Self::log_dirs`], with placeholders resolved.
-    ///
-    /// # Errors
-    /// As [`Self::resolve`].
-    pub fn resolved_log_dirs(&mut self) -> Result<Vec<PathBuf>> {
-        self.resolve(&[if self.get("log.dirs").is_some() { "log.dirs" } else { "log.dir" }])?;
-        Ok(self.log_dirs())
-    }
-
-    /// `log.dirs`, else `log.dir`; empty when neither is set.
-    #[must_use]
-    pub fn log_dirs(&self) -> Vec<PathBuf> {
-        let list = self.get("log.dirs").or_else(|| self.get("log.dir")).unwrap_or_default();
-        list.split(',').map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from).collect()
-    }
-
-    /// `metadata.log.dir`, if it is set.
-    #[must_use]
-    pub fn metadata_log_dir(&self) -> Option<PathBuf> {
-        self.get("metadata.log.dir").map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from)
-    }
-
-    /// A whole number above zero; an error names the key.
-    ///
-    /// # Errors
-    /// When the value is none.
-    pub fn positive(&self, key: &str) -> Result<Option<u64>> {
-        let Some(text) = self.get(key) else {
-            return Ok(None);
-        };
-        match text.trim().parse() {
-            Ok(0) | Err(_) => Err(Error::setting(format!("{key}={text}"), "not a whole number above zero")),
-            Ok(n) => Ok(Some(n)),
-        }
-    }
-}
-
-/// Every source of settings, in one place.
+/// The settings from flags, broker properties and KRaft metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     topics: BTreeMap<String, HashMap<String, String>>,
@@ -159,13 +67,13 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// With a broker's properties, or an empty set.
+    /// Creates settings from a broker's properties, which may be empty.
     #[must_use]
     pub fn new(properties: Properties) -> Self {
         Self { properties, ..Self::default() }
     }
 
-    /// A setting of one topic, `NAME:key=value`.
+    /// Adds a topic setting of the form `NAME:key=value`.
     ///
     /// # Errors
     /// When the text has another form or recovery does not depend on the key.
@@ -182,7 +90,7 @@ impl Settings {
         Ok(())
     }
 
-    /// A setting for all topics or of the broker, `key=value`.
+    /// Adds a broker setting or a default for all topics, of the form `key=value`.
     ///
     /// # Errors
     /// When the text has another form or recovery does not depend on the key.
@@ -216,12 +124,12 @@ impl Settings {
         self.may_be_old_broker = true;
     }
 
-    /// The settings found in the KRaft metadata.
+    /// Adds the settings from the KRaft metadata.
     pub(crate) fn set_cluster(&mut self, cluster: ClusterSettings) {
         self.cluster = Some(cluster);
     }
 
-    /// Whether topic settings could be learnt from the metadata.
+    /// Whether the KRaft metadata was read, so that topic settings are known.
     #[must_use]
     pub fn knows_topics(&self) -> bool {
         self.cluster.is_some()
@@ -239,23 +147,25 @@ impl Settings {
         flag.or_else(metadata).or_else(|| self.broker_value(key, broker_key))
     }
 
-    fn number<T: std::str::FromStr>(key: &str, value: Option<&str>, default: T) -> Result<T> {
+    fn parse_number<T: std::str::FromStr>(key: &str, value: Option<&str>, default: T) -> Result<T> {
         let Some(text) = value else {
             return Ok(default);
         };
-        text.trim().parse().map_err(|_| Error::setting(format!("{key}={text}"), "not a whole number in range"))
+        text.trim()
+            .parse()
+            .map_err(|_| Error::setting(format!("{key}={text}"), "expected an integer in the valid range"))
     }
 
-    /// What a topic is recovered with.
+    /// The effective settings of a topic.
     ///
     /// # Errors
-    /// When a source holds a value that is none.
+    /// If a source has an invalid value.
     pub fn topic(&self, topic: &str) -> Result<TopicSettings> {
         let [interval, index, remote] = TOPIC_KEYS.map(|(key, broker_key)| self.topic_value(topic, key, broker_key));
         let system_off = self.broker_value(REMOTE_SYSTEM, REMOTE_SYSTEM).is_some_and(is_false);
         Ok(TopicSettings {
-            index_interval_bytes: Self::number(INDEX_INTERVAL, interval, 4096)?,
-            segment_index_bytes: Self::number(SEGMENT_INDEX, index, 10_485_760)?,
+            index_interval_bytes: Self::parse_number(INDEX_INTERVAL, interval, 4096)?,
+            segment_index_bytes: Self::parse_number(SEGMENT_INDEX, index, 10_485_760)?,
             remote_storage: !system_off && remote.is_some_and(is_true),
         })
     }
@@ -276,18 +186,23 @@ impl Settings {
         }
     }
 
-    /// How long a producer without open transaction may be idle before it is dropped, in milliseconds.
+    /// How long a producer without an open transaction may be idle before it expires, in milliseconds.
     ///
     /// # Errors
-    /// When a source holds a value that is none.
+    /// If a source has an invalid value.
     pub fn producer_expiration_ms(&self) -> Result<i64> {
         let value = self.broker_value(PRODUCER_EXPIRATION, PRODUCER_EXPIRATION);
-        let current = Self::number(PRODUCER_EXPIRATION, value, 86_400_000)?;
+        let current = Self::parse_number(PRODUCER_EXPIRATION, value, 86_400_000)?;
         if !self.may_be_old_broker || self.defaults.contains_key(PRODUCER_EXPIRATION) {
             return Ok(current);
         }
-        // Up to Kafka 3.3 the other setting applies. A newer broker drops the extra producers when it loads the snapshot.
-        Ok(current.max(Self::number(TRANSACTIONAL_EXPIRATION, self.properties.get(TRANSACTIONAL_EXPIRATION), WEEK_MS)?))
+        // Up to Kafka 3.3 the other setting applies. A newer broker drops the extra producers when it loads the
+        // snapshot.
+        Ok(current.max(Self::parse_number(
+            TRANSACTIONAL_EXPIRATION,
+            self.properties.get(TRANSACTIONAL_EXPIRATION),
+            WEEK_MS,
+        )?))
     }
 
     /// A topic's retention, or `None` if a part of it is unknown or the topic is tiered.
@@ -343,6 +258,8 @@ fn check_value(key: &str, value: &str, what: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use super::*;
 
     #[test]
@@ -372,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_source_wins() {
+    fn most_specific_source_wins() {
         let mut settings = Settings::new(Properties::parse("log.index.interval.bytes=1\nremote.storage.enable=true"));
         assert_eq!(settings.topic("t").map(|s| s.index_interval_bytes).ok(), Some(1));
         settings.add_default("index.interval.bytes=2").expect("known");

@@ -1,4 +1,4 @@
-//! How a running recovery is watched and stopped: the overall limit, a cancel flag, counters of what was read.
+//! Stops a running recovery on a deadline or cancellation, and counts the bytes that it reads.
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ struct StopState {
 }
 
 impl Stop {
-    /// Stops by itself at `deadline`, if there is one.
+    /// Creates a stop signal that also fires at `deadline`, if one is given.
     #[must_use]
     pub fn at(deadline: Option<Instant>) -> Self {
         Self(Arc::new(StopState { deadline, ..StopState::default() }))
@@ -30,11 +30,11 @@ impl Stop {
         self.0.cancelled.store(true, Ordering::Relaxed);
     }
 
-    /// Why work must stop, or `None`. Once it says so it never takes it back.
+    /// The reason to stop, or `None`. Once there is a reason, there always is one.
     #[must_use]
     pub fn reason(&self) -> Option<&'static str> {
         if self.0.cancelled.load(Ordering::Relaxed) {
-            return Some("it was asked to stop");
+            return Some("the run was cancelled");
         }
         let over = self.0.deadline.is_some_and(|deadline| Instant::now() >= deadline);
         if over || self.0.expired.load(Ordering::Relaxed) {
@@ -45,7 +45,7 @@ impl Stop {
     }
 }
 
-/// What readers ask before every large read, and where they count what they have read.
+/// The stop signal that readers check before every large read, and the counter of the bytes that they read.
 #[derive(Debug, Default)]
 pub struct Control {
     stop: Stop,
@@ -53,15 +53,15 @@ pub struct Control {
 }
 
 impl Control {
-    /// Readers stop when `stop` says so.
+    /// Creates a control with its own counter that obeys `stop`.
     #[must_use]
     pub fn new(stop: &Stop) -> Self {
         Self { stop: stop.clone(), bytes: AtomicU64::new(0) }
     }
 
-    /// Stops with this one, and counts for itself: for reads that are no part of the announced work.
+    /// A control with the same stop signal and a separate counter, for reads that do not count as progress.
     #[must_use]
-    pub(crate) fn aside(&self) -> Self {
+    pub(crate) fn uncounted(&self) -> Self {
         Self::new(&self.stop)
     }
 
@@ -71,30 +71,29 @@ impl Control {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Takes back what was counted for a read that will be made again.
+    /// Subtracts the bytes of a read that will be repeated.
     pub fn uncount(&self, n: u64) {
         self.bytes.fetch_sub(n.min(self.bytes()), Ordering::Relaxed);
     }
 
-    /// Whether work may go on.
+    /// Checks whether work may continue.
     ///
     /// # Errors
-    /// [`Error::Stopped`] when it must not.
+    /// [`Error::Stopped`] if the stop signal has fired.
     pub fn proceed(&self) -> Result<(), Error> {
         self.stop.reason().map_or(Ok(()), |why| Err(Error::Stopped(why)))
     }
 
-    /// Why work must stop.
     pub(crate) fn stop_reason(&self) -> &'static str {
-        self.stop.reason().unwrap_or("it was asked to stop")
+        self.stop.reason().unwrap_or("the run was cancelled")
     }
 
-    /// Counts bytes that were read, here or by a worker on behalf of this run.
+    /// Counts bytes that this process or a worker has read for this run.
     pub fn count(&self, n: u64) {
         self.bytes.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// An error that carries [`Error::Stopped`] when work must stop.
+    /// [`Control::proceed`] with the error wrapped in an [`io::Error`].
     pub(crate) fn check(&self) -> io::Result<()> {
         self.proceed().map_err(io::Error::other)
     }

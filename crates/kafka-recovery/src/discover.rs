@@ -1,26 +1,18 @@
-//! Looks at a log dir: is it one, was it stopped cleanly, which partitions does it hold. Reads only.
+//! Inspects a log dir without changing it: whether it is valid, whether it was shut down cleanly, and its partitions.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::checkpoint::{self, TopicPartition};
-use crate::config::Properties;
 use crate::error::{Error, Result};
+use crate::file_names::{
+    CLEAN_MARKER, CLEANER_OFFSETS, EPOCHS_FILE, HIGH_WATERMARKS, LOG_STARTS, META_PROPERTIES, METADATA_DIR,
+    METADATA_FILE, RECOVERY_POINTS, REMOTE_INDEX_CACHE,
+};
 use crate::files::metadata;
-use crate::metadata::METADATA_FOLDER;
-use crate::plan::{EPOCHS_FILE, METADATA_FILE};
+use crate::properties::Properties;
 
-pub(crate) const META_PROPERTIES: &str = "meta.properties";
-/// The file that says a log dir was stopped cleanly. Its existence alone decides.
-pub(crate) const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
-pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
-pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
-/// Not a partition: the cache of tiered storage.
-const REMOTE_INDEX_CACHE: &str = "remote-log-index-cache";
-
-/// What a partition folder is for.
+/// The role of a partition directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FolderKind {
@@ -30,66 +22,66 @@ pub enum FolderKind {
     Future,
     /// A replica that is not assigned to this broker; recovered, but in no checkpoint.
     Stray,
-    /// Waiting to be deleted by the broker; left alone.
+    /// A replica that the broker will delete. It is not recovered.
     Delete,
 }
 
-/// A partition folder.
+/// A partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionFolder {
-    /// Folder name.
+    /// The directory name.
     pub name: String,
     /// Topic.
     pub topic: String,
     /// Partition number.
     pub partition: i32,
-    /// What it is for.
+    /// The role that the name's suffix indicates.
     pub kind: FolderKind,
 }
 
-/// A log dir as it was found.
+/// The state of a log dir before recovery.
 #[derive(Clone, Debug)]
 pub struct LogDir {
-    /// Its path.
+    /// The path of the log dir.
     pub path: PathBuf,
-    /// It was stopped cleanly: there is nothing to do.
+    /// Whether the clean-shutdown marker exists.
     pub clean: bool,
     /// `node.id` (or `broker.id`) of `meta.properties`.
     pub node_id: String,
-    /// Its partition folders, by name.
+    /// The partition directories, sorted by name.
     pub folders: Vec<PartitionFolder>,
-    /// Up to where each partition is known to be flushed.
+    /// The offset up to which each partition is known to be flushed.
     pub(crate) recovery_points: BTreeMap<TopicPartition, i64>,
-    /// Where each partition begins, if above its first segment.
+    /// The log start offsets of the partitions that start after their first segment's base offset.
     pub(crate) log_starts: BTreeMap<TopicPartition, i64>,
     pub(crate) high_watermarks: BTreeMap<TopicPartition, i64>,
-    /// Unreadable checkpoints of the top folder, which `--repair-checkpoints` treats as empty.
+    /// The unreadable checkpoints of the log dir, which `--repair-checkpoints` treats as empty.
     pub(crate) unreadable: Vec<&'static str>,
     /// False in ZooKeeper mode.
     pub(crate) is_kraft: bool,
     /// Brokers write `directory.id` since Kafka 3.7.
     pub(crate) has_directory_id: bool,
-    /// What the operator should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 
 impl LogDir {
-    /// Looks at a log dir. With `repair` unreadable checkpoints count as absent instead of being refused.
+    /// Inspects a log dir. With `repair`, unreadable checkpoints count as absent instead of being refused.
     ///
     /// # Errors
-    /// When the folder cannot be read, or a broker would not start on it.
+    /// If the directory cannot be read, or a broker would not start on it.
     pub fn open(path: &Path, repair: bool) -> Result<Self> {
-        let mut subfolders = Vec::new();
+        let mut subdirs = Vec::new();
         for entry in std::fs::read_dir(path).map_err(Error::io("list log dir", path))? {
             let at = entry.map_err(Error::io("list log dir", path))?.path();
             // The broker ignores a dangling link.
             if metadata(&at)?.is_some_and(|found| found.is_dir()) {
-                subfolders.push(at);
+                subdirs.push(at);
             }
         }
-        subfolders.sort();
-        let meta = read_meta_properties(path, &subfolders)?;
-        let folders = subfolders.iter().filter_map(|at| folder(at, at.file_name()?).transpose());
+        subdirs.sort();
+        let meta = read_meta_properties(path, &subdirs)?;
+        let folders = subdirs.iter().filter_map(|at| parse_partition_dir(at, at.file_name()?).transpose());
         let mut dir = Self {
             path: path.to_path_buf(),
             clean: metadata(&path.join(CLEAN_MARKER))?.is_some(),
@@ -128,8 +120,8 @@ impl LogDir {
     }
 }
 
-/// A name for a log dir that stays when it is mounted elsewhere: its `directory.id`; for those of older brokers, which have
-/// none, cluster, node and path. `None` when no broker has used it yet.
+/// An id for a log dir that does not depend on its mount point: its `directory.id`. Older brokers write none, so the
+/// cluster id, node id and path are used instead. Returns `None` if no broker has used the directory.
 ///
 /// # Errors
 /// When its `meta.properties` cannot be read.
@@ -147,8 +139,8 @@ pub fn log_dir_id(dir: &Path) -> Result<Option<String>> {
     Ok(Some(format!("{}/{node}{}", properties.get("cluster.id").unwrap_or_default(), real.display())))
 }
 
-/// Fails if `folder`, which need not exist, is or lies in one of `log_dirs` or any other formatted log dir. A broker does
-/// not start with a foreign directory there.
+/// Fails if `folder`, which need not exist, is or is inside one of `log_dirs` or any other formatted log dir. A broker
+/// does not start with a foreign directory there.
 ///
 /// # Errors
 /// [`Error::Setting`] that names `flag`.
@@ -164,7 +156,8 @@ pub fn check_outside_log_dirs(flag: &str, folder: &Path, log_dirs: &[PathBuf]) -
         Some(log_dir) => Err(Error::setting(
             flag,
             format!(
-                "it would create a directory in the log dir {}, and the broker would not start; choose a directory outside it",
+                "this would create a directory in the log dir {}, and the broker would not start; choose a \
+                     directory outside it",
                 log_dir.display()
             ),
         )),
@@ -173,10 +166,10 @@ pub fn check_outside_log_dirs(flag: &str, folder: &Path, log_dirs: &[PathBuf]) -
 }
 
 /// Reads `meta.properties`. It may be missing only from a directory that no broker has used.
-fn read_meta_properties(dir: &Path, subfolders: &[PathBuf]) -> Result<Properties> {
+fn read_meta_properties(dir: &Path, subdirs: &[PathBuf]) -> Result<Properties> {
     let path = dir.join(META_PROPERTIES);
     if metadata(&path)?.is_none() {
-        return check_unused(dir, subfolders).map(|()| Properties::default());
+        return check_unused(dir, subdirs).map(|()| Properties::default());
     }
     let properties = Properties::read(&path)?;
     let restore = "restore it from a backup; a broker does not start without it";
@@ -184,7 +177,7 @@ fn read_meta_properties(dir: &Path, subfolders: &[PathBuf]) -> Result<Properties
         Some("0" | "1") => Ok(properties),
         Some(found) => Err(Error::refused(
             &path,
-            format!("format version {found}, and only 0 and 1 are known"),
+            format!("format version {found} is not supported, only 0 and 1 are"),
             "use a newer trimtab, or let the broker recover this log dir",
         )),
         None if properties.entries().next().is_none() => Err(Error::refused(&path, "the file is empty", restore)),
@@ -192,21 +185,25 @@ fn read_meta_properties(dir: &Path, subfolders: &[PathBuf]) -> Result<Properties
     }
 }
 
-fn check_unused(dir: &Path, subfolders: &[PathBuf]) -> Result<()> {
+fn check_unused(dir: &Path, subdirs: &[PathBuf]) -> Result<()> {
     let inner: Vec<String> =
-        subfolders.iter().filter(|at| at.join(META_PROPERTIES).is_file()).map(|at| at.display().to_string()).collect();
+        subdirs.iter().filter(|at| at.join(META_PROPERTIES).is_file()).map(|at| at.display().to_string()).collect();
     if !inner.is_empty() {
-        return Err(Error::refused(dir, "it is not a log dir, but contains one", format!("give {}", inner.join(" "))));
+        return Err(Error::refused(
+            dir,
+            "this directory is not a log dir, but contains one",
+            format!("give {}", inner.join(" ")),
+        ));
     }
     let is_partition_file = |name: &str| {
         [METADATA_FILE, EPOCHS_FILE].contains(&name) || name.strip_suffix(".log").is_some_and(|base| base.len() == 20)
     };
     let mut entries = std::fs::read_dir(dir).map_err(Error::io("list log dir", dir))?.flatten();
     if entries.any(|entry| is_partition_file(&entry.file_name().to_string_lossy())) {
-        return Err(Error::refused(dir, "it is a partition directory, not a log dir", "give its parent"));
+        return Err(Error::refused(dir, "this is a partition directory, not a log dir", "give its parent"));
     }
-    for at in subfolders {
-        if folder(at, at.file_name().unwrap_or_default())?.is_some() {
+    for at in subdirs {
+        if parse_partition_dir(at, at.file_name().unwrap_or_default())?.is_some() {
             let hint = "give a log dir of a broker (one of log.dirs)";
             return Err(Error::refused(&dir.join(META_PROPERTIES), "no such file", hint));
         }
@@ -214,28 +211,28 @@ fn check_unused(dir: &Path, subfolders: &[PathBuf]) -> Result<()> {
     Ok(())
 }
 
-fn folder(path: &Path, name: &std::ffi::OsStr) -> Result<Option<PartitionFolder>> {
-    let foreign = || {
+fn parse_partition_dir(path: &Path, name: &std::ffi::OsStr) -> Result<Option<PartitionFolder>> {
+    let invalid_name = || {
         Error::refused(
             path,
-            "a folder whose name is not of the form TOPIC-PARTITION, on which a broker does not start",
-            "move it out of the log dir (lost+found: use a sub-folder of the mount as log dir)",
+            "the directory name is not of the form TOPIC-PARTITION, so a broker does not start",
+            "move it out of the log dir (for lost+found, use a subdirectory of the mount as the log dir)",
         )
     };
-    let name = name.to_str().ok_or_else(foreign)?;
-    if name == REMOTE_INDEX_CACHE || name == METADATA_FOLDER {
+    let name = name.to_str().ok_or_else(invalid_name)?;
+    if name == REMOTE_INDEX_CACHE || name == METADATA_DIR {
         return Ok(None);
     }
     let suffixes = [("-delete", FolderKind::Delete), ("-stray", FolderKind::Stray), ("-future", FolderKind::Future)];
     let (stem, kind) = match suffixes.iter().find(|entry| name.ends_with(entry.0)) {
         // TOPIC-PARTITION.UNIQUE-suffix
-        Some((_, kind)) => (name.rsplit_once('.').map(|parts| parts.0).ok_or_else(foreign)?, *kind),
+        Some((_, kind)) => (name.rsplit_once('.').map(|parts| parts.0).ok_or_else(invalid_name)?, *kind),
         None => (name, FolderKind::Current),
     };
-    let (topic, number) = stem.rsplit_once('-').ok_or_else(foreign)?;
-    let partition = number.parse().map_err(|_| foreign())?;
+    let (topic, number) = stem.rsplit_once('-').ok_or_else(invalid_name)?;
+    let partition = number.parse().map_err(|_| invalid_name())?;
     if topic.is_empty() {
-        return Err(foreign());
+        return Err(invalid_name());
     }
     Ok(Some(PartitionFolder { name: name.to_owned(), topic: topic.to_owned(), partition, kind }))
 }
@@ -245,19 +242,19 @@ mod tests {
     use super::*;
 
     fn parse(name: &str) -> Option<(String, i32, FolderKind)> {
-        let found = folder(Path::new(name), name.as_ref()).ok().flatten()?;
+        let found = parse_partition_dir(Path::new(name), name.as_ref()).ok().flatten()?;
         Some((found.topic, found.partition, found.kind))
     }
 
     #[test]
-    fn folder_names_are_read_as_the_broker_reads_them() {
+    fn directory_names_are_parsed_like_the_broker() {
         assert_eq!(parse("a.b-c-12"), Some(("a.b-c".into(), 12, FolderKind::Current)));
         assert_eq!(parse("a-1.0f-delete"), Some(("a".into(), 1, FolderKind::Delete)));
         assert_eq!(parse("a.b-1.0f-stray"), Some(("a.b".into(), 1, FolderKind::Stray)));
         assert_eq!(parse("a-1.0f-future"), Some(("a".into(), 1, FolderKind::Future)));
         for wrong in ["lost+found", "a", "a-x", "-1", "a-delete", "a-99999999999"] {
-            assert!(folder(Path::new(wrong), wrong.as_ref()).is_err(), "{wrong}");
+            assert!(parse_partition_dir(Path::new(wrong), wrong.as_ref()).is_err(), "{wrong}");
         }
-        assert!(matches!(folder(Path::new("x"), METADATA_FOLDER.as_ref()), Ok(None)));
+        assert!(matches!(parse_partition_dir(Path::new("x"), METADATA_DIR.as_ref()), Ok(None)));
     }
 }

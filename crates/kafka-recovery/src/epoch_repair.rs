@@ -1,60 +1,14 @@
-//! Rebuilds an unreadable leader epoch checkpoint, if the local segments hold every epoch.
-//!
-//! A broker deletes remote segments that are older than its first leader epoch. A checkpoint built from the local part
-//! of a tiered partition would therefore destroy the remote part.
+//! Reads the leader epochs from segments, to rebuild an unreadable checkpoint.
 
 use std::path::Path;
 
 use crate::checkpoint::Epochs;
-use crate::config::Tiering;
 use crate::control::Control;
 use crate::error::{Error, Result};
-use crate::plan::PlanInput;
 use crate::reader::{BatchReader, Step};
 use crate::segment::{open_segment, read_error};
 
-const RESTORE: &str = "restore the partition from an in-sync replica or a backup";
-
-/// Refuses the partition unless the repair of `checkpoint`, unreadable because of `damage`, is safe and was requested.
-pub(crate) fn check_allowed(
-    input: &PlanInput<'_>,
-    first_segment: Option<i64>,
-    checkpoint: &Path,
-    damage: &str,
-) -> Result<()> {
-    let refuse = |why: &str, hint: String| {
-        Err(Error::refused(checkpoint, format!("an unreadable checkpoint ({damage}), {why}"), hint))
-    };
-    let topic = &input.folder.topic;
-    let all_local = match input.all_settings.tiering(topic) {
-        Tiering::Enabled => {
-            return refuse(
-                "and the partition is tiered: rebuilding or removing the file can make the broker delete remote segments",
-                RESTORE.to_owned(),
-            );
-        }
-        Tiering::DeclaredOff => true,
-        // The local copy of the metadata can be stale or cut short. A log start below the first segment contradicts it.
-        Tiering::Off => !input.has_log_start || first_segment.is_some_and(|base| base <= input.log_start),
-        Tiering::Unknown => first_segment == Some(0),
-    };
-    if !all_local {
-        return refuse(
-            "and the partition may be tiered: rebuilding or removing the file can make the broker delete remote segments",
-            format!(
-                "{RESTORE}; only if the topic does not use tiered storage, run with --repair-checkpoints \
-                 --topic {topic}:remote.storage.enable=false"
-            ),
-        );
-    }
-    if !input.repair_checkpoints {
-        return refuse(
-            "which takes the log dir offline in a broker",
-            "--repair-checkpoints rebuilds it from all segments of the partition".to_owned(),
-        );
-    }
-    Ok(())
-}
+pub(crate) const RESTORE: &str = "restore the partition from an in-sync replica or a backup";
 
 /// Adds the epochs in the first `size` bytes of a flushed segment. Checksums are skipped: they do not cover the epoch.
 pub(crate) fn read_epochs(path: &Path, size: u64, epochs: &mut Epochs, control: &Control) -> Result<()> {

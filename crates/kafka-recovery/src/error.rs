@@ -1,4 +1,4 @@
-//! What can go wrong, in words an operator can act on.
+//! The errors of a recovery.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,20 +7,23 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operating system refused an operation on a file or folder.
-    #[error("could not {action} {}: {reason}; check the disk, the mount and the permissions, then run again", path.display())]
+    /// An operation on a file or directory failed.
+    #[error(
+        "could not {action} {}: {reason}; check the disk, the mount and the permissions, then run again",
+        path.display()
+    )]
     Io {
-        /// What was attempted, as a verb phrase ("read", "rename to its place").
+        /// The operation, as a verb phrase such as "read".
         action: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// The answer of the operating system. Part of the text, so that it is not told again as a source.
+        /// The operating system's error. The message includes it, so it is not also exposed as a source.
         reason: io::Error,
     },
-    /// A broker would not start on this either, or starting it would lose data without a word.
+    /// A broker would not start on this data either, or would silently lose some of it.
     #[error("refused {}: {why}; {hint}", path.display())]
     Refused {
-        /// The file or folder that is refused.
+        /// The file or directory that is refused.
         path: PathBuf,
         /// What was found.
         why: String,
@@ -32,7 +35,7 @@ pub enum Error {
     InUse {
         /// The log dir.
         dir: PathBuf,
-        /// The process that holds the lock, as the kernel names it; 0 when it lives in another pid namespace.
+        /// The process that holds the lock, or 0 if it is in another PID namespace.
         pid: i32,
     },
     /// A setting or flag cannot be used.
@@ -44,16 +47,17 @@ pub enum Error {
         why: String,
     },
     /// The overall time limit was reached, or the caller asked to stop.
-    #[error("stopped before it was finished: {0}; run again, finished segments are not read twice")]
+    #[error("recovery stopped early: {0}; run again, finished segments are not read twice")]
     Stopped(&'static str),
     /// Segments of a partition were not verified when the run had to stop.
     #[error(
-        "stopped because {why}; not verified yet: segments {segments}; run again, finished segments are not read twice"
+        "recovery stopped early: {why}; segments not verified yet: {segments}; run again, finished segments are \
+             not read twice"
     )]
     Unfinished {
         /// Why the run had to stop.
         why: &'static str,
-        /// Base offsets of what remains.
+        /// The base offsets of the unverified segments.
         segments: String,
     },
     /// A disk cannot hold what recovery must write.
@@ -66,21 +70,22 @@ pub enum Error {
     },
     /// This process cannot create files that the broker's user can write.
     #[error(
-        "cannot create files that the broker can write at {}: they must belong to user {uid}; run as that user or as root, or make the files writable for a group of both",
+        "cannot create files that the broker can write at {}: they must belong to user {uid}; run as that user \
+             or as root, or make the files writable for a group of both",
         path.display()
     )]
     Owner {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The user who owns the broker's files.
         uid: u32,
     },
-    /// A stored intermediate result does not read back as it was written.
-    #[error("the intermediate result in {} does not read back ({why}); remove that file and run again", path.display())]
+    /// A stored intermediate result is corrupt.
+    #[error("the intermediate result in {} is corrupt ({why}); remove that file and run again", path.display())]
     Spool {
         /// The file that holds intermediate results.
         path: PathBuf,
-        /// What did not fit.
+        /// The check that failed.
         why: &'static str,
     },
 }
@@ -107,10 +112,11 @@ impl Error {
 
     /// Whether the operating system reported a full disk or an exceeded quota.
     pub(crate) fn is_disk_full(&self) -> bool {
-        matches!(self, Self::Io { reason, .. } if matches!(reason.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, Self::Io { reason, .. } if matches!(reason.kind(), StorageFull | QuotaExceeded))
     }
 
-    /// Whether this is a refusal (the data needs a decision), as opposed to a failure that may pass.
+    /// Whether the operator must resolve this error, as opposed to a failure that may be transient.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::InUse { .. })

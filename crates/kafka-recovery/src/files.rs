@@ -7,13 +7,13 @@ use std::path::Path;
 
 use crate::error::{Error, Result};
 
-/// The suffix of our unfinished files. A broker ignores them, and never opens a file of that name itself.
-pub(crate) const TEMPORARY: &str = ".trimtab-tmp";
+/// The suffix of trimtab's temporary files. A broker ignores them and never uses such a name itself.
+pub(crate) const TEMP_SUFFIX: &str = ".trimtab-tmp";
 
-/// Flushes a folder's entries.
-pub(crate) fn sync_folder(path: &Path) -> Result<()> {
-    let folder = File::open(path).map_err(Error::io("open folder", path))?;
-    folder.sync_all().map_err(Error::io("flush folder", path))
+/// Flushes a directory's entries.
+pub(crate) fn sync_dir(path: &Path) -> Result<()> {
+    let folder = File::open(path).map_err(Error::io("open directory", path))?;
+    folder.sync_all().map_err(Error::io("flush directory", path))
 }
 
 /// Deletes a file that may be gone already.
@@ -25,14 +25,14 @@ pub(crate) fn remove(path: &Path) -> Result<()> {
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
-    std::fs::rename(from, to).map_err(Error::io("rename to its place", from))
+    std::fs::rename(from, to).map_err(Error::io("rename", from))
 }
 
-/// Returns `None` for a missing file. Unlike [`Path::exists`], this does not take an inaccessible path for a missing one.
+/// Returns `None` for a missing file. Unlike with [`Path::exists`], an inaccessible path is an error.
 pub(crate) fn metadata(path: &Path) -> Result<Option<Metadata>> {
     match std::fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        other => other.map(Some).map_err(Error::io("look at", path)),
+        other => other.map(Some).map_err(Error::io("read the metadata of", path)),
     }
 }
 

@@ -1,11 +1,12 @@
-//! The end of a log dir's recovery: flush, recovery points, marker, in this order; and the summary of a run.
+//! Completes the recovery of a log dir (flush, checkpoints and marker, in this order) and summarises a run.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::checkpoint::format_offsets;
-use crate::discover::{CLEAN_MARKER, FolderKind, LOG_STARTS, LogDir, RECOVERY_POINTS};
+use crate::discover::{FolderKind, LogDir};
 use crate::error::Result;
+use crate::file_names::{CLEAN_MARKER, LOG_STARTS, RECOVERY_POINTS};
 use crate::files::freed_by_removing;
 use crate::flush::flush;
 use crate::owner::Owner;
@@ -16,12 +17,12 @@ use crate::space::{Demand, Disk};
 /// The most that a checkpoint line adds to the partition's name: an offset and two separators.
 const LINE_BYTES: u64 = 21;
 
-/// The marker is empty so that no broker epoch can be read from it. A broker sends that epoch to the controller as proof
-/// that it lost nothing (KIP-966), which is not known after a crash. An epoch of -1 is not enough: the broker takes it
-/// for "none seen yet" and uses the epoch of its next log dir, which this run may not have been given.
+/// The marker is empty so that no broker epoch can be read from it. A broker sends that epoch to the controller as
+/// proof that it lost nothing (KIP-966), which is not known after a crash. An epoch of -1 is not enough: the broker
+/// takes it for "none seen yet" and uses the epoch of its next log dir, which this run may not have been given.
 const MARKER: &str = "";
 
-/// The state of a dir with these partitions.
+/// The state of a log dir with these partitions.
 pub(crate) fn dir_state(partitions: &[PartitionReport]) -> DirState {
     let any = |state| partitions.iter().any(|partition| partition.state == state);
     if any(PartitionState::Failed) {
@@ -35,7 +36,7 @@ pub(crate) fn dir_state(partitions: &[PartitionReport]) -> DirState {
     }
 }
 
-/// The line of a partition in the log-start checkpoint, if it has one.
+/// The partition's entry in the log start offset checkpoint, if it needs one.
 pub(crate) fn log_start_line(partition: &PartitionReport, is_remote: bool) -> Option<i64> {
     (partition.log_start > partition.first_segment || is_remote).then_some(partition.log_start)
 }
@@ -48,7 +49,7 @@ pub(crate) fn demand(dir: &LogDir, disk: Disk) -> Demand {
     Demand { disk, written, freed: freed.iter().sum(), files: 1, is_cut_data: false }
 }
 
-/// Makes a dir whose partitions are all recovered as after a clean stop. The marker comes last, because a broker trusts it.
+/// Marks a fully recovered log dir as cleanly shut down. The marker is written last, because a broker trusts it.
 pub(crate) fn seal(
     dir: &LogDir,
     owner: Owner,
@@ -79,8 +80,14 @@ pub(crate) fn write_marker(dir: &Path, owner: Owner) -> Result<()> {
     replace(dir, CLEAN_MARKER, MARKER, owner)
 }
 
-/// The report of a run out of those of its dirs.
-pub(crate) fn summary(dirs: Vec<DirReport>, check: bool, threads: usize, now_ms: i64, duration_ms: u64) -> RunReport {
+/// Combines the reports of the log dirs into the report of the run.
+pub(crate) fn summarize_run(
+    dirs: Vec<DirReport>,
+    check: bool,
+    threads: usize,
+    now_ms: i64,
+    duration_ms: u64,
+) -> RunReport {
     let any = |state| dirs.iter().any(|dir| dir.state == state);
     let outcome = if any(DirState::Failed) {
         Outcome::Failed

@@ -1,4 +1,4 @@
-//! Brings everything to the disk before the recovery points and the marker say that it is there.
+//! Flushes recovered data to disk before the recovery points and the marker declare it durable.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -6,26 +6,26 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
-use crate::files::sync_folder;
+use crate::files::sync_dir;
 
-/// Since this version `syncfs` reports that writing back failed.
+/// The first Linux version in which `syncfs` reports writeback errors.
 const RELIABLE_SYNCFS: (u32, u32) = (5, 8);
 
-/// Flushes a log dir and its partition folders, wherever they are mounted.
+/// Flushes a log dir and its partition directories, wherever they are mounted.
 ///
 /// One `syncfs` per file system instead of one `fsync` per file: the file system commits once instead of thousands of
 /// times. On kernels where `syncfs` hides errors every file is flushed by itself.
 pub(crate) fn flush(dir: &Path, partitions: &[PathBuf]) -> Result<()> {
-    if !syncfs_tells_errors() {
+    if !syncfs_reports_errors() {
         return flush_each(dir, partitions);
     }
     let mut devices = BTreeMap::new();
     for path in std::iter::once(dir).chain(partitions.iter().map(PathBuf::as_path)) {
-        let device = std::fs::metadata(path).map_err(Error::io("look at", path))?.dev();
+        let device = std::fs::metadata(path).map_err(Error::io("read the metadata of", path))?.dev();
         devices.entry(device).or_insert(path);
     }
     for path in devices.into_values() {
-        let folder = File::open(path).map_err(Error::io("open folder", path))?;
+        let folder = File::open(path).map_err(Error::io("open directory", path))?;
         rustix::fs::syncfs(&folder).map_err(|error| Error::io("flush the file system of", path)(error.into()))?;
     }
     Ok(())
@@ -40,12 +40,12 @@ fn flush_each(dir: &Path, partitions: &[PathBuf]) -> Result<()> {
                 file.sync_all().map_err(Error::io("flush", &path))?;
             }
         }
-        sync_folder(folder)?;
+        sync_dir(folder)?;
     }
-    sync_folder(dir)
+    sync_dir(dir)
 }
 
-fn syncfs_tells_errors() -> bool {
+fn syncfs_reports_errors() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     version(&release).is_some_and(|version| version >= RELIABLE_SYNCFS)
 }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read() {
+    fn kernel_release_is_parsed() {
         assert_eq!(version("5.10.0-28-amd64\n"), Some((5, 10)));
         assert_eq!(version("6.1"), Some((6, 1)));
         assert_eq!(version("unknown"), None);
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn each_file_can_be_flushed_alone() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("f"), b"x").expect("written");
         flush_each(dir.path(), &[dir.path().to_path_buf()]).expect("flushed");
         flush(dir.path(), &[]).expect("flushed");

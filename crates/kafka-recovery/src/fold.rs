@@ -1,9 +1,9 @@
-//! Folds the reports of a partition's segments in offset order: where the log ends, what each file must hold.
+//! Combines the reports of a partition's segments in offset order, to find the log end and the content of each file.
 //!
-//! This is the broker's loading and recovery (Kafka 4.4) over a picture of the folder instead of the folder itself: cuts,
-//! indexes and snapshots only change the picture, and the result is a [`PartitionChange`] that `repair` carries out. No
-//! log data is read, but for producers of flushed segments whose snapshot is missing, and that may have been prepared.
-//! Flushed segments are also read when the leader epochs must be rebuilt.
+//! This runs the broker's log loading and recovery (Kafka 4.4) on an in-memory model of the directory. Truncations,
+//! indexes and snapshots change only the model, and the result is a [`PartitionChange`] that `repair` applies. The step
+//! numbers continue those in `plan`. Flushed segments are read only to replay producers whose snapshot is missing
+//! (unless that replay was prepared) and to rebuild the leader epochs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use crate::spool::{Image, Spool, Writer};
 use crate::summary::{EPOCH_BYTES, PRODUCER_BYTES, ProducerDelta, TRANSACTION_BYTES, TransactionEvent};
 use crate::tail::data_end;
 
-/// A segment in the picture.
+/// A segment in the model.
 struct Segment<'a> {
     planned: Option<&'a PlannedSegment>,
     path: PathBuf,
@@ -49,11 +49,11 @@ struct Fold<'a, 'p> {
     epochs: Epochs,
 }
 
-/// Folds a partition.
+/// Computes the changes that a partition needs from its plan and its segment reports.
 ///
 /// # Errors
-/// [`Error::Refused`] when a broker would not start on it; when files or spools cannot be read; when `control` says
-/// stop.
+/// [`Error::Refused`] if a broker would not start on the partition. Also fails if a file or spool cannot be read, or if
+/// `control` stops the run.
 pub fn fold_partition<'a>(
     plan: &'a PartitionPlan,
     input: &FoldInput<'a>,
@@ -63,11 +63,11 @@ pub fn fold_partition<'a>(
     let epochs = plan.epochs.clone().unwrap_or_default();
     let mut fold = Fold { plan, input, control, segments: Vec::new(), removed: Vec::new(), snapshots, epochs };
     for planned in &plan.segments {
-        let segment = fold.enter(planned);
+        let segment = fold.model_segment(planned);
         if planned.early.is_some() {
             let count = fold.segments.len();
             fold.segments.push(segment);
-            fold.recover(count, count, true)?;
+            fold.recover_segment(count, count, true)?;
         } else {
             fold.segments.push(segment);
         }
@@ -80,7 +80,7 @@ pub fn fold_partition<'a>(
 }
 
 impl<'a> Fold<'a, '_> {
-    fn enter(&self, planned: &'a PlannedSegment) -> Segment<'a> {
+    fn model_segment(&self, planned: &'a PlannedSegment) -> Segment<'a> {
         let index = match &planned.index {
             PlannedIndex::Missing => OffsetIndex::Empty,
             PlannedIndex::Zeros => OffsetIndex::Empty,
@@ -129,9 +129,9 @@ impl<'a> Fold<'a, '_> {
         let count = self.segments.len() - begin;
         for i in begin..self.segments.len() {
             let all = self.segments.len();
-            if self.recover(i, all, false)? > 0 {
+            if self.recover_segment(i, all, false)? > 0 {
                 let base = self.segments[i].base;
-                let why = format!("segment {base} before it was cut");
+                let why = format!("an earlier segment, {base}, is damaged");
                 for segment in self.segments.split_off(i + 1) {
                     // A broker deletes the snapshots of these segments that it knew before recovery began; one that
                     // recovery has made since stays.
@@ -152,16 +152,17 @@ impl<'a> Fold<'a, '_> {
         Ok(())
     }
 
-    /// Recovers segment `i` on top of the producer state that the first `known` segments give; bytes cut.
-    fn recover(&mut self, i: usize, known: usize, early: bool) -> Result<u64> {
+    /// Recovers segment `i` on top of the producer state of the first `known` segments. Returns the number of bytes
+    /// cut.
+    fn recover_segment(&mut self, i: usize, known: usize, early: bool) -> Result<u64> {
         let base = self.segments[i].base;
         let Some(verified) = self.input.verified.get(&base) else {
-            return Err(Error::setting(format!("segment {base}"), "no report was given for it"));
+            return Err(Error::setting(format!("segment {base}"), "the segment has no verification report"));
         };
         let (report, spool) = (&verified.report, verified.spool);
-        let why = self.reason(i, report, early)?;
+        let why = self.truncation_reason(i, report, early)?;
         let mut producers = Producers::default();
-        self.rebuild(&mut producers, known, self.plan.log_start, base)?;
+        self.rebuild_producers(&mut producers, known, self.plan.log_start, base)?;
         let aborted = self.apply(i, report, spool, &mut producers)?;
         if let Some(end) = report.map_end {
             producers.end = end;
@@ -195,8 +196,8 @@ impl<'a> Fold<'a, '_> {
         Ok(cut)
     }
 
-    /// Why bytes of a segment go, in words; a refusal when a broker would not start.
-    fn reason(&self, i: usize, report: &SegmentReport, early: bool) -> Result<Option<String>> {
+    /// Why a segment is truncated, if it is. Fails if a broker would not start on it.
+    fn truncation_reason(&self, i: usize, report: &SegmentReport, early: bool) -> Result<Option<String>> {
         let path = &self.segments[i].path;
         let at = report.valid_bytes;
         match &report.end {
@@ -204,19 +205,21 @@ impl<'a> Fold<'a, '_> {
             ScanEnd::Torn => Ok(Some(format!("the file ends inside a batch that begins at byte {at}"))),
             ScanEnd::Corrupt { corruption } => Ok(Some(format!("{} at byte {at}", corruption.text()))),
             ScanEnd::Overflow { offset } if self.input.truncate_overflow => {
-                Ok(Some(format!("offset {offset} at byte {at} does not fit the segment")))
+                Ok(Some(format!("offset {offset} at byte {at} is out of range for the segment")))
             }
             ScanEnd::Overflow { offset } => Err(Error::refused(
                 path,
-                format!("offset {offset} at byte {at} does not fit a segment that begins at {}", report.base_offset),
-                "a broker would try to split the segment and fail; --truncate-overflow cuts it there like damage",
+                format!(
+                    "offset {offset} at byte {at} is out of range for a segment with base offset {}",
+                    report.base_offset
+                ),
+                "a broker would try to split the segment and fail; --truncate-overflow truncates it at that \
+                     byte",
             )),
-            ScanEnd::OffsetsGoBack { position } if early => {
-                Err(self
-                    .refuse(path, format!("offsets go back at byte {position} of a segment without usable indexes")))
-            }
+            ScanEnd::OffsetsGoBack { position } if early => Err(self
+                .refuse(path, format!("offsets go backwards at byte {position} of a segment without usable indexes"))),
             ScanEnd::OffsetsGoBack { position } => {
-                Ok(Some(format!("offsets go back at byte {position}, and a broker empties such a segment")))
+                Ok(Some(format!("offsets go backwards at byte {position}, and a broker empties such a segment")))
             }
             ScanEnd::Refused { position, why, hint } => {
                 Err(Error::refused(path, format!("{why} (byte {position})"), hint.clone()))
@@ -224,7 +227,7 @@ impl<'a> Fold<'a, '_> {
         }
     }
 
-    /// Applies epochs, producers and transactions of a segment; its transaction index.
+    /// Applies the epochs, producers and transactions of a segment, and returns its transaction index.
     fn apply(
         &mut self,
         i: usize,
@@ -242,17 +245,17 @@ impl<'a> Fold<'a, '_> {
         let path = &self.segments[i].path;
         report.producers.entries::<PRODUCER_BYTES>(spool, |entry| {
             let delta = ProducerDelta::decode(entry);
-            producers.enter(delta.id);
+            producers.insert(delta.id);
             producers.check_start(&delta).map_err(|why| self.refuse(path, why))
         })?;
         let mut index = Writer::default();
         let mut last = None;
         report.transactions.entries::<TRANSACTION_BYTES>(spool, |entry| {
             let event = TransactionEvent::decode(entry);
-            let aborted = producers.transaction(event).map_err(|why| self.refuse(path, why))?;
+            let aborted = producers.apply_transaction(event).map_err(|why| self.refuse(path, why))?;
             if let Some(entry) = aborted {
                 if last.is_some_and(|last| last >= event.offset) {
-                    return Err(self.refuse(path, "aborted transactions whose markers are not in ascending order"));
+                    return Err(self.refuse(path, "the abort markers are not in ascending offset order"));
                 }
                 last = Some(event.offset);
                 index.push(&entry, self.input.spool)?;
@@ -277,10 +280,10 @@ impl<'a> Fold<'a, '_> {
     }
 
     /// Brings `producers` up to offset `end`, from the newest usable snapshot and the first `known` segments.
-    fn rebuild(&mut self, producers: &mut Producers, known: usize, start: i64, end: i64) -> Result<()> {
-        let was_enough = producers.is_empty() && producers.end >= end;
-        self.reload(producers, start, end)?;
-        if end > producers.end && !was_enough {
+    fn rebuild_producers(&mut self, producers: &mut Producers, known: usize, start: i64, end: i64) -> Result<()> {
+        let is_up_to_date = producers.is_empty() && producers.end >= end;
+        self.load_snapshot(producers, start, end)?;
+        if end > producers.end && !is_up_to_date {
             let bases: Vec<i64> = self.segments[..known].iter().map(|segment| segment.base).collect();
             let to_snapshot = &bases[bases.len().saturating_sub(2)..];
             let floor = bases.iter().rposition(|base| *base <= end);
@@ -302,7 +305,7 @@ impl<'a> Fold<'a, '_> {
     }
 
     /// Drops snapshots out of range and loads the newest usable one.
-    fn reload(&mut self, producers: &mut Producers, start: i64, end: i64) -> Result<()> {
+    fn load_snapshot(&mut self, producers: &mut Producers, start: i64, end: i64) -> Result<()> {
         self.snapshots.retain(|offset, _| *offset <= end && *offset > start);
         if end == producers.end {
             producers.end = producers.end.max(start);
@@ -323,7 +326,7 @@ impl<'a> Fold<'a, '_> {
                         .plan
                         .snapshots
                         .get(&offset)
-                        .map_or(path, |name| self.plan.path.join(self.plan.present_name(name)));
+                        .map_or(path, |name| self.plan.path.join(self.plan.current_name(name)));
                     read_snapshot(&path, |entry| producers.load(entry, now, expiration))?
                 }
             };
@@ -339,7 +342,7 @@ impl<'a> Fold<'a, '_> {
         Ok(())
     }
 
-    fn trusted(&self, i: usize) -> TrustedSegment<'a> {
+    fn trusted_segment(&self, i: usize) -> TrustedSegment<'a> {
         let segment = &self.segments[i];
         TrustedSegment {
             path: segment.path.clone(),
@@ -356,7 +359,7 @@ impl<'a> Fold<'a, '_> {
             Some(prepared) if to.is_none() && prepared.from == from && untouched => {
                 (prepared.found.clone(), prepared.spool)
             }
-            _ => (self.trusted(i).replay(from, to, self.input.spool, self.control)?, self.input.spool),
+            _ => (self.trusted_segment(i).replay(from, to, self.input.spool, self.control)?, self.input.spool),
         };
         let Some(found) = found else { return Ok(()) };
         let path = &self.segments[i].path;
@@ -366,11 +369,11 @@ impl<'a> Fold<'a, '_> {
             ids.push(delta.id);
             producers.check_start(&delta).map_err(|why| self.refuse(path, why))
         })?;
-        producers.enter_replayed(&ids);
+        producers.insert_replayed(&ids);
         drop(ids);
         found.transactions.entries::<TRANSACTION_BYTES>(spool, |entry| {
             let event = TransactionEvent::decode(entry);
-            producers.transaction(event).map(|_| ()).map_err(|why| self.refuse(path, why))
+            producers.apply_transaction(event).map(|_| ()).map_err(|why| self.refuse(path, why))
         })?;
         found.producers.entries::<PRODUCER_BYTES>(spool, |entry| {
             producers.apply(&ProducerDelta::decode(entry));
@@ -378,12 +381,12 @@ impl<'a> Fold<'a, '_> {
         })
     }
 
-    /// Steps 5 to 8, and what must change.
+    /// Steps 5 to 8: finalises the log end, epochs and producer state, and collects the changes.
     fn finish(mut self, unflushed: usize) -> Result<PartitionChange<'a>> {
         let start = self.plan.log_start;
         let mut end = self.log_end()?;
         if let Some(reached) = end.filter(|end| *end < start) {
-            let why = format!("the log ends at {reached}, before its start {start}");
+            let why = format!("the log ends at offset {reached}, before its start offset {start}");
             for segment in std::mem::take(&mut self.segments) {
                 self.remove(&segment, &why)?;
             }
@@ -401,7 +404,7 @@ impl<'a> Fold<'a, '_> {
         self.drop_stray_snapshots(fresh, last_segment);
         let mut producers = Producers::default();
         let known = self.segments.len();
-        self.rebuild(&mut producers, known, log_start, log_end)?;
+        self.rebuild_producers(&mut producers, known, log_start, log_end)?;
         let plan = self.plan;
         let kept = |offset: &i64| matches!(self.snapshots.get(offset), Some(Snapshot::OnDisk));
         let delete_snapshots =
@@ -439,11 +442,11 @@ impl<'a> Fold<'a, '_> {
         match segment.next_offset {
             // The broker searches from the last index entry, and finds nothing if the offsets go back after it.
             Some(next) if next > segment.index.last_offset(segment.base)? => Ok(Some(next)),
-            _ => self.trusted(last).next_offset(self.control).map(Some),
+            _ => self.trusted_segment(last).next_offset(self.control).map(Some),
         }
     }
 
-    /// Of the snapshots that belong to no segment only the newest stays, and only at or behind the last segment.
+    /// Deletes the snapshots that match no segment, except the newest if it is not before the last segment.
     fn drop_stray_snapshots(&mut self, fresh: Option<i64>, last_segment: i64) {
         let is_base = |offset: i64| fresh == Some(offset) || self.segments.iter().any(|segment| segment.base == offset);
         let stray: Vec<i64> = self.snapshots.keys().copied().filter(|offset| !is_base(*offset)).collect();

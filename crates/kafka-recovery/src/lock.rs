@@ -1,7 +1,7 @@
 //! The broker's lock on a log dir.
 //!
-//! A running broker holds a POSIX record lock on `LOGDIR/.lock` (`flock(2)` is another kind and proves nothing). Record
-//! locks belong to the process: closing any descriptor of the file drops them, so nothing else in this crate opens it.
+//! A running broker holds a POSIX record lock on `LOGDIR/.lock`; `flock(2)` locks are independent of it. Record locks
+//! belong to the process, and closing any descriptor of the file releases them, so nothing else in this crate opens it.
 //! Locks do not cross hosts.
 
 use std::fs::File;
@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use crate::error::{Error, Result};
-use crate::files::{TEMPORARY, metadata, remove};
+use crate::files::{TEMP_SUFFIX, metadata, remove};
 use crate::owner::{Owner, check_writable};
 
 const LOCK: &str = ".lock";
@@ -30,7 +30,7 @@ impl DirLock {
         if metadata(&path)?.is_some() { check_writable(&path) } else { owner.check_reproducible(dir) }
     }
 
-    /// Takes the lock, or says which process holds it.
+    /// Takes the lock. The error names the process that holds it.
     pub(crate) fn take(dir: &Path, owner: Owner) -> Result<Self> {
         let path = dir.join(LOCK);
         if metadata(&path)?.is_none() {
@@ -44,7 +44,7 @@ impl DirLock {
         }
     }
 
-    /// Asks whether somebody holds the lock, without taking it or creating the file.
+    /// Fails if another process holds the lock. Does not take it or create the file.
     pub(crate) fn probe(dir: &Path) -> Result<()> {
         let path = dir.join(LOCK);
         let file = match File::open(&path) {
@@ -60,9 +60,10 @@ impl DirLock {
 
 /// The file gets its owner before its name, so that a kill cannot leave a lock that the broker may not open.
 fn create(path: &Path, owner: Owner) -> Result<()> {
-    let temporary = path.with_file_name(format!("{LOCK}{TEMPORARY}"));
+    let temporary = path.with_file_name(format!("{LOCK}{TEMP_SUFFIX}"));
     owner.create_for_broker(&temporary)?;
-    // Neither call replaces a lock that a broker has just created. NFS lacks the first, and some other file systems the second.
+    // Neither call replaces a lock that a broker has just created. NFS lacks the first, and some other file systems the
+    // second.
     let named = renameat_with(CWD, &temporary, CWD, path, RenameFlags::NOREPLACE);
     let named = named.or_else(|_| std::fs::hard_link(&temporary, path));
     remove(&temporary)?;

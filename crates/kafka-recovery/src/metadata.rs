@@ -1,26 +1,25 @@
-//! Topic and broker settings out of a stopped node's KRaft metadata log, read only.
+//! Reads topic and broker settings from the KRaft metadata log of a stopped node.
 //!
-//! Newest `OFFSET-EPOCH.checkpoint` (a snapshot), then the batches of all segments from OFFSET on. Each data record's
-//! value is: frame version 1, record type and record version (unsigned varints), then fields in Kafka's flexible
-//! encoding. Types used: 2 topic, 9 topic removed, 4 setting. Reading stops at the first batch that is torn or fails its
-//! checksum, as the broker does. The last batches may never have been committed, which is good enough for settings.
+//! It reads the newest snapshot (`OFFSET-EPOCH.checkpoint`), then the batches of all segments from OFFSET on. A
+//! record's value has the frame version 1, the record type and the record version as unsigned varints, then fields in
+//! Kafka's flexible encoding. The types used are 2 (`TopicRecord`), 9 (`RemoveTopicRecord`) and 4 (`ConfigRecord`). As
+//! in the broker, reading stops at the first torn or corrupt batch. The last batches may be uncommitted, which is
+//! acceptable for settings.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::path::Path;
 
 use crate::batch::{Cursor, V2_HEADER};
-use crate::checkpoint::{Epochs, read_if_there};
+use crate::checkpoint::{Epochs, read_if_exists};
 use crate::control::Control;
 use crate::error::{Error, Result};
-use crate::plan::EPOCHS_FILE;
+use crate::file_names::EPOCHS_FILE;
 use crate::reader::{BatchReader, Step};
 
-/// The folder of the metadata log.
-pub(crate) const METADATA_FOLDER: &str = "__cluster_metadata-0";
 const BROKER_RESOURCE: i8 = 4;
 const TOPIC_RESOURCE: i8 = 2;
-/// The most that is read of the names and settings of a cluster. A batch of metadata is far smaller.
+/// Larger batches are skipped. Real metadata batches are far smaller.
 const BATCH_LIMIT: u64 = 64 << 20;
 
 /// Settings by resource.
@@ -63,7 +62,7 @@ impl ClusterSettings {
         self.settings.get(&(kind, name.to_owned()))?.get(key).map(String::as_str)
     }
 
-    /// Reads the metadata folder; `node_id` says whose broker settings count.
+    /// Reads the metadata log. `node_id` selects the broker whose dynamic settings apply.
     pub(crate) fn read(folder: &Path, node_id: &str) -> Result<Self> {
         let mut out = Self { node_id: node_id.to_owned(), ..Self::default() };
         let mut names = Vec::new();
@@ -80,8 +79,9 @@ impl ClusterSettings {
             let path = folder.join(name);
             if let Some((at, why)) = out.read_file(&path, from_offset, segments.last() == Some(&name))? {
                 out.damage = Some(format!(
-                    "{} is damaged at byte {at} ({why}) and was not changed. The broker drops the metadata after that \
-                     point; without another controller it can then rename partitions to -stray. Back up the log dirs first",
+                    "{} is damaged at byte {at} ({why}) and was not changed. The broker drops the metadata \
+                         after that point; without another controller it can then rename partitions to -stray. Back \
+                         up the log dirs first",
                     path.display()
                 ));
                 break;
@@ -93,7 +93,7 @@ impl ClusterSettings {
     /// Returns the position and the kind of damage that ended the reading.
     fn read_file(&mut self, path: &Path, from_offset: i64, is_active: bool) -> Result<Option<(u64, &'static str)>> {
         let file = File::open(path).map_err(Error::io("open metadata", path))?;
-        let size = file.metadata().map_err(Error::io("look at", path))?.len();
+        let size = file.metadata().map_err(Error::io("read the metadata of", path))?.len();
         let control = Control::default();
         let mut reader = BatchReader::new(&file, 0, size, true, &control);
         loop {
@@ -114,18 +114,18 @@ impl ClusterSettings {
             let body = bytes.get(V2_HEADER as usize..).unwrap_or_default();
             let mut cursor = Cursor { bytes: body, at: 0 };
             for _ in 0..header.records {
-                let Some((delta, value)) = record(&mut cursor) else {
+                let Some((delta, value)) = read_record(&mut cursor) else {
                     break;
                 };
                 if header.base_offset.saturating_add(i64::from(delta)) >= from_offset {
-                    self.take(value);
+                    self.apply_record(value);
                 }
             }
         }
     }
 
-    /// Takes one metadata record; one that does not parse (an unknown frame or version) is passed over.
-    fn take(&mut self, value: &[u8]) -> Option<()> {
+    /// Applies one metadata record. A record that cannot be parsed, such as one of an unknown version, is skipped.
+    fn apply_record(&mut self, value: &[u8]) -> Option<()> {
         let mut cursor = Cursor { bytes: value, at: 0 };
         if cursor.uvarint()? != 1 {
             return None;
@@ -134,20 +134,20 @@ impl ClusterSettings {
         cursor.uvarint()?;
         match kind {
             2 => {
-                let name = string(&mut cursor)??;
-                self.topics.insert(id(&mut cursor)?, name);
+                let name = read_string(&mut cursor)??;
+                self.topics.insert(read_uuid(&mut cursor)?, name);
             }
             9 => {
-                if let Some(name) = self.topics.remove(&id(&mut cursor)?) {
+                if let Some(name) = self.topics.remove(&read_uuid(&mut cursor)?) {
                     self.settings.remove(&(TOPIC_RESOURCE, name));
                 }
             }
             4 => {
                 let resource = i8::from_be_bytes([*cursor.take(1)?.first()?]);
-                let name = string(&mut cursor)??;
-                let key = string(&mut cursor)??;
+                let name = read_string(&mut cursor)??;
+                let key = read_string(&mut cursor)??;
                 let settings = self.settings.entry((resource, name)).or_default();
-                match string(&mut cursor)? {
+                match read_string(&mut cursor)? {
                     Some(value) => settings.insert(key, value),
                     None => settings.remove(&key),
                 };
@@ -158,13 +158,14 @@ impl ClusterSettings {
     }
 }
 
-/// Refuses a metadata folder on which a broker does not start.
+/// Refuses a metadata directory on which a broker does not start.
 pub(crate) fn check_state_files(folder: &Path) -> Result<()> {
     let check = |name: &str, parse: fn(&[u8]) -> std::result::Result<(), String>| {
         let path = folder.join(name);
-        read_if_there(&path)?.map_or(Ok(()), |bytes| parse(&bytes)).map_err(|why| {
-            let hint = "trimtab never writes the KRaft metadata: restore the file, or replace this node's copy from the quorum";
-            Error::refused(&path, format!("it is unreadable ({why}), and a broker does not start on it"), hint)
+        read_if_exists(&path)?.map_or(Ok(()), |bytes| parse(&bytes)).map_err(|why| {
+            let hint = "trimtab never writes the KRaft metadata: restore the file, or replace this node's copy from the \
+                 quorum";
+            Error::refused(&path, format!("the file is unreadable ({why}), and a broker does not start on it"), hint)
         })
     };
     check(EPOCHS_FILE, |bytes| Epochs::parse(bytes).map(drop))?;
@@ -188,7 +189,7 @@ fn is_snapshot(name: &str) -> bool {
     digits(parts.next(), 20) && digits(parts.next(), 10) && parts.next().is_none()
 }
 
-fn record<'a>(cursor: &mut Cursor<'a>) -> Option<(i32, &'a [u8])> {
+fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<(i32, &'a [u8])> {
     let length = usize::try_from(cursor.varint()?).ok()?;
     let mut inner = Cursor { bytes: cursor.take(length)?, at: 0 };
     inner.take(1)?;
@@ -199,14 +200,14 @@ fn record<'a>(cursor: &mut Cursor<'a>) -> Option<(i32, &'a [u8])> {
 }
 
 /// A compact nullable string: unsigned varint of its length + 1, 0 for null.
-fn string(cursor: &mut Cursor<'_>) -> Option<Option<String>> {
+fn read_string(cursor: &mut Cursor<'_>) -> Option<Option<String>> {
     match cursor.uvarint()?.checked_sub(1) {
         None => Some(None),
         Some(n) => Some(Some(String::from_utf8_lossy(cursor.take(n as usize)?).into_owned())),
     }
 }
 
-fn id(cursor: &mut Cursor<'_>) -> Option<[u8; 16]> {
+fn read_uuid(cursor: &mut Cursor<'_>) -> Option<[u8; 16]> {
     cursor.take(16)?.try_into().ok()
 }
 
@@ -215,11 +216,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_record_is_survived() {
+    fn arbitrary_records_do_not_panic() {
         let mut settings = ClusterSettings::default();
-        settings.take(&[1, 4, 0, 2, 2, b't', 2, b'k', 2, b'v', 0]);
+        settings.apply_record(&[1, 4, 0, 2, 2, b't', 2, b'k', 2, b'v', 0]);
         assert_eq!(settings.topic("t", "k"), Some("v"));
-        settings.take(&[1, 4, 0, 2, 2, b't', 2, b'k', 0, 0]);
+        settings.apply_record(&[1, 4, 0, 2, 2, b't', 2, b'k', 0, 0]);
         assert_eq!(settings.topic("t", "k"), None);
         let mut state = 1_u64;
         for _ in 0..50_000 {
@@ -230,7 +231,7 @@ mod tests {
                 })
                 .collect();
             state = state.wrapping_add(1);
-            settings.take(&bytes);
+            settings.apply_record(&bytes);
         }
     }
 }

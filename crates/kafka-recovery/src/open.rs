@@ -4,17 +4,18 @@ use std::collections::HashSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::aside::{self, CutPolicy};
 use crate::clean::empty_unsafe_marker;
 use crate::config::Settings;
-use crate::discover::{LogDir, META_PROPERTIES, check_outside_log_dirs};
+use crate::cut_data::{self, CutPolicy};
+use crate::discover::{LogDir, check_outside_log_dirs};
 use crate::error::{Error, Result};
+use crate::file_names::{META_PROPERTIES, METADATA_DIR};
 use crate::files::metadata;
 use crate::lock::DirLock;
-use crate::metadata::{self, ClusterSettings, METADATA_FOLDER};
+use crate::metadata::{self, ClusterSettings};
+use crate::options::Options;
 use crate::owner::{Owner, check_writable};
 use crate::report::{DirReport, DirState};
-use crate::run::Options;
 
 /// A log dir that no broker is using.
 #[derive(Debug)]
@@ -36,9 +37,11 @@ pub(crate) struct Opened {
 
 /// Fails, before it writes anything, if the options cannot be used. Any other error affects only its own log dir.
 pub(crate) fn open_all(options: &Options) -> Result<Opened> {
-    let paths = distinct(options)?;
+    let paths = distinct_log_dirs(options)?;
     if let CutPolicy::Into(folder) = &options.cut {
-        paths.iter().try_for_each(|dir| check_outside_log_dirs("--cut-dir", &aside::below(folder, dir), &paths))?;
+        paths
+            .iter()
+            .try_for_each(|dir| check_outside_log_dirs("--cut-dir", &cut_data::dir_for_log_dir(folder, dir), &paths))?;
     }
     let mut opened = Opened { dirs: Vec::new(), reports: Vec::new(), settings: options.settings.resolved()? };
     for path in &paths {
@@ -58,7 +61,7 @@ pub(crate) fn open_all(options: &Options) -> Result<Opened> {
     Ok(opened)
 }
 
-fn distinct(options: &Options) -> Result<Vec<PathBuf>> {
+fn distinct_log_dirs(options: &Options) -> Result<Vec<PathBuf>> {
     let mut seen = HashSet::new();
     let mut out = Vec::new();
     let required = options.dirs.iter().map(|dir| (true, dir));
@@ -74,7 +77,10 @@ fn distinct(options: &Options) -> Result<Vec<PathBuf>> {
         }
     }
     if out.is_empty() {
-        return Err(Error::setting("no log dir", "name at least one, or a --properties file with log.dirs"));
+        return Err(Error::setting(
+            "an empty list of log dirs",
+            "name at least one, or a --properties file with log.dirs",
+        ));
     }
     Ok(out)
 }
@@ -98,7 +104,7 @@ fn open(path: &Path, options: &Options, warnings: &mut Vec<String>) -> Result<Fo
     if metadata(&path.join(META_PROPERTIES))?.is_none() {
         LogDir::open(path, options.repair_checkpoints)?;
         return Ok(Found::Unused(
-            "it has no meta.properties and no partitions: no broker has used it, or it is not mounted",
+            "the log dir has no meta.properties and no partitions: no broker has used it, or it is not mounted",
         ));
     }
     DirLock::probe(path)?;
@@ -122,8 +128,8 @@ impl Opened {
             self.warn(missing, format!("metadata.log.dir {} does not exist", missing.display()));
         }
         let mut candidates = options.metadata_dir.iter().chain(paths);
-        let Some(holder) = candidates.find(|dir| dir.join(METADATA_FOLDER).is_dir()) else { return };
-        let folder = holder.join(METADATA_FOLDER);
+        let Some(holder) = candidates.find(|dir| dir.join(METADATA_DIR).is_dir()) else { return };
+        let folder = holder.join(METADATA_DIR);
         let node_id = self.dirs.iter().map(|open| open.dir.node_id.as_str()).find(|id| !id.is_empty());
         let read = ClusterSettings::read(&folder, node_id.unwrap_or_default()).and_then(|cluster| {
             if let Some(damage) = cluster.damage() {

@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use rustix::fs::{Access, AtFlags, CWD, XattrFlags, accessat, fsetxattr};
 use rustix::process::{getegid, geteuid, getgroups};
 
-use crate::discover::{HIGH_WATERMARKS, RECOVERY_POINTS};
 use crate::error::{Error, Result};
+use crate::file_names::{HIGH_WATERMARKS, METADATA_DIR, RECOVERY_POINTS};
 
 const GROUP_READ_WRITE: u32 = 0o060;
 const OTHER_READ_WRITE: u32 = 0o006;
@@ -37,7 +37,7 @@ impl Owner {
     }
 
     pub(crate) fn of_path(path: &Path) -> Result<Self> {
-        Ok(Self::of(&std::fs::metadata(path).map_err(Error::io("look at", path))?))
+        Ok(Self::of(&std::fs::metadata(path).map_err(Error::io("read the metadata of", path))?))
     }
 
     /// The owner of a file that the broker wrote. `meta.properties` does not qualify: root often formats the log dir.
@@ -45,7 +45,7 @@ impl Owner {
         let checkpoints = [HIGH_WATERMARKS, RECOVERY_POINTS].map(|name| dir.join(name));
         let entries = std::fs::read_dir(dir).map_err(Error::io("list log dir", dir))?;
         let partitions = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
-        let partitions = partitions.filter(|path| !path.ends_with(crate::metadata::METADATA_FOLDER));
+        let partitions = partitions.filter(|path| !path.ends_with(METADATA_DIR));
         let model = checkpoints.into_iter().filter(|path| path.exists()).chain(partitions).next();
         Self::of_path(model.as_deref().unwrap_or(dir))
     }
@@ -110,7 +110,7 @@ impl Owner {
     }
 
     /// Creates a directory. It stays with this process's user if the owner cannot be set.
-    pub(crate) fn create_folder(self, path: &Path) -> io::Result<()> {
+    pub(crate) fn create_dir(self, path: &Path) -> io::Result<()> {
         std::fs::DirBuilder::new().mode(0o700).create(path)?;
         let owner = Self { mode: self.mode | 0o700, ..self };
         File::open(path).and_then(|folder| owner.apply(&folder)).map(drop).inspect_err(|_| {

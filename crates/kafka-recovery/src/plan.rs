@@ -1,7 +1,9 @@
-//! Plans one partition: which leftovers go, which segments there are, which must be verified. Reads only.
+//! Plans the recovery of one partition: the leftover files to delete, the segments, and which of them to verify.
 //!
-//! Steps 1 to 3 of the broker's loading (temporary files, unfinished swaps, orphaned and missing indexes) are decided here
-//! on names; what is on disk changes only in `repair`.
+//! Steps 1 to 3 of the broker's log loading (temporary files, unfinished swaps, orphaned and missing indexes) are
+//! decided here from file names. Only `repair` changes the disk.
+
+mod epoch_check;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -12,24 +14,21 @@ use crate::batch::be;
 use crate::checkpoint::{self, Epochs};
 use crate::config::{Settings, Tiering, TopicSettings};
 use crate::control::Control;
-use crate::discover::{FolderKind, LOG_STARTS, LogDir, PartitionFolder};
-use crate::epoch_repair;
+use crate::discover::{FolderKind, LogDir, PartitionFolder};
 use crate::error::{Error, Result};
-use crate::files::TEMPORARY;
+use crate::file_names::{EPOCHS_FILE, LOG_STARTS, METADATA_FILE};
+use crate::files::TEMP_SUFFIX;
 use crate::producers::ABORTED_ENTRY;
 use crate::replay::{OffsetIndex, TrustedSegment};
 use crate::segment::SegmentJob;
 
-pub(crate) const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
-pub(crate) const METADATA_FILE: &str = "partition.metadata";
-
-/// Why a segment is recovered while it is loaded, whether it is flushed or not.
+/// Why a segment is recovered during loading, even if it was flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EarlyReason {
-    /// It has no offset index.
+    /// The segment has no offset index.
     NoOffsetIndex,
-    /// Its transaction index names an offset below its base offset.
+    /// The segment's transaction index has an offset below its base offset.
     BadTransactionIndex,
 }
 
@@ -42,35 +41,35 @@ pub(crate) enum PlannedIndex {
     Zeros,
 }
 
-/// A segment as it will be after leftovers are dealt with.
+/// A segment as it will be once leftovers are deleted and swaps are finished.
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedSegment {
     pub(crate) base: i64,
-    /// Present name of the log, which may still end in `.swap`.
+    /// The current name of the log file, which may still end in `.swap`.
     pub(crate) log: String,
     pub(crate) size: u64,
     pub(crate) index: PlannedIndex,
     pub(crate) has_time_index: bool,
     pub(crate) has_transaction_index: bool,
     pub(crate) early: Option<EarlyReason>,
-    /// Verified in any case: early, or not below the recovery point.
+    /// Whether the segment must be verified: it is recovered early, or is not entirely below the recovery point.
     pub(crate) verify: bool,
 }
 
-/// What will be done to one partition, as far as names tell.
+/// The recovery plan of one partition, before any segment is verified.
 #[derive(Clone, Debug)]
 pub struct PartitionPlan {
-    /// The folder.
+    /// The path of the partition directory.
     pub path: PathBuf,
-    /// Its name, topic, number and kind.
+    /// The directory's name, topic, partition number and kind.
     pub folder: PartitionFolder,
-    /// What its segments are recovered with.
+    /// The topic's settings.
     pub settings: TopicSettings,
-    /// Up to where it is known to be flushed.
+    /// The offset up to which the log is known to be flushed.
     pub recovery_point: i64,
-    /// Where the checkpoint says that it begins.
+    /// The checkpointed log start offset.
     pub log_start: i64,
-    /// Files that go first, in this order.
+    /// The files to delete first, in this order.
     pub(crate) leftovers: Vec<String>,
     /// Files that finished swap files replace.
     pub(crate) superseded: Vec<String>,
@@ -83,11 +82,11 @@ pub struct PartitionPlan {
     /// `None` if the checkpoint is unreadable and must be rebuilt.
     pub(crate) epochs: Option<Epochs>,
     pub(crate) has_epochs_file: bool,
-    /// What the operator should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 
-/// What planning one partition needs to know of its surroundings.
+/// The inputs for planning one partition.
 pub(crate) struct PlanInput<'a> {
     pub(crate) log_dir: &'a LogDir,
     pub(crate) folder: &'a PartitionFolder,
@@ -141,7 +140,6 @@ impl PartitionPlan {
         }
     }
 
-    /// Makes the plan.
     pub(crate) fn make(input: &PlanInput<'_>, control: &Control) -> Result<Self> {
         let path = input.log_dir.path.join(&input.folder.name);
         let mut files = list_files(&path)?;
@@ -162,8 +160,8 @@ impl PartitionPlan {
             warnings: Vec::new(),
         };
         plan.check_metadata(input.log_dir.is_kraft)?;
-        plan.temporary_files(&mut files)?;
-        let swapped = plan.unfinished_swap(&mut files, control)?;
+        plan.find_leftovers(&mut files)?;
+        let swapped = plan.plan_swaps(&mut files, control)?;
         plan.load_segments(&files, &swapped)?;
         plan.load_epochs(input)?;
         plan.check_log_start(input)?;
@@ -176,10 +174,10 @@ impl PartitionPlan {
 
     /// A KRaft broker renames a partition without this file to `-stray`. Any broker fails on one that does not parse.
     fn check_metadata(&mut self, is_kraft: bool) -> Result<()> {
-        let Some(bytes) = checkpoint::read_if_there(&self.path.join(METADATA_FILE))? else {
+        let Some(bytes) = checkpoint::read_if_exists(&self.path.join(METADATA_FILE))? else {
             if is_kraft {
                 self.warnings
-                    .push(format!("{METADATA_FILE} is missing: the broker will take this partition for a stray one"));
+                    .push(format!("{METADATA_FILE} is missing: the broker will treat this partition as a stray"));
             }
             return Ok(());
         };
@@ -197,12 +195,13 @@ impl PartitionPlan {
         Ok(())
     }
 
-    /// Step 1: `.deleted` files go, swap files at or behind the first `.cleaned` file, then the `.cleaned` files.
-    fn temporary_files(&mut self, files: &mut BTreeSet<String>) -> Result<()> {
+    /// Step 1: deletes the `.deleted` files, the swap files at or after the first `.cleaned` file, and then the
+    /// `.cleaned` files.
+    fn find_leftovers(&mut self, files: &mut BTreeSet<String>) -> Result<()> {
         let mut cleaned = Vec::new();
         let mut lowest = i64::MAX;
         for name in files.iter() {
-            if name.ends_with(TEMPORARY) || (name.ends_with(".deleted") && !name.ends_with(".checkpoint.deleted")) {
+            if name.ends_with(TEMP_SUFFIX) || (name.ends_with(".deleted") && !name.ends_with(".checkpoint.deleted")) {
                 self.leftovers.push(name.clone());
             } else if name.ends_with(".cleaned") {
                 lowest = lowest.min(self.leading_number(name)?);
@@ -221,9 +220,9 @@ impl PartitionPlan {
         Ok(())
     }
 
-    /// Step 2: finished swap files replace what lies between the first and the last offset in them. Returns the base
-    /// offsets of the swapped segments.
-    fn unfinished_swap(&mut self, files: &mut BTreeSet<String>, control: &Control) -> Result<BTreeSet<i64>> {
+    /// Step 2: finished swap files replace the segments in their offset range. Returns the base offsets of the swapped
+    /// segments.
+    fn plan_swaps(&mut self, files: &mut BTreeSet<String>, control: &Control) -> Result<BTreeSet<i64>> {
         let swaps: Vec<String> = files.iter().filter(|name| name.ends_with(".swap")).cloned().collect();
         let (mut low, mut high) = (i64::MAX, i64::MIN);
         let mut swapped = BTreeSet::new();
@@ -233,7 +232,7 @@ impl PartitionPlan {
             let segment = TrustedSegment {
                 path: self.path.join(name),
                 base,
-                size: self.size_of(name)?,
+                size: self.file_size(name)?,
                 index: if files.contains(&index) {
                     OffsetIndex::File(self.path.join(&index))
                 } else {
@@ -252,7 +251,7 @@ impl PartitionPlan {
         for name in &self.superseded {
             files.remove(name);
         }
-        // The log first: once it has its name, a run that is repeated finds no swap and deletes nothing more.
+        // Logs are renamed first: after that, a repeated run finds no swap and deletes nothing more.
         let (logs, others): (Vec<_>, Vec<_>) = swaps.into_iter().partition(|name| name.ends_with(".log.swap"));
         for name in logs.into_iter().chain(others) {
             let target = name.trim_end_matches(".swap").to_owned();
@@ -279,7 +278,7 @@ impl PartitionPlan {
         Err(Error::refused(
             &input.log_dir.path.join(LOG_STARTS),
             format!(
-                "it is unreadable, and {} is or may be tiered, so its log start cannot be rebuilt",
+                "the file is unreadable, and {} is or may be tiered, so its log start cannot be rebuilt",
                 self.folder.name
             ),
             "restore the file, or write it with the earliest offsets that another replica reports; \
@@ -289,7 +288,7 @@ impl PartitionPlan {
 
     fn load_epochs(&mut self, input: &PlanInput<'_>) -> Result<()> {
         let path = self.path.join(EPOCHS_FILE);
-        match Epochs::parse(&checkpoint::read_if_there(&path)?.unwrap_or_default()) {
+        match Epochs::parse(&checkpoint::read_if_exists(&path)?.unwrap_or_default()) {
             Ok(epochs) => self.epochs = Some(epochs),
             Err(why) if self.folder.kind == FolderKind::Delete => {
                 if !input.repair_checkpoints {
@@ -299,7 +298,7 @@ impl PartitionPlan {
                 self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); emptying it"));
             }
             Err(why) => {
-                epoch_repair::check_allowed(input, self.segments.first().map(|segment| segment.base), &path, &why)?;
+                epoch_check::check_allowed(input, self.segments.first().map(|segment| segment.base), &path, &why)?;
                 self.warnings.push(format!("{EPOCHS_FILE} is unreadable ({why}); rebuilding it from all segments"));
             }
         }
@@ -314,7 +313,7 @@ impl PartitionPlan {
             };
             match suffix {
                 "log" => {
-                    let segment = self.planned(self.exact_number(name)?, files, swapped)?;
+                    let segment = self.plan_segment(self.exact_number(name)?, files, swapped)?;
                     self.segments.push(segment);
                 }
                 "index" | "timeindex" | "txnindex" => {
@@ -342,10 +341,10 @@ impl PartitionPlan {
         holds.or(self.segments.first()).map_or(i64::MAX, |segment| segment.base)
     }
 
-    fn planned(&self, base: i64, files: &BTreeSet<String>, swapped: &BTreeSet<i64>) -> Result<PlannedSegment> {
+    fn plan_segment(&self, base: i64, files: &BTreeSet<String>, swapped: &BTreeSet<i64>) -> Result<PlannedSegment> {
         let name = |suffix: &str| format!("{base:020}.{suffix}");
-        let log = self.present_name(&name("log"));
-        let present = self.present_name(&name("index"));
+        let log = self.current_name(&name("log"));
+        let present = self.current_name(&name("index"));
         // The broker creates an index for a swap file that has none, and it replaces the old segment's index.
         let index = if swapped.contains(&base) && !present.ends_with(".swap") {
             PlannedIndex::Zeros
@@ -357,14 +356,14 @@ impl PartitionPlan {
         let has_transaction_index = files.contains(&name("txnindex"));
         let early = if index == PlannedIndex::Missing {
             Some(EarlyReason::NoOffsetIndex)
-        } else if has_transaction_index && self.transaction_index_is_bad(&self.present_name(&name("txnindex")), base)? {
+        } else if has_transaction_index && self.transaction_index_is_bad(&self.current_name(&name("txnindex")), base)? {
             Some(EarlyReason::BadTransactionIndex)
         } else {
             None
         };
         Ok(PlannedSegment {
             base,
-            size: self.size_of(&log)?,
+            size: self.file_size(&log)?,
             log,
             index,
             has_time_index: files.contains(&name("timeindex")),
@@ -375,17 +374,17 @@ impl PartitionPlan {
     }
 
     /// The name a file has now, before swap files are renamed.
-    pub(crate) fn present_name(&self, name: &str) -> String {
+    pub(crate) fn current_name(&self, name: &str) -> String {
         self.renames.iter().find(|pair| pair.1 == name).map_or_else(|| name.to_owned(), |pair| pair.0.clone())
     }
 
-    fn size_of(&self, name: &str) -> Result<u64> {
+    fn file_size(&self, name: &str) -> Result<u64> {
         let path = self.path.join(name);
-        Ok(std::fs::metadata(&path).map_err(Error::io("look at", &path))?.len())
+        Ok(std::fs::metadata(&path).map_err(Error::io("read the metadata of", &path))?.len())
     }
 
-    /// Whether an entry lies below the segment. Entries are read in order, up to the first such one; a version other
-    /// than 0 before it is refused. A partial entry at the end is ignored.
+    /// Whether the transaction index has an entry below the segment's base offset. Reading stops at the first such
+    /// entry, and a version other than 0 before it is refused. A partial entry at the end is ignored.
     fn transaction_index_is_bad(&self, name: &str, base: i64) -> Result<bool> {
         let path = self.path.join(name);
         let file = File::open(&path).map_err(Error::io("open transaction index", &path))?;
@@ -403,8 +402,8 @@ impl PartitionPlan {
                 return Err(self.refuse(
                     name,
                     format!("an aborted transaction of version {version}, on which a broker does not start"),
-                    "move the transaction index away: below the recovery point its aborted transactions are then \
-                     forgotten by readers, otherwise it is rebuilt",
+                    "move the transaction index away: it is rebuilt unless the segment is below the recovery \
+                         point, in which case readers no longer see its transactions as aborted",
                 ));
             }
             if be!(i64, entry, 18) < base {
@@ -413,25 +412,25 @@ impl PartitionPlan {
         }
     }
 
-    /// The number before the first dot, as temporary files carry it.
+    /// The offset before the first dot of a temporary file's name.
     fn leading_number(&self, name: &str) -> Result<i64> {
         let number = name.split_once('.').and_then(|parts| parts.0.parse().ok());
-        number.ok_or_else(|| self.foreign(name))
+        number.ok_or_else(|| self.invalid_name(name))
     }
 
-    /// The offset of a name that must be exactly 20 digits and one suffix. A broker takes other spellings of a number
-    /// for the same segment and then opens (and creates) the file with 20 digits instead.
+    /// The offset in a name of exactly 20 digits and one suffix. A broker parses other spellings of the number too, but
+    /// then opens or creates the 20-digit file instead.
     fn exact_number(&self, name: &str) -> Result<i64> {
         let stem = name.rsplit_once('.').map_or(name, |parts| parts.0);
         let digits = stem.len() == 20 && stem.bytes().all(|byte| byte.is_ascii_digit());
-        digits.then(|| stem.parse().ok()).flatten().ok_or_else(|| self.foreign(name))
+        digits.then(|| stem.parse().ok()).flatten().ok_or_else(|| self.invalid_name(name))
     }
 
-    fn foreign(&self, name: &str) -> Error {
+    fn invalid_name(&self, name: &str) -> Error {
         self.refuse(
             name,
-            "a name that ends like a segment's and does not begin with its offset in 20 digits, on which a broker does not start",
-            "move the file out of the partition's folder",
+            "the file has a segment suffix, but its name is not a 20-digit offset, so a broker does not start",
+            "move the file out of the partition directory",
         )
     }
 }
@@ -441,18 +440,18 @@ fn list_files(path: &Path) -> Result<BTreeSet<String>> {
     for entry in std::fs::read_dir(path).map_err(Error::io("list partition", path))? {
         let entry = entry.map_err(Error::io("list partition", path))?;
         let at = entry.path();
-        let kind = entry.file_type().map_err(Error::io("look at", &at))?;
+        let kind = entry.file_type().map_err(Error::io("read the metadata of", &at))?;
         let is_file = if kind.is_symlink() {
             match std::fs::metadata(&at) {
-                // A link to nothing is no file, for the broker neither.
+                // The broker also ignores a dangling link.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => false,
-                other => other.map_err(Error::io("look at", &at))?.is_file(),
+                other => other.map_err(Error::io("read the metadata of", &at))?.is_file(),
             }
         } else {
             kind.is_file()
         };
         if is_file {
-            // A name that is not UTF-8 cannot be one of ours or of the broker's.
+            // Neither trimtab nor the broker creates names that are not UTF-8.
             files.extend(entry.file_name().into_string().ok());
         }
     }

@@ -1,7 +1,8 @@
 //! The producer state of a partition, its snapshots, and the transaction index.
 //!
 //! Snapshot format (version 1): `i16` version, `u32` CRC-32C of everything from byte 6 on, `i32` count, then entries of
-//! 46 bytes. Kafka writes entries in the order of a `java.util.HashMap<Long, _>`; so do we, to leave the same bytes.
+//! 46 bytes. Kafka writes the entries in the iteration order of a `java.util.HashMap<Long, _>`. This module reproduces
+//! that order, so that the files are identical.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -15,13 +16,13 @@ use crate::summary::{LastBatch, LastData, ProducerDelta, TransactionEvent, Trans
 
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_HEADER: usize = 10;
-/// Bytes in front of what the checksum covers.
+/// The bytes before the checksummed range.
 const SNAPSHOT_UNCHECKED: usize = 6;
 const SNAPSHOT_ENTRY: usize = 46;
 /// Bytes of an entry of the transaction index.
 pub(crate) const ABORTED_ENTRY: usize = 34;
 
-/// What is known of one producer.
+/// The state of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
     epoch: i16,
@@ -29,7 +30,7 @@ pub(crate) struct Producer {
     timestamp: i64,
     transaction: Option<i64>,
     last: Option<LastBatch>,
-    /// Place in the order of insertion; see [`Producers::in_order`].
+    /// The insertion order; see [`java_order`].
     sequence: i64,
 }
 
@@ -38,31 +39,31 @@ pub(crate) struct Producer {
 pub(crate) struct Producers {
     map: HashMap<i64, Producer>,
     next_sequence: i64,
-    /// First offset to producer, of the open transactions.
+    /// The open transactions, as a map from first offset to producer id.
     open: BTreeMap<i64, i64>,
-    /// Offset up to which the state holds.
+    /// The offset up to which the state is current.
     pub(crate) end: i64,
     /// Offset of the last snapshot that was loaded or written.
     pub(crate) snapshot_offset: i64,
 }
 
-/// Spreads a key as `java.util.HashMap` spreads a boxed long.
-fn spread(id: i64) -> u32 {
+/// The hash that `java.util.HashMap` uses for a `Long` key.
+fn java_hash(id: i64) -> u32 {
     let folded = (id ^ ((id as u64) >> 32) as i64) as u32;
     folded ^ (folded >> 16)
 }
 
-/// Orders (id, insertion sequence) pairs as a Java `HashMap` that was filled in that sequence iterates: by bucket, then
-/// by insertion. The table starts at 16 and doubles above three quarters. (Buckets of eight and more colliding ids turn
-/// into trees in Java; real ids are handed out in ascending blocks and never collide so often. The order is then still
-/// a valid one.)
+/// Sorts (id, insertion sequence) pairs into the iteration order of a Java `HashMap`: by bucket, then by insertion. The
+/// table starts at 16 buckets and doubles above a load of 0.75. Java turns buckets of 8 or more keys into trees, but
+/// real ids are allocated in ascending blocks and never collide that often. If they did, the snapshot would still be
+/// valid.
 fn java_order(ids: &mut [(i64, i64)]) {
     let mut capacity = 16_usize;
     while ids.len() > capacity / 4 * 3 {
         capacity *= 2;
     }
     let mask = (capacity - 1) as u32;
-    ids.sort_unstable_by_key(|&(id, sequence)| (spread(id) & mask, sequence));
+    ids.sort_unstable_by_key(|&(id, sequence)| (java_hash(id) & mask, sequence));
 }
 
 impl Producers {
@@ -80,7 +81,7 @@ impl Producers {
     }
 
     /// Adds an unknown producer to the map, last in its bucket.
-    pub(crate) fn enter(&mut self, id: i64) {
+    pub(crate) fn insert(&mut self, id: i64) {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.map.entry(id).or_insert(Producer {
@@ -93,23 +94,23 @@ impl Producers {
         });
     }
 
-    /// Adds the unknown ones among the producers of a replayed segment, in the order in which a broker does: it collects
-    /// them in a map of their own, where each new one comes first in its bucket, and copies that map's order.
-    pub(crate) fn enter_replayed(&mut self, first_seen: &[i64]) {
+    /// Adds the new producers of a replayed segment in the broker's order. The broker collects them in a separate map,
+    /// where each new one comes first in its bucket, and then copies that map.
+    pub(crate) fn insert_replayed(&mut self, first_seen: &[i64]) {
         let mut ids: Vec<(i64, i64)> = first_seen.iter().zip(0_i64..).map(|(&id, i)| (id, -i)).collect();
         java_order(&mut ids);
         for (id, _) in ids {
             if !self.map.contains_key(&id) {
-                self.enter(id);
+                self.insert(id);
             }
         }
     }
 
-    /// Fails when a batch outside a transaction comes while one is open; a broker does not start on that.
+    /// Fails if a non-transactional batch follows an open transaction of its producer. A broker does not start on that.
     pub(crate) fn check_start(&self, delta: &ProducerDelta) -> std::result::Result<(), String> {
         let open = self.map.get(&delta.id).and_then(|producer| producer.transaction);
         match open {
-            Some(first) if delta.starts_plain => Err(format!(
+            Some(first) if delta.starts_non_transactional => Err(format!(
                 "producer {} writes outside a transaction while its transaction from offset {first} is open",
                 delta.id
             )),
@@ -117,8 +118,8 @@ impl Producers {
         }
     }
 
-    /// Applies a beginning or an end; the entry of the transaction index if the transaction was aborted.
-    pub(crate) fn transaction(
+    /// Applies the start or end of a transaction. Returns the transaction index entry for an abort.
+    pub(crate) fn apply_transaction(
         &mut self,
         event: TransactionEvent,
     ) -> std::result::Result<Option<[u8; ABORTED_ENTRY]>, String> {
@@ -138,7 +139,8 @@ impl Producers {
         let other = self.open.iter().find(|entry| *entry.1 != event.producer_id).map(|entry| *entry.0);
         if self.open.remove(&first).is_none() {
             return Err(format!(
-                "producer {} ends a transaction from offset {first}, where another one began as well",
+                "producer {} ends a transaction that started at offset {first}, where another transaction also \
+                     started",
                 event.producer_id
             ));
         }
@@ -176,32 +178,32 @@ impl Producers {
         }
     }
 
-    fn in_order(&self) -> Vec<(i64, i64)> {
+    fn ids_in_java_order(&self) -> Vec<(i64, i64)> {
         let mut ids: Vec<(i64, i64)> = self.map.iter().map(|(id, producer)| (*id, producer.sequence)).collect();
         java_order(&mut ids);
         ids
     }
 
-    /// The snapshot file of the present state.
+    /// Writes a snapshot of the current state to the spool.
     pub(crate) fn snapshot(&self, spool: &dyn Spool) -> Result<Image> {
-        let order = self.in_order();
+        let order = self.ids_in_java_order();
         let count = i32::try_from(order.len()).unwrap_or(i32::MAX).to_be_bytes();
         let mut crc = crc32c::crc32c(&count);
         for &(id, _) in &order {
-            crc = crc32c::crc32c_append(crc, &self.entry(id));
+            crc = crc32c::crc32c_append(crc, &self.encode_entry(id));
         }
         let mut writer = Writer::default();
         writer.push(&SNAPSHOT_VERSION.to_be_bytes(), spool)?;
         writer.push(&crc.to_be_bytes(), spool)?;
         writer.push(&count, spool)?;
         for &(id, _) in &order {
-            writer.push(&self.entry(id), spool)?;
+            writer.push(&self.encode_entry(id), spool)?;
         }
         let [image] = Writer::finish([writer], spool)?;
         Ok(image)
     }
 
-    fn entry(&self, id: i64) -> [u8; SNAPSHOT_ENTRY] {
+    fn encode_entry(&self, id: i64) -> [u8; SNAPSHOT_ENTRY] {
         let mut out = [0; SNAPSHOT_ENTRY];
         let Some(producer) = self.map.get(&id) else {
             return out;
@@ -219,8 +221,7 @@ impl Producers {
         out
     }
 
-    /// Takes one entry of a snapshot, unless the producer is idle for longer than `expiration_ms` and has no open
-    /// transaction.
+    /// Loads one snapshot entry, unless the producer has been idle for `expiration_ms` and has no open transaction.
     pub(crate) fn load(&mut self, raw: &[u8; SNAPSHOT_ENTRY], now_ms: i64, expiration_ms: i64) {
         let id = be!(i64, raw, 0);
         let transaction = Some(be!(i64, raw, 38)).filter(|offset| *offset >= 0);
@@ -230,7 +231,7 @@ impl Producers {
         }
         let last_offset = be!(i64, raw, 14);
         let last = LastBatch { last_sequence: be!(i32, raw, 10), last_offset, offset_delta: be!(i32, raw, 22) };
-        self.enter(id);
+        self.insert(id);
         if let Some(producer) = self.map.get_mut(&id) {
             producer.epoch = be!(i16, raw, 8);
             producer.coordinator_epoch = be!(i32, raw, 34);
@@ -244,10 +245,10 @@ impl Producers {
     }
 }
 
-/// Calls `take` with each entry of the snapshot file `path`; `Ok(false)` when it is damaged (then nothing was taken).
+/// Calls `take` with each entry of the snapshot file `path`. If the file is damaged, returns false without calling it.
 pub(crate) fn read_snapshot(path: &Path, mut take: impl FnMut(&[u8; SNAPSHOT_ENTRY])) -> Result<bool> {
     let mut file = File::open(path).map_err(Error::io("open producer snapshot", path))?;
-    let size = file.metadata().map_err(Error::io("look at", path))?.len();
+    let size = file.metadata().map_err(Error::io("read the metadata of", path))?.len();
     let mut header = [0; SNAPSHOT_HEADER];
     if size < SNAPSHOT_HEADER as u64 {
         return Ok(false);
@@ -285,7 +286,7 @@ fn snapshot_count(header: &[u8; SNAPSHOT_HEADER], crc: u32, size: u64) -> Option
     fits.then_some(count)
 }
 
-/// Calls `take` with each entry of a snapshot that lies in the spool.
+/// Calls `take` with each entry of a snapshot in the spool.
 pub(crate) fn read_snapshot_image(
     image: &Image,
     spool: &dyn Spool,
@@ -326,11 +327,11 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_reads_back() {
+    fn snapshot_round_trips_and_damage_is_detected() {
         let spool = FileSpool::unnamed().expect("a temporary file");
         let mut producers = Producers::default();
         for id in 0..1000 {
-            producers.enter(id * 7);
+            producers.insert(id * 7);
         }
         let image = producers.snapshot(&spool).expect("written");
         assert_eq!(image.length, 10 + 46 * 1000);
@@ -341,7 +342,7 @@ mod tests {
                 Ok(())
             })
             .expect("read");
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let mut loaded = Producers::default();
         std::fs::write(&path, &bytes).expect("written");

@@ -1,48 +1,23 @@
 //! Counts and reports the progress of a run.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use crate::report::{DirProgress, PartitionState};
-use crate::work::DirRun;
+use crate::dir_run::DirRun;
+use crate::report::DirProgress;
 
-/// How often progress is told.
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const PHASES: [&str; 4] = ["plan", "verify", "flush", "done"];
 
-/// What progress is made of.
-#[derive(Debug, Default)]
-pub(crate) struct Counters {
-    pub(crate) bytes_total: AtomicU64,
-    pub(crate) bytes_remembered: AtomicU64,
-    pub(crate) segments: AtomicU64,
-    pub(crate) segments_total: AtomicU64,
-    pub(crate) segments_remembered: AtomicU64,
-    pub(crate) partitions: AtomicU64,
-    pub(crate) partitions_total: AtomicU64,
-    pub(crate) failed: AtomicU64,
-    pub(crate) phase: AtomicUsize,
-}
-
-impl Counters {
-    /// Counts a partition that is done with.
-    pub(crate) fn finished(&self, state: PartitionState) {
-        self.partitions.fetch_add(1, Ordering::Relaxed);
-        if matches!(state, PartitionState::Failed | PartitionState::Refused) {
-            self.failed.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-}
-
-/// Runs `act` while a thread of its own tells the progress.
-pub(crate) fn observed<T: Send>(
+/// Runs `work` while a separate thread reports the progress to `observer`.
+pub(crate) fn run_with_progress<T: Send>(
     runs: &[DirRun],
     observer: &(dyn Fn(&[DirProgress]) + Sync),
-    act: impl FnOnce() -> T + Send,
+    work: impl FnOnce() -> T + Send,
 ) -> T {
     let started = Instant::now();
-    let tell = || {
+    let report = || {
         let progress: Vec<_> = runs.iter().map(|run| progress(run, started)).collect();
         if !progress.is_empty() {
             observer(&progress);
@@ -51,16 +26,16 @@ pub(crate) fn observed<T: Send>(
     let (done, wait) = mpsc::channel::<()>();
     let result = std::thread::scope(|scope| {
         scope.spawn(|| {
-            while let Err(mpsc::RecvTimeoutError::Timeout) = wait.recv_timeout(PROGRESS_EVERY) {
-                tell();
+            while let Err(mpsc::RecvTimeoutError::Timeout) = wait.recv_timeout(REPORT_INTERVAL) {
+                report();
             }
             drop(wait);
         });
-        let result = act();
+        let result = work();
         drop(done);
         result
     });
-    tell();
+    report();
     result
 }
 

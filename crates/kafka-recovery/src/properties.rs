@@ -1,16 +1,113 @@
 //! Parses the `java.util.Properties` text format, used by Kafka's `server.properties` and Pulsar's `broker.conf`.
 
+mod placeholders;
+
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, Result};
+
+/// A Java properties file, such as a broker's `server.properties`.
+#[derive(Clone, Debug, Default)]
+pub struct Properties(Vec<Entry>);
+
+impl Properties {
+    /// Reads the file.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn read(path: &Path) -> Result<Self> {
+        let bytes = std::fs::read(path).map_err(Error::io("read broker properties", path))?;
+        let text = decode(&bytes).ok_or_else(|| {
+            Error::setting(path.display().to_string(), "a broker cannot read UTF-16; save the file as UTF-8")
+        })?;
+        Ok(Self::parse(&text))
+    }
+
+    /// Reads Java's property format: `key=value`, `key: value` or `key value`, comments with `#` or `!`, a backslash
+    /// at the end of a line continues it, the usual escapes.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        Self(parse(text))
+    }
+
+    /// The last value assigned to a key.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.0.iter().rfind(|entry| entry.key == key).map(|entry| entry.value.as_str())
+    }
+
+    /// The line number, key and value of every assignment, in file order.
+    pub fn entries(&self) -> impl Iterator<Item = (usize, &str, &str)> {
+        self.0.iter().map(|entry| (entry.line, entry.key.as_str(), entry.value.as_str()))
+    }
+
+    /// Resolves the `${provider:…}` placeholders in the values of `keys`, as the broker does. Other values are left
+    /// alone, so that their secrets are not read.
+    ///
+    /// # Errors
+    /// When a placeholder cannot be resolved; the error names it and its key.
+    pub fn resolve(&mut self, keys: &[&str]) -> Result<()> {
+        for key in keys {
+            let Some(at) = self.0.iter().rposition(|entry| entry.key == *key) else { continue };
+            let value = &self.0[at].value;
+            self.0[at].value = placeholders::resolve(value, self).map_err(|why| {
+                Error::setting(
+                    format!("{key}={value}"),
+                    format!("{why}; correct that, or give a copy of the file with the plain value"),
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// As [`Self::log_dirs`], with placeholders resolved.
+    ///
+    /// # Errors
+    /// As [`Self::resolve`].
+    pub fn resolved_log_dirs(&mut self) -> Result<Vec<PathBuf>> {
+        self.resolve(&[if self.get("log.dirs").is_some() { "log.dirs" } else { "log.dir" }])?;
+        Ok(self.log_dirs())
+    }
+
+    /// `log.dirs`, else `log.dir`; empty when neither is set.
+    #[must_use]
+    pub fn log_dirs(&self) -> Vec<PathBuf> {
+        let list = self.get("log.dirs").or_else(|| self.get("log.dir")).unwrap_or_default();
+        list.split(',').map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from).collect()
+    }
+
+    /// `metadata.log.dir`, if it is set.
+    #[must_use]
+    pub fn metadata_log_dir(&self) -> Option<PathBuf> {
+        self.get("metadata.log.dir").map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from)
+    }
+
+    /// Parses the value of `key` as a positive integer.
+    ///
+    /// # Errors
+    /// If the value is not one. The error names the key.
+    pub fn positive(&self, key: &str) -> Result<Option<u64>> {
+        let Some(text) = self.get(key) else {
+            return Ok(None);
+        };
+        match text.trim().parse() {
+            Ok(0) | Err(_) => Err(Error::setting(format!("{key}={text}"), "expected a positive integer")),
+            Ok(n) => Ok(Some(n)),
+        }
+    }
+}
+
 /// One assignment, with escapes resolved.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+struct Entry {
     /// The line on which the assignment starts, counted from 1.
-    pub(crate) line: usize,
-    pub(crate) key: String,
-    pub(crate) value: String,
+    line: usize,
+    key: String,
+    value: String,
 }
 
 /// Decodes UTF-8, and any other byte as ISO 8859-1, which is Java's default. Returns `None` for UTF-16.
-pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
+fn decode(bytes: &[u8]) -> Option<String> {
     if matches!(
         bytes,
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] | [1..=255, 0, 1..=255, 0, ..] | [0, 1..=255, 0, 1..=255, ..]
@@ -26,7 +123,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
 }
 
 /// Returns the assignments in file order.
-pub(crate) fn parse(text: &str) -> Vec<Entry> {
+fn parse(text: &str) -> Vec<Entry> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut lines = (1..).zip(text.split(['\n', '\r']).map(str::trim_start));
     let mut entries = Vec::new();

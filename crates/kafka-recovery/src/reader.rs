@@ -1,8 +1,8 @@
 //! Walks the batches of a segment with large positioned reads.
 //!
-//! A broker does two small reads a batch and a fresh buffer for each; here one buffer of a fixed size slides over the
-//! file, so that a scan costs one sequential read and one checksum pass, and memory does not grow with the batches. The
-//! file is never mapped: a mapped file that shrinks under us would kill the process.
+//! A broker makes two small reads and allocates a buffer for each batch. Here one fixed-size buffer slides over the
+//! file, so a scan costs one sequential read and one checksum pass, in constant memory. The file is never mapped,
+//! because a mapped file that shrinks would kill the process.
 
 use std::fs::File;
 use std::io;
@@ -13,27 +13,27 @@ use crate::batch::{
 };
 use crate::control::Control;
 
-/// Bytes of the sliding buffer. Half a megabyte stays in a core's second-level cache, so the checksum reads it hot.
-const BUFFER: usize = 512 * 1024;
-/// How much to read at once when the payload is skipped and the batches are large.
-const SKIMMING_READ: usize = 4 * 1024;
-/// A batch above this size is worth jumping over when nobody checks it.
-const WORTH_SKIPPING: u64 = 64 * 1024;
-/// The most of a control batch that is looked at. Markers have 78 bytes.
+/// The size of the sliding buffer. 512 KiB fits in a core's L2 cache, which speeds up the checksum.
+const BUFFER_BYTES: usize = 512 * 1024;
+/// The read size when the batches are large and their payload is skipped.
+const HEADER_ONLY_READ_BYTES: usize = 4 * 1024;
+/// Without checksum verification, the payload of a batch above this size is skipped.
+const SKIP_THRESHOLD_BYTES: u64 = 64 * 1024;
+/// The largest control batch that is read. A transaction marker has 78 bytes.
 pub(crate) const CONTROL_BATCH_LIMIT: u64 = 64 * 1024;
 
-/// What the next position of a segment holds.
+/// The result of reading at the current position.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// A batch that lies whole in the file and, if asked for, fits its checksum.
+    /// A complete batch, whose checksum matches if it was verified.
     Batch(BatchHeader),
-    /// The readable end; `torn` when bytes are left that are no whole batch.
+    /// The end of the data. `torn` is set if an incomplete batch remains.
     End { torn: bool },
-    /// Bytes that are no batch.
+    /// Bytes that are not a valid batch.
     Corrupt(Corruption),
 }
 
-/// Why bytes are no batch.
+/// Why bytes are not a valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Corruption {
@@ -41,32 +41,32 @@ pub enum Corruption {
     ImpossibleLength,
     /// A batch of magic 2 with a length below its own header.
     ShortBatch,
-    /// The checksum does not fit.
+    /// The checksum does not match.
     Checksum,
-    /// The checksum fits, but a transaction marker inside cannot be read. The batch itself is kept.
+    /// The checksum matches, but the batch's transaction marker cannot be read. The batch itself is kept.
     MalformedMarker,
 }
 
 impl Corruption {
-    /// In words.
+    /// A description for messages.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
             Self::ImpossibleLength => "a length field below 14",
             Self::ShortBatch => "a batch shorter than its own header",
-            Self::Checksum => "a checksum that does not fit",
+            Self::Checksum => "a checksum mismatch",
             Self::MalformedMarker => "a transaction marker that cannot be read",
         }
     }
 }
 
-/// Reads batches one after another, never a byte at or behind `size`.
+/// Reads batches in sequence from the first `size` bytes of a file.
 pub(crate) struct BatchReader<'a> {
     file: &'a File,
     control: &'a Control,
     size: u64,
     position: u64,
-    check: bool,
+    verify_checksums: bool,
     buffer: Vec<u8>,
     /// Where in the file the buffer begins, and how much of it is filled.
     start: u64,
@@ -75,15 +75,15 @@ pub(crate) struct BatchReader<'a> {
 }
 
 impl<'a> BatchReader<'a> {
-    /// A reader over bytes `from..size`. With `check` every batch's checksum is verified.
-    pub(crate) fn new(file: &'a File, from: u64, size: u64, check: bool, control: &'a Control) -> Self {
-        let capacity = usize::try_from(size.saturating_sub(from)).unwrap_or(BUFFER).min(BUFFER);
+    /// A reader over bytes `from..size`. With `verify_checksums` every batch's checksum is verified.
+    pub(crate) fn new(file: &'a File, from: u64, size: u64, verify_checksums: bool, control: &'a Control) -> Self {
+        let capacity = usize::try_from(size.saturating_sub(from)).unwrap_or(BUFFER_BYTES).min(BUFFER_BYTES);
         Self {
             file,
             control,
             size,
             position: from,
-            check,
+            verify_checksums,
             buffer: vec![0; capacity.max(V2_HEADER as usize)],
             start: from,
             filled: 0,
@@ -96,7 +96,7 @@ impl<'a> BatchReader<'a> {
         self.position
     }
 
-    /// The next batch; the position moves behind it only for [`Step::Batch`].
+    /// Reads the next batch. The position advances only for [`Step::Batch`].
     pub(crate) fn step(&mut self) -> io::Result<Step> {
         let at = self.position;
         if at.saturating_add(HEADER_UP_TO_MAGIC) >= self.size {
@@ -124,7 +124,7 @@ impl<'a> BatchReader<'a> {
         let Some(header) = BatchHeader::parse(self.window(at, wanted)?) else {
             return Ok(Step::Corrupt(Corruption::ShortBatch));
         };
-        if self.check && !self.checksum_fits(at, &header)? {
+        if self.verify_checksums && !self.checksum_matches(at, &header)? {
             return Ok(Step::Corrupt(Corruption::Checksum));
         }
         self.position = at + size;
@@ -146,8 +146,8 @@ impl<'a> BatchReader<'a> {
         Ok(Some(bytes))
     }
 
-    /// Whether the batch at `at` with this header fits its checksum.
-    pub(crate) fn checksum_fits(&mut self, at: u64, header: &BatchHeader) -> io::Result<bool> {
+    /// Whether the checksum of the batch at `at` matches its header.
+    pub(crate) fn checksum_matches(&mut self, at: u64, header: &BatchHeader) -> io::Result<bool> {
         let end = at + header.size;
         if header.magic >= 2 {
             let mut crc = 0;
@@ -200,8 +200,8 @@ impl<'a> BatchReader<'a> {
         };
         self.start = at;
         self.filled = kept;
-        let skim = !self.check && self.last_size > WORTH_SKIPPING;
-        let room = if skim { SKIMMING_READ.min(self.buffer.len()) } else { self.buffer.len() };
+        let skim = !self.verify_checksums && self.last_size > SKIP_THRESHOLD_BYTES;
+        let room = if skim { HEADER_ONLY_READ_BYTES.min(self.buffer.len()) } else { self.buffer.len() };
         let left = usize::try_from(self.size - at).unwrap_or(usize::MAX);
         let target = room.max(need).min(left).min(self.buffer.len());
         while self.filled < target {

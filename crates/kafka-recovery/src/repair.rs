@@ -4,14 +4,14 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::aside::Aside;
+use crate::cut_data::CutDataArchive;
 use crate::error::{Error, Result};
-use crate::files::{TEMPORARY, remove, rename, sync_folder};
+use crate::files::{TEMP_SUFFIX, remove, rename, sync_dir};
 use crate::owner::Owner;
 use crate::plan::PartitionPlan;
-use crate::steps::{Data, How, Step, Steps, segment_file};
+use crate::steps::{CommitMode, Data, Step, Steps, segment_file};
 
-/// What a repair has done, also if it failed.
+/// The completed part of a repair, which is also valid after a failure.
 #[derive(Debug, Default)]
 pub(crate) struct Repaired {
     /// Files that are new or whose content changed.
@@ -23,8 +23,13 @@ pub(crate) struct Repaired {
 }
 
 /// Runs `steps`. If one fails, the partition is still recoverable.
-pub(crate) fn apply(plan: &PartitionPlan, steps: &Steps<'_>, aside: &Aside, done: &mut Repaired) -> Result<()> {
-    let result = steps.list.iter().try_for_each(|step| run(plan, step, aside, done));
+pub(crate) fn apply(
+    plan: &PartitionPlan,
+    steps: &Steps<'_>,
+    cut_data: &CutDataArchive,
+    done: &mut Repaired,
+) -> Result<()> {
+    let result = steps.list.iter().try_for_each(|step| run_step(plan, step, cut_data, done));
     for step in &steps.list {
         if let Step::KeepTail(loss) = step
             && !done.segments.contains(&loss.base)
@@ -32,7 +37,7 @@ pub(crate) fn apply(plan: &PartitionPlan, steps: &Steps<'_>, aside: &Aside, done
             let log = plan.path.join(segment_file(loss.base, "log"));
             // The broker may need the space of a copy whose original is still there.
             if log.metadata().is_ok_and(|file| file.len() >= loss.bytes.end) {
-                let _ = aside.withdraw_tail(&log);
+                let _ = cut_data.withdraw_tail(&log);
             }
         }
     }
@@ -44,7 +49,7 @@ pub(crate) fn finish_pending(folder: &Path, pending: &[(String, String)]) -> Res
     for (temporary, name) in pending {
         match std::fs::rename(folder.join(temporary), folder.join(name)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            other => other.map_err(Error::io("rename to its place", &folder.join(temporary)))?,
+            other => other.map_err(Error::io("rename", &folder.join(temporary)))?,
         }
     }
     Ok(())
@@ -57,16 +62,16 @@ pub(crate) fn discard_pending(folder: &Path, pending: &[(String, String)]) {
     }
 }
 
-fn run(plan: &PartitionPlan, step: &Step<'_>, aside: &Aside, done: &mut Repaired) -> Result<()> {
+fn run_step(plan: &PartitionPlan, step: &Step<'_>, cut_data: &CutDataArchive, done: &mut Repaired) -> Result<()> {
     let path = |name: &str| plan.path.join(name);
     let log = |base: i64| path(&segment_file(base, "log"));
     match step {
         Step::Remove(name) => remove(&path(name))?,
         Step::Rename(from, to) => rename(&path(from), &path(to))?,
-        Step::SyncFolder => sync_folder(&plan.path)?,
-        Step::KeepTail(loss) => aside.keep_tail(&plan.folder.name, &log(loss.base), loss)?,
+        Step::SyncDir => sync_dir(&plan.path)?,
+        Step::KeepTail(loss) => cut_data.keep_tail(&plan.folder.name, &log(loss.base), loss)?,
         Step::RemoveSegment(loss) => {
-            let result = aside.keep_segment(&plan.folder.name, &log(loss.base), loss);
+            let result = cut_data.keep_segment(&plan.folder.name, &log(loss.base), loss);
             // The flush after the move can fail.
             if result.is_ok() || !log(loss.base).exists() {
                 done.segments.push(loss.base);
@@ -82,10 +87,10 @@ fn run(plan: &PartitionPlan, step: &Step<'_>, aside: &Aside, done: &mut Repaired
             truncate(&path(name), *length, *length)?;
             done.files += 1;
         }
-        Step::Write { name, data, owner, how } => {
-            write(&plan.path, name, data, *owner, *how)?;
-            if *how == How::Pending {
-                done.pending.push((format!("{name}{TEMPORARY}"), name.clone()));
+        Step::Write { name, data, owner, mode } => {
+            write(&plan.path, name, data, *owner, *mode)?;
+            if *mode == CommitMode::Pending {
+                done.pending.push((format!("{name}{TEMP_SUFFIX}"), name.clone()));
             }
             done.files += 1;
         }
@@ -95,32 +100,36 @@ fn run(plan: &PartitionPlan, step: &Step<'_>, aside: &Aside, done: &mut Repaired
 
 fn truncate(path: &Path, expected: u64, length: u64) -> Result<()> {
     let file = File::options().write(true).open(path).map_err(Error::io("open", path))?;
-    if file.metadata().map_err(Error::io("look at", path))?.len() < expected {
-        return Err(Error::refused(path, "it became shorter while it was recovered", "stop whatever writes to it"));
+    if file.metadata().map_err(Error::io("read the metadata of", path))?.len() < expected {
+        return Err(Error::refused(
+            path,
+            "the file became shorter during recovery",
+            "stop the process that writes to it",
+        ));
     }
     file.set_len(length).map_err(Error::io("truncate", path))
 }
 
 /// Writes a temporary file in `folder` and, unless it is pending, renames it to `name`.
-pub(crate) fn write(folder: &Path, name: &str, data: &Data<'_>, owner: Owner, how: How) -> Result<()> {
-    let temporary = folder.join(format!("{name}{TEMPORARY}"));
+pub(crate) fn write(folder: &Path, name: &str, data: &Data<'_>, owner: Owner, mode: CommitMode) -> Result<()> {
+    let temporary = folder.join(format!("{name}{TEMP_SUFFIX}"));
     let file = owner.create_for_broker(&temporary)?;
     let fill = || {
         data.read(|at, part| file.write_all_at(part, at).map_err(Error::io("write", &temporary)))?;
         if let Data::Zeros(length) = data {
-            file.set_len(*length).map_err(Error::io("size", &temporary))?;
+            file.set_len(*length).map_err(Error::io("set the size of", &temporary))?;
         }
-        if how != How::Now {
+        if mode != CommitMode::Immediate {
             file.sync_all().map_err(Error::io("flush", &temporary))?;
         }
-        if how == How::Pending { Ok(()) } else { rename(&temporary, &folder.join(name)) }
+        if mode == CommitMode::Pending { Ok(()) } else { rename(&temporary, &folder.join(name)) }
     };
     fill().inspect_err(|_| drop(remove(&temporary)))
 }
 
-/// Replaces a file durably: flushes it, renames it and flushes the folder.
+/// Replaces a file durably: flushes it, renames it and flushes the directory.
 pub(crate) fn replace(folder: &Path, name: &str, text: &str, owner: Owner) -> Result<()> {
     let owner = owner.or_of(std::fs::metadata(folder.join(name)).ok().as_ref());
-    write(folder, name, &Data::Bytes(text.as_bytes()), owner, How::Flushed)?;
-    sync_folder(folder)
+    write(folder, name, &Data::Bytes(text.as_bytes()), owner, CommitMode::Flushed)?;
+    sync_dir(folder)
 }

@@ -1,7 +1,8 @@
 //! Reads flushed segments again for their producers, when a snapshot is missing.
 //!
-//! A broker does this without checking checksums, from the first batch that reaches a wished offset. That batch is found
-//! through the offset index, garbage or not, so the index is searched exactly as the broker searches it.
+//! A broker does this without verifying checksums, starting at the first batch that reaches the target offset. It finds
+//! that batch through the offset index even if the index is corrupt, so this module searches the index in exactly the
+//! same way.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,22 +12,22 @@ use crate::batch::{BatchHeader, be};
 use crate::control::Control;
 use crate::error::{Error, Result};
 use crate::reader::{BatchReader, Step};
-use crate::segment::{marker_of, open_segment, read_error};
+use crate::segment::{open_segment, read_batch_marker, read_error};
 use crate::spool::{Image, Spool, Writer};
-use crate::summary::{Summary, Verdict};
+use crate::summary::{BatchVerdict, Summary};
 
 const ENTRY: u64 = 8;
 /// Entries at the end of an index that a broker searches first.
 const WARM_ENTRIES: u64 = 8192 / ENTRY;
 
-/// An offset index, wherever its entries are at the moment.
+/// An offset index on disk or in a spool.
 #[derive(Clone, Debug)]
 pub(crate) enum OffsetIndex<'a> {
-    /// None, or one without entries. One full of zeros (preallocated and never written) leads to the same place.
+    /// A missing or empty index. A preallocated one that holds only zeros gives the same results.
     Empty,
     /// A file in the log dir.
     File(PathBuf),
-    /// One that was just built.
+    /// An index that this run has built.
     Built(Image, &'a dyn Spool),
 }
 
@@ -77,7 +78,7 @@ impl OffsetIndex<'_> {
 
 fn open_index(path: &Path) -> Result<(File, u64)> {
     let file = File::open(path).map_err(Error::io("open offset index", path))?;
-    let size = file.metadata().map_err(Error::io("look at", path))?.len();
+    let size = file.metadata().map_err(Error::io("read the metadata of", path))?.len();
     Ok((file, size / ENTRY))
 }
 
@@ -87,8 +88,8 @@ fn read_entry(file: &File, path: &Path, base: i64, n: u64) -> Result<(i64, i32)>
     Ok((base.wrapping_add(i64::from(be!(i32, raw, 0))), be!(i32, raw, 4)))
 }
 
-/// Binary search as in the broker: in the warm end if the target lies there, else in the rest. On a sorted index any
-/// search finds the same; on garbage only this one does.
+/// The broker's binary search: in the warm entries at the end if the target is there, otherwise in the rest. Any search
+/// gives the same result on a sorted index, but only this one does on a corrupt index.
 fn search_file(path: &Path, base: i64, target: i64) -> Result<u64> {
     let (file, entries) = open_index(path)?;
     if entries == 0 {
@@ -118,12 +119,12 @@ fn search_file(path: &Path, base: i64, target: i64) -> Result<u64> {
     Ok(u64::try_from(entry(low)?.1).unwrap_or(0))
 }
 
-/// A segment as a reader that trusts it sees it.
+/// A segment that is read without verifying checksums.
 #[derive(Clone, Debug)]
 pub(crate) struct TrustedSegment<'a> {
     pub(crate) path: PathBuf,
     pub(crate) base: i64,
-    /// Bytes that count; the file may be longer when its cut is decided but not done.
+    /// The valid length. The file is longer if its truncation is planned but not yet applied.
     pub(crate) size: u64,
     pub(crate) index: OffsetIndex<'a>,
 }
@@ -131,7 +132,7 @@ pub(crate) struct TrustedSegment<'a> {
 fn corrupt(path: &Path, position: u64, what: &str) -> Error {
     Error::refused(
         path,
-        format!("{what} at byte {position} of a segment that counts as flushed"),
+        format!("{what} at byte {position} of a segment below the recovery point"),
         "restore the segment from a replica, or lower the partition's recovery point so that it is recovered",
     )
 }
@@ -149,10 +150,10 @@ impl TrustedSegment<'_> {
         }
     }
 
-    /// Where the batch begins that holds `target`, or the first one behind it. (The base offset of a compressed batch
-    /// of magic 0 or 1 lies inside the compressed data; its last offset stands for it, which on ascending offsets
-    /// leads to the same batch.)
-    fn translate(&self, file: &File, target: i64, control: &Control) -> Result<Option<u64>> {
+    /// The position of the batch that holds `target`, or of the next batch. A compressed batch of magic 0 or 1 has its
+    /// base offset inside the compressed data. Its last offset is used instead, which selects the same batch if offsets
+    /// ascend.
+    fn find_batch_position(&self, file: &File, target: i64, control: &Control) -> Result<Option<u64>> {
         let from = self.index.position(self.base, target)?;
         let mut reader = self.batches(file, from, self.size, control);
         let mut before: Option<(u64, i64)> = None;
@@ -176,7 +177,7 @@ impl TrustedSegment<'_> {
     pub(crate) fn next_offset(&self, control: &Control) -> Result<i64> {
         let (file, _) = open_segment(&self.path)?;
         let last = self.index.last_offset(self.base)?;
-        let Some(from) = self.translate(&file, last, control)? else {
+        let Some(from) = self.find_batch_position(&file, last, control)? else {
             return Ok(self.base);
         };
         let mut reader = self.batches(&file, from, self.size, control);
@@ -187,8 +188,8 @@ impl TrustedSegment<'_> {
         Ok(next)
     }
 
-    /// What the batches from offset `from` on do to producers, up to the batch that holds `to` (excluded) if given.
-    /// `None` when no batch reaches `from`.
+    /// Summarises the producer changes from offset `from` up to, but excluding, the batch that holds `to`. Returns
+    /// `None` if no batch reaches `from`.
     pub(crate) fn replay(
         &self,
         from: i64,
@@ -198,14 +199,14 @@ impl TrustedSegment<'_> {
     ) -> Result<Option<Replayed>> {
         let (file, _) = open_segment(&self.path)?;
         let stop = match to {
-            Some(to) => self.translate(&file, to, control)?.unwrap_or(self.size),
+            Some(to) => self.find_batch_position(&file, to, control)?.unwrap_or(self.size),
             None => self.size,
         };
-        let Some(start) = self.translate(&file, from, control)? else {
+        let Some(start) = self.find_batch_position(&file, from, control)? else {
             return Ok(None);
         };
         if stop < start {
-            return Err(corrupt(&self.path, start, "offsets that go back across the replayed range"));
+            return Err(corrupt(&self.path, start, "offsets that go backwards in the replayed range"));
         }
         let mut reader = self.batches(&file, start, stop, control);
         let mut summary = Summary::default();
@@ -217,13 +218,13 @@ impl TrustedSegment<'_> {
             if !header.has_producer() {
                 continue;
             }
-            let marker = || marker_of(&header, &mut reader, &self.path);
-            match summary.batch(&header, marker, spool)? {
-                Verdict::Continue => {}
-                Verdict::CutAfter => {
+            let marker = || read_batch_marker(&header, &mut reader, &self.path);
+            match summary.record_batch(&header, marker, spool)? {
+                BatchVerdict::Continue => {}
+                BatchVerdict::CutAfter => {
                     return Err(corrupt(&self.path, at, "a transaction marker that cannot be read"));
                 }
-                Verdict::Refuse(why) => return Err(corrupt(&self.path, at, why)),
+                BatchVerdict::Refuse(why) => return Err(corrupt(&self.path, at, why)),
             }
         }
         let [_, producers, transactions] = summary.into_writers(spool)?;
@@ -232,12 +233,12 @@ impl TrustedSegment<'_> {
     }
 }
 
-/// What a replay found.
+/// The producer changes that a replay found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Replayed {
     /// Net effect on each producer.
     pub producers: Image,
-    /// Begin and end of transactions.
+    /// The starts and ends of transactions.
     pub transactions: Image,
 }
 
@@ -246,8 +247,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_bytes_can_be_searched() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn search_handles_corrupt_indexes() {
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("i");
         for (bytes, target, expected) in [
             (vec![], 5, 0),

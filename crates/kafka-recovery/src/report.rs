@@ -1,4 +1,4 @@
-//! What a recovery tells: per partition, per log dir, for the whole run; and its progress.
+//! The reports of a recovery, for a partition, a log dir and the whole run, and its progress.
 
 use std::path::{Path, PathBuf};
 
@@ -8,19 +8,19 @@ use crate::discover::{FolderKind, PartitionFolder};
 use crate::error::Error;
 use crate::plan::EarlyReason;
 
-/// How a partition came out.
+/// The result for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PartitionState {
-    /// It is as after a clean stop. In `--check`: it would be.
+    /// The partition was recovered, or would be in a dry run.
     Recovered,
-    /// A broker would not start on it.
+    /// A broker would not start on the partition.
     Refused,
-    /// Something failed.
+    /// An operation failed.
     Failed,
-    /// The limit was reached first.
+    /// The run stopped before the partition was finished.
     Unfinished,
-    /// Waiting for deletion; left alone.
+    /// The partition awaits deletion by the broker and was not recovered.
     Skipped,
 }
 
@@ -29,47 +29,47 @@ pub enum PartitionState {
 pub struct CutReport {
     /// Base offset of the segment.
     pub segment: i64,
-    /// Where it was cut.
+    /// The position of the cut.
     pub at_byte: u64,
-    /// How much went.
+    /// The number of bytes cut.
     pub bytes: u64,
-    /// The first offset that is gone.
+    /// The first offset that is lost.
     pub next_offset: i64,
-    /// Why.
+    /// The damage that requires the cut.
     pub why: String,
 }
 
-/// A segment that went whole.
+/// A segment that is removed entirely.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedReport {
     /// Base offset.
     pub segment: i64,
-    /// Size.
+    /// The size in bytes.
     pub bytes: u64,
-    /// Why.
+    /// The reason for the removal.
     pub why: String,
 }
 
-/// What became of one partition.
+/// The report for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionReport {
-    /// Name of its folder.
+    /// The directory name.
     pub folder: String,
     /// Topic.
     pub topic: String,
     /// Partition number.
     pub partition: i32,
-    /// What the folder is for.
+    /// The role of the directory.
     pub kind: FolderKind,
-    /// How it came out.
+    /// The result.
     pub state: PartitionState,
     /// First offset of the log.
     pub log_start: i64,
     /// Offset that the next record gets; also the new recovery point.
     pub log_end: i64,
-    /// Base offset of its first segment.
+    /// The base offset of the first segment.
     pub first_segment: i64,
-    /// The recovery point that was found.
+    /// The recovery point before recovery.
     pub recovery_point: i64,
     /// Segments that remain.
     pub segments: usize,
@@ -79,24 +79,24 @@ pub struct PartitionReport {
     pub early: Vec<(i64, EarlyReason)>,
     /// Producers in the last snapshot.
     pub producers: usize,
-    /// What was cut.
+    /// The truncated segments.
     pub cuts: Vec<CutReport>,
-    /// What went whole.
+    /// The removed segments.
     pub removed: Vec<RemovedReport>,
     /// Files written, trimmed or cut.
     pub files_written: u64,
-    /// An earlier run had finished it.
+    /// Whether an earlier run had already finished the partition.
     pub resumed: bool,
     /// Segments that were not verified when the run had to stop.
     pub unverified: Vec<i64>,
-    /// What the operator should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// Why it is refused, failed or unfinished: one text per segment or step.
+    /// Why the partition is refused, failed or unfinished, with one message per segment or step.
     pub errors: Vec<String>,
 }
 
 impl PartitionReport {
-    /// A report before anything is known.
+    /// Creates an empty report.
     pub(crate) fn new(folder: &PartitionFolder) -> Self {
         Self {
             folder: folder.name.clone(),
@@ -122,7 +122,7 @@ impl PartitionReport {
         }
     }
 
-    /// Bytes that are gone from the log.
+    /// The bytes that are cut or removed from the log.
     #[must_use]
     pub fn lost_bytes(&self) -> u64 {
         let cut: u64 = self.cuts.iter().map(|cut| cut.bytes).sum();
@@ -130,32 +130,32 @@ impl PartitionReport {
     }
 }
 
-/// How a log dir came out.
+/// The result for a log dir.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DirState {
-    /// It was stopped cleanly, or holds nothing yet.
+    /// The log dir was shut down cleanly, or is unused.
     Clean,
-    /// Recovered, flushed and marked.
+    /// The log dir was recovered, flushed and marked as clean.
     Recovered,
-    /// `--check`: it would be recovered.
+    /// A dry run found that the log dir can be recovered.
     WouldRecover,
-    /// It, or a partition in it, is refused. No marker was written.
+    /// The log dir or one of its partitions is refused. No marker was written.
     Refused,
-    /// Something failed. No marker was written.
+    /// An operation failed. No marker was written.
     Failed,
-    /// The limit was reached first. No marker was written.
+    /// The run stopped early. No marker was written.
     Unfinished,
 }
 
-/// What became of one log dir.
+/// The report for one log dir.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirReport {
-    /// Its path.
+    /// The path of the log dir.
     pub path: PathBuf,
-    /// How it came out.
+    /// The result.
     pub state: DirState,
-    /// Its partitions by folder name.
+    /// The partitions, sorted by directory name.
     pub partitions: Vec<PartitionReport>,
     /// Log bytes that were read.
     pub bytes_read: u64,
@@ -163,9 +163,9 @@ pub struct DirReport {
     pub segments_remembered: u64,
     /// Where cut data was kept.
     pub cut_folder: Option<PathBuf>,
-    /// What the operator should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// Why the dir itself is refused or failed.
+    /// Why the log dir itself is refused or failed.
     pub errors: Vec<String>,
 }
 
@@ -189,53 +189,53 @@ impl DirReport {
     }
 }
 
-/// How a run came out.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
     /// Every log dir was clean.
     NothingToDo,
-    /// Every log dir is clean now. In `--check`: would be.
+    /// Every log dir is now clean, or would be in a dry run.
     Recovered,
-    /// Something failed.
+    /// An operation failed.
     Failed,
-    /// The limit was reached first.
+    /// The run reached its time limit or was cancelled.
     Stopped,
     /// A log dir or partition is refused; the others were recovered.
     Refused,
 }
 
-/// What became of a run.
+/// The report for a whole run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunReport {
-    /// How it came out.
+    /// The result.
     pub outcome: Outcome,
-    /// Nothing was written.
+    /// Whether this was a dry run.
     pub check: bool,
-    /// Its log dirs.
+    /// The reports of the log dirs.
     pub dirs: Vec<DirReport>,
     /// Threads used.
     pub threads: usize,
-    /// The clock that producers were judged by, milliseconds since 1970.
+    /// The time used for expiring producers, in milliseconds since the Unix epoch.
     pub now_ms: i64,
-    /// How long it took, in milliseconds.
+    /// The duration in milliseconds.
     pub duration_ms: u64,
-    /// Every failure and refusal, one text each.
+    /// One message for each failure or refusal.
     pub errors: Vec<String>,
 }
 
-/// How far a log dir is.
+/// The progress of one log dir.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DirProgress {
-    /// Its path.
+    /// The path of the log dir.
     pub path: PathBuf,
-    /// What is being done: `plan`, `verify`, `flush`, `done`.
+    /// The current phase: `plan`, `verify`, `flush` or `done`.
     pub phase: &'static str,
-    /// Log bytes read, and to be read.
+    /// The log bytes read, and their total.
     pub bytes: (u64, u64),
-    /// Segments verified, and to be verified.
+    /// The segments verified, and their total.
     pub segments: (u64, u64),
-    /// Partitions finished, and to be finished.
+    /// The partitions finished, and their total.
     pub partitions: (u64, u64),
     /// Partitions among the finished that failed or are refused.
     pub failed: u64,

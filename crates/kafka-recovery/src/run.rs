@@ -1,66 +1,44 @@
-//! Recovers log dirs from beginning to end in this process.
+//! Runs a recovery from opening the log dirs to the final report.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use rayon::prelude::*;
 
-use crate::aside::{Aside, CutPolicy};
 use crate::config::Settings;
 use crate::control::{Control, Stop};
+use crate::cut_data::CutDataArchive;
+use crate::dir_run::{Counters, DirRun};
 use crate::discover::{FolderKind, PartitionFolder};
 use crate::error::{Error, Result};
+use crate::file_names::EPOCHS_FILE;
 use crate::files::remove;
 use crate::journal::Journal;
 use crate::open::{OpenDir, Opened, open_all};
+use crate::options::Options;
 use crate::owner::check_writable;
-use crate::plan::{EPOCHS_FILE, PartitionPlan, PlanInput};
-use crate::progress::{Counters, observed, set_phase};
+use crate::plan::{PartitionPlan, PlanInput};
+use crate::progress::{run_with_progress, set_phase};
 use crate::report::{DirProgress, DirReport, DirState, PartitionReport, PartitionState, RunReport};
-use crate::segment::{Here, Verifier};
-use crate::space::{Space, size_text};
-use crate::work::{DirRun, Job, Rules, Task, folder_state, inputs, state_of, work};
-use crate::{clean, finish, occupancy, repair};
+use crate::space::{Space, format_size};
+use crate::task::{Job, RunSettings, Task, describe_inputs, fingerprint_dir, run_jobs, state_of};
+use crate::verifier::{Here, Verifier};
+use crate::{clean, disk_usage, finish, repair};
 
-/// What to recover and how.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Log dirs. One that does not exist is an error.
-    pub dirs: Vec<PathBuf>,
-    /// Log dirs out of a configuration: one that does not exist is reported, and is refused if its parent is missing too.
-    pub optional_dirs: Vec<PathBuf>,
-    /// The folder that holds the KRaft metadata log, if it is in none of the log dirs.
-    pub metadata_dir: Option<PathBuf>,
-    /// Settings from flags and `server.properties`.
-    pub settings: Settings,
-    /// Threads; at least one.
-    pub threads: usize,
-    /// Read only, and tell.
-    pub check: bool,
-    /// The clock, milliseconds since 1970; the system's when absent.
-    pub now_ms: Option<i64>,
-    /// Where cut data goes.
-    pub cut: CutPolicy,
-    /// Treat unreadable checkpoints as absent.
-    pub repair_checkpoints: bool,
-    /// Cut at an offset that does not fit its segment.
-    pub truncate_overflow: bool,
-}
-
-/// Recovers the log dirs and reports. `observer` is called at least each second with the progress of every dir, from a
-/// thread of its own. When `stop` says so, the run ends at its next read.
+/// Recovers the log dirs. A separate thread calls `observer` with the progress of every log dir at least once per
+/// second. When `stop` fires, the run ends at its next read.
 ///
 /// # Errors
-/// Only when the options themselves cannot be used; everything else is in the report.
+/// Only if the options are invalid. All other failures are in the report.
 pub fn recover(options: &Options, stop: &Stop, observer: &(dyn Fn(&[DirProgress]) + Sync)) -> Result<RunReport> {
     recover_with(options, stop, observer, &Here)
 }
 
-/// As [`recover`], with segments verified by `verifier`, which may have somebody else do it. Only this process writes into the
-/// log dirs.
+/// [`recover`] with a custom `verifier`, which may delegate to other processes. Only this process writes to the log
+/// dirs.
 ///
 /// # Errors
 /// As [`recover`].
@@ -80,7 +58,7 @@ pub fn recover_with(
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now_ms = options.now_ms.unwrap_or(i64::try_from(clock).unwrap_or(i64::MAX));
     let Opened { dirs, mut reports, settings } = open_all(options)?;
-    let rules = Rules {
+    let rules = RunSettings {
         now_ms,
         now_is_given: options.now_ms.is_some(),
         producer_expiration_ms: settings.producer_expiration_ms()?,
@@ -104,12 +82,12 @@ pub fn recover_with(
             Err(error) => reports.push(failed(error)),
         }
     }
-    let ours = Ours { options, settings: &settings, rules: &rules, duplicates: &duplicates, verifier };
-    reports.extend(observed(&runs, observer, || ours.recover_dirs(&runs, &pool, threads)));
+    let recovery = Recovery { options, settings: &settings, rules: &rules, duplicates: &duplicates, verifier };
+    reports.extend(run_with_progress(&runs, observer, || recovery.recover_dirs(&runs, &pool, threads)));
     drop((runs, locked));
     reports.sort_by(|a, b| a.path.cmp(&b.path));
     let duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    Ok(finish::summary(reports, options.check, threads, now_ms, duration_ms))
+    Ok(finish::summarize_run(reports, options.check, threads, now_ms, duration_ms))
 }
 
 fn start_dir(mut open: OpenDir, name: &str, options: &Options, space: &Arc<Space>, stop: &Stop) -> Result<DirRun> {
@@ -118,11 +96,11 @@ fn start_dir(mut open: OpenDir, name: &str, options: &Options, space: &Arc<Space
         Err(error) if options.check => drop(open.unwritable.get_or_insert(error)),
         other => other?,
     }
-    let (journal, remembered) = Journal::open(path, open.owner, space, options.check)?;
+    let (journal, resumable) = Journal::open(path, open.owner, space, options.check)?;
     Ok(DirRun {
         journal,
-        remembered,
-        aside: Aside::new(&options.cut, path, open.owner, name),
+        resumable,
+        cut_data: CutDataArchive::new(&options.cut, path, open.owner, name),
         disk: space.disk(path)?,
         space: space.clone(),
         disk_was_full: AtomicBool::new(false),
@@ -144,21 +122,21 @@ fn duplicates(dirs: &[OpenDir]) -> BTreeMap<(String, i32), usize> {
     counts
 }
 
-/// What planning a partition came to.
+/// The result of planning a partition.
 enum Planned<'a> {
     Task(Box<Task<'a>>),
     Done(Box<PartitionReport>),
 }
 
-struct Ours<'a> {
+struct Recovery<'a> {
     options: &'a Options,
     settings: &'a Settings,
-    rules: &'a Rules,
+    rules: &'a RunSettings,
     duplicates: &'a BTreeMap<(String, i32), usize>,
     verifier: &'a dyn Verifier,
 }
 
-impl Ours<'_> {
+impl Recovery<'_> {
     fn recover_dirs(&self, runs: &[DirRun], pool: &rayon::ThreadPool, threads: usize) -> Vec<DirReport> {
         let all: Vec<_> =
             runs.iter().enumerate().flat_map(|(i, run)| run.dir().folders.iter().map(move |f| (i, f))).collect();
@@ -182,14 +160,14 @@ impl Ours<'_> {
             run.space.take_or_defer(&[finish::demand(run.dir(), run.disk)]);
         }
         set_phase(runs, 1);
-        let done = work(threads, self.verifier, &tasks, jobs);
+        let done = run_jobs(threads, self.verifier, &tasks, jobs);
         for (report, owner) in done.into_iter().zip(owners) {
             reports[owner].push(report);
         }
         drop(tasks);
         set_phase(runs, 2);
         let together: Vec<_> = runs.iter().zip(reports).collect();
-        let out = pool.install(|| together.into_par_iter().map(|(run, r)| self.close(run, r)).collect());
+        let out = pool.install(|| together.into_par_iter().map(|(run, r)| self.finish_dir(run, r)).collect());
         set_phase(runs, 3);
         out
     }
@@ -219,12 +197,12 @@ impl Ours<'_> {
             return self.check_deleted(run, &input).map(|report| Planned::Done(Box::new(report)));
         }
         run.control.check().map_err(|error| crate::segment::read_error(error, &path))?;
-        self.check_place(run, folder, &path)?;
-        let inputs = inputs(&input.settings, self.rules);
-        if let Some(entry) = run.remembered.partitions.get(&folder.name)
+        self.check_duplicates(run, folder, &path)?;
+        let inputs = describe_inputs(&input.settings, self.rules);
+        if let Some(entry) = run.resumable.partitions.get(&folder.name)
             && entry.inputs == inputs
             && entry.fits(&input)
-            && entry.folder == folder_state(&path, &entry.pending)?
+            && entry.folder == fingerprint_dir(&path, &entry.pending)?
         {
             if !self.options.check {
                 repair::finish_pending(&path, &entry.pending)?;
@@ -238,9 +216,9 @@ impl Ours<'_> {
         Ok(Planned::Task(Box::new(Task::new(run, self.rules, plan, inputs)?)))
     }
 
-    /// The broker loads a `-delete` folder without recovering it, so only what stops the load matters.
+    /// The broker loads a `-delete` directory without recovering it, so only errors that stop the load matter.
     fn check_deleted(&self, run: &DirRun, input: &PlanInput<'_>) -> Result<PartitionReport> {
-        let plan = PartitionPlan::make(input, &run.control.aside())?;
+        let plan = PartitionPlan::make(input, &run.control.uncounted())?;
         self.remove_leftovers(run, &plan)?;
         let mut report = PartitionReport { state: PartitionState::Skipped, ..PartitionReport::new(input.folder) };
         if plan.epochs.is_none() {
@@ -253,7 +231,7 @@ impl Ours<'_> {
         Ok(report)
     }
 
-    /// Frees their space before any partition is repaired.
+    /// Deletes leftover files, to free their space before any partition is repaired.
     fn remove_leftovers(&self, run: &DirRun, plan: &PartitionPlan) -> Result<()> {
         if plan.leftovers.is_empty() || run.open.unwritable.is_some() {
             return Ok(());
@@ -269,32 +247,32 @@ impl Ours<'_> {
         Ok(())
     }
 
-    fn check_place(&self, run: &DirRun, folder: &PartitionFolder, path: &Path) -> Result<()> {
-        let twice = |kind| {
+    fn check_duplicates(&self, run: &DirRun, folder: &PartitionFolder, path: &Path) -> Result<()> {
+        let has_sibling = |kind| {
             let same =
                 |f: &&PartitionFolder| f.topic == folder.topic && f.partition == folder.partition && f.kind == kind;
             run.dir().folders.iter().any(|other| same(&other) && other.name != folder.name)
         };
-        if folder.kind == FolderKind::Future && twice(FolderKind::Current) {
+        if folder.kind == FolderKind::Future && has_sibling(FolderKind::Current) {
             return Err(Error::refused(
                 path,
-                "a future replica beside the current one in the same log dir, on which a broker does not start",
-                "remove the future folder: the broker will move the replica again",
+                "the future replica is in the same log dir as the current one, so a broker does not start",
+                "remove the -future directory; the broker will move the replica again",
             ));
         }
         if folder.kind == FolderKind::Current && self.duplicates.contains_key(&(folder.topic.clone(), folder.partition))
         {
             return Err(Error::refused(
                 path,
-                "the same partition lies in another log dir as well, on which a broker does not start",
-                "find out which of the two is the right one and move the other away",
+                "the same partition also exists in another log dir, so a broker does not start",
+                "determine which copy is correct and move the other one away",
             ));
         }
         Ok(())
     }
 
-    /// Flushes, writes checkpoints and marker, if every partition of the dir is done.
-    fn close(&self, run: &DirRun, mut partitions: Vec<PartitionReport>) -> DirReport {
+    /// Builds the report of a log dir, and seals the log dir if all its partitions are recovered.
+    fn finish_dir(&self, run: &DirRun, mut partitions: Vec<PartitionReport>) -> DirReport {
         partitions.sort_by(|a, b| a.folder.cmp(&b.folder));
         let mut report = DirReport::new(&run.dir().path, finish::dir_state(&partitions), run.dir().warnings.clone());
         if !self.settings.knows_topics() {
@@ -309,13 +287,13 @@ impl Ours<'_> {
             if self.options.check {
                 report.state = DirState::WouldRecover;
             } else if let Err(error) = self.seal(run, &partitions) {
-                run.note_failure(&error);
+                run.record_failure(&error);
                 report.errors.push(error.to_string());
             }
         }
         let was_full = run.disk_was_full.load(Ordering::Relaxed);
         if was_full {
-            let needed = size_text(run.space.estimate(run.disk));
+            let needed = format_size(run.space.estimate(run.disk));
             report.errors.push(format!(
                 "a disk ran out of space or inodes, or a quota was reached; free at least {needed} and run again"
             ));
@@ -325,17 +303,18 @@ impl Ours<'_> {
         }
         let lacks_space = was_full || !shortages.is_empty();
         if lacks_space {
-            report.warnings.extend(occupancy::describe(run.dir(), self.settings, self.rules.now_ms));
+            report.warnings.extend(disk_usage::describe(run.dir(), self.settings, self.rules.now_ms));
         } else if let Some(left) = run.space.little_left(run.disk) {
+            let (left, verb) = (format_size(left), if self.options.check { "would be" } else { "is" });
             report
                 .warnings
-                .push(format!("only about {} is free after recovery; the broker will soon need more", size_text(left)));
+                .push(format!("only about {left} {verb} free after recovery; the broker will soon need more"));
         }
-        // In any other case the journal serves the next run.
+        // Otherwise the journal stays, so that the next run can resume.
         if !self.options.check && (report.state == DirState::Recovered || lacks_space) {
             report.warnings.extend(run.journal.remove().err().map(|error| error.to_string()));
         }
-        run.aside.finish(&mut report);
+        run.cut_data.finish(&mut report);
         let segments_remembered = run.counters.segments_remembered.load(Ordering::Relaxed);
         DirReport { partitions, bytes_read: run.control.bytes(), segments_remembered, ..report }
     }

@@ -15,7 +15,7 @@ use crate::owner::Owner;
 use crate::space::{Disk, Space};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum Location {
     LogDir,
     Temporary,
     Memory,
@@ -23,7 +23,7 @@ enum Place {
 
 #[derive(Debug)]
 struct State {
-    place: Place,
+    location: Location,
     /// `None` before the first append, so that leftovers are removed before this file takes space.
     file: Option<Arc<File>>,
     /// The disk whose account holds the first `end` bytes.
@@ -42,8 +42,8 @@ pub(crate) struct Scratch {
 impl Scratch {
     /// Starts empty, at `path` if `in_log_dir`.
     pub(crate) fn new(path: PathBuf, in_log_dir: bool, owner: Owner, space: Arc<Space>) -> Self {
-        let place = if in_log_dir { Place::LogDir } else { Place::Temporary };
-        Self { path, owner, space, state: Mutex::new(State { place, file: None, disk: None, end: 0 }) }
+        let location = if in_log_dir { Location::LogDir } else { Location::Temporary };
+        Self { path, owner, space, state: Mutex::new(State { location, file: None, disk: None, end: 0 }) }
     }
 
     /// Continues after the first `end` bytes of the file that an earlier run left in the log dir.
@@ -51,8 +51,8 @@ impl Scratch {
         let disk = self.space.disk(&self.path)?;
         let stays = file.set_len(end).is_ok() && self.space.take_scratch(disk, end);
         let mut state = self.lock();
-        *state = State { place: Place::LogDir, file: Some(Arc::new(file)), disk: stays.then_some(disk), end };
-        if stays { Ok(()) } else { self.move_on(&mut state) }
+        *state = State { location: Location::LogDir, file: Some(Arc::new(file)), disk: stays.then_some(disk), end };
+        if stays { Ok(()) } else { self.relocate(&mut state) }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -65,17 +65,17 @@ impl Scratch {
 
     /// Whether the content would survive this process.
     pub(crate) fn is_in_log_dir(&self) -> bool {
-        self.lock().place == Place::LogDir
+        self.lock().location == Location::LogDir
     }
 
     /// Appends `bytes`, after `header` if the file is empty, and returns their position.
     pub(crate) fn append(&self, header: &[u8], bytes: &[u8]) -> Result<u64> {
         let mut state = self.lock();
         if state.end == 0 {
-            self.write_anywhere(&mut state, header)?;
+            self.write_or_relocate(&mut state, header)?;
         }
         let at = state.end;
-        self.write_anywhere(&mut state, bytes)?;
+        self.write_or_relocate(&mut state, bytes)?;
         Ok(at)
     }
 
@@ -84,21 +84,21 @@ impl Scratch {
         file.and_then(|file| file.read_exact_at(into, at)).map_err(Error::io("read the journal", &self.path))
     }
 
-    /// Gives the disk space back if the file is on a disk that is nearly full.
+    /// Moves the file and frees its space if its disk is nearly full.
     pub(crate) fn leave_full_disk(&self) -> Result<()> {
         let mut state = self.lock();
         match state.disk {
-            Some(disk) if !self.space.take_scratch(disk, 0) => self.move_on(&mut state),
+            Some(disk) if !self.space.take_scratch(disk, 0) => self.relocate(&mut state),
             _ => Ok(()),
         }
     }
 
-    fn write_anywhere(&self, state: &mut State, bytes: &[u8]) -> Result<()> {
+    fn write_or_relocate(&self, state: &mut State, bytes: &[u8]) -> Result<()> {
         loop {
             match self.write(state, bytes) {
                 Ok(()) => return Ok(()),
-                Err(error) if state.place == Place::Memory => return Err(self.memory_error(error)),
-                Err(_) => self.move_on(state)?,
+                Err(error) if state.location == Location::Memory => return Err(self.memory_error(error)),
+                Err(_) => self.relocate(state)?,
             }
         }
     }
@@ -107,18 +107,23 @@ impl Scratch {
         let file = match &state.file {
             Some(file) => file.clone(),
             None => {
-                *state = self.copy_to(state.place, state)?;
+                *state = self.copy_to(state.location, state)?;
                 return self.write(state, bytes);
             }
         };
         let length = bytes.len() as u64;
-        self.on_account(state.disk, length, || file.write_all_at(bytes, state.end))?;
+        self.with_reserved_space(state.disk, length, || file.write_all_at(bytes, state.end))?;
         state.end += length;
         Ok(())
     }
 
     /// Runs `write` if `disk` has room for `length` more bytes.
-    fn on_account<T>(&self, disk: Option<Disk>, length: u64, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    fn with_reserved_space<T>(
+        &self,
+        disk: Option<Disk>,
+        length: u64,
+        write: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
         let Some(disk) = disk else { return write() };
         if !self.space.take_scratch(disk, length) {
             return Err(io::ErrorKind::StorageFull.into());
@@ -127,38 +132,39 @@ impl Scratch {
     }
 
     /// Moves the content to the next place that can hold it.
-    fn move_on(&self, state: &mut State) -> Result<()> {
-        let temporary = (state.place < Place::Temporary).then(|| self.copy_to(Place::Temporary, state).ok()).flatten();
-        let next = temporary.map_or_else(|| self.copy_to(Place::Memory, state), Ok);
+    fn relocate(&self, state: &mut State) -> Result<()> {
+        let temporary =
+            (state.location < Location::Temporary).then(|| self.copy_to(Location::Temporary, state).ok()).flatten();
+        let next = temporary.map_or_else(|| self.copy_to(Location::Memory, state), Ok);
         let old = std::mem::replace(state, next.map_err(|error| self.memory_error(error))?);
         if let Some(disk) = old.disk {
             self.space.release_scratch(disk, old.end);
         }
-        if old.place == Place::LogDir {
+        if old.location == Location::LogDir {
             // A journal that cannot be deleted is still valid up to its last whole frame.
             let _ = std::fs::remove_file(&self.path);
         }
         Ok(())
     }
 
-    fn copy_to(&self, place: Place, from: &State) -> io::Result<State> {
-        let folder = match place {
-            Place::LogDir => self.path.parent().map(Path::to_path_buf),
-            Place::Temporary => Some(std::env::temp_dir()),
-            Place::Memory => None,
+    fn copy_to(&self, location: Location, from: &State) -> io::Result<State> {
+        let folder = match location {
+            Location::LogDir => self.path.parent().map(Path::to_path_buf),
+            Location::Temporary => Some(std::env::temp_dir()),
+            Location::Memory => None,
         };
         let disk = folder.map(|folder| self.space.disk(&folder)).transpose().map_err(io::Error::other)?;
-        self.on_account(disk, from.end, || {
-            let mut file = match place {
-                Place::LogDir => self.owner.create_file(&self.path).map_err(io::Error::other)?,
-                Place::Temporary => tempfile::tempfile()?,
-                Place::Memory => memfd_create("trimtab-recovery", MemfdFlags::CLOEXEC)?.into(),
+        self.with_reserved_space(disk, from.end, || {
+            let mut file = match location {
+                Location::LogDir => self.owner.create_file(&self.path).map_err(io::Error::other)?,
+                Location::Temporary => tempfile::tempfile()?,
+                Location::Memory => memfd_create("trimtab-recovery", MemfdFlags::CLOEXEC)?.into(),
             };
             if let Some(mut old) = from.file.as_deref() {
                 old.rewind()?;
                 io::copy(&mut old.take(from.end), &mut file)?;
             }
-            Ok(State { place, file: Some(Arc::new(file)), disk, end: from.end })
+            Ok(State { location, file: Some(Arc::new(file)), disk, end: from.end })
         })
     }
 

@@ -1,8 +1,8 @@
-//! Verifies one segment: finds where it must be cut, builds its indexes, sums up what it does to its partition.
+//! Verifies one segment: finds where to truncate it, builds its indexes and summarises its effect on the partition.
 //!
-//! Nothing here knows other segments or writes into the log dir, so segments can be verified in any order, by any
-//! thread or process that sees the disk. The rules are those of the broker's own segment recovery (Kafka 4.4), the order
-//! of its checks included.
+//! This needs no other segment and writes nothing to the log dir, so segments can be verified in any order, by any
+//! thread or process that can read them. The rules and their order are those of the broker's segment recovery (Kafka
+//! 4.4).
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -14,16 +14,15 @@ use crate::batch::{BatchHeader, Marker, be, read_marker};
 use crate::control::Control;
 use crate::error::{Error, Result};
 use crate::reader::{BatchReader, CONTROL_BATCH_LIMIT, Corruption, Step};
-use crate::report::PartitionReport;
 use crate::spool::{Image, Spool, Writer};
-use crate::summary::{EPOCH_BYTES, PRODUCER_BYTES, Summary, TRANSACTION_BYTES, Verdict};
+use crate::summary::{BatchVerdict, EPOCH_BYTES, PRODUCER_BYTES, Summary, TRANSACTION_BYTES};
 
 /// Bytes of an offset index entry: relative offset `i32`, position `i32`.
 const OFFSET_ENTRY: i32 = 8;
 /// Bytes of a time index entry: timestamp `i64`, relative offset `i32`.
 const TIME_ENTRY: i32 = 12;
 
-/// One segment to verify. Everything a worker needs, and nothing of the rest of the partition.
+/// A self-contained request to verify one segment.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SegmentJob {
@@ -37,7 +36,7 @@ pub struct SegmentJob {
     pub segment_index_bytes: i32,
 }
 
-/// What tells whether a file is still the one that was read.
+/// The attributes that show whether a file has changed since it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FileIdentity {
     /// Device number.
@@ -51,12 +50,12 @@ pub struct FileIdentity {
 }
 
 impl FileIdentity {
-    /// The identity of the file at `path` as it is now.
+    /// Reads the current identity of the file at `path`.
     ///
     /// # Errors
-    /// When the file cannot be looked at.
+    /// If the file's metadata cannot be read.
     pub fn read(path: &Path) -> Result<Self> {
-        Ok(Self::of(&std::fs::metadata(path).map_err(Error::io("look at segment", path))?))
+        Ok(Self::of(&std::fs::metadata(path).map_err(Error::io("read the metadata of", path))?))
     }
 
     pub(crate) fn of(metadata: &std::fs::Metadata) -> Self {
@@ -77,18 +76,18 @@ pub enum ScanEnd {
     Complete,
     /// The file ends inside a batch.
     Torn,
-    /// Bytes at `valid_bytes` are no batch.
+    /// The bytes at `valid_bytes` are not a valid batch.
     Corrupt {
-        /// Why not.
+        /// The kind of damage.
         corruption: Corruption,
     },
-    /// An offset goes back at an index entry: a broker empties the whole segment.
+    /// An offset goes backwards at an index entry. A broker empties the whole segment.
     OffsetsGoBack {
-        /// Where the batch begins whose offset is not above that of the last index entry.
+        /// The position of the batch whose offset is not above that of the last index entry.
         position: u64,
     },
-    /// An offset that does not fit the segment: a broker tries to split it, which fails on damaged data. Indexes and
-    /// summary are those of the batches before it.
+    /// An offset is out of range for the segment. A broker tries to split the segment, which fails on damaged data. The
+    /// indexes and the summary cover the preceding batches.
     Overflow {
         /// The last offset of the batch at `valid_bytes`.
         offset: i64,
@@ -104,8 +103,8 @@ pub enum ScanEnd {
     },
 }
 
-/// What one segment holds. Serialisable, so that a worker can hand it to whoever folds the partition; the images lie
-/// in the spool that the worker wrote.
+/// The result of verifying a segment. A worker can serialise it for the process that folds the partition; its images
+/// are in the worker's spool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentReport {
     /// The offset in the file's name.
@@ -114,27 +113,27 @@ pub struct SegmentReport {
     pub identity: FileIdentity,
     /// Why the scan ended.
     pub end: ScanEnd,
-    /// Where the log must be cut; equal to the size when nothing must be.
+    /// The length to truncate the log to, which is its size if it is intact.
     pub valid_bytes: u64,
     /// Last offset + 1 of the last valid batch, or the base offset.
     pub next_offset: i64,
     /// Valid batches.
     pub batches: u64,
-    /// Records in them, as their headers say.
+    /// The number of records in the valid batches, according to their headers.
     pub records: u64,
     /// Largest timestamp in milliseconds, -1 when none.
     pub max_timestamp: i64,
     /// Last offset + 1 of the last batch of magic 2, if there is one.
     pub map_end: Option<i64>,
-    /// The offset index as it must be.
+    /// The rebuilt offset index.
     pub offset_index: Image,
-    /// The time index as it must be.
+    /// The rebuilt time index.
     pub time_index: Image,
-    /// Rises of the leader epoch.
+    /// The increases of the leader epoch.
     pub epochs: Image,
     /// Net effect on each producer.
     pub producers: Image,
-    /// Begin and end of transactions.
+    /// The starts and ends of transactions.
     pub transactions: Image,
 }
 
@@ -145,16 +144,16 @@ impl SegmentReport {
         self.identity.size - self.valid_bytes
     }
 
-    /// Whether this can be a report on `job`: sizes and order of everything in it fit each other and the file. To be asked of
-    /// reports that another process made; it does not prove that the report is true.
+    /// Checks that the report's sizes and ordering are consistent with each other and with `job`. Use it on reports
+    /// from other processes. It does not prove that the report is correct.
     ///
     /// # Errors
-    /// What does not fit, or that `spool` cannot be read.
+    /// A description of the inconsistency, or of the failure to read `spool`.
     pub fn check(&self, job: &SegmentJob, spool: &dyn Spool) -> std::result::Result<(), String> {
         let whole = matches!(self.end, ScanEnd::Complete);
         let ends = self.valid_bytes <= self.identity.size && (!whole || self.valid_bytes == self.identity.size);
         if self.base_offset != job.base_offset || !ends || self.next_offset < self.base_offset {
-            return Err("its offsets or bytes do not fit the segment".to_owned());
+            return Err("the report's offsets or sizes do not match the segment".to_owned());
         }
         let entries = [
             (&self.offset_index, OFFSET_ENTRY as u64, "offset index"),
@@ -166,12 +165,12 @@ impl SegmentReport {
         for (image, entry, what) in entries {
             let parts = image.parts.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.1));
             if parts != Some(image.length) || image.length % entry != 0 {
-                return Err(format!("its {what} have no possible length"));
+                return Err(format!("the report has an invalid length for its {what}"));
             }
         }
         let capacity = job.segment_index_bytes.max(0) as u64;
         if self.offset_index.length.max(self.time_index.length) > capacity {
-            return Err("its indexes are larger than an index may be".to_owned());
+            return Err("the report's indexes exceed segment.index.bytes".to_owned());
         }
         let mut last = (-1_i64, 0_u64);
         let mut in_order = true;
@@ -192,10 +191,10 @@ impl SegmentReport {
                 Ok(())
             })
             .map_err(|error| error.to_string())?;
-        if in_order { Ok(()) } else { Err("the entries of its indexes are not in order".to_owned()) }
+        if in_order { Ok(()) } else { Err("the report's index entries are not in order".to_owned()) }
     }
 
-    /// The same report with its images copied from the side file of the worker that made it into another spool.
+    /// Copies the report's images from a worker's spool to another spool, and returns the updated report.
     ///
     /// # Errors
     /// When either spool fails, or an image is not what the worker wrote.
@@ -211,55 +210,21 @@ impl SegmentReport {
     }
 }
 
-/// Who verifies the segments of a recovery: this process, or workers that it asks.
-///
-/// A verifier is called from as many threads as the recovery has, and [`Verifier::slots`] more, one segment each, inside a
-/// span of the partition's trace; it may block for as long as it needs, and should end when [`Control::check`] says so. It must return what [`verify_segment`] returns for the file as it is now, with the images in `spool`
-/// ([`SegmentReport::import`] brings them there), and count the bytes with [`Control::count`], so that progress is told.
-pub trait Verifier: Sync {
-    /// Verifies one segment.
-    ///
-    /// # Errors
-    /// When the segment could not be verified; never because of what it holds.
-    fn verify(&self, job: &SegmentJob, spool: &dyn Spool, control: &Control) -> Result<SegmentReport>;
-
-    /// How many segments may be out at once beside those that the run's own threads are at.
-    fn slots(&self) -> usize {
-        0
-    }
-
-    /// A partition of the log dir `dir` was folded and, unless this is a check, repaired; or it failed. Called in the
-    /// partition's span.
-    fn partition_done(&self, dir: &Path, report: &PartitionReport) {
-        let _ = (dir, report);
-    }
-}
-
-/// Verifies in the calling thread.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Here;
-
-impl Verifier for Here {
-    fn verify(&self, job: &SegmentJob, spool: &dyn Spool, control: &Control) -> Result<SegmentReport> {
-        verify_segment(job, spool, control)
-    }
-}
-
-/// Opens a segment and checks that a broker could.
+/// Opens a segment, and refuses one that is too large for a broker.
 pub(crate) fn open_segment(path: &Path) -> Result<(File, FileIdentity)> {
     let file = File::open(path).map_err(Error::io("open segment", path))?;
-    let identity = FileIdentity::of(&file.metadata().map_err(Error::io("look at segment", path))?);
+    let identity = FileIdentity::of(&file.metadata().map_err(Error::io("read the metadata of", path))?);
     if identity.size > i32::MAX as u64 {
         return Err(Error::refused(
             path,
-            format!("a segment of {} bytes, above the 2147483647 that a broker can open", identity.size),
-            "move the file away if it is no segment",
+            format!("the segment has {} bytes, but a broker can open at most 2147483647", identity.size),
+            "move the file away if it is not a segment",
         ));
     }
     Ok((file, identity))
 }
 
-/// Turns an error while reading into ours: stopped by the control, or the disk.
+/// Converts a read error, which is either a wrapped [`Error::Stopped`] or an I/O failure.
 pub(crate) fn read_error(error: std::io::Error, path: &Path) -> Error {
     match error.downcast::<Error>() {
         Ok(ours) => ours,
@@ -269,12 +234,11 @@ pub(crate) fn read_error(error: std::io::Error, path: &Path) -> Error {
 
 /// Verifies one segment.
 ///
-/// Reads the file once, front to back, in reads of half a megabyte; memory does not depend on its size (a summary of
-/// each producer in it is kept). The report is the result even when the segment is damaged or refused.
+/// Reads the file once, sequentially, in chunks of 512 KiB. Memory use depends on the number of producers, not on the
+/// file size. A damaged or refused segment also yields a report.
 ///
 /// # Errors
-/// When the file cannot be opened or read, when the spool cannot be written, or when `control` says stop. Never
-/// because of what the file holds: damage is a result.
+/// If the file cannot be read, the spool cannot be written, or `control` stops the run. Damage is never an error.
 pub fn verify_segment(job: &SegmentJob, spool: &dyn Spool, control: &Control) -> Result<SegmentReport> {
     let (file, identity) = open_segment(&job.path)?;
     let mut scan = Scan::new(job, spool);
@@ -282,7 +246,7 @@ pub fn verify_segment(job: &SegmentJob, spool: &dyn Spool, control: &Control) ->
     let end = loop {
         match reader.step().map_err(|error| read_error(error, &job.path))? {
             Step::Batch(header) => {
-                if let Some(end) = scan.batch(&header, &mut reader)? {
+                if let Some(end) = scan.add_batch(&header, &mut reader)? {
                     break end;
                 }
             }
@@ -342,8 +306,8 @@ impl<'a> Scan<'a> {
         Some(ScanEnd::Refused { position: self.valid_bytes, why: why.into(), hint: hint.to_owned() })
     }
 
-    /// Takes one valid batch; `Some` ends the scan.
-    fn batch(&mut self, header: &BatchHeader, reader: &mut BatchReader<'_>) -> Result<Option<ScanEnd>> {
+    /// Processes one valid batch. Returns `Some` if it ends the scan.
+    fn add_batch(&mut self, header: &BatchHeader, reader: &mut BatchReader<'_>) -> Result<Option<ScanEnd>> {
         let last = header.last_offset();
         let relative = last.wrapping_sub(self.job.base_offset);
         if !(0..=i64::from(i32::MAX)).contains(&relative) {
@@ -353,7 +317,7 @@ impl<'a> Scan<'a> {
             self.max_time = (header.max_timestamp, last);
         }
         if self.valid_bytes - self.last_entry_position > self.job.index_interval_bytes.max(0) as u64
-            && let Some(end) = self.index_entry(last, relative as i32)?
+            && let Some(end) = self.add_index_entry(last, relative as i32)?
         {
             return Ok(Some(end));
         }
@@ -364,25 +328,28 @@ impl<'a> Scan<'a> {
         if header.magic < 2 {
             return Ok(None);
         }
-        self.summary.epoch(header, self.spool)?;
+        self.summary.record_epoch(header, self.spool)?;
         let path = &self.job.path;
-        let marker = || marker_of(header, reader, path);
-        Ok(match self.summary.batch(header, marker, self.spool)? {
-            Verdict::Continue => None,
-            Verdict::CutAfter => Some(ScanEnd::Corrupt { corruption: Corruption::MalformedMarker }),
-            Verdict::Refuse(why) => {
-                self.refuse(why, "look at the segment with kafka-dump-log; only restoring a good copy helps")
+        let marker = || read_batch_marker(header, reader, path);
+        Ok(match self.summary.record_batch(header, marker, self.spool)? {
+            BatchVerdict::Continue => None,
+            BatchVerdict::CutAfter => Some(ScanEnd::Corrupt { corruption: Corruption::MalformedMarker }),
+            BatchVerdict::Refuse(why) => {
+                self.refuse(why, "inspect the segment with kafka-dump-log, and restore an intact copy")
             }
         })
     }
 
-    fn index_entry(&mut self, last: i64, relative: i32) -> Result<Option<ScanEnd>> {
+    fn add_index_entry(&mut self, last: i64, relative: i32) -> Result<Option<ScanEnd>> {
         let capacity = self.job.segment_index_bytes;
         if self.offset_entries >= capacity / OFFSET_ENTRY || self.time_entries >= capacity / TIME_ENTRY - 1 {
             let interval = self.job.index_interval_bytes;
             return Ok(self.refuse(
                 format!("an index of {capacity} bytes is full at byte {}", self.valid_bytes),
-                &format!("segment.index.bytes={capacity} and index.interval.bytes={interval} do not fit this segment; give the settings it was written with"),
+                &format!(
+                    "segment.index.bytes={capacity} and index.interval.bytes={interval} are too small for this \
+                     segment; give the settings it was written with"
+                ),
             ));
         }
         if self.offset_entries > 0 && last <= self.last_indexed_offset {
@@ -399,7 +366,7 @@ impl<'a> Scan<'a> {
         if self.time_goes_back() {
             return Ok(Some(ScanEnd::OffsetsGoBack { position: self.valid_bytes }));
         }
-        self.time_entry()?;
+        self.add_time_entry()?;
         self.last_entry_position = self.valid_bytes;
         Ok(None)
     }
@@ -408,7 +375,7 @@ impl<'a> Scan<'a> {
         self.time_entries > 0 && self.max_time.1 < self.last_time.1
     }
 
-    fn time_entry(&mut self) -> Result<()> {
+    fn add_time_entry(&mut self) -> Result<()> {
         if self.max_time.0 > self.last_time.0 {
             let relative = self.max_time.1.wrapping_sub(self.job.base_offset) as i32;
             self.time_index.push(&self.max_time.0.to_be_bytes(), self.spool)?;
@@ -425,12 +392,12 @@ impl<'a> Scan<'a> {
             if self.time_goes_back() {
                 end = ScanEnd::OffsetsGoBack { position: self.valid_bytes };
             } else {
-                self.time_entry()?;
+                self.add_time_entry()?;
             }
         }
         if matches!(end, ScanEnd::OffsetsGoBack { .. }) {
-            // A broker looks the base offset up in the index it has built so far and cuts where that leads: at 0, but
-            // for a first entry that carries the base offset itself. Then it empties the indexes.
+            // A broker looks up the base offset in the index built so far and truncates there. That is position 0,
+            // unless the first entry has the base offset itself. It then empties the indexes.
             (self.valid_bytes, self.next_offset) = self.entry_at_base.unwrap_or((0, self.job.base_offset));
             self.offset_index.clear();
             self.time_index.clear();
@@ -459,7 +426,7 @@ impl<'a> Scan<'a> {
 }
 
 /// Reads the record of a control batch that `reader` has just returned.
-pub(crate) fn marker_of(header: &BatchHeader, reader: &mut BatchReader<'_>, path: &Path) -> Result<Marker> {
+pub(crate) fn read_batch_marker(header: &BatchHeader, reader: &mut BatchReader<'_>, path: &Path) -> Result<Marker> {
     match reader.bytes_of(header).map_err(|error| read_error(error, path))? {
         Some(bytes) => Ok(read_marker(header, &bytes)),
         None => {

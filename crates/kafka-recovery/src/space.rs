@@ -1,8 +1,8 @@
 //! Accounts for disk space, so that recovery never takes the space that a broker needs to start.
 //!
-//! A partition is repaired at once while its disk stays well above what a broker needs. Otherwise the repair is
-//! deferred until the demand of all partitions is known, and then either all of them are repaired or none. A dry run
-//! keeps the same accounts, so it reaches the same verdict.
+//! A partition is repaired immediately while its disk stays well above what a broker needs. Otherwise the repair is
+//! deferred until the demand of all partitions is known, and then either all deferred repairs run or none. A dry run
+//! keeps the same accounts, so it reaches the same result.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -97,13 +97,13 @@ impl Space {
         self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn with<T>(&self, disk: Disk, act: impl FnOnce(&mut Account) -> T) -> T {
-        act(self.lock().entry(disk.device).or_default())
+    fn with_account<T>(&self, disk: Disk, update: impl FnOnce(&mut Account) -> T) -> T {
+        update(self.lock().entry(disk.device).or_default())
     }
 
     /// The disk that holds `path`. The first call for a disk reads its free space.
     pub(crate) fn disk(&self, path: &Path) -> Result<Disk> {
-        let device = std::fs::metadata(path).map_err(Error::io("look at", path))?.dev();
+        let device = std::fs::metadata(path).map_err(Error::io("read the metadata of", path))?.dev();
         let block = match self.lock().entry(device) {
             Entry::Occupied(account) => account.get().block,
             Entry::Vacant(slot) => {
@@ -122,7 +122,7 @@ impl Space {
     /// Counts a file that is deleted before anything is written, if it exists.
     pub(crate) fn add_free(&self, disk: Disk, file: &Path) {
         let (bytes, files) = (freed_by_removing(file), u64::from(file.exists()));
-        self.with(disk, |account| {
+        self.with_account(disk, |account| {
             account.free = account.free.saturating_add(bytes);
             account.free_files = account.free_files.saturating_add(files);
         });
@@ -135,7 +135,7 @@ impl Space {
 
     /// Takes space for intermediate results, unless the disk would be nearly full.
     pub(crate) fn take_scratch(&self, disk: Disk, bytes: u64) -> bool {
-        self.with(disk, |account| {
+        self.with_account(disk, |account| {
             let granted = self.has_margin(account, bytes);
             account.scratch += if granted { bytes } else { 0 };
             granted
@@ -143,7 +143,7 @@ impl Space {
     }
 
     pub(crate) fn release_scratch(&self, disk: Disk, bytes: u64) {
-        self.with(disk, |account| account.scratch = account.scratch.saturating_sub(bytes));
+        self.with_account(disk, |account| account.scratch = account.scratch.saturating_sub(bytes));
     }
 
     /// Takes the space for a repair, or defers the repair and returns false.
@@ -174,21 +174,21 @@ impl Space {
 
     /// The space that will be left on `disk`, if that is less than the margin.
     pub(crate) fn little_left(&self, disk: Disk) -> Option<u64> {
-        self.with(disk, |account| {
+        self.with_account(disk, |account| {
             Some(account.free.saturating_sub(account.taken + account.deferred)).filter(|left| *left < MARGIN)
         })
     }
 
     /// An estimate of what the repairs on `disk` need, as far as they are known.
     pub(crate) fn estimate(&self, disk: Disk) -> u64 {
-        self.with(disk, |account| self.needed(account))
+        self.with_account(disk, |account| self.needed(account))
     }
 
     /// The error for a disk that cannot hold its deferred repairs.
     pub(crate) fn shortage(&self, disk: Disk) -> Option<Error> {
-        self.with(disk, |account| {
+        self.with_account(disk, |account| {
             let amounts: [(_, _, _, fn(_) -> _); 2] = [
-                (self.needed(account), self.broker_bytes, account.free, size_text),
+                (self.needed(account), self.broker_bytes, account.free, format_size),
                 (account.files + self.broker_files, self.broker_files, account.free_files, |n| format!("{n} inodes")),
             ];
             let (needed, broker, free, text) = amounts.into_iter().find(|(needed, _, free, _)| needed > free)?;
@@ -198,7 +198,7 @@ impl Space {
                  leftovers; free {missing} more"
             );
             if account.cut_data > 0 {
-                let saved = size_text(account.cut_data);
+                let saved = format_size(account.cut_data);
                 why += &format!(". With --cut-dir on another disk, or with --discard, it needs {saved} less");
             }
             Some(Error::NoSpace { path: account.path.clone(), why })
@@ -207,7 +207,7 @@ impl Space {
 }
 
 /// Formats a size with a binary unit.
-pub(crate) fn size_text(bytes: u64) -> String {
+pub(crate) fn format_size(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
     match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
         Some((shift, unit)) => format!("{:.2} {unit}", bytes as f64 / (1_u64 << shift) as f64),

@@ -1,8 +1,8 @@
-//! Where results live between the scan that makes them and the repair that uses them.
+//! Stores intermediate results between the verification of a segment and its repair.
 //!
-//! An index of a large segment, or the transactions in it, may be larger than the memory that a thread may use. A
-//! [`Writer`] keeps a small part and hands the rest to a [`Spool`]; what remains in memory is an [`Image`], a list of
-//! places. The spool of a recovery is its journal, so that the same bytes also serve a run that is resumed.
+//! The index or transaction list of a large segment can exceed a thread's memory budget. A [`Writer`] buffers a small
+//! part and appends the rest to a [`Spool`], so that only an [`Image`], a list of byte ranges, stays in memory. A
+//! recovery uses its journal as the spool, so a resumed run can reuse the same bytes.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
-/// How much a writer keeps before it hands a part to the spool.
-const PART: usize = 256 * 1024;
-/// How much a reader takes from the spool at once.
-const READ: usize = 64 * 1024;
+/// The bytes that a writer buffers before it appends them to the spool.
+const PART_BYTES: usize = 256 * 1024;
+/// The size of one read from the spool.
+const READ_BYTES: usize = 64 * 1024;
 
 /// Append-only storage for parts of images.
 pub trait Spool: Sync {
-    /// Appends the parts one behind another and returns where the first byte lies.
+    /// Appends the parts contiguously and returns the position of the first byte.
     ///
     /// # Errors
     /// When the parts cannot be written.
@@ -36,7 +36,7 @@ pub trait Spool: Sync {
     fn path(&self) -> &Path;
 }
 
-/// Bytes that lie in a spool: total length, CRC-32C, and the places of the parts.
+/// A reference to bytes in a spool: their total length, checksum and byte ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
     /// Length in bytes.
@@ -54,13 +54,16 @@ impl Image {
     /// When the spool cannot be read or holds something else; errors of `take`.
     pub fn read(&self, spool: &dyn Spool, mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let mut crc = 0;
-        let mut buffer = vec![0; READ.min(usize::try_from(self.length).unwrap_or(READ))];
+        let mut buffer = vec![0; READ_BYTES.min(usize::try_from(self.length).unwrap_or(READ_BYTES))];
         for &(mut at, length) in &self.parts {
             let end = at.saturating_add(length);
             while at < end {
-                let n = usize::try_from(end - at).unwrap_or(READ).min(buffer.len());
+                let n = usize::try_from(end - at).unwrap_or(READ_BYTES).min(buffer.len());
                 if n == 0 {
-                    return Err(Error::Spool { path: spool.path().to_path_buf(), why: "parts beyond the length" });
+                    return Err(Error::Spool {
+                        path: spool.path().to_path_buf(),
+                        why: "the parts exceed the declared length",
+                    });
                 }
                 spool.read(at, &mut buffer[..n])?;
                 crc = crc32c::crc32c_append(crc, &buffer[..n]);
@@ -69,7 +72,7 @@ impl Image {
             }
         }
         if crc != self.crc {
-            return Err(Error::Spool { path: spool.path().to_path_buf(), why: "checksum" });
+            return Err(Error::Spool { path: spool.path().to_path_buf(), why: "checksum mismatch" });
         }
         Ok(())
     }
@@ -106,7 +109,7 @@ impl Image {
             }
             Ok(())
         })?;
-        if have == 0 { Ok(()) } else { Err(Error::Spool { path: spool.path().to_path_buf(), why: "half an entry" }) }
+        if have == 0 { Ok(()) } else { Err(Error::Spool { path: spool.path().to_path_buf(), why: "incomplete entry" }) }
     }
 }
 
@@ -119,9 +122,9 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn push(&mut self, bytes: &[u8], spool: &dyn Spool) -> Result<()> {
-        if self.buffer.len() + bytes.len() > PART && !self.buffer.is_empty() {
+        if self.buffer.len() + bytes.len() > PART_BYTES && !self.buffer.is_empty() {
             let at = spool.append(&[&self.buffer])?;
-            self.flushed(at);
+            self.record_part(at);
         }
         self.buffer.extend_from_slice(bytes);
         Ok(())
@@ -131,7 +134,7 @@ impl Writer {
         *self = Self::default();
     }
 
-    fn flushed(&mut self, at: u64) {
+    fn record_part(&mut self, at: u64) {
         let length = self.buffer.len() as u64;
         self.image.crc = crc32c::crc32c_append(self.image.crc, &self.buffer);
         self.image.length += length;
@@ -139,14 +142,14 @@ impl Writer {
         self.buffer.clear();
     }
 
-    /// Writes what is left of all `writers` with one append and returns their images.
+    /// Writes the remaining bytes of all `writers` with one append and returns their images.
     pub(crate) fn finish<const N: usize>(mut writers: [Self; N], spool: &dyn Spool) -> Result<[Image; N]> {
         let rest: Vec<&[u8]> = writers.iter().map(|w| w.buffer.as_slice()).filter(|b| !b.is_empty()).collect();
         let mut at = if rest.is_empty() { 0 } else { spool.append(&rest)? };
         for writer in &mut writers {
             let length = writer.buffer.len() as u64;
             if length > 0 {
-                writer.flushed(at);
+                writer.record_part(at);
                 at += length;
             }
         }
@@ -154,7 +157,7 @@ impl Writer {
     }
 }
 
-/// A spool in a file of its own: for `--check` (an unnamed temporary file) and for workers that hand on side files.
+/// A spool in its own file, such as the side file in which a worker returns its results.
 #[derive(Debug)]
 pub struct FileSpool {
     file: File,
@@ -179,11 +182,11 @@ impl FileSpool {
     /// When the file cannot be opened.
     pub fn open(path: &Path) -> Result<Self> {
         let file = File::open(path).map_err(Error::io("open", path))?;
-        let end = file.metadata().map_err(Error::io("look at", path))?.len();
+        let end = file.metadata().map_err(Error::io("read the metadata of", path))?.len();
         Ok(Self { file, path: path.to_path_buf(), end: Mutex::new(end) })
     }
 
-    /// A file without a name in the system's folder for temporary files; it is gone when the spool is dropped.
+    /// Creates an unnamed file in the system's temporary directory. It is deleted when the spool is dropped.
     ///
     /// # Errors
     /// When no temporary file can be made.
@@ -195,11 +198,11 @@ impl FileSpool {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => continue,
                 other => other.map_err(Error::io("create a temporary file", &path))?,
             };
-            std::fs::remove_file(&path).map_err(Error::io("remove the name of", &path))?;
+            std::fs::remove_file(&path).map_err(Error::io("unlink", &path))?;
             return Ok(Self { file, path, end: Mutex::new(0) });
         }
         Err(Error::setting(
-            format!("temporary folder {}", folder.display()),
+            format!("temporary directory {}", folder.display()),
             "too many leftovers named trimtab-recovery-*; remove them",
         ))
     }

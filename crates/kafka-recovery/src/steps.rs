@@ -1,5 +1,5 @@
-//! Turns the result of a fold into an ordered list of file operations, with their demand for space. Reads only, so a dry
-//! run makes the same checks as a real run.
+//! Turns the result of a fold into an ordered list of file operations, with their demand for space. This only reads, so
+//! a dry run makes the same checks as a real run.
 //!
 //! A run can be killed between any two steps, and the next run or the broker must reach the same result. A condition
 //! that triggers work is therefore removed only after that work: first the segments after the damage, then snapshots,
@@ -16,20 +16,21 @@ use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::aside::{Aside, Loss};
 use crate::change::{Content, PartitionChange, SegmentChange};
+use crate::cut_data::{CutDataArchive, CutRange};
 use crate::error::{Error, Result};
+use crate::file_names::EPOCHS_FILE;
 use crate::files::{allocated, freed_by_removing};
 use crate::owner::{Owner, check_writable};
-use crate::plan::{EPOCHS_FILE, EarlyReason, PartitionPlan, PlannedIndex};
+use crate::plan::{EarlyReason, PartitionPlan, PlannedIndex};
 use crate::space::{Demand, Space};
 use crate::spool::{Image, Spool};
 
-/// How a new file takes its name.
+/// When a new file is renamed to its final name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum How {
-    /// At once. A later recovery rebuilds the file, so the final flush of the file system is enough.
-    Now,
+pub(crate) enum CommitMode {
+    /// Immediately. A later recovery rebuilds the file, so the final flush of the file system is enough.
+    Immediate,
     /// After a flush, because a later recovery would trust the file.
     Flushed,
     /// After a flush, together with the other pending files.
@@ -70,17 +71,17 @@ impl Data<'_> {
     }
 }
 
-/// One operation in a partition's folder.
+/// One operation in a partition directory.
 #[derive(Debug)]
 pub(crate) enum Step<'a> {
     Remove(Cow<'a, str>),
     Rename(Cow<'a, str>, Cow<'a, str>),
-    SyncFolder,
-    KeepTail(Loss<'a>),
-    RemoveSegment(Loss<'a>),
+    SyncDir,
+    KeepTail(CutRange<'a>),
+    RemoveSegment(CutRange<'a>),
     CutSegment { base: i64, size_before: u64, size_after: u64 },
     Trim { name: String, length: u64 },
-    Write { name: String, data: Data<'a>, owner: Owner, how: How },
+    Write { name: String, data: Data<'a>, owner: Owner, mode: CommitMode },
 }
 
 /// The repair of one partition.
@@ -109,30 +110,30 @@ impl<'a> Steps<'a> {
         let owner = Owner::of_path(log.as_deref().unwrap_or(&plan.path))?;
         let mut steps = Self { plan, owner, list: Vec::new(), freed: 0, gone: HashSet::new(), added_files: 0 };
         steps.finish_swaps();
-        // If all segments go, the epochs go first: afterwards nothing shows that they are stale.
+        // If all segments are removed, the epochs are written first: afterwards nothing would show that they are stale.
         let all_gone = change.segments.is_empty();
         if let (Some(text), true) = (&change.epochs, all_gone) {
-            steps.put(EPOCHS_FILE.to_owned(), Data::Bytes(text.as_bytes()), How::Flushed)?;
+            steps.put(EPOCHS_FILE.to_owned(), Data::Bytes(text.as_bytes()), CommitMode::Flushed)?;
         }
         steps.keep_and_remove(change);
-        steps.snapshots(change)?;
+        steps.write_snapshots(change)?;
         if let Some(base) = change.fresh {
             for suffix in ["log", "index", "timeindex"] {
-                steps.put(segment_file(base, suffix), Data::Bytes(&[]), How::Now)?;
+                steps.put(segment_file(base, suffix), Data::Bytes(&[]), CommitMode::Immediate)?;
             }
         }
         for segment in &change.segments {
             if let Some(cut) = &segment.cut {
-                check_writable(&plan.path.join(plan.present_name(&segment_file(segment.base, "log"))))?;
+                check_writable(&plan.path.join(plan.current_name(&segment_file(segment.base, "log"))))?;
                 let (size_before, size_after) = (cut.size_before, cut.size_after);
                 steps.list.push(Step::CutSegment { base: segment.base, size_before, size_after });
             }
         }
         if let (Some(text), false) = (&change.epochs, all_gone) {
-            steps.put(EPOCHS_FILE.to_owned(), Data::Bytes(text.as_bytes()), How::Pending)?;
+            steps.put(EPOCHS_FILE.to_owned(), Data::Bytes(text.as_bytes()), CommitMode::Pending)?;
         }
         for segment in &change.segments {
-            steps.indexes(segment)?;
+            steps.write_indexes(segment)?;
         }
         steps.check_permissions()?;
         Ok(steps)
@@ -149,7 +150,7 @@ impl<'a> Steps<'a> {
     }
 
     /// The space that the steps need. Fails if there is cut data and no place for it.
-    pub(crate) fn demands(&self, space: &Space, aside: &Aside) -> Result<Vec<Demand>> {
+    pub(crate) fn demands(&self, space: &Space, cut_data: &CutDataArchive) -> Result<Vec<Demand>> {
         let disk = space.disk(&self.plan.path)?;
         let files = u64::try_from(self.added_files).unwrap_or(0);
         let mut own = Demand { disk, written: 0, freed: self.freed, files, is_cut_data: false };
@@ -157,8 +158,8 @@ impl<'a> Steps<'a> {
         for step in &self.list {
             match step {
                 Step::Write { data, .. } => own.written += disk.round_up(data.stored_bytes()),
-                Step::KeepTail(loss) => demands.extend(aside.demand(space, &self.plan.path, loss, false)?),
-                Step::RemoveSegment(loss) => demands.extend(aside.demand(space, &self.plan.path, loss, true)?),
+                Step::KeepTail(loss) => demands.extend(cut_data.demand(space, &self.plan.path, loss, false)?),
+                Step::RemoveSegment(loss) => demands.extend(cut_data.demand(space, &self.plan.path, loss, true)?),
                 _ => {}
             }
         }
@@ -183,7 +184,7 @@ impl<'a> Steps<'a> {
             self.remove(name.as_str());
         }
         for name in &plan.orphans {
-            self.remove(plan.present_name(name));
+            self.remove(plan.current_name(name));
             self.gone.insert(name.clone());
         }
         // These indexes exist before their logs are renamed, so that a repeated run finds them.
@@ -191,7 +192,7 @@ impl<'a> Steps<'a> {
         for base in &zeros {
             let data = Data::Zeros(u64::try_from(plan.settings.segment_index_bytes / 8 * 8).unwrap_or(0));
             let name = segment_file(*base, "index.swap");
-            self.list.push(Step::Write { name, data, owner: self.owner, how: How::Now });
+            self.list.push(Step::Write { name, data, owner: self.owner, mode: CommitMode::Immediate });
         }
         for (from, to) in plan.renames.iter().filter(|(_, to)| !plan.orphans.contains(to)) {
             self.gone.remove(to);
@@ -203,48 +204,48 @@ impl<'a> Steps<'a> {
             self.list.push(Step::Rename(segment_file(base, "index.swap").into(), segment_file(base, "index").into()));
         }
         if !plan.superseded.is_empty() || !plan.renames.is_empty() {
-            self.list.push(Step::SyncFolder);
+            self.list.push(Step::SyncDir);
         }
     }
 
-    /// Keeps the cut data, then removes the segments after the damage. Once the damage is cut, nothing shows that they
-    /// must go.
+    /// Archives the cut data, then removes the segments after the damage. Once the damage is cut, nothing would show
+    /// that they must be removed.
     fn keep_and_remove(&mut self, change: &'a PartitionChange<'_>) {
         for segment in &change.segments {
             if let Some(cut) = segment.cut.as_ref().filter(|cut| cut.data_end > cut.size_after) {
-                let loss = Loss { base: segment.base, bytes: cut.size_after..cut.data_end, why: &cut.why };
+                let loss = CutRange { base: segment.base, bytes: cut.size_after..cut.data_end, why: &cut.why };
                 self.list.push(Step::KeepTail(loss));
             }
         }
         for gone in &change.removed {
-            self.list.push(Step::RemoveSegment(Loss { base: gone.base, bytes: 0..gone.data_end, why: &gone.why }));
+            self.list.push(Step::RemoveSegment(CutRange { base: gone.base, bytes: 0..gone.data_end, why: &gone.why }));
             self.gone.insert(segment_file(gone.base, "log"));
             for suffix in ["index", "timeindex", "txnindex"] {
                 self.remove(segment_file(gone.base, suffix));
             }
         }
         if !change.removed.is_empty() {
-            self.list.push(Step::SyncFolder);
+            self.list.push(Step::SyncDir);
         }
     }
 
-    fn snapshots(&mut self, change: &'a PartitionChange<'_>) -> Result<()> {
+    fn write_snapshots(&mut self, change: &'a PartitionChange<'_>) -> Result<()> {
         for name in &change.delete_snapshots {
             if !change.write_snapshots.keys().any(|offset| segment_file(*offset, "snapshot") == *name) {
                 self.remove(name.as_str());
             }
         }
         for (offset, image) in &change.write_snapshots {
-            self.put(segment_file(*offset, "snapshot"), Data::Image(image, change.spool), How::Now)?;
+            self.put(segment_file(*offset, "snapshot"), Data::Image(image, change.spool), CommitMode::Immediate)?;
         }
         Ok(())
     }
 
-    fn indexes(&mut self, segment: &'a SegmentChange<'_>) -> Result<()> {
-        let how = match (segment.early, segment.verified) {
-            (Some(_), _) => How::Pending,
-            (None, true) => How::Now,
-            (None, false) => How::Flushed,
+    fn write_indexes(&mut self, segment: &'a SegmentChange<'_>) -> Result<()> {
+        let mode = match (segment.early, segment.verified) {
+            (Some(_), _) => CommitMode::Pending,
+            (None, true) => CommitMode::Immediate,
+            (None, false) => CommitMode::Flushed,
         };
         let mut files = [
             ("timeindex", &segment.time_index),
@@ -261,18 +262,18 @@ impl<'a> Steps<'a> {
                 Some(Content::Empty) => Data::Bytes(&[]),
                 Some(Content::Image(image, spool)) => Data::Image(image, *spool),
             };
-            self.put(segment_file(segment.base, suffix), data, how)?;
+            self.put(segment_file(segment.base, suffix), data, mode)?;
         }
         Ok(())
     }
 
     /// Makes `name` hold `data`. An equal file stays, a preallocated index is trimmed, and any other file is replaced.
-    fn put(&mut self, name: String, data: Data<'a>, how: How) -> Result<()> {
-        let path = self.plan.path.join(self.plan.present_name(&name));
+    fn put(&mut self, name: String, data: Data<'a>, mode: CommitMode) -> Result<()> {
+        let path = self.plan.path.join(self.plan.current_name(&name));
         let old = if self.gone.contains(&name) { None } else { open_existing(&path)? };
         let length = data.stored_bytes();
         if let Some((file, metadata)) = &old {
-            let may_stay = metadata.len() == length || (metadata.len() > length && how == How::Now);
+            let may_stay = metadata.len() == length || (metadata.len() > length && mode == CommitMode::Immediate);
             if may_stay && starts_with(file, &path, &data)? {
                 if metadata.len() > length {
                     check_writable(&path)?;
@@ -284,7 +285,7 @@ impl<'a> Steps<'a> {
         }
         self.added_files += i64::from(old.is_none());
         let owner = self.owner.or_of(old.as_ref().map(|(_, metadata)| metadata));
-        self.list.push(Step::Write { name, data, owner, how });
+        self.list.push(Step::Write { name, data, owner, mode });
         Ok(())
     }
 }
@@ -294,7 +295,7 @@ fn open_existing(path: &Path) -> Result<Option<(File, Metadata)>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         other => other.map_err(Error::io("open", path))?,
     };
-    let metadata = file.metadata().map_err(Error::io("look at", path))?;
+    let metadata = file.metadata().map_err(Error::io("read the metadata of", path))?;
     Ok(Some((file, metadata)))
 }
 

@@ -1,4 +1,4 @@
-//! What a segment does to the state of its partition, without knowing that state.
+//! Summarises a segment's effect on its partition's state, without knowing that state.
 //!
 //! Producers, open transactions and leader epochs depend on everything before a segment. So that segments can be read
 //! in any order, a scan reduces each to three lists whose size depends on producers and transactions, not on batches:
@@ -8,7 +8,7 @@
 //! - **transactions**: first batch and end of each transaction in log order, which is what the transaction index and
 //!   its "last stable offset" need.
 //!
-//! `fold` applies them in offset order; that costs no second read of the log.
+//! `fold` applies the lists in offset order, so the log is not read a second time.
 
 use std::collections::HashMap;
 
@@ -23,7 +23,7 @@ pub(crate) const TRANSACTION_BYTES: usize = 17;
 /// Bytes of an encoded rise of the leader epoch.
 pub(crate) const EPOCH_BYTES: usize = 12;
 
-/// The last batch of data of a producer: what a producer snapshot keeps of it.
+/// The fields of a producer's last data batch that a snapshot stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastBatch {
     pub(crate) last_sequence: i32,
@@ -31,14 +31,14 @@ pub(crate) struct LastBatch {
     pub(crate) offset_delta: i32,
 }
 
-/// What becomes of the last batch that was known before the segment.
+/// A segment's effect on the last batch that was known for a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastData {
-    /// It stays, if the producer epoch before the segment is the first one inside it.
+    /// The batch stays, if the producer's epoch before the segment equals its first epoch in the segment.
     Kept,
-    /// It is forgotten: the producer epoch changed and no data followed.
+    /// The batch is forgotten: the producer epoch changed and no data followed.
     Gone,
-    /// Another took its place.
+    /// A batch of this segment replaces it.
     Replaced(LastBatch),
 }
 
@@ -47,7 +47,7 @@ pub(crate) enum LastData {
 pub(crate) struct ProducerDelta {
     pub(crate) id: i64,
     /// The first batch is data outside a transaction: a broker fails on it if a transaction is open at that point.
-    pub(crate) starts_plain: bool,
+    pub(crate) starts_non_transactional: bool,
     /// Producer epoch of the first and of the last batch; `None` when only empty control batches were seen.
     pub(crate) epochs: Option<(i16, i16)>,
     pub(crate) data: LastData,
@@ -64,7 +64,7 @@ pub(crate) struct TransactionEvent {
     pub(crate) offset: i64,
 }
 
-/// Which.
+/// The kind of a [`TransactionEvent`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionKind {
     /// Begins here, unless the producer's transaction is open already.
@@ -73,9 +73,9 @@ pub(crate) enum TransactionKind {
     Abort,
 }
 
-/// What a transaction of a producer is known to be while its segment is scanned.
+/// The state of a producer's transaction, as far as the scanned part of the segment shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Local {
+enum TransactionState {
     Unknown,
     Open,
     Closed,
@@ -83,9 +83,9 @@ enum Local {
 
 /// What the scan must do after a batch.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum BatchVerdict {
     Continue,
-    /// Keep this batch and cut behind it.
+    /// Keep this batch and truncate after it.
     CutAfter,
     /// A broker would not start.
     Refuse(&'static str),
@@ -95,7 +95,7 @@ pub(crate) enum Verdict {
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     by_id: HashMap<i64, usize>,
-    deltas: Vec<(ProducerDelta, Local)>,
+    deltas: Vec<(ProducerDelta, TransactionState)>,
     pub(crate) transactions: Writer,
     pub(crate) epochs: Writer,
     highest_epoch: Option<i32>,
@@ -104,9 +104,9 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Notes a rise of the leader epoch. Batches that do not rise above what the segment has shown so far can never
-    /// enter the list of epochs, whatever it holds, because its last epoch is then at least as high.
-    pub(crate) fn epoch(&mut self, header: &BatchHeader, spool: &dyn Spool) -> Result<()> {
+    /// Records an increase of the leader epoch. An epoch that is not above the segment's highest so far can never enter
+    /// the checkpoint, whose last epoch is at least as high by then.
+    pub(crate) fn record_epoch(&mut self, header: &BatchHeader, spool: &dyn Spool) -> Result<()> {
         let epoch = header.leader_epoch;
         if epoch >= 0 && self.highest_epoch.is_none_or(|highest| epoch > highest) {
             self.highest_epoch = Some(epoch);
@@ -116,35 +116,35 @@ impl Summary {
         Ok(())
     }
 
-    /// Notes what a batch of a producer does; `marker` reads the record of a control batch.
-    pub(crate) fn batch(
+    /// Records a batch's effect on its producer. `marker` reads the record of a control batch.
+    pub(crate) fn record_batch(
         &mut self,
         header: &BatchHeader,
         marker: impl FnOnce() -> Result<Marker>,
         spool: &dyn Spool,
-    ) -> Result<Verdict> {
+    ) -> Result<BatchVerdict> {
         if header.has_producer() {
             let marker = if header.is_control() { Some(marker()?) } else { None };
             match marker {
-                Some(Marker::Malformed(_)) => return Ok(Verdict::CutAfter),
-                Some(Marker::Refused(why)) => return Ok(Verdict::Refuse(why)),
+                Some(Marker::Malformed(_)) => return Ok(BatchVerdict::CutAfter),
+                Some(Marker::Refused(why)) => return Ok(BatchVerdict::Refuse(why)),
                 _ => {}
             }
             let slot = self.slot(header.producer_id);
             let verdict = match marker {
                 Some(Marker::End { abort, coordinator_epoch, timestamp }) => {
-                    self.marker(slot, header, abort, coordinator_epoch, timestamp, spool)?;
-                    Verdict::Continue
+                    self.record_marker(slot, header, abort, coordinator_epoch, timestamp, spool)?;
+                    BatchVerdict::Continue
                 }
-                Some(_) => Verdict::Continue,
-                None => self.data(slot, header, spool)?,
+                Some(_) => BatchVerdict::Continue,
+                None => self.record_data(slot, header, spool)?,
             };
-            if verdict != Verdict::Continue {
+            if verdict != BatchVerdict::Continue {
                 return Ok(verdict);
             }
         }
         self.map_end = Some(header.last_offset().wrapping_add(1));
-        Ok(Verdict::Continue)
+        Ok(BatchVerdict::Continue)
     }
 
     fn slot(&mut self, id: i64) -> usize {
@@ -153,44 +153,46 @@ impl Summary {
         if slot == next {
             let delta = ProducerDelta {
                 id,
-                starts_plain: false,
+                starts_non_transactional: false,
                 epochs: None,
                 data: LastData::Kept,
                 coordinator_epoch: None,
                 timestamp: -1,
             };
-            self.deltas.push((delta, Local::Unknown));
+            self.deltas.push((delta, TransactionState::Unknown));
         }
         slot
     }
 
-    fn data(&mut self, slot: usize, header: &BatchHeader, spool: &dyn Spool) -> Result<Verdict> {
-        let (delta, local) = &mut self.deltas[slot];
-        delta.see_epoch(header.producer_epoch);
+    fn record_data(&mut self, slot: usize, header: &BatchHeader, spool: &dyn Spool) -> Result<BatchVerdict> {
+        let (delta, state) = &mut self.deltas[slot];
+        delta.observe_epoch(header.producer_epoch);
         delta.timestamp = header.max_timestamp;
         delta.data = LastData::Replaced(LastBatch {
             last_sequence: header.last_sequence(),
             last_offset: header.last_offset(),
             offset_delta: header.last_offset_delta,
         });
-        match (header.is_transactional(), *local) {
-            (false, Local::Open) => {
-                return Ok(Verdict::Refuse("a batch outside a transaction while its producer's transaction is open"));
+        match (header.is_transactional(), *state) {
+            (false, TransactionState::Open) => {
+                return Ok(BatchVerdict::Refuse(
+                    "a batch outside a transaction while its producer's transaction is open",
+                ));
             }
-            (false, Local::Unknown) => {
-                delta.starts_plain = true;
-                *local = Local::Closed;
+            (false, TransactionState::Unknown) => {
+                delta.starts_non_transactional = true;
+                *state = TransactionState::Closed;
             }
-            (true, Local::Unknown | Local::Closed) => {
-                *local = Local::Open;
-                self.transaction(TransactionKind::Begin, header, spool)?;
+            (true, TransactionState::Unknown | TransactionState::Closed) => {
+                *state = TransactionState::Open;
+                self.record_transaction(TransactionKind::Begin, header, spool)?;
             }
-            (true, Local::Open) | (false, Local::Closed) => {}
+            (true, TransactionState::Open) | (false, TransactionState::Closed) => {}
         }
-        Ok(Verdict::Continue)
+        Ok(BatchVerdict::Continue)
     }
 
-    fn marker(
+    fn record_marker(
         &mut self,
         slot: usize,
         header: &BatchHeader,
@@ -199,19 +201,19 @@ impl Summary {
         timestamp: i64,
         spool: &dyn Spool,
     ) -> Result<()> {
-        let (delta, local) = &mut self.deltas[slot];
-        delta.see_epoch(header.producer_epoch);
+        let (delta, state) = &mut self.deltas[slot];
+        delta.observe_epoch(header.producer_epoch);
         delta.coordinator_epoch = Some(coordinator_epoch);
         delta.timestamp = timestamp;
-        if *local != Local::Closed {
-            *local = Local::Closed;
+        if *state != TransactionState::Closed {
+            *state = TransactionState::Closed;
             let kind = if abort { TransactionKind::Abort } else { TransactionKind::Commit };
-            self.transaction(kind, header, spool)?;
+            self.record_transaction(kind, header, spool)?;
         }
         Ok(())
     }
 
-    fn transaction(&mut self, kind: TransactionKind, header: &BatchHeader, spool: &dyn Spool) -> Result<()> {
+    fn record_transaction(&mut self, kind: TransactionKind, header: &BatchHeader, spool: &dyn Spool) -> Result<()> {
         let event = TransactionEvent { kind, producer_id: header.producer_id, offset: header.base_offset };
         self.transactions.push(&event.encode(), spool)
     }
@@ -227,7 +229,7 @@ impl Summary {
 }
 
 impl ProducerDelta {
-    fn see_epoch(&mut self, epoch: i16) {
+    fn observe_epoch(&mut self, epoch: i16) {
         match &mut self.epochs {
             None => self.epochs = Some((epoch, epoch)),
             Some((_, last)) if *last != epoch => {
@@ -241,7 +243,7 @@ impl ProducerDelta {
     fn encode(&self) -> [u8; PRODUCER_BYTES] {
         let mut out = [0; PRODUCER_BYTES];
         out[..8].copy_from_slice(&self.id.to_be_bytes());
-        out[8] = u8::from(self.starts_plain)
+        out[8] = u8::from(self.starts_non_transactional)
             | u8::from(self.epochs.is_some()) << 1
             | u8::from(self.coordinator_epoch.is_some()) << 2;
         let (first, last) = self.epochs.unwrap_or_default();
@@ -265,7 +267,7 @@ impl ProducerDelta {
     pub(crate) fn decode(raw: &[u8; PRODUCER_BYTES]) -> Self {
         Self {
             id: be!(i64, raw, 0),
-            starts_plain: raw[8] & 1 != 0,
+            starts_non_transactional: raw[8] & 1 != 0,
             epochs: (raw[8] & 2 != 0).then(|| (be!(i16, raw, 9), be!(i16, raw, 11))),
             coordinator_epoch: (raw[8] & 4 != 0).then(|| be!(i32, raw, 13)),
             timestamp: be!(i64, raw, 17),
@@ -313,10 +315,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_read_back() {
+    fn entries_round_trip() {
         let delta = ProducerDelta {
             id: i64::MAX,
-            starts_plain: true,
+            starts_non_transactional: true,
             epochs: Some((-1, 7)),
             data: LastData::Replaced(LastBatch { last_sequence: -1, last_offset: 1 << 40, offset_delta: 3 }),
             coordinator_epoch: Some(9),
@@ -325,7 +327,7 @@ mod tests {
         for delta in [
             delta,
             ProducerDelta { data: LastData::Gone, epochs: None, coordinator_epoch: None, ..delta },
-            ProducerDelta { data: LastData::Kept, starts_plain: false, ..delta },
+            ProducerDelta { data: LastData::Kept, starts_non_transactional: false, ..delta },
         ] {
             assert_eq!(ProducerDelta::decode(&delta.encode()), delta);
         }

@@ -16,13 +16,13 @@ use crate::segment::{open_segment, read_error};
 const CHUNK: u64 = 256 * 1024;
 const PAGE: u64 = 4096;
 
-/// The end of the bytes from `from` on that are worth keeping; `from` itself if all of them are zero.
+/// The end of the data from `from` on, without trailing zeros. Returns `from` if there are only zeros.
 pub(crate) fn data_end(path: &Path, from: u64, control: &Control) -> Result<u64> {
     let (file, identity) = open_segment(path)?;
-    find(&file, from, identity.size, control).map_err(|error| read_error(error, path))
+    find_data_end(&file, from, identity.size, control).map_err(|error| read_error(error, path))
 }
 
-fn find(file: &File, from: u64, size: u64, control: &Control) -> io::Result<u64> {
+fn find_data_end(file: &File, from: u64, size: u64, control: &Control) -> io::Result<u64> {
     let Some(last) = last_nonzero(file, from, end_of_extents(file, from, size), control)? else {
         return Ok(from);
     };

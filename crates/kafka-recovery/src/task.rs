@@ -1,84 +1,46 @@
-//! The jobs of a run: segments in any order on a fixed pool, each partition folded and repaired by whoever verifies its
-//! last segment.
+//! Runs the jobs of a recovery on a fixed number of threads. Segments are verified in any order, and the thread that
+//! finishes a partition's last job folds and repairs it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use tracing::{Span, field, info_span};
 
-use crate::aside::Aside;
 use crate::change::{FoldInput, PartitionChange, PreparedReplay, Verified};
-use crate::control::Control;
-use crate::discover::{FolderKind, LogDir};
+use crate::dir_run::{DirRun, lock};
+use crate::discover::FolderKind;
 use crate::error::{Error, Result};
 use crate::fold::fold_partition;
-use crate::journal::{Journal, PartitionEntry, Remembered};
-use crate::open::OpenDir;
+use crate::journal::PartitionEntry;
 use crate::plan::{PartitionPlan, PlannedIndex};
 use crate::producers::read_snapshot;
-use crate::progress::Counters;
 use crate::repair::{self, Repaired};
 use crate::replay::{OffsetIndex, Replayed, TrustedSegment};
 use crate::report::{CutReport, PartitionReport, PartitionState, RemovedReport};
-use crate::segment::{FileIdentity, SegmentJob, SegmentReport, Verifier};
-use crate::space::{Disk, Space, size_text};
+use crate::segment::{FileIdentity, SegmentJob, SegmentReport};
+use crate::space::format_size;
 use crate::spool::Spool;
 use crate::steps::Steps;
+use crate::verifier::Verifier;
 
 /// Segments above this size are started first, so that no thread is left alone with a large one at the end.
 const LARGE_SEGMENT: u64 = 16 << 20;
 
-/// A log dir that is being recovered.
-#[derive(Debug)]
-pub(crate) struct DirRun {
-    pub(crate) open: OpenDir,
-    pub(crate) journal: Journal,
-    pub(crate) remembered: Remembered,
-    pub(crate) aside: Aside,
-    pub(crate) space: Arc<Space>,
-    pub(crate) disk: Disk,
-    /// A write failed for lack of space although the accounts allowed it.
-    pub(crate) disk_was_full: AtomicBool,
-    /// One message for each disk that is too small for this log dir's repairs.
-    pub(crate) shortages: Mutex<BTreeSet<String>>,
-    pub(crate) control: Control,
-    pub(crate) counters: Counters,
-}
-
-impl DirRun {
-    pub(crate) fn dir(&self) -> &LogDir {
-        &self.open.dir
-    }
-
-    /// Whether `disk` can hold its deferred repairs. If not, the shortage is recorded.
-    pub(crate) fn has_space(&self, disk: Disk) -> bool {
-        self.space.shortage(disk).map(|error| lock(&self.shortages).insert(error.to_string())).is_none()
-    }
-
-    pub(crate) fn shortage_messages(&self) -> Vec<String> {
-        lock(&self.shortages).iter().cloned().collect()
-    }
-
-    pub(crate) fn note_failure(&self, error: &Error) {
-        self.disk_was_full.fetch_or(error.is_disk_full(), Ordering::Relaxed);
-    }
-}
-
 /// When a partition's repair is attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum RepairPhase {
     /// As soon as its segments are verified.
     First,
     /// After all others, because a disk is nearly full.
     Deferred,
 }
 
-/// What applies to every partition of a run.
+/// The options that apply to every partition of a run.
 #[derive(Clone, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct RunSettings {
     pub(crate) now_ms: i64,
     pub(crate) now_is_given: bool,
     pub(crate) producer_expiration_ms: i64,
@@ -86,25 +48,25 @@ pub(crate) struct Rules {
     pub(crate) check: bool,
 }
 
-/// One partition on its way.
+/// The recovery of one partition.
 #[derive(Debug)]
 pub(crate) struct Task<'a> {
     run: &'a DirRun,
-    rules: &'a Rules,
+    rules: &'a RunSettings,
     pub(crate) plan: PartitionPlan,
     inputs: String,
     remaining: AtomicUsize,
-    /// Replays that the fold will probably want.
+    /// The base and start offsets of the replays that the fold is expected to need.
     expected: Vec<(i64, i64)>,
     segments: Mutex<HashMap<i64, SegmentReport>>,
     unverified: Mutex<Vec<i64>>,
     replays: Mutex<HashMap<i64, (i64, Option<Replayed>)>>,
     errors: Mutex<Vec<Error>>,
-    /// The first span of the partition's trace, until it is done.
+    /// The root span of the partition's trace, until the partition is finished.
     span: Mutex<Span>,
 }
 
-/// One thing to do.
+/// A unit of work for one thread.
 #[derive(Debug)]
 pub(crate) enum Job {
     Verify {
@@ -117,7 +79,7 @@ pub(crate) enum Job {
         base: i64,
         from: i64,
     },
-    /// Nothing to read: only to be folded.
+    /// The partition has nothing to read and only needs to be folded.
     Fold {
         task: usize,
     },
@@ -132,23 +94,19 @@ impl Job {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// What a partition's result depends on beside its files.
-pub(crate) fn inputs(plan_inputs: &impl std::fmt::Debug, rules: &Rules) -> String {
+/// Describes the settings that a partition's result depends on. A journal entry is reused only if they are equal.
+pub(crate) fn describe_inputs(plan_inputs: &impl std::fmt::Debug, rules: &RunSettings) -> String {
     let now = rules.now_is_given.then_some(rules.now_ms);
     format!("{plan_inputs:?} {now:?} {} {}", rules.producer_expiration_ms, rules.truncate_overflow)
 }
 
-/// A checksum over names, sizes, inodes and times of a folder's files, as they are once `pending` files (temporary and
-/// final names) have their names. Equal means untouched.
-pub(crate) fn folder_state(path: &Path, pending: &[(String, String)]) -> Result<u32> {
+/// A checksum of the names, sizes, inodes and modification times of a directory's files, as they will be after the
+/// `pending` renames. An equal checksum means that the directory is unchanged.
+pub(crate) fn fingerprint_dir(path: &Path, pending: &[(String, String)]) -> Result<u32> {
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(path).map_err(Error::io("list partition", path))? {
         let entry = entry.map_err(Error::io("list partition", path))?;
-        let m = entry.metadata().map_err(Error::io("look at", &entry.path()))?;
+        let m = entry.metadata().map_err(Error::io("read the metadata of", &entry.path()))?;
         let state = format!("{} {} {} {}", m.len(), m.ino(), m.mtime(), m.mtime_nsec());
         files.insert(entry.file_name().to_string_lossy().into_owned(), state);
     }
@@ -162,9 +120,9 @@ pub(crate) fn folder_state(path: &Path, pending: &[(String, String)]) -> Result<
     }))
 }
 
-/// Flushed segments whose producers the fold will want to read, and from which offset: those between the newest
-/// usable snapshot and the first segment that is recovered, and those between two recovered ones. If the guess is
-/// wrong the fold reads what it needs itself.
+/// Predicts the flushed segments that the fold will replay, with their start offsets: those between the newest usable
+/// snapshot and the first recovered segment, and those between two recovered segments. If the prediction is wrong, the
+/// fold reads what it needs itself.
 fn expected_replays(plan: &PartitionPlan) -> Result<Vec<(i64, i64)>> {
     let mut out = Vec::new();
     let Some(first) = plan.segments.iter().find(|segment| segment.verify).map(|segment| segment.base) else {
@@ -172,7 +130,7 @@ fn expected_replays(plan: &PartitionPlan) -> Result<Vec<(i64, i64)>> {
     };
     let mut end = plan.log_start;
     for (offset, name) in plan.snapshots.iter().rev().filter(|entry| *entry.0 <= first && *entry.0 > plan.log_start) {
-        if read_snapshot(&plan.path.join(plan.present_name(name)), |_| ())? {
+        if read_snapshot(&plan.path.join(plan.current_name(name)), |_| ())? {
             end = *offset;
             break;
         }
@@ -185,12 +143,12 @@ fn expected_replays(plan: &PartitionPlan) -> Result<Vec<(i64, i64)>> {
             out.push((segment.base, segment.base.max(end).max(plan.log_start)));
         }
     }
-    // The last one before a recovered segment is searched for its end as well, which only the fold knows.
+    // The replay of the last segment before a recovered one also has an end offset, which only the fold knows.
     Ok(out)
 }
 
 impl<'a> Task<'a> {
-    pub(crate) fn new(run: &'a DirRun, rules: &'a Rules, plan: PartitionPlan, inputs: String) -> Result<Self> {
+    pub(crate) fn new(run: &'a DirRun, rules: &'a RunSettings, plan: PartitionPlan, inputs: String) -> Result<Self> {
         let expected = expected_replays(&plan)?;
         let span = info_span!(
             parent: None,
@@ -217,7 +175,7 @@ impl<'a> Task<'a> {
         })
     }
 
-    /// The jobs of this partition; counts them.
+    /// Creates the jobs of this partition and adds them to the progress totals.
     pub(crate) fn jobs(&self, task: usize) -> Vec<Job> {
         let mut jobs = Vec::new();
         for job in self.plan.jobs() {
@@ -236,14 +194,14 @@ impl<'a> Task<'a> {
     }
 
     fn fail(&self, error: Error) {
-        self.run.note_failure(&error);
+        self.run.record_failure(&error);
         lock(&self.errors).push(error);
     }
 
     fn verify(&self, job: &SegmentJob, verifier: &dyn Verifier) -> Result<()> {
         let counters = &self.run.counters;
-        if let Some(report) = self.run.remembered.segments.get(job) {
-            let metadata = std::fs::metadata(&job.path).map_err(Error::io("look at segment", &job.path))?;
+        if let Some(report) = self.run.resumable.segments.get(job) {
+            let metadata = std::fs::metadata(&job.path).map_err(Error::io("read the metadata of", &job.path))?;
             if FileIdentity::of(&metadata) == report.identity {
                 counters.bytes_remembered.fetch_add(report.identity.size, Ordering::Relaxed);
                 counters.segments_remembered.fetch_add(1, Ordering::Relaxed);
@@ -254,7 +212,7 @@ impl<'a> Task<'a> {
         }
         let span = info_span!(parent: &*lock(&self.span), "verify segment", trimtab.segment = job.base_offset);
         let report = span.in_scope(|| verifier.verify(job, &self.run.journal, &self.run.control))?;
-        self.run.journal.segment(job, &report)?;
+        self.run.journal.record_segment(job, &report)?;
         counters.segments.fetch_add(1, Ordering::Relaxed);
         lock(&self.segments).insert(job.base_offset, report);
         Ok(())
@@ -270,16 +228,17 @@ impl<'a> Task<'a> {
         };
         let path = self.plan.path.join(&segment.log);
         let trusted = TrustedSegment { path, base, size: segment.size, index };
-        let found = trusted.replay(from, None, &self.run.journal, &self.run.control.aside())?;
+        let found = trusted.replay(from, None, &self.run.journal, &self.run.control.uncounted())?;
         lock(&self.replays).insert(base, (from, found));
         Ok(())
     }
 
-    /// Folds and repairs; to be called once every job is done. Returns `None` if the repair is deferred.
-    fn complete(&self, verifier: &dyn Verifier, turn: Turn) -> Option<PartitionReport> {
+    /// Folds and repairs the partition after all its jobs are done. Returns `None` if the repair is deferred.
+    fn complete(&self, verifier: &dyn Verifier, phase: RepairPhase) -> Option<PartitionReport> {
         let span = lock(&self.span).clone();
-        let report = span
-            .in_scope(|| self.fold_all(turn).inspect(|report| verifier.partition_done(&self.run.dir().path, report)))?;
+        let report = span.in_scope(|| {
+            self.build_report(phase).inspect(|report| verifier.partition_done(&self.run.dir().path, report))
+        })?;
         span.record("trimtab.log_end", report.log_end);
         span.record("trimtab.state", field::debug(report.state));
         *lock(&self.span) = Span::none();
@@ -288,10 +247,10 @@ impl<'a> Task<'a> {
         Some(report)
     }
 
-    fn fold_all(&self, turn: Turn) -> Option<PartitionReport> {
-        let mut report = self.blank();
+    fn build_report(&self, phase: RepairPhase) -> Option<PartitionReport> {
+        let mut report = self.initial_report();
         if lock(&self.errors).is_empty() {
-            match self.fold_and_repair(&mut report, turn) {
+            match self.fold_and_repair(&mut report, phase) {
                 Ok(true) => {}
                 Ok(false) => return None,
                 Err(error) => self.fail(error),
@@ -301,9 +260,12 @@ impl<'a> Task<'a> {
         report.unverified = std::mem::take(&mut *lock(&self.unverified));
         report.unverified.sort_unstable();
         if !report.unverified.is_empty() {
-            // One text for all of them, not one each.
+            // Report all unverified segments in one message.
             errors.retain(|error| !matches!(error, Error::Stopped(_)));
-            errors.push(Error::Unfinished { why: self.run.control.stop_reason(), segments: list(&report.unverified) });
+            errors.push(Error::Unfinished {
+                why: self.run.control.stop_reason(),
+                segments: format_offset_list(&report.unverified),
+            });
         }
         if let Some(worst) = errors.iter().map(state_of).max_by_key(|state| severity(*state)) {
             report.state = worst;
@@ -314,7 +276,7 @@ impl<'a> Task<'a> {
     }
 
     /// Returns false if the repair is deferred.
-    fn fold_and_repair(&self, report: &mut PartitionReport, turn: Turn) -> Result<bool> {
+    fn fold_and_repair(&self, report: &mut PartitionReport, phase: RepairPhase) -> Result<bool> {
         let spool: &dyn Spool = &self.run.journal;
         let (verified, replays) = (lock(&self.segments).clone(), lock(&self.replays).clone());
         let input = FoldInput {
@@ -328,14 +290,16 @@ impl<'a> Task<'a> {
             producer_expiration_ms: self.rules.producer_expiration_ms,
             truncate_overflow: self.rules.truncate_overflow,
         };
-        let change = info_span!("fold").in_scope(|| fold_partition(&self.plan, &input, &self.run.control.aside()))?;
-        describe(report, &change);
+        let change =
+            info_span!("fold").in_scope(|| fold_partition(&self.plan, &input, &self.run.control.uncounted()))?;
+        add_change_to_report(report, &change);
         let high_watermark = self.run.dir().high_watermarks.get(&(report.topic.clone(), report.partition));
         if let Some(committed) = high_watermark.filter(|offset| **offset > report.log_end)
             && report.kind == FolderKind::Current
         {
             report.warnings.push(format!(
-                "the log ends at offset {}, below its high watermark {committed}: this replica has lost committed records",
+                "the log ends at offset {}, below its high watermark {committed}: this replica has lost \
+                     committed records",
                 report.log_end
             ));
         }
@@ -343,7 +307,7 @@ impl<'a> Task<'a> {
             return Ok(true);
         }
         let mut done = Repaired::default();
-        let result = self.repair(&change, turn, report, &mut done);
+        let result = self.repair(&change, phase, report, &mut done);
         if result.is_err() || report.state == PartitionState::Failed {
             repair::discard_pending(&self.plan.path, &done.pending);
             withdraw_cuts(report, &done.segments);
@@ -354,18 +318,18 @@ impl<'a> Task<'a> {
     fn repair(
         &self,
         change: &PartitionChange<'_>,
-        turn: Turn,
+        phase: RepairPhase,
         report: &mut PartitionReport,
         done: &mut Repaired,
     ) -> Result<bool> {
         let run = self.run;
         let steps = Steps::new(&self.plan, change)?;
-        let demands = steps.demands(&run.space, &run.aside)?;
-        if turn == Turn::First && !run.space.take_or_defer(&demands) {
+        let demands = steps.demands(&run.space, &run.cut_data)?;
+        if phase == RepairPhase::First && !run.space.take_or_defer(&demands) {
             return Ok(false);
         }
         // The log dir's report states the shortage once for all its partitions.
-        if turn == Turn::Deferred && !demands.iter().all(|demand| run.has_space(demand.disk)) {
+        if phase == RepairPhase::Deferred && !demands.iter().all(|demand| run.has_space(demand.disk)) {
             report.state = PartitionState::Failed;
             return Ok(true);
         }
@@ -373,21 +337,21 @@ impl<'a> Task<'a> {
             return Ok(true);
         }
         let _repair = info_span!("repair").entered();
-        let applied = repair::apply(&self.plan, &steps, &run.aside, done);
+        let applied = repair::apply(&self.plan, &steps, &run.cut_data, done);
         report.files_written = done.files;
         applied?;
-        run.journal.partition(&PartitionEntry {
+        run.journal.record_partition(&PartitionEntry {
             inputs: self.inputs.clone(),
             points: (self.plan.recovery_point, self.plan.log_start),
-            folder: folder_state(&self.plan.path, &done.pending)?,
+            folder: fingerprint_dir(&self.plan.path, &done.pending)?,
             pending: done.pending.clone(),
             report: report.clone(),
         })?;
         repair::finish_pending(&self.plan.path, &done.pending).map(|()| true)
     }
 
-    /// A report before anything is known.
-    pub(crate) fn blank(&self) -> PartitionReport {
+    /// A report with only the information from the plan.
+    pub(crate) fn initial_report(&self) -> PartitionReport {
         let plan = &self.plan;
         PartitionReport {
             log_start: plan.log_start,
@@ -403,16 +367,16 @@ impl<'a> Task<'a> {
 /// Turns the cuts and removals that did not happen into warnings.
 fn withdraw_cuts(report: &mut PartitionReport, made: &[i64]) {
     for cut in report.cuts.extract_if(.., |cut| !made.contains(&cut.segment)) {
-        let (segment, size, why) = (cut.segment, size_text(cut.bytes), cut.why);
+        let (segment, size, why) = (cut.segment, format_size(cut.bytes), cut.why);
         report.warnings.push(format!("segment {segment} must lose its last {size} ({why}); the cut was not made"));
     }
-    for gone in report.removed.extract_if(.., |gone| !made.contains(&gone.segment)) {
-        let (segment, size, why) = (gone.segment, size_text(gone.bytes), gone.why);
+    for removed_segment in report.removed.extract_if(.., |removed_segment| !made.contains(&removed_segment.segment)) {
+        let (segment, size, why) = (removed_segment.segment, format_size(removed_segment.bytes), removed_segment.why);
         report.warnings.push(format!("segment {segment} ({size}) must be removed ({why}); it was not removed"));
     }
 }
 
-fn describe(report: &mut PartitionReport, change: &PartitionChange<'_>) {
+fn add_change_to_report(report: &mut PartitionReport, change: &PartitionChange<'_>) {
     report.log_start = change.log_start;
     report.log_end = change.log_end;
     report.first_segment = change.first_segment;
@@ -432,12 +396,17 @@ fn describe(report: &mut PartitionReport, change: &PartitionChange<'_>) {
         })
         .collect();
     let removed = change.removed.iter();
-    report.removed =
-        removed.map(|gone| RemovedReport { segment: gone.base, bytes: gone.data_end, why: gone.why.clone() }).collect();
+    report.removed = removed
+        .map(|removed_segment| RemovedReport {
+            segment: removed_segment.base,
+            bytes: removed_segment.data_end,
+            why: removed_segment.why.clone(),
+        })
+        .collect();
 }
 
-/// The first few of many numbers, and how many more there are.
-fn list(numbers: &[i64]) -> String {
+/// Lists the first 20 numbers and counts the rest.
+fn format_offset_list(numbers: &[i64]) -> String {
     const SHOWN: usize = 20;
     let shown: Vec<String> = numbers.iter().take(SHOWN).map(i64::to_string).collect();
     let more = numbers.len().saturating_sub(SHOWN);
@@ -461,9 +430,8 @@ fn severity(state: PartitionState) -> u8 {
     }
 }
 
-/// Works through all jobs with `threads` threads, and one for each segment that may be out elsewhere; reports of the
-/// partitions, by task.
-pub(crate) fn work(
+/// Runs all jobs on `threads` threads, plus one per slot of the verifier. Returns the partition reports in task order.
+pub(crate) fn run_jobs(
     threads: usize,
     verifier: &dyn Verifier,
     tasks: &[Task<'_>],
@@ -483,7 +451,7 @@ pub(crate) fn work(
                 task.fail(error);
             }
             if task.remaining.fetch_sub(1, Ordering::AcqRel) == 1 {
-                let report = task.complete(verifier, Turn::First);
+                let report = task.complete(verifier, RepairPhase::First);
                 if let Some(slot) = lock(&reports).get_mut(index) {
                     *slot = report;
                 }
@@ -494,7 +462,7 @@ pub(crate) fn work(
         for number in 1..(threads + verifier.slots()).min(jobs.len()) {
             let thread = std::thread::Builder::new().name(format!("recovery-{number}"));
             if let Err(error) = thread.spawn_scoped(scope, one_thread) {
-                tracing::warn!(number, %error, "a thread could not be started; going on with those that were");
+                tracing::warn!(number, %error, "cannot start a recovery thread; continuing with fewer threads");
                 break;
             }
         }
@@ -508,8 +476,8 @@ pub(crate) fn work(
     }
     // One at a time, because the accounts allow for the temporary files of only one repair.
     let finish = |(report, task): (Option<PartitionReport>, &Task<'_>)| {
-        let report = report.or_else(|| task.complete(verifier, Turn::Deferred));
-        report.unwrap_or_else(|| PartitionReport { state: PartitionState::Failed, ..task.blank() })
+        let report = report.or_else(|| task.complete(verifier, RepairPhase::Deferred));
+        report.unwrap_or_else(|| PartitionReport { state: PartitionState::Failed, ..task.initial_report() })
     };
     reports.into_iter().zip(tasks).map(finish).collect()
 }

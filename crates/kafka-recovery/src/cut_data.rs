@@ -1,6 +1,6 @@
-//! Keeps the data that recovery cuts from a log. A broker drops it.
+//! Archives the data that recovery cuts from a log, which a broker would drop.
 //!
-//! Each piece is flushed and listed before the log is cut. It is never more readable than the log.
+//! Each piece is flushed and listed before the log is cut. It never has wider permissions than the log.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -14,42 +14,42 @@ use serde::Serialize;
 
 use crate::control::Control;
 use crate::error::{Error, Result};
-use crate::files::{remove, sync_folder};
+use crate::files::{remove, sync_dir};
 use crate::owner::{Owner, check_writable};
 use crate::reader::{BatchReader, Step};
 use crate::report::DirReport;
-use crate::space::{Demand, Space, size_text};
+use crate::space::{Demand, Space, format_size};
 
-const LIST: &str = "cut-list.jsonl";
-/// Starts the names of cut data that is kept in the log dir itself.
-const IN_LOG_DIR: &str = "trimtab-cut-";
-const COPY: u64 = 1024 * 1024;
-/// The folders and the list that one piece can need, each with an inode and a block.
+const LIST_FILE: &str = "cut-list.jsonl";
+/// The name prefix of cut data that is kept in the log dir itself.
+const IN_LOG_DIR_PREFIX: &str = "trimtab-cut-";
+const COPY_BUFFER_BYTES: u64 = 1024 * 1024;
+/// The directories and the list that one piece can need, each with an inode and a block.
 const OVERHEAD_FILES: u64 = 4;
 
 /// Where cut data goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CutPolicy {
-    /// Beside the log dir. If that is another mount or is not writable, into plain files in the log dir.
+    /// Next to the log dir. If that is another mount or is not writable, in plain files in the log dir.
     #[default]
     Beside,
-    /// Below this folder, which may be on another file system.
+    /// Below this directory, which may be on another file system.
     Into(PathBuf),
     /// Nowhere: cut data is lost, as it is with a broker.
     Discard,
 }
 
-/// The bytes that are taken out of a segment.
+/// A byte range that is removed from a segment.
 #[derive(Debug)]
-pub(crate) struct Loss<'a> {
+pub(crate) struct CutRange<'a> {
     pub(crate) base: i64,
     pub(crate) bytes: Range<u64>,
     pub(crate) why: &'a str,
 }
 
-/// One line of the list.
+/// One line of `cut-list.jsonl`.
 #[derive(Debug, Serialize)]
-struct Entry<'a> {
+struct ListEntry<'a> {
     partition: &'a str,
     segment: i64,
     what: &'static str,
@@ -59,12 +59,12 @@ struct Entry<'a> {
     from_byte: u64,
     bytes: u64,
     #[serde(flatten)]
-    held: Held,
+    contents: CutContents,
 }
 
-/// What the bytes held, as far as batches can be followed by their length fields.
+/// The batches in the cut data, as far as their length fields can be followed.
 #[derive(Debug, Default, Serialize)]
-struct Held {
+struct CutContents {
     batches: u64,
     intact_batches: u64,
     records: u64,
@@ -73,23 +73,23 @@ struct Held {
 }
 
 #[derive(Debug)]
-enum Place {
+enum Destination {
     Nowhere,
-    /// A folder for this run.
+    /// A directory for this run.
     Folder(PathBuf),
-    /// Files in the log dir whose names start with this. A broker ignores unknown files, but fails on an unknown folder.
+    /// Files with this name prefix in the log dir. A broker ignores unknown files, but fails on an unknown directory.
     LogDir(String),
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct ArchiveState {
     list: Option<File>,
     pieces: Vec<Piece>,
     attempts: usize,
     created_folders: Vec<PathBuf>,
 }
 
-impl Kept {
+impl ArchiveState {
     fn list_bytes(&self) -> u64 {
         self.pieces.iter().map(|piece| piece.line.len() as u64).sum()
     }
@@ -105,46 +105,46 @@ struct Piece {
 
 /// The cut data of one log dir. Nothing is created until it is needed.
 #[derive(Debug)]
-pub(crate) struct Aside {
-    place: Place,
+pub(crate) struct CutDataArchive {
+    destination: Destination,
     log_dir: PathBuf,
     owner: Owner,
-    kept: Mutex<Kept>,
+    state: Mutex<ArchiveState>,
 }
 
-impl Aside {
+impl CutDataArchive {
     /// `owner` is the broker's, and `run` is unique for each log dir and run.
     pub(crate) fn new(policy: &CutPolicy, log_dir: &Path, owner: Owner, run: &str) -> Self {
         let usable = |folder: &PathBuf| {
             let existing = nearest_existing(folder);
             existing.is_dir() && same_mount(existing, log_dir) && check_writable(existing).is_ok()
         };
-        let place = match policy {
-            CutPolicy::Discard => Place::Nowhere,
-            CutPolicy::Into(folder) => Place::Folder(below(folder, log_dir).join(run)),
-            CutPolicy::Beside => match beside(log_dir).filter(usable) {
-                Some(folder) => Place::Folder(folder.join(run)),
-                None => Place::LogDir(format!("{IN_LOG_DIR}{run}-")),
+        let destination = match policy {
+            CutPolicy::Discard => Destination::Nowhere,
+            CutPolicy::Into(folder) => Destination::Folder(dir_for_log_dir(folder, log_dir).join(run)),
+            CutPolicy::Beside => match sibling_dir(log_dir).filter(usable) {
+                Some(folder) => Destination::Folder(folder.join(run)),
+                None => Destination::LogDir(format!("{IN_LOG_DIR_PREFIX}{run}-")),
             },
         };
-        Self { place, log_dir: log_dir.to_path_buf(), owner, kept: Mutex::default() }
+        Self { destination, log_dir: log_dir.to_path_buf(), owner, state: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, ArchiveState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn root(&self) -> &Path {
-        match &self.place {
-            Place::Folder(folder) => folder,
+        match &self.destination {
+            Destination::Folder(folder) => folder,
             _ => &self.log_dir,
         }
     }
 
     fn list_path(&self) -> PathBuf {
-        match &self.place {
-            Place::LogDir(prefix) => self.log_dir.join(format!("{prefix}{LIST}")),
-            _ => self.root().join(LIST),
+        match &self.destination {
+            Destination::LogDir(prefix) => self.log_dir.join(format!("{prefix}{LIST_FILE}")),
+            _ => self.root().join(LIST_FILE),
         }
     }
 
@@ -153,10 +153,10 @@ impl Aside {
         &self,
         space: &Space,
         partition: &Path,
-        loss: &Loss<'_>,
+        loss: &CutRange<'_>,
         whole: bool,
     ) -> Result<Option<Demand>> {
-        if matches!(self.place, Place::Nowhere) {
+        if matches!(self.destination, Destination::Nowhere) {
             return Ok(None);
         }
         let existing = nearest_existing(self.root());
@@ -164,7 +164,7 @@ impl Aside {
             return Err(Error::refused(
                 partition,
                 format!(
-                    "data must be cut from it, and {} is not a directory that trimtab can write to",
+                    "data must be cut from this partition, and {} is not a directory that trimtab can write to",
                     existing.display()
                 ),
                 "give another --cut-dir, or --discard to drop the data",
@@ -177,13 +177,13 @@ impl Aside {
     }
 
     /// Copies the end of a log.
-    pub(crate) fn keep_tail(&self, partition: &str, log: &Path, loss: &Loss<'_>) -> Result<()> {
+    pub(crate) fn keep_tail(&self, partition: &str, log: &Path, loss: &CutRange<'_>) -> Result<()> {
         let name = format!("{:020}.log.from-{}", loss.base, loss.bytes.start);
         self.keep(partition, log, loss, "tail", &name, |source, target| copy(source, log, &loss.bytes, target))
     }
 
     /// Moves a whole log out of its partition.
-    pub(crate) fn keep_segment(&self, partition: &str, log: &Path, loss: &Loss<'_>) -> Result<()> {
+    pub(crate) fn keep_segment(&self, partition: &str, log: &Path, loss: &CutRange<'_>) -> Result<()> {
         self.keep(partition, log, loss, "segment", &format!("{:020}.log", loss.base), |source, target| {
             if !log.parent().is_some_and(|partition| self.can_move_from(partition)) {
                 return copy(source, log, &loss.bytes, target);
@@ -192,29 +192,31 @@ impl Aside {
             match std::fs::rename(log, target) {
                 // An old kernel does not reveal a bind mount.
                 Err(error) if error.kind() == ErrorKind::CrossesDevices => copy(source, log, &loss.bytes, target),
-                other => other.map_err(Error::io("move aside", log)),
+                other => other.map_err(Error::io("move to the cut data directory", log)),
             }
         })?;
         remove(log)
     }
 
-    /// A moved segment keeps its mode, so its new folder must admit nobody that the partition's folder does not.
+    /// A moved segment keeps its mode, so its new directory must not admit users that the partition's directory
+    /// excludes.
     fn can_move_from(&self, partition: &Path) -> bool {
         let access =
             |path: &Path| path.metadata().ok().map(|folder| (folder.uid(), folder.gid(), folder.mode() & 0o111));
-        let is_private = matches!(self.place, Place::Folder(_)) || access(partition) == access(&self.log_dir);
+        let is_private =
+            matches!(self.destination, Destination::Folder(_)) || access(partition) == access(&self.log_dir);
         is_private && same_mount(nearest_existing(self.root()), partition)
     }
 
     /// Removes the copy of a tail that was not cut after all.
     pub(crate) fn withdraw_tail(&self, log: &Path) -> Result<()> {
-        let mut kept = self.lock();
-        let Some(at) = kept.pieces.iter().position(|piece| piece.source == log) else { return Ok(()) };
-        remove(&kept.pieces[at].target)?;
-        kept.pieces.remove(at);
-        let text: Vec<u8> = kept.pieces.iter().flat_map(|piece| piece.line.iter().copied()).collect();
+        let mut state = self.lock();
+        let Some(at) = state.pieces.iter().position(|piece| piece.source == log) else { return Ok(()) };
+        remove(&state.pieces[at].target)?;
+        state.pieces.remove(at);
+        let text: Vec<u8> = state.pieces.iter().flat_map(|piece| piece.line.iter().copied()).collect();
         let rewrite = |list: &File| list.write_all_at(&text, 0).and_then(|()| list.set_len(text.len() as u64));
-        kept.list.as_ref().map_or(Ok(()), rewrite).map_err(Error::io("write the list of cut data", &self.list_path()))
+        state.list.as_ref().map_or(Ok(()), rewrite).map_err(Error::io("write the list of cut data", &self.list_path()))
     }
 
     /// Lists a piece and stores it. If it cannot be stored, the entry is withdrawn.
@@ -222,47 +224,61 @@ impl Aside {
         &self,
         partition: &str,
         log: &Path,
-        loss: &Loss<'_>,
+        loss: &CutRange<'_>,
         what: &'static str,
         name: &str,
         store: impl FnOnce(&File, &Path) -> Result<()>,
     ) -> Result<()> {
-        let mut kept = self.lock();
-        kept.attempts += 1;
-        let file = match &self.place {
-            Place::Nowhere => return Ok(()),
-            Place::Folder(_) => format!("{partition}/{name}"),
+        let mut state = self.lock();
+        state.attempts += 1;
+        let file = match &self.destination {
+            Destination::Nowhere => return Ok(()),
+            Destination::Folder(_) => format!("{partition}/{name}"),
             // The name of a partition can be too long to be a part of a file name.
-            Place::LogDir(prefix) => format!("{prefix}{}-{name}", kept.attempts),
+            Destination::LogDir(prefix) => format!("{prefix}{}-{name}", state.attempts),
         };
         let target = self.root().join(&file);
         let folder = target.parent().unwrap_or(self.root());
-        self.create_folders(folder, &mut kept)?;
+        self.create_dirs(folder, &mut state)?;
         let source = File::open(log).map_err(Error::io("open segment", log))?;
         let Range { start, end } = loss.bytes;
-        let held = describe(&source, log, start, end)?;
+        let contents = summarize_batches(&source, log, start, end)?;
         let (segment, why) = (loss.base, loss.why);
-        let entry =
-            Entry { partition, segment, what, why, file, source: log, from_byte: start, bytes: end - start, held };
-        match self.append_to_list(&mut kept, &entry).and_then(|line| store(&source, &target).map(|()| line)) {
+        let entry = ListEntry {
+            partition,
+            segment,
+            what,
+            why,
+            file,
+            source: log,
+            from_byte: start,
+            bytes: end - start,
+            contents,
+        };
+        match self.append_to_list(&mut state, &entry).and_then(|line| store(&source, &target).map(|()| line)) {
             Ok(line) => {
-                kept.pieces.push(Piece { source: log.to_path_buf(), target: target.clone(), bytes: end - start, line });
-                sync_folder(folder)
+                state.pieces.push(Piece {
+                    source: log.to_path_buf(),
+                    target: target.clone(),
+                    bytes: end - start,
+                    line,
+                });
+                sync_dir(folder)
             }
             Err(error) => {
-                let _ = kept.list.as_ref().map(|list| list.set_len(kept.list_bytes()));
+                let _ = state.list.as_ref().map(|list| list.set_len(state.list_bytes()));
                 Err(error)
             }
         }
     }
 
-    fn append_to_list(&self, kept: &mut Kept, entry: &Entry<'_>) -> Result<Vec<u8>> {
-        let (path, end) = (self.list_path(), kept.list_bytes());
-        let list = match &mut kept.list {
+    fn append_to_list(&self, state: &mut ArchiveState, entry: &ListEntry<'_>) -> Result<Vec<u8>> {
+        let (path, end) = (self.list_path(), state.list_bytes());
+        let list = match &mut state.list {
             Some(list) => list,
             empty => {
                 let list = empty.insert(self.owner.private().create_file(&path)?);
-                sync_folder(self.root())?;
+                sync_dir(self.root())?;
                 list
             }
         };
@@ -274,62 +290,64 @@ impl Aside {
         Ok(line)
     }
 
-    /// The folder of a run is private. Those above it are like the log dir, so that the broker's user can run next.
-    fn create_folders(&self, folder: &Path, kept: &mut Kept) -> Result<()> {
+    /// The directory of a run is private. Its parents get the log dir's owner and mode, so that the broker's user can
+    /// run the next recovery.
+    fn create_dirs(&self, folder: &Path, state: &mut ArchiveState) -> Result<()> {
         let existing = nearest_existing(folder);
         let missing: Vec<&Path> = folder.ancestors().take_while(|path| *path != existing).collect();
         for path in missing.into_iter().rev() {
             let owner =
                 if path.starts_with(self.root()) { self.owner.private() } else { Owner::of_path(&self.log_dir)? };
-            match owner.create_folder(path) {
-                // Another log dir of this run was faster.
+            match owner.create_dir(path) {
+                // Another log dir of this run has just created it.
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => continue,
-                other => other.map_err(Error::io("create the folder for cut data", path))?,
+                other => other.map_err(Error::io("create the directory for cut data", path))?,
             }
-            kept.created_folders.push(path.to_path_buf());
-            sync_folder(path.parent().unwrap_or(path))?;
+            state.created_folders.push(path.to_path_buf());
+            sync_dir(path.parent().unwrap_or(path))?;
         }
         Ok(())
     }
 
     /// Removes what a failure left empty, and adds to `report` where the cut data is.
     pub(crate) fn finish(&self, report: &mut DirReport) {
-        let mut kept = self.lock();
-        if kept.pieces.is_empty() && kept.list.take().is_some() {
+        let mut state = self.lock();
+        if state.pieces.is_empty() && state.list.take().is_some() {
             let _ = remove(&self.list_path());
         }
-        for folder in kept.created_folders.drain(..).rev() {
+        for folder in state.created_folders.drain(..).rev() {
             let _ = std::fs::remove_dir(folder);
         }
-        match &self.place {
-            Place::Folder(folder) if !kept.pieces.is_empty() => report.cut_folder = Some(folder.clone()),
-            // Never reported as the folder: a script that deletes that folder would delete the log dir.
-            Place::LogDir(prefix) if !kept.pieces.is_empty() => {
+        match &self.destination {
+            Destination::Folder(folder) if !state.pieces.is_empty() => report.cut_folder = Some(folder.clone()),
+            // Never reported as `cut_folder`: a script that deletes that directory would delete the log dir.
+            Destination::LogDir(prefix) if !state.pieces.is_empty() => {
                 let files = self.log_dir.join(prefix);
                 let why = "the parent directory is another mount or is not writable; --cut-dir chooses another place";
-                report.warnings.push(format!("what was cut is in the files {}* ({why})", files.display()));
+                report.warnings.push(format!("the cut data is in the files {}* ({why})", files.display()));
             }
             _ => return,
         }
-        let bytes: u64 = kept.pieces.iter().map(|piece| piece.bytes).sum();
+        let bytes: u64 = state.pieces.iter().map(|piece| piece.bytes).sum();
         let free =
             rustix::fs::statvfs(&self.log_dir).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize));
         if bytes > free && same_mount(self.root(), &self.log_dir) {
             report.warnings.push(format!(
-                "the cut data takes {}, and only {} is free; move it to another disk before the broker fetches those records again",
-                size_text(bytes),
-                size_text(free)
+                "the cut data takes {}, and only {} is free; move it to another disk before the broker fetches \
+                     those records again",
+                format_size(bytes),
+                format_size(free)
             ));
         }
     }
 }
 
-/// The folder below `--cut-dir` for a log dir.
-pub(crate) fn below(cut_dir: &Path, log_dir: &Path) -> PathBuf {
+/// The directory below `--cut-dir` for a log dir.
+pub(crate) fn dir_for_log_dir(cut_dir: &Path, log_dir: &Path) -> PathBuf {
     std::path::absolute(cut_dir).unwrap_or_else(|_| cut_dir.to_path_buf()).join(name_of(log_dir))
 }
 
-fn beside(log_dir: &Path) -> Option<PathBuf> {
+fn sibling_dir(log_dir: &Path) -> Option<PathBuf> {
     Some(log_dir.canonicalize().ok()?.parent()?.join(format!("{}.trimtab-cut", name_of(log_dir))))
 }
 
@@ -341,8 +359,8 @@ fn name_of(log_dir: &Path) -> String {
 /// The cut data in the default places on the disk of `log_dir`.
 pub(crate) fn earlier_cut_data(log_dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(log_dir).into_iter().flatten().flatten().filter(|entry| entry.path().is_file());
-    let files = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(IN_LOG_DIR));
-    files.map(|entry| entry.path()).chain(beside(log_dir).filter(|folder| same_mount(folder, log_dir))).collect()
+    let files = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(IN_LOG_DIR_PREFIX));
+    files.map(|entry| entry.path()).chain(sibling_dir(log_dir).filter(|folder| same_mount(folder, log_dir))).collect()
 }
 
 fn nearest_existing(path: &Path) -> &Path {
@@ -363,8 +381,8 @@ fn copy(source: &File, path: &Path, bytes: &Range<u64>, target: &Path) -> Result
     let out = Owner::of_path(path)?.private().create_file(target)?;
     let fill = || {
         let mut buffer = Vec::new();
-        for at in bytes.clone().step_by(COPY as usize) {
-            buffer.resize((bytes.end - at).min(COPY) as usize, 0);
+        for at in bytes.clone().step_by(COPY_BUFFER_BYTES as usize) {
+            buffer.resize((bytes.end - at).min(COPY_BUFFER_BYTES) as usize, 0);
             source.read_exact_at(&mut buffer, at).map_err(Error::io("read segment", path))?;
             out.write_all_at(&buffer, at - bytes.start).map_err(Error::io("write the copy of cut data", target))?;
         }
@@ -373,23 +391,23 @@ fn copy(source: &File, path: &Path, bytes: &Range<u64>, target: &Path) -> Result
     fill().inspect_err(|_| drop(remove(target)))
 }
 
-fn describe(file: &File, path: &Path, from: u64, size: u64) -> Result<Held> {
-    // The limit of the run does not apply any more: what was decided is carried out.
+fn summarize_batches(file: &File, path: &Path, from: u64, size: u64) -> Result<CutContents> {
+    // The run's time limit no longer applies: a repair that has started is completed.
     let control = Control::default();
     let mut reader = BatchReader::new(file, from, size, false, &control);
-    let mut held = Held::default();
+    let mut contents = CutContents::default();
     loop {
         let at = reader.position();
         let step = reader.step().map_err(Error::io("read segment", path))?;
         let Step::Batch(header) = step else {
-            return Ok(held);
+            return Ok(contents);
         };
-        held.batches += 1;
-        if reader.checksum_fits(at, &header).map_err(Error::io("read segment", path))? {
-            held.intact_batches += 1;
-            held.records += u64::try_from(header.records).unwrap_or(0);
-            held.first_offset = Some(held.first_offset.unwrap_or(header.base_offset));
-            held.last_offset = Some(header.last_offset());
+        contents.batches += 1;
+        if reader.checksum_matches(at, &header).map_err(Error::io("read segment", path))? {
+            contents.intact_batches += 1;
+            contents.records += u64::try_from(header.records).unwrap_or(0);
+            contents.first_offset = Some(contents.first_offset.unwrap_or(header.base_offset));
+            contents.last_offset = Some(header.last_offset());
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use crate::config::Properties;
+use super::Properties;
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 /// Replaces each placeholder in `value`. The error says why one cannot be resolved.
-pub(crate) fn resolve(value: &str, properties: &Properties) -> Result<String, String> {
+pub(super) fn resolve(value: &str, properties: &Properties) -> Result<String, String> {
     let mut resolved = String::new();
     let mut rest = value;
     while let Some((before, after)) = rest.split_once("${") {

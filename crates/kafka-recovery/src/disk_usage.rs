@@ -5,13 +5,13 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crate::aside;
 use crate::batch::be;
 use crate::config::{Retention, Settings};
+use crate::cut_data;
 use crate::discover::{FolderKind, LogDir};
+use crate::file_names::METADATA_DIR;
 use crate::files::allocated;
-use crate::metadata::METADATA_FOLDER;
-use crate::space::size_text;
+use crate::space::format_size;
 
 /// Entries named in each line.
 const LARGEST: usize = 10;
@@ -35,10 +35,11 @@ pub(crate) fn describe(dir: &LogDir, settings: &Settings, now_ms: i64) -> Vec<St
         };
         list.push((bytes, folder.name.clone()));
     }
-    let cut = aside::earlier_cut_data(&dir.path).into_iter().map(|path| (disk_use(&path), path.display().to_string()));
+    let cut =
+        cut_data::earlier_cut_data(&dir.path).into_iter().map(|path| (disk_use(&path), path.display().to_string()));
     let cut: Vec<_> = cut.collect();
     let files = std::fs::read_dir(&dir.path).into_iter().flatten().flatten().map(|entry| entry.path());
-    let other = files.filter(|path| path.is_file() || path.ends_with(METADATA_FOLDER));
+    let other = files.filter(|path| path.is_file() || path.ends_with(METADATA_DIR));
     let other = other.map(|path| (disk_use(&path), path.display().to_string()));
     let other = other.filter(|entry| entry.0 >= NOTABLE_BYTES && !cut.contains(entry)).collect();
     let lines = [
@@ -64,11 +65,11 @@ fn line(what: &str, mut entries: Vec<(u64, String)>) -> Option<String> {
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.0));
     let total: u64 = entries.iter().map(|entry| entry.0).sum();
     let mut names: Vec<String> =
-        entries.iter().take(LARGEST).map(|(bytes, name)| format!("{name} ({})", size_text(*bytes))).collect();
+        entries.iter().take(LARGEST).map(|(bytes, name)| format!("{name} ({})", format_size(*bytes))).collect();
     if entries.len() > LARGEST {
         names.push(format!("and {} more", entries.len() - LARGEST));
     }
-    (total > 0).then(|| format!("disk use: {} in {what}: {}", size_text(total), names.join(", ")))
+    (total > 0).then(|| format!("disk use: {} in {what}: {}", format_size(total), names.join(", ")))
 }
 
 fn disk_use(path: &Path) -> u64 {
