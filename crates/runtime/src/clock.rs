@@ -1,33 +1,33 @@
-//! The clock, as a value: rules and records take their time from here, so that tests can set it.
+//! An injectable clock. Rules and audit records read the time from it, so that tests can control the time.
 
 use std::sync::Arc;
 
-/// Milliseconds since 1970, from wherever the maker decided.
+/// A source of the current time.
 #[derive(Clone)]
 pub struct Clock(Arc<dyn Fn() -> i64 + Send + Sync>);
 
 impl Clock {
-    /// The machine's own clock.
+    /// The system clock.
     pub fn system() -> Clock {
         Clock(Arc::new(|| jiff::Timestamp::now().as_millisecond()))
     }
 
-    /// A clock that always shows this moment.
+    /// A clock that always returns `now_ms`.
     pub fn fixed(now_ms: i64) -> Clock {
         Clock(Arc::new(move || now_ms))
     }
 
-    /// A clock that asks `now`.
+    /// A clock that calls `now`, which returns milliseconds since 1970.
     pub fn from_fn(now: impl Fn() -> i64 + Send + Sync + 'static) -> Clock {
         Clock(Arc::new(now))
     }
 
-    /// Milliseconds since 1970.
+    /// The current time in milliseconds since 1970.
     pub fn now_ms(&self) -> i64 {
         (self.0)()
     }
 
-    /// The same as a time stamp.
+    /// The current time.
     pub fn now(&self) -> jiff::Timestamp {
         timestamp(self.now_ms())
     }
@@ -39,12 +39,12 @@ impl std::fmt::Debug for Clock {
     }
 }
 
-/// A time stamp; the epoch where the number is out of range.
+/// Converts milliseconds since 1970 to a timestamp. A value that is out of range gives the epoch.
 pub fn timestamp(ms: i64) -> jiff::Timestamp {
     jiff::Timestamp::from_millisecond(ms).unwrap_or_default()
 }
 
-/// A duration for a person: the two largest units.
+/// Formats a duration for display, such as `3 d 4 h` or `5 min`.
 pub fn ago(ms: i64) -> String {
     let seconds = (ms / 1000).max(0);
     let units = [(86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")];

@@ -8,12 +8,12 @@ use serde_json::Value;
 use trimtab_events::names::Naming;
 use trimtab_events::secret::SecretUrl;
 
-/// Why a configuration cannot be used.
+/// The configuration is invalid.
 #[derive(Debug, thiserror::Error)]
-#[error("the configuration cannot be used: {0}")]
+#[error("invalid configuration: {0}")]
 pub struct ConfigError(pub String);
 
-/// A system that can be worked on.
+/// A target system.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum System {
@@ -22,7 +22,7 @@ pub enum System {
     Pulsar,
     /// Hedwig.
     Hedwig,
-    /// The ledgers of the Pulsar cluster: those that nothing names.
+    /// The unreferenced BookKeeper ledgers of a Pulsar cluster.
     Bookkeeper,
     /// NATS JetStream.
     #[serde(rename = "jetstream")]
@@ -30,6 +30,7 @@ pub enum System {
 }
 
 impl System {
+    /// How the system names its resources.
     pub fn naming(self) -> Naming {
         match self {
             System::Pulsar | System::Bookkeeper => Naming::Pulsar,
@@ -38,7 +39,7 @@ impl System {
         }
     }
 
-    /// The one that a canonical name is of.
+    /// The system that a canonical resource name belongs to.
     pub fn of_subject(subject: &str) -> Option<System> {
         match Naming::split(subject.trim()).0? {
             Naming::Pulsar => Some(System::Pulsar),
@@ -49,13 +50,13 @@ impl System {
     }
 }
 
-/// Traces.
+/// The telemetry settings.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TelemetryConfig {
-    /// Base address of an OTLP receiver over HTTP, `http://host:4318`. `OTEL_EXPORTER_OTLP_ENDPOINT` is understood too.
+    /// The base URL of an OTLP/HTTP receiver, such as `http://host:4318`. Defaults to `OTEL_EXPORTER_OTLP_ENDPOINT`.
     pub otlp_endpoint: Option<String>,
-    /// Where a trace can be looked at; `{trace_id}` is replaced.
+    /// The URL of a trace in a trace viewer. `{trace_id}` is replaced with the trace id.
     pub trace_link: Option<String>,
 }
 
@@ -97,10 +98,10 @@ fn redact_under(key: &str, value: &mut Value) {
     }
 }
 
-/// A secret from a file, without the line end.
+/// Reads a secret from a file and removes trailing whitespace.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// If the file cannot be read.
 pub fn secret(path: &Path) -> Result<String, ConfigError> {
     let text = std::fs::read_to_string(path);
     text.map(|text| text.trim_end().to_owned())

@@ -1,6 +1,7 @@
-//! What every worker runs on: the event loop, retries, signatures, the audit log, metrics and tracing.
+//! The runtime of all workers: the event loop, retries, signatures, the audit log, metrics and tracing.
 
 pub mod clock;
+mod compat;
 pub mod config;
 pub mod journal;
 pub mod metrics;

@@ -1,5 +1,5 @@
-//! When to try again. The only file that knows the `backoff` crate, which is unmaintained (RUSTSEC-2025-0012): it is used as a
-//! source of delays and nothing else.
+//! Retry delays. This is the only module that uses the `backoff` crate, which is unmaintained (RUSTSEC-2025-0012), and
+//! it uses the crate only to compute delays.
 
 #![expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "this module wraps `backoff`")]
 
@@ -8,14 +8,14 @@ use std::time::Duration;
 use backoff::ExponentialBackoff;
 use backoff::backoff::Backoff;
 
-/// Delays of a retried call: doubling from `first` to `most`, each varied by up to a share.
+/// Exponential backoff with jitter: delays double from `first` up to `most`.
 #[derive(Debug, Clone, Copy)]
 pub struct Delays {
     /// The first delay.
     pub first: Duration,
     /// The longest delay.
     pub most: Duration,
-    /// By how much each is varied at most, so that those who failed together do not come back together: 0 to 1.
+    /// The maximum relative jitter, from 0 to 1. Keeps callers that failed together from retrying together.
     pub vary: f64,
 }
 
@@ -26,7 +26,7 @@ impl Default for Delays {
 }
 
 impl Delays {
-    /// The delay after this many tries.
+    /// The delay after `tries` failed attempts.
     pub fn after(self, tries: u64) -> Duration {
         let mut backoff = ExponentialBackoff {
             current_interval: self.first,

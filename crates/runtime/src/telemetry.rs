@@ -1,6 +1,6 @@
-//! Logs, traces and metrics: started once, carried across processes in events.
+//! Sets up logs, traces and metrics, and carries trace context between processes in events.
 //!
-//! A trace is not a record: spans can be dropped under load, and nothing here waits for them.
+//! Traces do not replace the audit log: spans can be dropped under load, and nothing waits for their export.
 
 use opentelemetry::propagation::{Extractor, Injector, TextMapPropagator};
 use opentelemetry::trace::{TraceContextExt, TracerProvider as _};
@@ -21,7 +21,7 @@ use trimtab_events::secret::SecretUrl;
 use crate::config::TelemetryConfig;
 use crate::terminal::LogWriter;
 
-/// Keeps telemetry going; flushes it when dropped.
+/// The running telemetry providers. Dropping this value flushes them.
 pub struct Telemetry {
     traces: SdkTracerProvider,
     meters: SdkMeterProvider,
@@ -30,63 +30,69 @@ pub struct Telemetry {
 
 /// Why telemetry could not be started.
 #[derive(Debug, thiserror::Error)]
-#[error("telemetry cannot be started: {0}")]
+#[error("cannot start telemetry: {0}")]
 pub struct TelemetryError(String);
 
-/// Starts logs on standard error (JSON lines when that is no terminal), traces and metrics for a process of this role.
+impl TelemetryError {
+    fn new(cause: impl std::fmt::Display) -> TelemetryError {
+        TelemetryError(cause.to_string())
+    }
+}
+
+/// Starts logging, tracing and metrics for a process. Logs go to standard error, as JSON lines unless it is a terminal.
 ///
 /// # Errors
-/// When an address is not valid or it was started before.
+/// If the OTLP endpoint is invalid or telemetry is already running.
 pub fn start(role: &str, config: &TelemetryConfig) -> Result<Telemetry, TelemetryError> {
-    let failed = |e: &dyn std::fmt::Display| TelemetryError(e.to_string());
     let resource = Resource::builder()
         .with_service_name("trimtab")
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
         .with_attribute(KeyValue::new("trimtab.role", role.to_owned()))
         .build();
-    let traces = tracer(config, resource.clone()).map_err(|e| failed(&e))?;
+    let traces = tracer(config, resource.clone())?;
     if endpoint(config).is_some() {
-        crate::openmetrics::begin();
+        crate::openmetrics::enable_exemplars();
     }
     let registry = prometheus::Registry::new();
-    // There is one scope: its name on every series would say nothing.
+    // There is only one scope, so a label for it would be useless.
     let exporter = opentelemetry_prometheus::exporter().with_registry(registry.clone()).scope_info_enabled(false);
-    let exporter = exporter.build().map_err(|e| failed(&e))?;
+    let exporter = exporter.build().map_err(TelemetryError::new)?;
     let meters = SdkMeterProvider::builder().with_reader(exporter).with_resource(resource);
-    let meters = pushed(meters, config).map_err(|e| failed(&e))?.build();
+    let meters = with_metric_export(meters, config)?.build();
     opentelemetry::global::set_meter_provider(meters.clone());
 
     let filter =
         EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,trimtab=info,opentelemetry=warn"));
     // At trace level the NATS client logs its CONNECT message, which holds the password or token.
     let filter = filter.and(filter_fn(|metadata| metadata.fields().field("connect_info").is_none()));
-    let plain = std::io::IsTerminal::is_terminal(&std::io::stderr());
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
     let text = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(|| LogWriter);
-    let text = if plain { text.with_target(false).boxed() } else { text.json().boxed() };
-    // Spans are made at debug and info; what is logged does not decide what is traced.
+    let text = if is_terminal { text.with_target(false).boxed() } else { text.json().boxed() };
+    // Spans exist at debug and info level. They have their own filter, so the log level does not affect tracing.
     let spans = EnvFilter::new("off,trimtab=debug");
     let otel = tracing_opentelemetry::layer().with_tracer(traces.tracer("trimtab")).with_filter(spans);
-    tracing_subscriber::registry().with(text.with_filter(filter)).with(otel).try_init().map_err(|e| failed(&e))?;
+    tracing_subscriber::registry().with(text.with_filter(filter)).with(otel).try_init().map_err(TelemetryError::new)?;
     Ok(Telemetry { traces, meters, registry })
 }
 
-/// Where telemetry is sent, if anywhere: the base address of an OTLP receiver.
+/// The base URL of the OTLP receiver, if export is enabled.
 fn endpoint(config: &TelemetryConfig) -> Option<SecretUrl> {
     let endpoint = config.otlp_endpoint.clone().or_else(|| std::env::var("OTEL_EXPORTER_OTLP_ENDPOINT").ok());
     let endpoint = endpoint.filter(|_| std::env::var("OTEL_SDK_DISABLED").as_deref() != Ok("true"))?;
     Some(SecretUrl::new(endpoint.trim_end_matches('/')))
 }
 
-/// Points an exporter at the endpoint of one signal. Credentials in the address become a header, because the HTTP client
+/// Points an exporter at the endpoint of one signal. Credentials in the URL become a header, because the HTTP client
 /// would log them and not send them.
 #[cfg(feature = "otlp")]
-fn with_target<B>(builder: B, endpoint: &SecretUrl, signal: &str) -> Result<B, String>
+fn with_target<B>(builder: B, endpoint: &SecretUrl, signal: &str) -> Result<B, TelemetryError>
 where
     B: opentelemetry_otlp::WithExportConfig + opentelemetry_otlp::WithHttpConfig,
 {
     use base64::Engine as _;
-    let url = reqwest::Url::parse(endpoint.expose())
-        .map_err(|e| format!("the OTLP endpoint {endpoint:?} is not an address: {e}; write http://host:4318"))?;
+    let url = reqwest::Url::parse(endpoint.expose()).map_err(|e| {
+        TelemetryError(format!("OTLP endpoint {endpoint:?} is not a valid URL: {e}; write http://host:4318"))
+    })?;
     let has_login = !url.username().is_empty() || url.password().is_some();
     let Some((user, password)) = endpoint.logins().pop().filter(|_| has_login) else {
         return Ok(builder.with_endpoint(format!("{}/v1/{signal}", endpoint.expose())));
@@ -97,31 +103,39 @@ where
     Ok(builder.with_endpoint(format!("{}/v1/{signal}", endpoint.without_credentials())))
 }
 
-/// Has metrics sent where traces are sent, every minute (`OTEL_METRIC_EXPORT_INTERVAL`), unless `OTEL_METRICS_EXPORTER` is another one.
-fn pushed(builder: MeterProviderBuilder, config: &TelemetryConfig) -> Result<MeterProviderBuilder, String> {
-    let others =
+/// Exports metrics to the OTLP receiver every 60 s (`OTEL_METRIC_EXPORT_INTERVAL`), unless `OTEL_METRICS_EXPORTER`
+/// selects another exporter.
+fn with_metric_export(
+    builder: MeterProviderBuilder,
+    config: &TelemetryConfig,
+) -> Result<MeterProviderBuilder, TelemetryError> {
+    let has_other_exporter =
         std::env::var("OTEL_METRICS_EXPORTER").is_ok_and(|exporter| !exporter.is_empty() && exporter != "otlp");
-    let Some(endpoint) = endpoint(config).filter(|_| !others) else { return Ok(builder) };
+    let Some(endpoint) = endpoint(config).filter(|_| !has_other_exporter) else { return Ok(builder) };
     #[cfg(not(feature = "otlp"))]
-    return Err(format!("this build cannot export metrics to {endpoint}; build it with the feature otlp"));
+    return Err(TelemetryError(format!(
+        "this build cannot export metrics to {endpoint}; build it with the feature otlp"
+    )));
     #[cfg(feature = "otlp")]
     {
         let http = opentelemetry_otlp::MetricExporter::builder().with_http();
-        let exporter = with_target(http, &endpoint, "metrics")?.build().map_err(|e| e.to_string())?;
+        let exporter = with_target(http, &endpoint, "metrics")?.build().map_err(TelemetryError::new)?;
         Ok(builder.with_periodic_exporter(exporter))
     }
 }
 
-fn tracer(config: &TelemetryConfig, resource: Resource) -> Result<SdkTracerProvider, String> {
+fn tracer(config: &TelemetryConfig, resource: Resource) -> Result<SdkTracerProvider, TelemetryError> {
     let builder = SdkTracerProvider::builder().with_resource(resource);
     let Some(endpoint) = endpoint(config) else { return Ok(builder.build()) };
     #[cfg(not(feature = "otlp"))]
-    return Err(format!("this build cannot export traces to {endpoint}; build it with the feature otlp"));
+    return Err(TelemetryError(format!(
+        "this build cannot export traces to {endpoint}; build it with the feature otlp"
+    )));
     #[cfg(feature = "otlp")]
     {
         use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor};
         let http = opentelemetry_otlp::SpanExporter::builder().with_http();
-        let exporter = with_target(http, &endpoint, "traces")?.build().map_err(|e| e.to_string())?;
+        let exporter = with_target(http, &endpoint, "traces")?.build().map_err(TelemetryError::new)?;
         // The default queue of 2,048 drops spans in bursts of a few thousand.
         let mut batch = BatchConfigBuilder::default();
         if std::env::var_os("OTEL_BSP_MAX_QUEUE_SIZE").is_none() {
@@ -133,18 +147,18 @@ fn tracer(config: &TelemetryConfig, resource: Resource) -> Result<SdkTracerProvi
 }
 
 impl Telemetry {
-    /// The metrics as a Prometheus page.
+    /// Renders the metrics in the Prometheus text format.
     ///
     /// # Errors
-    /// When they cannot be written as text.
+    /// If they cannot be encoded.
     pub fn page(registry: &prometheus::Registry) -> Result<String, TelemetryError> {
         let mut text = String::new();
         let encoder = prometheus::TextEncoder::new();
-        encoder.encode_utf8(&registry.gather(), &mut text).map_err(|e| TelemetryError(e.to_string()))?;
+        encoder.encode_utf8(&registry.gather(), &mut text).map_err(TelemetryError::new)?;
         Ok(text)
     }
 
-    /// Where the metrics are collected.
+    /// The registry that collects the metrics.
     pub fn registry(&self) -> prometheus::Registry {
         self.registry.clone()
     }
@@ -152,9 +166,9 @@ impl Telemetry {
 
 impl Drop for Telemetry {
     fn drop(&mut self) {
-        // An absent collector must not keep a process from ending, and is no error of the work that was done.
+        // An unreachable collector must not block the exit or make the command fail.
         std::thread::scope(|scope| {
-            // It gives up after five seconds. The exporter has said itself what is wrong, if somebody takes only traces.
+            // Times out after 5 s. If the collector accepts only traces, the exporter has already logged that.
             scope.spawn(|| {
                 if let Err(e) = self.meters.shutdown() {
                     tracing::debug!(error = %e, "the last metrics were not exported");
@@ -193,7 +207,7 @@ impl Extractor for Carrier {
     }
 }
 
-/// The trace context of a span, to be carried in an event.
+/// The trace context of a span, for an outgoing event.
 pub fn trace_of(span: &Span) -> Trace {
     if span.is_disabled() {
         return Trace::default();
@@ -203,19 +217,19 @@ pub fn trace_of(span: &Span) -> Trace {
     carrier.0
 }
 
-/// Makes a span the child of what an event carries.
+/// Makes a span a child of the trace context in an event.
 pub fn follow(span: &Span, trace: &Trace) {
     if span.is_disabled() || trace.parent.is_none() {
         return;
     }
     let context = TraceContextPropagator::new().extract(&Carrier(trace.clone()));
     if context.span().span_context().is_valid() {
-        // Fails only for a span that has begun to be exported; it is then traced on its own.
+        // Fails only if the span has already started. It then has its own trace.
         let _ = span.set_parent(context);
     }
 }
 
-/// Links a span to what an event carries, without making it its child.
+/// Links a span to the trace context in an event, without making it a child.
 pub fn link(span: &Span, trace: &Trace) {
     if span.is_disabled() || trace.parent.is_none() {
         return;
@@ -227,7 +241,7 @@ pub fn link(span: &Span, trace: &Trace) {
     }
 }
 
-/// A span's trace id, 32 hexadecimal digits; empty when nothing is traced.
+/// The trace id of a span as 32 hexadecimal digits, or empty if tracing is off.
 pub fn trace_id(span: &Span) -> String {
     let context = span.context();
     let id = context.span().span_context().clone();

@@ -1,7 +1,7 @@
 //! The timers that decide how soon one process takes over from another.
 //!
-//! They depend on each other, so they only change together. With the `test-timers` feature, `TRIMTAB_TEST_TIMER_DIVISOR` divides
-//! all of them. Other builds do not read that variable.
+//! They depend on each other, so they only change together. With the `test-timers` feature,
+//! `TRIMTAB_TEST_TIMER_DIVISOR` divides all of them. Other builds do not read that variable.
 
 use std::time::Duration;
 

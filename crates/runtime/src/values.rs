@@ -116,10 +116,15 @@ fn parse_iso_duration(text: &str) -> Option<Duration> {
 /// The unit of a broker setting that is stored as a whole number, such as `default_retention_minutes`.
 #[derive(Debug, Clone, Copy)]
 pub enum Unit {
+    /// Bytes.
     Bytes,
+    /// Units of 1,048,576 bytes.
     Mebibytes,
+    /// Milliseconds.
     Milliseconds,
+    /// Seconds.
     Seconds,
+    /// Minutes.
     Minutes,
 }
 
@@ -145,7 +150,7 @@ pub fn parse_count(text: &str, unit: Unit) -> Result<i64, String> {
     i64::try_from(count).map_err(|_| format!("{text:?} is too large; write at most {} {name}", i64::MAX))
 }
 
-/// An amount of bytes for a person.
+/// Formats a size for display, such as `1.5 GiB`.
 pub fn show_bytes(bytes: i64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     let (mut value, mut unit) = (bytes as f64, 0);

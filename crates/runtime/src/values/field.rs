@@ -5,46 +5,56 @@ use serde::{Deserialize, Deserializer};
 
 use super::{Unit, parse_count, parse_duration, parse_end, parse_size};
 
+/// A duration, for `#[serde(with)]`.
 pub mod duration {
     pub use humantime_serde::serialize;
 
     use super::{Deserialize, Deserializer, Error, parse_duration};
 
+    /// Parses the value with [`parse_duration`].
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<std::time::Duration, D::Error> {
         parse_duration(&String::deserialize(from)?).map_err(Error::custom)
     }
 }
 
+/// An optional duration, for `#[serde(with)]`.
 pub mod optional_duration {
     pub use humantime_serde::serialize;
 
     use super::{Deserializer, optional, parse_duration};
 
+    /// Parses the value, if present, with [`parse_duration`].
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<std::time::Duration>, D::Error> {
         optional(from, parse_duration)
     }
 }
 
+/// Parses the optional end of a protection. See [`parse_until`](super::parse_until).
 pub fn until<'de, D: Deserializer<'de>>(from: D) -> Result<Option<jiff::Timestamp>, D::Error> {
     optional(from, parse_end)
 }
 
+/// Parses a number of bytes, or a size with a unit.
 pub fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     number_or(from, |text| parse_size(text).map(i64::unsigned_abs))
 }
 
+/// Parses a number of MiB, or a size with a unit.
 pub fn mebibytes<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     number_or(from, |text| parse_count(text, Unit::Mebibytes))
 }
 
+/// Parses a number of milliseconds, or a duration with a unit.
 pub fn milliseconds<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     number_or(from, |text| parse_count(text, Unit::Milliseconds))
 }
 
+/// Parses a number of seconds, or a duration with a unit.
 pub fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     number_or(from, |text| parse_count(text, Unit::Seconds))
 }
 
+/// Parses a number of minutes, or a duration with a unit.
 pub fn minutes<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     number_or(from, |text| parse_count(text, Unit::Minutes))
 }

@@ -1,0 +1,156 @@
+//! The declarations of all metrics.
+
+use std::fmt::Write as _;
+
+use trimtab_bus::Role;
+use trimtab_events::{Status, Verdict};
+use trimtab_target_api::Skipped;
+
+use super::{Declaration, Kind, Label, Values};
+
+/// Declares a static for each metric, and the list [`ALL`].
+macro_rules! declare {
+    ($($id:ident: $kind:ident $name:literal $unit:literal [$($label:ident: $values:expr),*] $says:literal;)*) => {
+        $(
+            #[doc = $says]
+            pub static $id: Declaration = Declaration {
+                name: $name,
+                kind: Kind::$kind,
+                unit: $unit,
+                labels: &[$(Label { name: stringify!($label), values: $values }),*],
+                says: $says,
+            };
+        )*
+        /// All metrics, in the order of the documentation.
+        pub static ALL: &[&Declaration] = &[$(&$id),*];
+    };
+}
+
+const ROLE: Values = Values::OneOf(|| Role::ALL.iter().chain(&Role::LANED).map(|role| role.name()).collect());
+
+const LOG_DIR: Values = Values::Few("the path of a log directory");
+
+const STATUSES: [Status; 4] = [Status::Done, Status::Pending, Status::Skipped, Status::Failed];
+
+/// The reason codes of skipped actions. Any code that is not listed counts as `other`.
+pub(super) const SKIP_REASONS: [&str; 17] = [
+    "changed",
+    Skipped::UNCONFIRMED,
+    Skipped::PRELOAD,
+    "gone",
+    "protected",
+    "online",
+    "active",
+    "caps",
+    "expired",
+    "check",
+    "dry-run",
+    "paused",
+    "settling",
+    "slow",
+    "unknown",
+    "repeated",
+    "other",
+];
+
+/// The reason code of an action that freed more than predicted.
+pub const BEYOND_RULE: &str = "beyond";
+
+declare! {
+    BUILD: Gauge "trimtab.build_info" ""
+        [version: Values::Few("the trimtab version"), role: Values::Few("a worker role, `run` or `recover`")]
+        "Always 1. The labels give the version and role of the process.";
+    CHECK: Gauge "trimtab.check" "" [check: Values::OneOf(|| vec!["work", "bus", "store", "target", "follow"])]
+        "1 if the readiness check (`/readyz`) last passed, otherwise 0. Checks run every 15 s.";
+    QUEUE: Gauge "trimtab.queue.depth" "{event}" [role: ROLE]
+        "Events that are queued or in flight for a role, across all processes.";
+    EVENTS: Counter "trimtab.events.handled" "{event}" [role: ROLE,
+        result: Values::These(|| vec!["done", "later", "again", "gone", "dead", "invalid", "malformed"])]
+        "Events handled, by result.";
+    DEAD: Counter "trimtab.events.dead" "{event}" [role: ROLE] "Events dead-lettered. Their work was not done.";
+    HANDLE: Histogram "trimtab.handle.duration" "s" [role: ROLE] "Time to handle one event.";
+    RECORD_FAILURES: Counter "trimtab.record.failures" "{record}" []
+        "Audit log records that could not be written. The operations that depend on them were not started.";
+
+    SCANS: Counter "trimtab.scans" "{scan}"
+        [result: Values::These(|| vec!["complete", "incomplete", "stopped", "failed"])]
+        "Finished scans and failed scan attempts, by result.";
+    SCAN_COMPLETE: Gauge "trimtab.scan.last_complete.timestamp" "s" []
+        "Unix time at which this process last finished a complete full scan within the safety limits, or 0.";
+    SCAN_INTERVAL: Gauge "trimtab.scan.interval" "s" [] "Interval between full scans, or 0 if none are scheduled.";
+    SCAN_STOPPED: Gauge "trimtab.scan.stopped" "" []
+        "1 while a safety limit blocks the actions of the last scan, until a user confirms the scan.";
+    SCAN_TOPICS: Counter "trimtab.scan.topics" "{topic}" [] "Topics, streams or unreferenced ledgers scanned.";
+    SCAN_UNKNOWN: Counter "trimtab.scan.unknown" "{topic}" [] "Resources kept because their state is unknown.";
+    SCAN_CANDIDATES: Counter "trimtab.scan.candidates" "{candidate}" [] "Candidates found by scans.";
+    SCAN_SEEN: Gauge "trimtab.scan.seen" "By" [] "Bytes in closed ledgers at the last full scan (one replica).";
+    SCAN_PROPOSED: Gauge "trimtab.scan.proposed" "By" []
+        "Bytes that the last full scan proposed to free (one replica).";
+    SCAN_ACTS: Gauge "trimtab.scan.proposed.acts" "{act}" [] "Actions that the last full scan proposed.";
+    OPERATIONS: Counter "trimtab.metadata.operations" "{operation}" [] "Metadata operations made by scans.";
+
+    DECISIONS: Counter "trimtab.decisions" "{decision}"
+        [verdict: Values::These(|| Verdict::ALL.iter().map(|verdict| verdict.name()).collect())]
+        "Decisions, by verdict.";
+    OUTCOMES: Counter "trimtab.outcomes" "{outcome}"
+        [status: Values::These(|| STATUSES.iter().map(|status| status.name()).collect())]
+        "Outcomes of actions, by status. Counted by the process that records them.";
+    SKIPPED: Counter "trimtab.outcomes.skipped" "{outcome}" [why: Values::These(|| SKIP_REASONS.to_vec())]
+        "Skipped actions, by reason code.";
+    BEYOND: Counter "trimtab.outcomes.beyond" "{outcome}" [] "Actions that freed more than predicted.";
+    LEDGERS: Counter "trimtab.ledgers.freed" "{ledger}" [] "Ledgers freed.";
+    FREED: Counter "trimtab.freed" "By" [] "Bytes freed (one replica).";
+
+    FOLLOW_WATCHING: Gauge "trimtab.follow.watching" "" []
+        "1 while this process watches for metadata changes. One process per target does.";
+    FOLLOW_LAG: Gauge "trimtab.follow.lag" "s" [] "Age of the oldest change for which no scan has been requested.";
+    FOLLOW_CHANGES: Counter "trimtab.follow.changes" "{change}" [] "Metadata changes received.";
+    FOLLOW_DUE: Counter "trimtab.follow.due" "{topic}" [] "Topics that became due because time passed.";
+    FOLLOW_REQUESTS: Counter "trimtab.follow.requests" "{scan}"
+        [trigger: Values::These(|| vec!["change", "due", "full"])] "Scans requested by the follower, by trigger.";
+    FOLLOW_CATCH_UPS: Counter "trimtab.follow.catch_ups" "{scan}" []
+        "Full scans requested because changes may have been missed.";
+
+    RECOVERY_DONE: Gauge "trimtab.recovery.done" "By" [log_dir: LOG_DIR] "Bytes verified in a log directory.";
+    RECOVERY_SIZE: Gauge "trimtab.recovery.size" "By" [log_dir: LOG_DIR] "Total bytes to verify in a log directory.";
+    RECOVERY_SEGMENTS_DONE: Gauge "trimtab.recovery.segments.done" "{segment}" [log_dir: LOG_DIR]
+        "Segments verified in a log directory.";
+    RECOVERY_SEGMENTS: Gauge "trimtab.recovery.segments.all" "{segment}" [log_dir: LOG_DIR]
+        "Total segments to verify in a log directory.";
+    RECOVERY_PARTITIONS_DONE: Gauge "trimtab.recovery.partitions.done" "{partition}" [log_dir: LOG_DIR]
+        "Partitions finished in a log directory.";
+    RECOVERY_PARTITIONS: Gauge "trimtab.recovery.partitions.all" "{partition}" [log_dir: LOG_DIR]
+        "Total partitions to recover in a log directory.";
+    RECOVERY_RATE: Gauge "trimtab.recovery.rate" "By/s" [log_dir: LOG_DIR] "Bytes verified per second.";
+    RECOVERY_REMAINING: Gauge "trimtab.recovery.remaining" "s" [log_dir: LOG_DIR]
+        "Estimated time left at the current rate.";
+    RECOVERY_READ: Counter "trimtab.recovery.read" "By" [] "Segment bytes that a worker read for other processes.";
+    RECOVERY_VERIFIED: Counter "trimtab.recovery.segments.verified" "{segment}"
+        [by: Values::These(|| vec!["here", "worker"])] "Segments verified, by this process or by a recovery worker.";
+    RECOVERY_REFUSED: Counter "trimtab.recovery.reports.refused" "{report}"
+        [why: Values::These(|| vec!["not-believed", "failed", "other-file", "side-file", "damage"])]
+        "Worker reports that were rejected, by reason. Their segments were verified locally instead.";
+    RECOVERY_RUNS: Counter "trimtab.recovery.runs" "{run}"
+        [outcome: Values::These(|| vec!["nothing-to-do", "recovered", "failed", "stopped", "refused"])]
+        "Finished recovery runs, by outcome.";
+}
+
+/// Renders all metrics as a Markdown table, for the documentation.
+pub fn table() -> String {
+    let mut text = String::from("| metric | kind | labels | meaning |\n|---|---|---|---|\n");
+    for metric in ALL {
+        let labels = metric.labels.iter().map(|label| {
+            let values = match label.values {
+                Values::These(values) | Values::OneOf(values) => {
+                    values().iter().map(|value| format!("`{value}`")).collect::<Vec<_>>().join(", ")
+                }
+                Values::Few(says) => says.to_owned(),
+            };
+            format!("`{}`: {values}", label.name)
+        });
+        let labels = labels.collect::<Vec<_>>().join("; ");
+        let _ =
+            writeln!(text, "| `{}` | {} | {labels} | {} |", metric.prometheus_name(), metric.kind.name(), metric.says);
+    }
+    text
+}

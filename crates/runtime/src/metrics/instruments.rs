@@ -1,0 +1,88 @@
+//! Counters, gauges and histograms that are created from a declaration and record exemplars.
+
+use opentelemetry::metrics::{self as otel, Meter};
+use opentelemetry::{KeyValue, global};
+
+use super::Declaration;
+use crate::openmetrics::record_exemplar;
+
+/// The histogram bucket bounds, in seconds.
+const BUCKET_BOUNDS: [f64; 12] = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0];
+
+fn meter() -> Meter {
+    global::meter("trimtab")
+}
+
+impl Declaration {
+    /// Creates the counter and initialises every known series to 0.
+    pub fn counter(&'static self) -> Counter {
+        let counter = meter().u64_counter(self.name).with_unit(self.unit).with_description(self.says).build();
+        let counter = Counter { declaration: self, counter };
+        counter.init_series(None);
+        counter
+    }
+
+    /// Creates the gauge. It has no value until it is set.
+    pub fn gauge(&'static self) -> Gauge {
+        let gauge = meter().f64_gauge(self.name).with_unit(self.unit).with_description(self.says).build();
+        Gauge { declaration: self, gauge }
+    }
+
+    /// Creates the histogram.
+    pub fn histogram(&'static self) -> Histogram {
+        let meter = meter();
+        let histogram = meter.f64_histogram(self.name).with_unit(self.unit).with_description(self.says);
+        Histogram { declaration: self, histogram: histogram.with_boundaries(BUCKET_BOUNDS.to_vec()).build() }
+    }
+}
+
+/// A counter.
+pub struct Counter {
+    declaration: &'static Declaration,
+    counter: otel::Counter<u64>,
+}
+
+impl Counter {
+    /// Adds `n` to the series with these label values.
+    pub fn add(&self, n: u64, values: &[&'static str]) {
+        self.counter.add(n, &self.declaration.attributes(values));
+        if n > 0 {
+            record_exemplar(|| self.declaration.series("", values, None), n as f64);
+        }
+    }
+
+    pub(super) fn init_series(&self, fixed: Option<&'static str>) {
+        self.declaration.combinations(fixed).iter().for_each(|values| self.add(0, values));
+    }
+}
+
+/// A gauge.
+pub struct Gauge {
+    declaration: &'static Declaration,
+    gauge: otel::Gauge<f64>,
+}
+
+impl Gauge {
+    /// Sets the series with these label values.
+    pub fn set(&self, value: f64, values: &[&str]) {
+        let labels = self.declaration.labels.iter().zip(values);
+        let labels: Vec<_> = labels.map(|(label, value)| KeyValue::new(label.name, (*value).to_owned())).collect();
+        self.gauge.record(value, &labels);
+    }
+}
+
+/// A histogram of durations.
+pub struct Histogram {
+    declaration: &'static Declaration,
+    histogram: otel::Histogram<f64>,
+}
+
+impl Histogram {
+    /// Records a duration in the series with these label values.
+    pub fn record(&self, seconds: f64, values: &[&'static str]) {
+        self.histogram.record(seconds, &self.declaration.attributes(values));
+        let bound = BUCKET_BOUNDS.into_iter().find(|bound| seconds <= *bound);
+        let bound = bound.map_or_else(|| "+Inf".to_owned(), |bound| bound.to_string());
+        record_exemplar(|| self.declaration.series("_bucket", values, Some(("le", bound))), seconds);
+    }
+}
