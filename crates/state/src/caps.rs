@@ -5,21 +5,23 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use trimtab_runtime::values::field;
 
-/// Limits on what one scan may have carried out. Crossing one stops the executors before the first act.
+/// The safety limits of one scan. If a scan exceeds one, none of its actions is executed.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Caps {
-    /// Acts.
+    /// The maximum number of actions.
     pub max_acts: u64,
-    /// Bytes freed, one replica.
+    /// The maximum bytes to free, for one replica.
     #[serde(deserialize_with = "field::bytes")]
     pub max_bytes: u64,
-    /// Share of the topics, and of the bytes, that were seen: 0 to 1. Does not apply to a scan of one topic.
+    /// The maximum fraction of the scanned resources, and of the scanned bytes, that actions may affect, from 0 to 1.
+    /// Does not apply to a scan of one topic.
     pub max_share: f64,
-    /// How much fewer topics than in the last scan of the same scope may be seen: 0 to 1.
+    /// The maximum fraction by which the number of topics or streams may fall since the last scan of the same scope,
+    /// from 0 to 1.
     pub max_shrink: f64,
-    /// How far the target's clock may be from ours: ahead, as its newest node tells; behind, as a subscriber's node tells that was
-    /// written since the last scan saw it.
+    /// The maximum difference between the target's clock and the local clock. A clock that is ahead shows in the time
+    /// of the newest node. One that is behind shows in a subscriber's node that was written since the last scan.
     #[serde(with = "field::duration")]
     pub max_clock_skew: Duration,
 }

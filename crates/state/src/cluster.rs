@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_bus::{BusError, Document, Expect, Lease, Store};
+use trimtab_runtime::worker::Failure;
 use trimtab_target_api::{Class, Inventory};
 
 use crate::activity::{MARKS, OWN, PAGES};
-use trimtab_runtime::worker::Failure;
 
 /// Attempts to read a shard before it is reported as failed.
 pub const SHARD_TRIES: u64 = 3;

@@ -3,6 +3,7 @@
 pub mod activity;
 pub mod caps;
 pub mod cluster;
+mod compat;
 pub mod protections;
 pub mod quota;
 pub mod scans;

@@ -4,19 +4,21 @@ use std::sync::Arc;
 
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
-use trimtab_target_api::Class;
-
-use crate::activity::{Activity, Stored};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
+
+use crate::activity::{Activity, Stored};
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Wishes;
 
 /// Every action reads all protections, so they must stay small.
 const MAX_FIELD_BYTES: usize = 4096;
 
 /// Adds and removes protections.
 #[derive(Clone)]
-pub struct Wishes {
+pub struct ProtectionService {
     activity: Activity,
     journal: Arc<Journal>,
 }
@@ -25,10 +27,10 @@ fn invalid(message: impl std::fmt::Display) -> Failure {
     Failure::new(Class::Invalid, message)
 }
 
-impl Wishes {
+impl ProtectionService {
     /// Uses this store and audit log.
-    pub fn new(activity: Activity, journal: Arc<Journal>) -> Wishes {
-        Wishes { activity, journal }
+    pub fn new(activity: Activity, journal: Arc<Journal>) -> ProtectionService {
+        ProtectionService { activity, journal }
     }
 
     /// Adds or removes a protection. The audit log is written first.
@@ -36,7 +38,7 @@ impl Wishes {
     /// # Errors
     /// If the name is malformed, the owner is missing, the change would shorten another owner's protection, there is
     /// nothing to remove, or the audit log or the store fails.
-    pub async fn note(&self, protection: &Protection, remove: bool) -> Result<(), Failure> {
+    pub async fn apply(&self, protection: &Protection, remove: bool) -> Result<(), Failure> {
         // A longer subject that an earlier release stored can still be removed.
         if protection.by.len() > MAX_FIELD_BYTES || (!remove && protection.subject.len() > MAX_FIELD_BYTES) {
             return Err(invalid(format!(
@@ -102,7 +104,7 @@ impl Wishes {
     async fn audit(&self, protection: &Protection, remove: bool) -> Result<(), Failure> {
         let entry = Entry {
             kind: RecordKind::Protect,
-            id: self.activity.name(&protection.subject),
+            id: self.activity.hash_subject(&protection.subject),
             subject: protection.subject.clone(),
             trace_id: String::new(),
             body: serde_json::json!({ "by": protection.by, "until_ms": protection.until_ms, "remove": remove }),

@@ -1,5 +1,7 @@
-//! What earlier scans saw of ledgers that nothing names. A document has those of one range of ids; a scan meets them in order of id, so it
-//! holds one document whatever their number. What a scan does not find unnamed any more is forgotten: it was named in between.
+//! The observations of unreferenced ledgers in earlier scans.
+//!
+//! Each document covers a range of ledger ids. A scan visits ledgers in id order, so it holds only one document at a
+//! time. A ledger that a scan no longer finds unreferenced is forgotten, because something has referenced it since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,45 +9,46 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use trimtab_bus::{Expect, Store};
 use trimtab_events::{Decision, OrphanCandidate, Seen, Sighting, Verdict};
+use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use trimtab_runtime::worker::Failure;
-
+/// The bucket of the observations.
 pub const BUCKET: &str = "sightings";
-/// Ids of one document: about a quarter of a megabyte when every one of them was seen as often as is kept.
-const RANGE: i64 = 500;
-/// Sightings kept of each ledger: the first, and the latest.
+/// The number of ledger ids per document. A full document has about 250 KB.
+const IDS_PER_DOCUMENT: i64 = 500;
+/// The number of observations kept per ledger: the first and the most recent ones.
 pub const KEPT: usize = 8;
-/// Documents looked at at once for being out of date.
-const LISTED: usize = 16;
+/// The page size for listing obsolete documents.
+const LIST_PAGE: usize = 16;
 
-/// What is remembered of one ledger.
+/// The observations of one ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Known {
-    /// The version of its node.
+struct LedgerObservations {
+    /// The version of the ledger's metadata node.
     seen: Seen,
-    /// Scans that saw it so, with their times, oldest first.
+    /// The ids and times of the scans that saw this version, oldest first.
     scans: Vec<(Uuid, i64)>,
 }
 
-/// The sightings of one target's ledgers during one scan. Ledgers come in order of id.
+/// The observations of one target's ledgers during one scan. Ledgers must be passed in id order.
 pub struct Sightings {
     store: Arc<dyn Store>,
     target: String,
-    /// Whether what is seen is remembered: only when everything is looked at.
+    /// Whether observations are stored. Only a full scan stores them.
     record: bool,
     scan: Uuid,
     range: Option<i64>,
-    /// Of its document: who reads the same at the same time must not write over what another has written.
+    /// The revision of the current document, so that concurrent scans cannot overwrite each other.
     revision: Option<u64>,
-    old: BTreeMap<i64, Known>,
-    new: BTreeMap<i64, Known>,
-    /// Every document up to this one is of this scan.
+    old: BTreeMap<i64, LedgerObservations>,
+    new: BTreeMap<i64, LedgerObservations>,
+    /// The key up to which all documents are up to date.
     after: Option<String>,
 }
 
 impl Sightings {
+    /// Starts a scan's pass over the observations. With `record`, the pass also updates them.
     pub fn new(store: Arc<dyn Store>, target: &str, scan: Uuid, record: bool) -> Sightings {
         let (old, new) = (BTreeMap::new(), BTreeMap::new());
         Sightings { store, target: target.to_owned(), record, scan, range: None, revision: None, old, new, after: None }
@@ -59,14 +62,14 @@ impl Sightings {
         format!("{}/{range:019}", self.target)
     }
 
-    /// Fills in what earlier scans saw of a ledger.
+    /// Adds the observations of earlier scans to a ledger.
     ///
     /// # Errors
-    /// When the store cannot be read or written.
+    /// If the store cannot be read or written.
     pub async fn recall(&mut self, ledger: &mut OrphanCandidate) -> Result<(), Failure> {
-        let range = ledger.ledger / RANGE;
+        let range = ledger.ledger / IDS_PER_DOCUMENT;
         if self.range != Some(range) {
-            self.turn(Some(range)).await?;
+            self.switch_range(Some(range)).await?;
         }
         let known = self.old.get(&ledger.ledger).filter(|known| known.seen == ledger.seen);
         let sighting = |(scan, at_ms): &(Uuid, i64)| Sighting { scan: *scan, at_ms: *at_ms, seen: ledger.seen };
@@ -74,16 +77,17 @@ impl Sightings {
         Ok(())
     }
 
-    /// Remembers what was decided about the ledger that was recalled last: that it was seen, if it waits for further sightings or may go;
-    /// what was known before, if something about it is not known this time.
+    /// Records the decision for the ledger last passed to [`Sightings::recall`]. A ledger that can be deleted, or only
+    /// needs more observations, gains one. A skipped ledger, whose state is unknown, keeps its earlier ones. Any other
+    /// ledger is forgotten.
     pub fn note(&mut self, ledger: &OrphanCandidate, decision: &Decision, now_ms: i64) {
-        let waits = decision.verdict == Verdict::DeleteOrphan
+        let is_observed = decision.verdict == Verdict::DeleteOrphan
             || decision.reasons.first().is_some_and(|reason| reason.rule == "sightings");
         let known = self.old.get(&ledger.ledger).filter(|known| known.seen == ledger.seen).cloned();
-        let known = match (waits, decision.verdict, known) {
+        let known = match (is_observed, decision.verdict, known) {
             (true, _, known) => {
-                let mut known = known.unwrap_or(Known { seen: ledger.seen, scans: Vec::new() });
-                // The same moment again is the same snapshot again.
+                let mut known = known.unwrap_or(LedgerObservations { seen: ledger.seen, scans: Vec::new() });
+                // An identical time means that the same snapshot was scanned again.
                 let new = known.scans.iter().all(|(scan, at_ms)| *scan != self.scan && *at_ms < now_ms);
                 if new {
                     known.scans.push((self.scan, now_ms));
@@ -99,16 +103,16 @@ impl Sightings {
         self.new.insert(ledger.ledger, known);
     }
 
-    /// Ends the scan: what it did not see is forgotten.
+    /// Ends the scan and forgets the ledgers that it did not see.
     ///
     /// # Errors
-    /// When the store cannot be read or written.
+    /// If the store cannot be read or written.
     pub async fn finish(mut self) -> Result<(), Failure> {
-        self.turn(None).await
+        self.switch_range(None).await
     }
 
-    /// Writes the present range down, and goes to the next one.
-    async fn turn(&mut self, next: Option<i64>) -> Result<(), Failure> {
+    /// Stores the current range and loads the next.
+    async fn switch_range(&mut self, next: Option<i64>) -> Result<(), Failure> {
         if let Some(range) = self.range.take() {
             let key = self.key(range);
             let (old, new) = (std::mem::take(&mut self.old), std::mem::take(&mut self.new));
@@ -129,7 +133,7 @@ impl Sightings {
         if let Some(document) = self.store.get(BUCKET, &key).await? {
             self.revision = Some(document.revision);
             self.old = serde_json::from_slice(&document.value).map_err(|e| {
-                let why = format!("document {BUCKET}/{key} is not what it should be: {e}; remove it to go on");
+                let why = format!("document {BUCKET}/{key} is damaged: {e}; remove it to continue");
                 Failure::new(Class::Bug, why)
             })?;
         }
@@ -137,10 +141,10 @@ impl Sightings {
         Ok(())
     }
 
-    /// Forgets the ranges between the last one and the next: nothing in them is unnamed any more.
+    /// Deletes the ranges between the previous and the next one, which no longer contain unreferenced ledgers.
     async fn forget_before(&mut self, next: Option<String>) -> Result<(), Failure> {
         loop {
-            let documents = self.store.list(BUCKET, &self.prefix(), self.after.as_deref(), LISTED).await?;
+            let documents = self.store.list(BUCKET, &self.prefix(), self.after.as_deref(), LIST_PAGE).await?;
             if documents.is_empty() {
                 return Ok(());
             }

@@ -7,9 +7,9 @@
 use tracing::warn;
 use trimtab_bus::Expect;
 use trimtab_events::{Candidate, Decision, Mark, Partition, Verdict, subscriber_subject};
+use trimtab_runtime::worker::Failure;
 
 use super::{Activity, MARKS, OWN};
-use trimtab_runtime::worker::Failure;
 
 /// The keys that one action wrote.
 pub struct ActionRecords(Vec<String>);
@@ -25,7 +25,7 @@ impl Activity {
         let mut keys = Vec::new();
         for mark in self.affected_marks(decision, seen).await? {
             // Actions on several partitions or consumers can affect one mark. Each has its own key.
-            let key = self.actions_prefix(&mark.subject) + &self.name(&decision.subject);
+            let key = self.actions_prefix(&mark.subject) + &self.hash_subject(&decision.subject);
             self.put(OWN, &key, &mark, Expect::Anything).await?;
             keys.push(key);
         }
@@ -36,7 +36,11 @@ impl Activity {
     pub async fn withdraw_action(&self, records: ActionRecords) {
         for key in records.0 {
             if let Err(e) = self.store.delete(OWN, &key, Expect::Anything).await {
-                warn!(key, error = %e, "cannot remove the record of a skipped action; no `cleared` notice will be sent");
+                warn!(
+                    key,
+                    error = %e,
+                    "cannot remove the record of a skipped action; no `cleared` notice will be sent"
+                );
             }
         }
     }

@@ -3,9 +3,9 @@
 use trimtab_bus::Expect;
 use trimtab_events::{Protection, SubscriberCandidate};
 use trimtab_policy::StoredProtections;
+use trimtab_runtime::worker::Failure;
 
 use super::{Activity, PROTECTED, bug};
-use trimtab_runtime::worker::Failure;
 
 /// The target names of a command that runs without a configuration.
 const DEFAULT_TARGETS: [&str; 3] = ["pulsar", "hedwig", "jetstream"];
@@ -67,6 +67,7 @@ impl Activity {
         Ok(all.filter(|one| one.applies_to(&self.target)).map(|one| one.protection).collect())
     }
 
+    /// The protections that apply to this target, indexed for lookup.
     pub async fn load_protections(&self) -> Result<StoredProtections, Failure> {
         StoredProtections::new(self.protections().await?).map_err(bug)
     }

@@ -1,23 +1,25 @@
 //! What `run` prints about a scan in addition to its tally.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use trimtab_events::{Accounting, ScanReport};
+use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
-use super::{BUCKET, Scans, TALLY_PROBLEMS, TallyPart, read, tally_of};
-use trimtab_runtime::worker::Failure;
+use super::Scans;
+use super::tally::TALLY_PROBLEMS;
 
+/// The accounting and the read errors of a scan.
 #[derive(Serialize, Deserialize)]
 pub struct ScanSummary {
     scan: Uuid,
+    /// Where the scanned bytes are.
     pub accounting: Accounting,
     /// The first parts that could not be scanned, with the cause.
     pub problems: Vec<String>,
 }
 
 impl Scans {
+    /// Stores the summary of a target's latest scan.
     pub async fn set_summary(&self, report: &ScanReport, accounting: Accounting) -> Result<(), Failure> {
         let problems = report.failed_shards.iter().take(TALLY_PROBLEMS).map(|(part, why)| format!("{part}: {why}"));
         let summary = ScanSummary { scan: report.scan.id, accounting, problems: problems.collect() };
@@ -28,17 +30,6 @@ impl Scans {
     pub async fn summary(&self, target: &str, scan: Uuid) -> Result<Option<ScanSummary>, Failure> {
         let stored = self.get::<ScanSummary>(&summary_key(target)).await?;
         Ok(stored.map(|(summary, _)| summary).filter(|summary| summary.scan == scan))
-    }
-
-    /// The number of skipped actions by reason code.
-    pub async fn skipped(&self, scan: Uuid) -> Result<BTreeMap<String, u64>, Failure> {
-        let mut all = BTreeMap::new();
-        for document in self.store.list(BUCKET, &tally_of(scan), None, 1000).await? {
-            for (code, count) in read::<TallyPart>(&document)?.skipped {
-                *all.entry(code).or_default() += count;
-            }
-        }
-        Ok(all)
     }
 }
 

@@ -1,0 +1,116 @@
+//! Notes about where trimtab's own actions left a subscriber, and about activity that an action discovered.
+
+use serde::{Deserialize, Serialize};
+use trimtab_bus::Expect;
+use trimtab_events::{Stood, Subscriber, SubscriberCandidate};
+use trimtab_runtime::worker::Failure;
+
+use super::{Activity, OWN, state_subject};
+
+/// What trimtab's own actions did to a subscriber or found out about it. Keeps scans from mistaking an action for
+/// subscriber activity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ActionNote {
+    pub(super) subject: String,
+    /// The progress that the decision was based on, followed by the progress after each action.
+    pub(super) chain: Vec<String>,
+    /// When the last action ended, in milliseconds since 1970.
+    pub(super) until_ms: i64,
+    /// When an action found the subscriber active, in milliseconds since 1970, or 0.
+    #[serde(default)]
+    pub(super) alive_ms: i64,
+    /// The position that an action found, if the only evidence of activity was a position that the topic's owner had
+    /// not persisted. Kept for the next action while the subscriber's progress is unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stood: Option<UnpersistedPosition>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UnpersistedPosition {
+    at: u64,
+    pub(super) progress: String,
+}
+
+impl ActionNote {
+    fn new(subject: String) -> ActionNote {
+        ActionNote { subject, chain: Vec::new(), until_ms: 0, alive_ms: 0, stood: None }
+    }
+
+    /// Adds the unpersisted position to a subscriber, unless the subscriber has moved since.
+    pub(super) fn apply_to(&self, subscriber: &mut Subscriber) {
+        let Some(stood) = self.stood.as_ref().filter(|stood| subscriber.progress.present() == Some(&stood.progress))
+        else {
+            return;
+        };
+        subscriber.stood = Some(Stood { at: stood.at, since_ms: self.alive_ms });
+        subscriber.alive_ms = subscriber.alive_ms.max(self.alive_ms);
+    }
+}
+
+impl Activity {
+    /// Whether trimtab's own actions moved a subscriber from the progress `decided` to its current progress.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub async fn is_own_progress(&self, log: &SubscriberCandidate, name: &str, decided: &str) -> Result<bool, Failure> {
+        let own = self.document::<ActionNote>(OWN, &self.key(&state_subject(log, name))).await?;
+        let now = log.subscribers.iter().find(|s| s.name == name).and_then(|s| s.progress.present());
+        Ok(own.is_some_and(|(own, _)| {
+            now.is_some() && own.chain.last() == now && own.chain.iter().any(|progress| progress == decided)
+        }))
+    }
+
+    /// Records the progress that an action left a subscriber at.
+    ///
+    /// # Errors
+    /// If the store cannot be written. The action then looks like subscriber activity, which only delays the next
+    /// action.
+    pub async fn record_own_progress(
+        &self,
+        log: &SubscriberCandidate,
+        name: &str,
+        decided: &str,
+        now_ms: i64,
+    ) -> Result<(), Failure> {
+        let subject = state_subject(log, name);
+        let Some(after) = log.subscribers.iter().find(|s| s.name == name).and_then(|s| s.progress.present()) else {
+            return Ok(());
+        };
+        let key = self.key(&subject);
+        let known = self.document::<ActionNote>(OWN, &key).await?;
+        let (mut own, expect) = match known {
+            Some((own, revision)) if own.chain.iter().any(|progress| progress == decided) => {
+                (own, Expect::Revision(revision))
+            }
+            other => {
+                let expect = other.map_or(Expect::Absent, |(_, revision)| Expect::Revision(revision));
+                (ActionNote { chain: vec![decided.to_owned()], ..ActionNote::new(subject) }, expect)
+            }
+        };
+        own.chain.push(after.clone());
+        own.until_ms = now_ms;
+        self.put(OWN, &key, &own, expect).await
+    }
+
+    /// Records that an action found a subscriber active: it was online, it reconnected, or the topic's owner had it at
+    /// `stood_at`, ahead of the metadata. Finding the same position again is not new activity.
+    ///
+    /// # Errors
+    /// If the store cannot be written.
+    pub async fn record_activity(
+        &self,
+        log: &SubscriberCandidate,
+        name: &str,
+        stood_at: Option<u64>,
+        now_ms: i64,
+    ) -> Result<(), Failure> {
+        let subject = state_subject(log, name);
+        let key = self.key(&subject);
+        let now = log.subscribers.iter().find(|s| s.name == name).and_then(|s| s.progress.present());
+        let stood = stood_at.zip(now).map(|(at, progress)| UnpersistedPosition { at, progress: progress.clone() });
+        if stood.is_some() && self.document::<ActionNote>(OWN, &key).await?.is_some_and(|(own, _)| own.stood == stood) {
+            return Ok(());
+        }
+        self.put(OWN, &key, &ActionNote { alive_ms: now_ms, stood, ..ActionNote::new(subject) }, Expect::Anything).await
+    }
+}

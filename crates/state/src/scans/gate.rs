@@ -1,0 +1,197 @@
+//! The gate of a scan. It is written when the scan ends, and executors check it before each action.
+
+use serde::{Deserialize, Serialize};
+use trimtab_bus::{BusError, Expect};
+use trimtab_events::{Proposed, ScanRef, ScanReport, Scope, key_of};
+use trimtab_policy::mutant;
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
+use uuid::Uuid;
+
+use super::{BUCKET, Scans, decode, encode};
+
+/// Decides whether the decisions of a finished scan may be executed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gate {
+    /// The scan and its fencing token.
+    pub scan: ScanRef,
+    /// The totals of the proposed actions.
+    pub proposed: Proposed,
+    /// Why the scan was stopped, if it was.
+    pub stopped: Option<String>,
+    /// The user who approved the scan anyway.
+    pub confirmed_by: Option<String>,
+    /// Whether part of the scope could not be read.
+    pub incomplete: bool,
+}
+
+impl Gate {
+    /// Why the decisions must not be executed, or `None` if they may.
+    pub fn closed(&self) -> Option<&str> {
+        self.stopped.as_deref().filter(|_| self.confirmed_by.is_none())
+    }
+}
+
+impl Scans {
+    /// Ends a scan. Stores the topic count for the next `max_shrink` check, and then the gate, whose existence marks
+    /// the scan as ended. A leader that lost its lease while it was paused cannot overwrite the gate of its successor.
+    ///
+    /// # Errors
+    /// If the store fails, or the stored gate has a higher fencing token.
+    pub async fn finish(&self, gate: &Gate, report: &ScanReport) -> Result<(), Failure> {
+        let key = gate_key(gate.scan.id);
+        let expect = match self.get::<Gate>(&key).await? {
+            Some((stored, _)) if stored.scan.fence > gate.scan.fence && !mutant!(IgnoreGateFence) => {
+                let (scan, fence) = (gate.scan.id, stored.scan.fence);
+                let why = format!("scan {scan} was already finished by a leader with fencing token {fence}");
+                return Err(Failure::new(Class::Gone, why));
+            }
+            Some((_, revision)) => Expect::Revision(revision),
+            None => Expect::Absent,
+        };
+        // An explicit list of topics differs from scan to scan, so its count cannot be compared.
+        if report.complete && report.stopped.is_none() && report.scope.topics.is_empty() {
+            self.put(&last_key(&report.target, &report.scope), &report.topics).await?;
+        }
+        if !report.scope.exclude.is_empty() {
+            self.put(&exclusions_key(gate.scan.id), &report.scope.exclude).await?;
+        }
+        self.store.put(BUCKET, &key, &encode(gate)?, expect).await?;
+        Ok(())
+    }
+
+    /// The gate of a scan, once it has ended.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn gate(&self, scan: Uuid) -> Result<Option<Gate>, Failure> {
+        Ok(self.get(&gate_key(scan)).await?.map(|(gate, _)| gate))
+    }
+
+    /// The gates of up to `limit` scans that started after `since_ms`, newest first. Relies on scan ids being UUIDv7,
+    /// which sort by time.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn gates(&self, since_ms: i64, limit: usize) -> Result<Vec<Gate>, Failure> {
+        let ms = u64::try_from(since_ms).unwrap_or(0);
+        let mut after = gate_key(uuid::Builder::from_unix_timestamp_millis(ms, &[0; 10]).into_uuid());
+        let mut newest = std::collections::VecDeque::new();
+        loop {
+            let page = self.store.list(BUCKET, "gate/", Some(&after), 256).await?;
+            let Some(last) = page.last() else { return Ok(newest.into_iter().rev().collect()) };
+            after.clone_from(&last.key);
+            for document in &page {
+                newest.push_back(decode(document)?);
+                if newest.len() > limit {
+                    newest.pop_front();
+                }
+            }
+        }
+    }
+
+    /// Creates the gate of an approved plan, which has no scan to write one. A plan can be approved only once.
+    ///
+    /// # Errors
+    /// If the store fails, or the gate already exists.
+    pub async fn approve(&self, gate: &Gate) -> Result<(), Failure> {
+        match self.store.put(BUCKET, &gate_key(gate.scan.id), &encode(gate)?, Expect::Absent).await {
+            Ok(_) => Ok(()),
+            Err(BusError::Conflict { .. }) => {
+                Err(Failure::new(Class::Gone, format!("plan {} is already approved", gate.scan.id)))
+            }
+            Err(e) => Err(e.into()),
+        }
+    }
+
+    /// Closes a gate. No further action of the scan starts until a user confirms it.
+    ///
+    /// # Errors
+    /// If the store fails or there is no such gate.
+    pub async fn stop(&self, scan: Uuid, why: &str) -> Result<Gate, Failure> {
+        let apply = |stored: Option<Gate>| {
+            let mut gate = stored.ok_or_else(|| no_gate(scan))?;
+            (gate.stopped, gate.confirmed_by) = (Some(why.to_owned()), None);
+            Ok((Some(gate.clone()), gate))
+        };
+        self.compare_and_set(&gate_key(scan), apply).await
+    }
+
+    /// Opens a closed gate on behalf of the user `by`, provided that it still equals the gate that the user reviewed.
+    ///
+    /// # Errors
+    /// If the store fails, or the gate is missing or has changed.
+    pub async fn confirm(&self, reviewed: &Gate, by: &str) -> Result<Gate, Failure> {
+        let scan = reviewed.scan.id;
+        let apply = |stored: Option<Gate>| {
+            let mut gate = stored.ok_or_else(|| no_gate(scan))?;
+            if gate != *reviewed {
+                let now = gate.closed().unwrap_or("its actions are now allowed");
+                let why =
+                    format!("scan {scan} has changed since you reviewed it: {now}; review it again before you confirm");
+                return Err(Failure::new(Class::Gone, why));
+            }
+            gate.confirmed_by = Some(by.to_owned());
+            Ok((Some(gate.clone()), gate))
+        };
+        self.compare_and_set(&gate_key(scan), apply).await
+    }
+
+    /// Whether the last scan is stopped and unconfirmed. With `follows`, the last full scan counts too, because it
+    /// blocks all incremental scans while it is stopped.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn stopped(&self, target: &str, follows: bool) -> Result<bool, Failure> {
+        let last = self.leader(target).await?.map(|leader| leader.scan.id);
+        let baseline = if follows { self.baseline(target).await?.map(|baseline| baseline.scan) } else { None };
+        for scan in [last, baseline].into_iter().flatten() {
+            if self.gate(scan).await?.is_some_and(|gate| gate.closed().is_some()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Deletes the gate of a scan that proposed nothing.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn forget_gate(&self, scan: Uuid) -> Result<(), Failure> {
+        if !self.exclusions(scan).await?.is_empty() {
+            self.store.delete(BUCKET, &exclusions_key(scan), Expect::Anything).await?;
+        }
+        Ok(self.store.delete(BUCKET, &gate_key(scan), Expect::Anything).await?)
+    }
+
+    /// The exclusions of a finished scan, which its decisions do not carry.
+    pub async fn exclusions(&self, scan: Uuid) -> Result<Vec<String>, Failure> {
+        Ok(self.get(&exclusions_key(scan)).await?.map(|(exclusions, _)| exclusions).unwrap_or_default())
+    }
+
+    /// The number of topics in the last complete scan of a scope.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn last_topics(&self, target: &str, scope: &Scope) -> Result<Option<u64>, Failure> {
+        Ok(self.get(&last_key(target, scope)).await?.map(|(topics, _)| topics))
+    }
+}
+
+fn no_gate(scan: Uuid) -> Failure {
+    Failure::new(Class::Invalid, format!("scan {scan} is unknown or has not finished; check the scan id and the store"))
+}
+
+fn gate_key(scan: Uuid) -> String {
+    format!("gate/{scan}")
+}
+
+fn exclusions_key(scan: Uuid) -> String {
+    // The NATS permissions of existing deployments let scanners write below `last/`.
+    format!("last/exclusions/{scan}")
+}
+
+fn last_key(target: &str, scope: &Scope) -> String {
+    let scope = serde_json::to_string(scope).unwrap_or_default();
+    format!("last/{}", key_of(target, &scope))
+}

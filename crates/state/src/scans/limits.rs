@@ -1,0 +1,210 @@
+//! Checks a finished scan against the safety limits. Each check returns why the scan must be stopped, or `None`.
+
+use trimtab_events::{Proposed, ScanReport};
+use trimtab_runtime::values::show_bytes;
+
+use super::Baseline;
+use crate::caps::Caps;
+
+/// Checks `max_clock_skew`, since every age depends on the target's clock.
+///
+/// `newest_ms` is the latest modification time of a node, and `behind_ms` is a lower bound on how far the target's
+/// clock is behind the local one.
+pub fn check_clock_skew(newest_ms: i64, behind_ms: i64, now_ms: i64, caps: &Caps) -> Option<String> {
+    let ahead_ms = newest_ms.saturating_sub(now_ms);
+    let limit_ms = i64::try_from(caps.max_clock_skew.as_millis()).unwrap_or(i64::MAX);
+    let (skew_ms, direction, effect) = if behind_ms > limit_ms {
+        (behind_ms, "behind", "older")
+    } else if ahead_ms > limit_ms {
+        (ahead_ms, "ahead of", "newer")
+    } else {
+        return None;
+    };
+    Some(format!(
+        "the target's timestamps are at least {} s {direction} this host's clock, more than the limit of {} s \
+         (max_clock_skew), so data would appear {effect} than it is; synchronise the clocks of this host and the \
+         target's servers",
+        skew_ms / 1000,
+        limit_ms / 1000
+    ))
+}
+
+/// Checks `max_shrink`. A scan that finds far fewer topics or streams than the previous one may have read a partial
+/// listing.
+pub fn check_shrink(report: &ScanReport, last_topics: Option<u64>, caps: &Caps) -> Option<String> {
+    let last = last_topics.filter(|last| *last > 0)?;
+    let shrink = 1.0 - share(report.topics, last);
+    (shrink > caps.max_shrink).then(|| {
+        let logs = Nouns::of(report).logs;
+        format!(
+            "the number of {logs} fell from {last} to {} since the previous scan, by {}, more than the limit of {} \
+             (max_shrink); the listing may be incomplete; if the {logs} were really deleted, use --max-shrink {} once",
+            report.topics,
+            percent(shrink),
+            percent(caps.max_shrink),
+            sufficient_limit(shrink)
+        )
+    })
+}
+
+/// Checks `max_shrink`, `max_acts`, `max_bytes` and `max_share`.
+///
+/// `user_topics` is the number of user resources that `max_share` refers to, and `last_topics` is the topic count of
+/// the previous scan of the same scope.
+pub fn check_caps(report: &ScanReport, user_topics: u64, last_topics: Option<u64>, caps: &Caps) -> Option<String> {
+    let proposed = report.proposed;
+    if let Some(why) = check_shrink(report, last_topics, caps) {
+        return Some(why);
+    }
+    if let Some(excess) = check_totals(proposed, caps) {
+        return Some(format!("{excess}; review the plan, then raise the limit"));
+    }
+    let total = report.survey.as_ref().map_or(user_topics, |survey| survey.ledgers);
+    let shares = Shares { resources: share(proposed.acts, total), bytes: share(proposed.bytes, report.bytes) };
+    (report.scope.topic.is_none() && shares.largest() > caps.max_share).then(|| {
+        let (excess, limit) = (shares.describe(report, total, caps), sufficient_limit(shares.largest()));
+        format!("{excess}; review the plan, then use --max-share {limit}")
+    })
+}
+
+/// Checks an incremental scan, together with the `others` since the last full scan, against that scan's totals.
+pub(super) fn check_incremental_caps(
+    report: &ScanReport,
+    baseline: &Baseline,
+    others: Proposed,
+    caps: &Caps,
+) -> Option<String> {
+    if baseline.scan.is_nil() {
+        let why = "there is no full scan to check the safety limits against; the next full scan will find the same \
+                   candidates";
+        return Some(why.to_owned());
+    }
+    let all = others.and(report.proposed);
+    // If the full scan found nothing, any action affects 100 %.
+    let share_of = |part: u64, total: u64| if total == 0 && part > 0 { 1.0 } else { share(part, total) };
+    let shares =
+        Shares { resources: share_of(all.acts, baseline.user_topics), bytes: share_of(all.bytes, baseline.bytes) };
+    let excess = check_totals(all, caps)
+        .or_else(|| (shares.largest() > caps.max_share).then(|| shares.describe(report, baseline.user_topics, caps)))?;
+    Some(format!(
+        "counting all incremental scans since the last full scan, {excess}; the next full scan resets the count"
+    ))
+}
+
+/// Checks `max_acts` and `max_bytes`.
+fn check_totals(proposed: Proposed, caps: &Caps) -> Option<String> {
+    if proposed.acts > caps.max_acts {
+        let actions = if proposed.acts == 1 { "action is" } else { "actions are" };
+        return Some(format!(
+            "{} {actions} proposed, more than the limit of {} (max_acts)",
+            proposed.acts, caps.max_acts
+        ));
+    }
+    (proposed.bytes > caps.max_bytes).then(|| {
+        let size = |bytes: u64| show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
+        let (bytes, limit) = (size(proposed.bytes), size(caps.max_bytes));
+        format!("the actions would delete {bytes}, more than the limit of {limit} (max_bytes)")
+    })
+}
+
+/// The fractions of the scanned resources and bytes that the proposed actions affect.
+struct Shares {
+    resources: f64,
+    bytes: f64,
+}
+
+impl Shares {
+    fn largest(&self) -> f64 {
+        self.resources.max(self.bytes)
+    }
+
+    /// Describes the larger share as exceeding `max_share`. `total` is the number of resources.
+    fn describe(&self, report: &ScanReport, total: u64, caps: &Caps) -> String {
+        let effect = if self.bytes >= self.resources {
+            format!("delete {} of the scanned bytes", percent(self.bytes))
+        } else {
+            format!("affect {} of the {} ({total} scanned)", percent(self.resources), Nouns::of(report).resources)
+        };
+        format!("the actions would {effect}, more than the limit of {} (max_share)", percent(caps.max_share))
+    }
+}
+
+/// The plural nouns for what a scan counts.
+struct Nouns {
+    /// What `max_shrink` counts.
+    logs: &'static str,
+    /// What `max_share` counts.
+    resources: &'static str,
+}
+
+impl Nouns {
+    /// A report does not name its system, so this goes by the default target names. A renamed target gets nouns that
+    /// fit every system.
+    fn of(report: &ScanReport) -> Nouns {
+        let (logs, resources) = match report.target.as_str() {
+            _ if report.survey.is_some() => ("topics", "ledgers"),
+            "pulsar" => ("topics", "user topics"),
+            "hedwig" => ("topics", "subscribers"),
+            "jetstream" => ("streams", "consumers"),
+            _ => ("topics or streams", "user topics, subscribers or consumers"),
+        };
+        Nouns { logs, resources }
+    }
+}
+
+/// At most 1: several actions can concern the same topic and the same bytes.
+fn share(part: u64, total: u64) -> f64 {
+    if total == 0 { 0.0 } else { part.min(total) as f64 / total as f64 }
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.1} %", share * 100.0)
+}
+
+/// The smallest limit with 2 decimal places that allows `share`.
+fn sufficient_limit(share: f64) -> f64 {
+    (0..=100).map(|percent| f64::from(percent) / 100.0).find(|limit| *limit >= share).unwrap_or(1.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use trimtab_events::{ScanRef, Scope, SurveyReport};
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn report(target: &str, acts: u64, bytes: u64) -> ScanReport {
+        let begun = ScanReport::begun(ScanRef { id: Uuid::nil(), fence: 1 }, target, &Scope::default(), 0);
+        ScanReport { topics: 1, bytes: 1_000, proposed: Proposed { acts, ledgers: 0, bytes }, ..begun }
+    }
+
+    #[test]
+    fn messages_name_the_resources_of_the_target() {
+        let caps = Caps::default();
+        for (target, logs, resources) in [
+            ("pulsar", "topics", "user topics"),
+            ("hedwig", "topics", "subscribers"),
+            ("jetstream", "streams", "consumers"),
+            ("east", "topics or streams", "user topics, subscribers or consumers"),
+        ] {
+            let why = check_shrink(&report(target, 0, 0), Some(2), &caps).unwrap();
+            assert!(why.starts_with(&format!("the number of {logs} fell from 2 to 1 ")), "{why}");
+            let why = check_caps(&report(target, 3, 0), 4, None, &caps).unwrap();
+            assert!(why.contains(&format!("75.0 % of the {resources} (4 scanned)")), "{why}");
+        }
+        let survey = Some(SurveyReport { ledgers: 5, ..SurveyReport::default() });
+        let why = check_caps(&ScanReport { survey, ..report("pulsar", 3, 0) }, 0, None, &caps).unwrap();
+        assert!(why.contains("60.0 % of the ledgers (5 scanned)"), "{why}");
+    }
+
+    #[test]
+    fn suggested_limit_allows_the_scan() {
+        let report = report("pulsar", 1, 574);
+        assert_eq!(
+            check_caps(&report, 28, None, &Caps::default()).unwrap(),
+            "the actions would delete 57.4 % of the scanned bytes, more than the limit of 50.0 % (max_share); \
+             review the plan, then use --max-share 0.58"
+        );
+        assert_eq!(check_caps(&report, 28, None, &Caps { max_share: 0.58, ..Caps::default() }), None);
+    }
+}

@@ -1,0 +1,57 @@
+//! Rescans of single topics that are scheduled for a later time.
+
+use serde::{Deserialize, Serialize};
+use trimtab_bus::Expect;
+use trimtab_events::key_of;
+use trimtab_runtime::worker::Failure;
+
+use super::{BUCKET, Scans, decode};
+
+/// A scheduled rescan of one topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revisit {
+    /// The name of the target.
+    pub target: String,
+    /// The topic.
+    pub subject: String,
+    /// When the rescan is due, in milliseconds since 1970.
+    pub due_ms: i64,
+}
+
+impl Scans {
+    /// Schedules a revisit, replacing any earlier one of the same topic.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn revisit(&self, revisit: &Revisit) -> Result<(), Failure> {
+        self.put(&format!("revisit/{}", key_of(&revisit.target, &revisit.subject)), revisit).await
+    }
+
+    /// Up to `limit` revisits that are due.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn due(&self, now_ms: i64, limit: usize) -> Result<Vec<Revisit>, Failure> {
+        let (mut due, mut after) = (Vec::new(), None::<String>);
+        loop {
+            let page = self.store.list(BUCKET, "revisit/", after.as_deref(), 256).await?;
+            let Some(last) = page.last() else { return Ok(due) };
+            after = Some(last.key.clone());
+            for document in &page {
+                let revisit: Revisit = decode(document)?;
+                if revisit.due_ms <= now_ms && due.len() < limit {
+                    due.push(revisit);
+                }
+            }
+        }
+    }
+
+    /// Removes a revisit.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn remove_revisit(&self, revisit: &Revisit) -> Result<(), Failure> {
+        let key = format!("revisit/{}", key_of(&revisit.target, &revisit.subject));
+        Ok(self.store.delete(BUCKET, &key, Expect::Anything).await?)
+    }
+}

@@ -1,0 +1,121 @@
+//! Counts the outcomes of a scan, each exactly once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use trimtab_events::{Outcome, Status, Verdict, key_of, shard_of};
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Skipped;
+use uuid::Uuid;
+
+use super::{BUCKET, Scans, decode};
+
+/// How many problems a [`Tally`] keeps.
+pub(super) const TALLY_PROBLEMS: usize = 20;
+
+/// The totals of a scan's outcomes so far.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tally {
+    /// The number of outcomes by status.
+    pub statuses: BTreeMap<String, u64>,
+    /// The number of ledgers freed.
+    pub ledgers: u64,
+    /// The bytes freed, for one replica.
+    pub bytes: i64,
+    /// The number of subscribers that were marked for a later action.
+    #[serde(default)]
+    pub announced: u64,
+    /// Descriptions of the first few outcomes whose status is not `done`.
+    pub problems: Vec<String>,
+}
+
+impl Tally {
+    /// The total number of outcomes.
+    pub fn outcomes(&self) -> u64 {
+        self.statuses.values().sum()
+    }
+}
+
+/// The tally of the outcomes whose ids hash to one shard. A tally is sharded because it lists the ids that it has
+/// counted.
+#[derive(Default, Serialize, Deserialize)]
+struct TallyPart {
+    tally: Tally,
+    /// Truncated hashes of the outcome ids.
+    counted: BTreeSet<String>,
+    /// Skipped actions by reason code.
+    #[serde(default)]
+    skipped: BTreeMap<String, u64>,
+}
+
+impl Scans {
+    /// Adds an outcome to the tally of its scan. Returns `false` if `id` was already counted.
+    ///
+    /// # Errors
+    /// If the store fails. The outcome may or may not have been counted, and the call can be repeated safely.
+    pub async fn count(&self, id: &str, outcome: &Outcome) -> Result<bool, Failure> {
+        let key = format!("{}{}", tally_prefix(outcome.scan.id), shard_of(id));
+        let hash: String = key_of("", id).chars().take(16).collect();
+        self.update_or_default(&key, |part: &mut TallyPart| {
+            if !part.counted.insert(hash.clone()) {
+                return false;
+            }
+            let tally = &mut part.tally;
+            let code = outcome.reasons.first().map_or("", |reason| &*reason.rule);
+            // A mark is not one of the proposed actions.
+            if outcome.verdict != Verdict::Mark {
+                *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
+                tally.ledgers += outcome.freed_count();
+                tally.bytes += outcome.freed_bytes;
+            } else if outcome.status != Status::Failed && !matches!(code, Skipped::UNCONFIRMED | Skipped::PRELOAD) {
+                tally.announced += 1;
+                return true;
+            }
+            if outcome.status == Status::Skipped {
+                *part.skipped.entry(code.to_owned()).or_default() += 1;
+            }
+            if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
+                let why = outcome.reasons.iter().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
+                tally.problems.push(format!("{}: {}: {why}", outcome.subject, outcome.status.name()));
+            }
+            true
+        })
+        .await
+    }
+
+    /// A scan's tally.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn tally(&self, scan: Uuid) -> Result<Tally, Failure> {
+        let mut all = Tally::default();
+        // There is at most one part per shard, so one page holds them all.
+        for document in self.store.list(BUCKET, &tally_prefix(scan), None, 1000).await? {
+            let TallyPart { tally, .. } = decode(&document)?;
+            for (status, count) in tally.statuses {
+                *all.statuses.entry(status).or_default() += count;
+            }
+            all.announced += tally.announced;
+            all.ledgers += tally.ledgers;
+            all.bytes += tally.bytes;
+            all.problems.extend(tally.problems);
+        }
+        all.problems.truncate(TALLY_PROBLEMS);
+        Ok(all)
+    }
+
+    /// The number of skipped actions by reason code.
+    pub async fn skipped(&self, scan: Uuid) -> Result<BTreeMap<String, u64>, Failure> {
+        let mut all = BTreeMap::new();
+        for document in self.store.list(BUCKET, &tally_prefix(scan), None, 1000).await? {
+            for (code, count) in decode::<TallyPart>(&document)?.skipped {
+                *all.entry(code).or_default() += count;
+            }
+        }
+        Ok(all)
+    }
+}
+
+fn tally_prefix(scan: Uuid) -> String {
+    format!("tally/{scan}/")
+}
