@@ -73,7 +73,7 @@ fn stored_times_decide_only_when_a_rule_trusts_them_and_the_reason_says_so() {
     assert_eq!(verdicts(&log, vec![rule()])[1], "keep");
     let field = Rule { trust: Trust::Field, ..rule() };
     assert_eq!(verdicts(&log, vec![field.clone()])[1], "consume");
-    assert!(says(&log, vec![field.clone()], 1).contains("nobody confirmed"), "{}", says(&log, vec![field.clone()], 1));
+    assert!(says(&log, vec![field.clone()], 1).contains("by stored timestamps only"), "{}", says(&log, vec![field.clone()], 1));
     log.subscribers[1].stored_ms = NOW - DAY;
     assert_eq!(verdicts(&log, vec![field])[1], "keep");
 }
@@ -104,7 +104,7 @@ fn the_targets_own_expiration_counts() {
     };
     let (verdict, says) = with(Some((5, Level::Namespace)), vec![]);
     assert_eq!(verdict, "consume");
-    assert!(says.contains("the namespace's expiration"), "{says}");
+    assert!(says.contains("the namespace's subscription expiration"), "{says}");
     assert_eq!(with(None, vec![]).0, "keep");
     assert_eq!(with(Some((20 * 24 * 60, Level::Namespace)), vec![]).0, "keep");
     // A rule may only be longer, unless it overrides.
@@ -314,8 +314,8 @@ fn hedwig_verdicts_in_the_order_of_the_spec() {
     assert!(one(&[(5, Some(49)), (6, None)], (0, 0)).starts_with("gap-below-interval"));
     assert!(one(&[(5, Some(50)), (6, None)], (0, 0)).starts_with("stale"));
     assert!(one(&[(5, Some(100)), (6, None)], (0, 10)).starts_with("bounded"));
-    assert!(one(&[(5, None), (6, Some(10))], (0, 0)).contains("unreadable"));
-    assert!(one(&[(5, Some(100)), (6, Some(90))], (0, 0)).contains("unreadable"));
+    assert!(one(&[(5, None), (6, Some(10))], (0, 0)).contains("ledger ranges are invalid"));
+    assert!(one(&[(5, Some(100)), (6, Some(90))], (0, 0)).contains("ledger ranges are invalid"));
     // H-04: another region's hub.
     let mut log = hedwig(&[(5, Some(100)), (6, None)], &[(0, 0)], vec![idle()]);
     log.subscribers[0].class = SubscriberClass::System;

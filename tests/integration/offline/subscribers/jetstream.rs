@@ -66,7 +66,7 @@ fn without_leave_for_unguarded_acts_a_stale_consumer_is_only_reported() {
         let told = Rule { action, ..rule() };
         assert_eq!(verdicts(&one_abandoned(), vec![told.clone()]), ["nothing", "report"], "{action:?}");
         let says = says(&one_abandoned(), vec![told], 1);
-        assert!(says.contains("98000 bytes could go"), "{says}");
+        assert!(says.contains("98000 bytes could be freed"), "{says}");
         assert_eq!(says.contains("allow_unguarded"), action != Action::Report, "{says}");
     }
     let told = Rule { action: Action::Report, ..bold() };
@@ -79,27 +79,27 @@ fn without_leave_for_unguarded_acts_a_stale_consumer_is_only_reported() {
 fn each_kind_of_consumer_that_is_left_alone_has_its_reason() {
     type Change = fn(&mut SubscriberCandidate);
     let cases: [(&str, &str, &str, Change); 17] = [
-        ("keep", "paused", "somebody paused it", |log| state(log, 1).paused_until_ms = Some(NOW + 1000)),
+        ("keep", "paused", "until it is resumed", |log| state(log, 1).paused_until_ms = Some(NOW + 1000)),
         ("keep", "inactive-threshold", "after 3600 s", |log| state(log, 1).inactive_threshold_ms = Some(3_600_000)),
         ("keep", "protected", "trimtab.keep = \"billing\"", |log| state(log, 1).keep = Some("billing".into())),
         ("keep", "protected", "trimtab.keep = \"\"", |log| inner(log).keep = Some(String::new())),
-        ("skip", "protected", "servers'", |log| inner(log).owner = StreamOwner::System),
-        ("skip", "protected", "trimtab's own", |log| inner(log).owner = StreamOwner::Trimtab),
+        ("skip", "protected", "internal to the NATS server", |log| inner(log).owner = StreamOwner::System),
+        ("skip", "protected", "belongs to trimtab", |log| inner(log).owner = StreamOwner::Trimtab),
         ("skip", "protected", "system itself", |log| log.subscribers[1].class = SubscriberClass::System),
         ("skip", "work-queue", "until a consumer acknowledges it", |log| {
             inner(log).retention = StreamRetention::WorkQueue
         }),
-        ("skip", "unknown", "of a kind that is not known", |log| inner(log).retention = StreamRetention::Unknown),
-        ("nothing", "limits", "hold nothing", |log| inner(log).retention = StreamRetention::Limits),
-        ("nothing", "sealed", "sealed", |log| inner(log).sealed = true),
-        ("nothing", "caught-up", "not acknowledged", |log| state(log, 1).pending = 0),
-        ("keep", "online", "1 consumers", |log| log.subscribers[1].connected = Evidence::Present(1)),
+        ("skip", "unknown", "retention policy that this trimtab release does not know", |log| inner(log).retention = StreamRetention::Unknown),
+        ("nothing", "limits", "holds no data", |log| inner(log).retention = StreamRetention::Limits),
+        ("nothing", "sealed", "no message can be removed", |log| inner(log).sealed = true),
+        ("nothing", "caught-up", "has acknowledged all its messages", |log| state(log, 1).pending = 0),
+        ("keep", "online", "1 consumer is connected", |log| log.subscribers[1].connected = Evidence::Present(1)),
         ("skip", "unknown", "a node is down", |log| {
             inner(log).consumers[1] = Evidence::Unknown("a node is down".into());
         }),
-        ("skip", "unknown", "not every consumer", |log| drop(inner(log).consumers.pop())),
-        ("skip", "unknown", "sequences", |log| inner(log).last = u64::MAX),
-        ("keep", "activity", "seen for the first time", |log| log.subscribers[1].history = None),
+        ("skip", "unknown", "consumers were not read", |log| drop(inner(log).consumers.pop())),
+        ("skip", "unknown", "sequence numbers exceed", |log| inner(log).last = u64::MAX),
+        ("keep", "activity", "first observation", |log| log.subscribers[1].history = None),
     ];
     for (verdict, rule, text, change) in cases {
         let mut log = one_abandoned();
@@ -120,7 +120,7 @@ fn an_absent_time_of_activity_is_unknown_and_never_idle() {
     let mut log = one_abandoned();
     log.subscribers[1].stored_ms = 0;
     assert_eq!(verdicts(&log, field())[1], "keep");
-    assert!(says(&log, field(), 1).contains("forgets that when it restarts"));
+    assert!(says(&log, field(), 1).contains("does not keep it across a restart"));
     let long_ago = NOW - 9 * DAY;
     state(&mut log, 1).last_active_ms = Some(long_ago);
     (log.subscribers[1].stored_ms, log.subscribers[1].alive_ms) = (long_ago, long_ago);

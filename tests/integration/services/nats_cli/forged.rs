@@ -318,12 +318,12 @@ fn forgeries(genuine: &Event, other: &Event, wrong_role: &Signer) -> Vec<(&'stat
         ("without a signature", unsigned, "is not signed"),
         ("signed by nobody who is known", signed(genuine, &Signer::ephemeral()), "is not trusted here"),
         ("signed by the other role's key", signed(genuine, wrong_role), "is not trusted here"),
-        ("with the signature of another event", pasted, "signature does not fit"),
-        ("with another proof", Event { proof: Some(BASE64.encode(proof)), ..genuine.clone() }, "does not fit"),
+        ("with the signature of another event", pasted, "signature does not match"),
+        ("with another proof", Event { proof: Some(BASE64.encode(proof)), ..genuine.clone() }, "does not match"),
         (
             "with a proof that is none",
             Event { proof: Some("AAAA".to_owned()), ..genuine.clone() },
-            "not a way through a tree",
+            "Merkle proof is malformed",
         ),
         ("with a signature that is none", Event { signature: Some("%".to_owned()), ..genuine.clone() }, "base64"),
         (
@@ -331,8 +331,8 @@ fn forgeries(genuine: &Event, other: &Event, wrong_role: &Signer) -> Vec<(&'stat
             Event { signer: Some(wrong_role.public_key()), ..genuine.clone() },
             "is not trusted",
         ),
-        ("with other data", with_data(genuine, data), "signature does not fit"),
-        ("with another id", Event { id: "x".to_owned(), ..genuine.clone() }, "signature does not fit"),
+        ("with other data", with_data(genuine, data), "signature does not match"),
+        ("with another id", Event { id: "x".to_owned(), ..genuine.clone() }, "signature does not match"),
         ("about something else outside", Event { subject: other.subject.clone(), ..genuine.clone() }, "subject"),
         ("for another target outside", Event { target: "other".to_owned(), ..genuine.clone() }, "target"),
         ("under another key", Event { key: "k".to_owned(), ..genuine.clone() }, "key"),
@@ -397,7 +397,7 @@ async fn what_is_forged_is_never_obeyed_nor_recorded_and_a_key_is_rotated_withou
             Event::new(&*old_b.id, &old_b.source, &target, old_b.time, Trace::default(), decision).expect("small");
         let (signer, signature, proof) = (old_b.signer.clone(), old_b.signature.clone(), old_b.proof.clone());
         let forged = Event { signer, signature, proof, ..anew };
-        world.refused(&user, "executor", at_b, what, &forged, "signature does not fit").await;
+        world.refused(&user, "executor", at_b, what, &forged, "signature does not match").await;
     }
     let unknown = signed(old_b, &Signer::ephemeral());
     world.placed("executor", at_b, old_b, &unknown).await;

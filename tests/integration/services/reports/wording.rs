@@ -32,8 +32,8 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
 fn hedwig_sizes_are_unknown_instead_of_zero() {
     for (settings, expected) in [
         ("", "ledgers (size unknown)"),
-        ("action = \"report\"", "could go (size unknown)"),
-        ("min_reclaim = \"1MiB\"", "sizes are unknown"),
+        ("action = \"report\"", "would free ledgers (size unknown)"),
+        ("min_reclaim = \"1MiB\"", "Hedwig records no sizes"),
     ] {
         let rule = format!("[[rules]]\nstale_after = \"30d\"\ntrust = \"field\"\ngrace = \"0s\"\n{settings}\n");
         let cli = Cli::new(Store::Sqlite, &format!("{HEDWIG}{rule}"));

@@ -104,7 +104,8 @@ async fn every_subscriber_gets_its_verdict() {
                 let says = format!("{} {}", why.rule, why.says);
                 let wanted = match kept {
                     "recent" => "activity idle for",
-                    "hub-subscriber" => "protected it belongs to the system itself",
+                    "hub-subscriber" => "protected the subscriber belongs to the system itself",
+                    "unreadable" => "unknown cannot read the topic's ledger ranges",
                     other => other,
                 };
                 assert!(says.contains(wanted), "{row} {says}");

@@ -124,7 +124,7 @@ fn clocks_and_credentials(mut rig: HedwigRig, hands: Hands, state: &Path, from: 
     eventually!("a restarted hub serves t3", hands.run("consume t3 idle 60").err(), |error| error.is_none());
     eventually!("a stored position", hands.show("t3").unwrap(), |shown| shown.subscribers["idle"].0 == 60);
     let stopped = run(state, &[&["run", "--apply"][..], &place].concat());
-    assert!(stopped.code == 3 && stopped.err.contains("behind ours"), "{stopped:?}");
+    assert!(stopped.code == 3 && stopped.err.contains("behind this host's clock"), "{stopped:?}");
 
     hands.run(&format!("lock {TOPICS} scan:of-the-region")).unwrap();
     let refused = run(state, &[&["plan"][..], &place].concat());
