@@ -7,12 +7,6 @@ use anyhow::Context as _;
 use clap::parser::ValueSource;
 use futures::StreamExt;
 use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, show_ledgers};
-
-use super::args::ApplyArgs;
-use super::process::Process;
-use super::table::{self};
-use super::{Context, Exit, Usage, runtime};
-use crate::config::{FullConfig, RunMode, System, show_bytes};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::carry_out;
 use trimtab_runtime::clock::{Clock, timestamp};
@@ -20,20 +14,25 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::Out;
 use trimtab_scanner::plan::exceeded_limit;
 
-fn load(file: &Path) -> anyhow::Result<PlanDocument> {
-    let text = std::fs::read(file).with_context(|| format!("reading the plan {}", file.display()))?;
+use super::args::ApplyArgs;
+use super::process::Process;
+use super::text::strip_code;
+use super::{Context, Exit, Usage, runtime, table};
+use crate::config::{FullConfig, RunMode, System, show_bytes};
+
+fn load_plan(file: &Path) -> anyhow::Result<PlanDocument> {
+    let text = std::fs::read(file).with_context(|| format!("cannot read the plan {}", file.display()))?;
     let version: serde_json::Value =
-        serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan: {e}", file.display())))?;
+        serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan file: {e}", file.display())))?;
     let major = |version: &str| version.split('.').next().unwrap_or_default().to_owned();
     let format = version["format_version"].as_str().unwrap_or_default();
     if major(format) != major(PLAN_FORMAT) {
-        let why = format!("{} has the format {format:?}; this trimtab reads {PLAN_FORMAT}", file.display());
+        let why = format!("{} has plan format {format:?}, but this version reads format {PLAN_FORMAT}", file.display());
         anyhow::bail!(Usage(why));
     }
-    Ok(serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan: {e}", file.display())))?)
+    Ok(serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan file: {e}", file.display())))?)
 }
 
-/// `apply`
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
@@ -42,20 +41,27 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     // Naming a reviewed plan enables actions.
     config.mode = RunMode::Apply;
     let clock = Clock::system();
-    let PlanDocument { notes, plan } = load(&args.plan)?;
-    // The plan says what it is about.
+    let PlanDocument { notes, plan } = load_plan(&args.plan)?;
+    // A plan for unreferenced ledgers does not need --kind orphan.
     if plan.target == config.bookkeeper.name && config.system == System::Pulsar {
         config.system = System::Bookkeeper;
     }
     if clock.now_ms() > plan.expires_ms {
-        anyhow::bail!(Usage(format!("the plan expired at {}; make a new one", timestamp(plan.expires_ms))));
+        anyhow::bail!(Usage(format!(
+            "the plan expired at {}; create a new one with `trimtab plan`",
+            timestamp(plan.expires_ms)
+        )));
     }
     if plan.target != config.target() {
-        anyhow::bail!(Usage(format!("the plan is for {:?}, the configuration for {:?}", plan.target, config.target())));
+        anyhow::bail!(Usage(format!(
+            "the plan is for target {:?}, but the configuration is for {:?}",
+            plan.target,
+            config.target()
+        )));
     }
     let decisions: Vec<_> = plan.items.iter().filter_map(|item| item.decision.clone()).collect();
     let Some(first) = decisions.first() else {
-        println!("The plan has nothing to carry out.");
+        println!("The plan has no actions to execute.");
         return Ok(Exit::Done);
     };
     let scan = first.scan;
@@ -68,18 +74,18 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     let identity = live.inventory.identity().await?;
     if plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster) != identity {
         anyhow::bail!(Usage(format!(
-            "the plan is for the cluster {:?}, this is {identity:?}; nothing was done",
+            "the plan is for cluster {:?}, but this is {identity:?}; nothing was changed; check --from",
             plan.cluster
         )));
     }
     if !notes.fingerprint.is_empty() && !live.inventory.has_fingerprint(&notes.fingerprint).await? {
-        let why =
-            "is for another cluster, or its streams were recreated; nothing was done. Check --from, or make a new plan";
+        let why = "is for another cluster, or its streams were recreated; nothing was changed; check --from, or \
+                   create a new plan";
         anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));
     }
     super::print_warnings(&notes.warnings);
     if let Some(why) = exceeded_limit(&plan, &notes, plan.totals.proposed, scan, &config.caps) {
-        eprintln!("{}", super::over_a_limit(&why));
+        eprintln!("{}", super::describe_exceeded_limit(&why));
         return Ok(Exit::Stopped);
     }
     if !context.json() && decisions.iter().any(|decision| table::purges_stream(decision.verdict, &decision.subject)) {
@@ -148,23 +154,24 @@ async fn execute(
     out: &Out,
     decisions: &[Decision],
 ) -> anyhow::Result<Exit> {
-    let carried = decisions.iter().map(|decision| async move { (decision, carry_out(executor, decision, out).await) });
-    let mut carried = futures::stream::iter(carried).buffer_unordered(config.limits.acts_at_once.max(1));
-    let mut ended = Applied { system: config.system, ..Applied::default() };
-    while let Some((decision, result)) = carried.next().await {
+    let results = decisions.iter().map(|decision| async move { (decision, carry_out(executor, decision, out).await) });
+    let mut results = futures::stream::iter(results).buffer_unordered(config.limits.acts_at_once.max(1));
+    let mut totals = Totals { system: config.system, ..Totals::default() };
+    while let Some((decision, result)) = results.next().await {
         match result {
-            Ok(outcome) => ended.note(context.json(), &outcome)?,
+            Ok(outcome) => totals.record(context.json(), &outcome)?,
             Err(e) => {
-                ended.failed += 1;
-                eprintln!("failed    {}: {e}", decision.subject);
+                totals.failed += 1;
+                eprintln!("failed   {}: {e}", decision.subject);
             }
         }
     }
-    Ok(ended.exit(context.json()))
+    Ok(totals.finish(context.json()))
 }
 
+/// The totals of the outcomes so far.
 #[derive(Default)]
-struct Applied {
+struct Totals {
     system: System,
     done: u64,
     pending: u64,
@@ -174,8 +181,8 @@ struct Applied {
     bytes: i64,
 }
 
-impl Applied {
-    fn note(&mut self, json: bool, outcome: &Outcome) -> anyhow::Result<()> {
+impl Totals {
+    fn record(&mut self, json: bool, outcome: &Outcome) -> anyhow::Result<()> {
         match outcome.status {
             Status::Done => self.done += 1,
             Status::Pending => self.pending += 1,
@@ -188,7 +195,8 @@ impl Applied {
             println!("{}", serde_json::to_string(outcome)?);
             return Ok(());
         }
-        let why: Vec<&str> = outcome.reasons.iter().map(|reason| reason.says.as_str()).collect();
+        let why: Vec<&str> =
+            outcome.reasons.iter().map(|reason| strip_code(outcome.status.name(), &reason.says)).collect();
         let freed = match outcome.freed.as_slice() {
             [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
             [] => String::new(),
@@ -204,11 +212,12 @@ impl Applied {
         Ok(())
     }
 
-    fn exit(&self, json: bool) -> Exit {
+    /// Prints the totals and returns the exit code.
+    fn finish(&self, json: bool) -> Exit {
         if !json {
             let (done, pending, skipped, failed) = (self.done, self.pending, self.skipped, self.failed);
-            let gone = table::gone(self.ledgers, self.bytes, done + pending + failed > 0, self.system);
-            println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {gone}");
+            let freed = table::describe_freed(self.ledgers, self.bytes, done + pending + failed > 0, self.system);
+            println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {freed}");
         }
         match (self.done, self.pending + self.skipped + self.failed) {
             (_, 0) => Exit::Done,

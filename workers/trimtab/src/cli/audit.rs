@@ -1,4 +1,4 @@
-//! `audit`: the record, read.
+//! `audit`: lists, shows and verifies the audit log.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,15 +6,18 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use trimtab_bus::Role;
 use trimtab_events::names::Naming;
-
-use super::args::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
-use super::table::{print, table};
-use super::{Context, Exit, Usage, roles};
-use crate::config::{System, show_bytes};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::journal::{self, Record, RecordKind};
 
-/// `audit`
+use super::args::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
+use super::table::{print, table};
+use super::text::{count, strip_code};
+use super::{Context, Exit, Usage, roles};
+use crate::config::{System, show_bytes};
+
+/// The JSON status of an action that has an intent record but no outcome.
+const IN_PROGRESS: &str = "under way";
+
 pub(crate) async fn audit(context: &Context, args: AuditArgs) -> anyhow::Result<Exit> {
     match args.command {
         AuditCommand::Run(role) => roles::run(context, *role, Role::Audit).await,
@@ -24,12 +27,14 @@ pub(crate) async fn audit(context: &Context, args: AuditArgs) -> anyhow::Result<
     }
 }
 
-pub(crate) fn files(context: &Context, file: &AuditFile) -> anyhow::Result<Vec<PathBuf>> {
+/// The file that was given, or all audit log files in the state directory.
+pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<Vec<PathBuf>> {
     if let Some(file) = &file.file {
         return Ok(vec![file.clone()]);
     }
-    let folder = context.global.config()?.state_dir()?.join("audit");
-    let entries = std::fs::read_dir(&folder).with_context(|| format!("reading the records in {}", folder.display()))?;
+    let directory = context.global.config()?.state_dir()?.join("audit");
+    let entries = std::fs::read_dir(&directory)
+        .with_context(|| format!("cannot read the audit log directory {}", directory.display()))?;
     let mut files: Vec<PathBuf> = entries
         .flatten()
         .map(|entry| entry.path())
@@ -37,14 +42,14 @@ pub(crate) fn files(context: &Context, file: &AuditFile) -> anyhow::Result<Vec<P
         .collect();
     files.sort();
     if files.is_empty() {
-        anyhow::bail!(Usage(format!("there are no records in {}", folder.display())));
+        anyhow::bail!(Usage(format!("no audit log was found in {}; check --state-dir", directory.display())));
     }
     Ok(files)
 }
 
-/// One act, from the records about it.
+/// One action, merged from its records.
 #[derive(Default)]
-struct Act {
+struct Action {
     at_ms: i64,
     subject: String,
     verdict: String,
@@ -56,14 +61,14 @@ struct Act {
 }
 
 fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
-    let mut acts: BTreeMap<(i64, String), Act> = BTreeMap::new();
-    let mut begun: BTreeMap<String, i64> = BTreeMap::new();
-    for file in files(context, &args.file)? {
+    let mut actions: BTreeMap<(i64, String), Action> = BTreeMap::new();
+    let mut started_ms: BTreeMap<String, i64> = BTreeMap::new();
+    for file in find_files(context, &args.file)? {
         journal::read(&file, |record| {
             let scan = match record.kind {
                 RecordKind::Intent => &record.body["decision"]["scan"]["id"],
                 RecordKind::Outcome => &record.body["scan"]["id"],
-                // Partition by partition: the subject makes the difference.
+                // A recovery has one record per partition, so the subject is added to its key below.
                 RecordKind::Recovery => &record.body["lane"],
                 _ => return,
             };
@@ -74,65 +79,66 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
             if record.kind == RecordKind::Recovery {
                 id.push_str(&record.subject);
             }
-            let first = *begun.entry(id.clone()).or_insert(record.at_ms);
-            add(acts.entry((first, id)).or_default(), &record);
+            let first = *started_ms.entry(id.clone()).or_insert(record.at_ms);
+            merge_record(actions.entry((first, id)).or_default(), &record);
         })?;
     }
     if context.json() {
-        for ((_, id), act) in &acts {
+        for ((_, id), action) in &actions {
             let (decision, scan) = id.split_once(' ').unwrap_or((id, ""));
             let line = serde_json::json!({
-                "decision": decision, "scan": scan, "at_ms": act.at_ms, "subject": act.subject, "verdict": act.verdict,
-                "status": act.status, "freed": act.freed, "freed_bytes": act.bytes, "trace_id": act.trace_id,
-                "executor": act.executor,
+                "decision": decision, "scan": scan, "at_ms": action.at_ms, "subject": action.subject,
+                "verdict": action.verdict, "status": action.status, "freed": action.freed, "freed_bytes": action.bytes,
+                "trace_id": action.trace_id, "executor": action.executor,
             });
             println!("{line}");
         }
         return Ok(Exit::Done);
     }
-    let mut rows = table(&["WHEN", "STATUS", "VERDICT", "LEDGERS", "BYTES", "SUBJECT", "DECISION"], &[3, 4]);
-    for ((_, id), act) in &acts {
+    let mut rows = table(&["TIME", "STATUS", "VERDICT", "LEDGERS", "BYTES", "SUBJECT", "DECISION"], &[3, 4]);
+    for ((_, id), action) in &actions {
         let decision = id.split_once(' ').map_or(id.as_str(), |(decision, _)| decision).to_owned();
-        let when = timestamp(act.at_ms).strftime("%Y-%m-%d %H:%M:%SZ").to_string();
-        let (freed, bytes) = match System::of_subject(&act.subject) {
-            Some(System::Hedwig) => (act.freed.to_string(), "unknown".to_owned()),
-            Some(System::JetStream) => ("-".to_owned(), show_bytes(act.bytes)),
-            _ => (act.freed.to_string(), show_bytes(act.bytes)),
+        let when = timestamp(action.at_ms).strftime("%Y-%m-%d %H:%M:%SZ").to_string();
+        let (freed, bytes) = match System::of_subject(&action.subject) {
+            Some(System::Hedwig) => (action.freed.to_string(), "unknown".to_owned()),
+            Some(System::JetStream) => ("-".to_owned(), show_bytes(action.bytes)),
+            _ => (action.freed.to_string(), show_bytes(action.bytes)),
         };
-        rows.add_row([when, act.status.clone(), act.verdict.clone(), freed, bytes, act.subject.clone(), decision]);
+        let status = if action.status == IN_PROGRESS { "in progress" } else { &action.status }.to_owned();
+        rows.add_row([when, status, action.verdict.clone(), freed, bytes, action.subject.clone(), decision]);
     }
     print(&rows);
     Ok(Exit::Done)
 }
 
-fn add(act: &mut Act, record: &Record) {
+fn merge_record(action: &mut Action, record: &Record) {
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    act.subject.clone_from(&record.subject);
-    act.at_ms = record.at_ms;
+    action.subject.clone_from(&record.subject);
+    action.at_ms = record.at_ms;
     if !record.trace_id.is_empty() {
-        act.trace_id.clone_from(&record.trace_id);
+        action.trace_id.clone_from(&record.trace_id);
     }
     if record.kind == RecordKind::Outcome {
-        act.verdict = text(&record.body["verdict"]);
-        act.status = text(&record.body["status"]);
-        act.executor = text(&record.body["executor"]);
-        act.freed = trimtab_events::Outcome::freed_count_of(&record.body);
-        act.bytes = record.body["freed_bytes"].as_i64().unwrap_or(0);
+        action.verdict = text(&record.body["verdict"]);
+        action.status = text(&record.body["status"]);
+        action.executor = text(&record.body["executor"]);
+        action.freed = trimtab_events::Outcome::freed_count_of(&record.body);
+        action.bytes = record.body["freed_bytes"].as_i64().unwrap_or(0);
     } else if record.kind == RecordKind::Recovery {
-        "recover".clone_into(&mut act.verdict);
-        act.status = text(&record.body["state"]);
-        act.executor = text(&record.body["finisher"]);
-        act.freed = record.body["segments"].as_u64().unwrap_or(0);
-        act.bytes = record.body["cut_bytes"].as_i64().unwrap_or(0);
-    } else if act.status.is_empty() {
-        act.verdict = text(&record.body["decision"]["verdict"]);
-        "under way".clone_into(&mut act.status);
+        "recover".clone_into(&mut action.verdict);
+        action.status = text(&record.body["state"]);
+        action.executor = text(&record.body["finisher"]);
+        action.freed = record.body["segments"].as_u64().unwrap_or(0);
+        action.bytes = record.body["cut_bytes"].as_i64().unwrap_or(0);
+    } else if action.status.is_empty() {
+        action.verdict = text(&record.body["decision"]["verdict"]);
+        IN_PROGRESS.clone_into(&mut action.status);
     }
 }
 
 fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
     let mut found = Vec::new();
-    for file in files(context, &args.file)? {
+    for file in find_files(context, &args.file)? {
         journal::read(&file, |record| {
             let what = &args.what;
             let is_subject = record.subject == *what || Naming::split(&record.subject).1 == what;
@@ -143,7 +149,7 @@ fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
     }
     if found.is_empty() {
         anyhow::bail!(Usage(format!(
-            "nothing is recorded of {:?} (a decision's or scan's id, a topic, or a trace id)",
+            "the audit log has no record of {:?}; give a decision ID, scan ID, trace ID or resource name",
             args.what
         )));
     }
@@ -152,14 +158,13 @@ fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
         if context.json() {
             println!("{}", serde_json::to_string(record)?);
         } else {
-            tell(record, context.global.config()?.telemetry.trace_link.as_deref());
+            print_record(record, context.global.config()?.telemetry.trace_link.as_deref());
         }
     }
     Ok(Exit::Done)
 }
 
-/// One record for a person.
-fn tell(record: &Record, trace_link: Option<&str>) {
+fn print_record(record: &Record, trace_link: Option<&str>) {
     let body = &record.body;
     let kind =
         serde_json::to_value(record.kind).ok().and_then(|kind| kind.as_str().map(str::to_owned)).unwrap_or_default();
@@ -203,14 +208,11 @@ fn tell(record: &Record, trace_link: Option<&str>) {
                 line(name, &body[name]);
             }
         }
-        _ => line("says", body),
+        _ => line("details", body),
     }
     for reason in decision["reasons"].as_array().into_iter().flatten() {
-        println!(
-            "    {:<10} {}",
-            reason["rule"].as_str().unwrap_or_default(),
-            reason["says"].as_str().unwrap_or_default()
-        );
+        let [code, message] = ["rule", "says"].map(|field| reason[field].as_str().unwrap_or_default());
+        println!("    {code:<10} {}", strip_code(code, message));
         if let Some(inputs) = reason["inputs"].as_object().filter(|inputs| !inputs.is_empty()) {
             let inputs: Vec<String> =
                 inputs.iter().map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or_default())).collect();
@@ -226,21 +228,25 @@ fn tell(record: &Record, trace_link: Option<&str>) {
 fn verify(context: &Context, args: &AuditVerifyArgs) -> anyhow::Result<Exit> {
     let since = args.since.as_deref().map(|text| {
         let pair = text.split_once(':').and_then(|(records, head)| Some((records.parse::<u64>().ok()?, head)));
-        pair.ok_or_else(|| Usage("--since is RECORDS:HEAD, as `audit verify` prints it".to_owned()))
+        pair.ok_or_else(|| Usage("--since must be RECORDS:HEAD, as printed by `audit verify`".to_owned()))
     });
     let since = since.transpose()?;
     let mut exit = Exit::Done;
-    for file in files(context, &args.file)? {
+    for file in find_files(context, &args.file)? {
         match journal::verify(&file, since) {
             Ok(chain) if context.json() => {
-                println!(
-                    "{}",
-                    serde_json::json!({ "file": file, "ok": true, "records": chain.records, "head": chain.head, "torn": chain.torn })
-                );
+                let line = serde_json::json!({
+                    "file": file, "ok": true, "records": chain.records, "head": chain.head, "torn": chain.torn,
+                });
+                println!("{line}");
             }
             Ok(chain) => {
-                let torn = if chain.torn { ", with a record at its end that was cut by a crash" } else { "" };
-                println!("{}: whole{torn}; keep this elsewhere: {}:{}", file.display(), chain.records, chain.head);
+                let torn = if chain.torn { " (a crash left a partial record at the end)" } else { "" };
+                let (file, records) = (file.display(), count(chain.records, "record"));
+                println!(
+                    "{file}: {records} verified{torn}; save this checkpoint for --since: {}:{}",
+                    chain.records, chain.head
+                );
             }
             Err(e) => {
                 exit = Exit::Failed;

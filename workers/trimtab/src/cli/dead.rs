@@ -1,19 +1,18 @@
-//! `dead`: events that were given up.
+//! `dead`: lists, retries and deletes dead letters.
 
 use trimtab_bus::{DeadLetter, Published};
 use trimtab_events::Event;
-
-use super::args::{DeadArgs, DeadCommand};
-use super::{Context, Exit, Usage, runtime, table};
 use trimtab_runtime::clock::timestamp;
 
-/// `dead`
+use super::args::{DeadArgs, DeadCommand, use_context_as_bus};
+use super::{Context, Exit, Usage, runtime, table};
+
 pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
-    super::nats_args::default_bus(&mut config);
+    use_context_as_bus(&mut config);
     args.bus.apply(&mut config);
     if config.nats.url.is_none() {
-        let why = "give --nats URL: what is given up inside one process is in its log, and ends with it";
+        let why = "`dead` requires --nats URL; without NATS, dead letters appear only in the log of their process";
         anyhow::bail!(Usage(why.to_owned()));
     }
     config.nats.create = false;
@@ -26,55 +25,56 @@ pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exi
                     println!("{}", serde_json::to_string(letter)?);
                 }
             } else {
-                list(&letters);
+                print_letters(&letters);
             }
             Ok(Exit::Done)
         }
         DeadCommand::Show { id } => {
-            let Some(letter) = bus.letter(&id).await? else { anyhow::bail!(Usage(absent(&id))) };
+            let Some(letter) = bus.letter(&id).await? else { anyhow::bail!(Usage(describe_missing(&id))) };
             if context.json() {
                 println!("{}", serde_json::to_string(&letter)?);
             } else {
-                show(&letter);
+                print_letter(&letter);
             }
             Ok(Exit::Done)
         }
         DeadCommand::Retry { ids } => {
-            let mut undone = 0;
+            let mut failed = 0;
             for id in &ids {
-                let says = match bus.retry(id).await {
+                let result = match bus.retry(id).await {
                     Ok(Some(Published::Outstanding)) => {
-                        Err(format!("{id}: another decision about it is outstanding; it stays"))
+                        Err(format!("{id}: not requeued: another decision for the same resource is outstanding"))
                     }
-                    Ok(Some(_)) => Ok(format!("{id}: it waits in its queue again")),
-                    Ok(None) => Err(absent(id)),
+                    Ok(Some(_)) => Ok(format!("{id}: requeued")),
+                    Ok(None) => Err(describe_missing(id)),
                     Err(e) => Err(format!("{id}: {e}")),
                 };
-                undone += tell(says);
+                failed += print_result(result);
             }
-            Ok(exit(ids.len(), undone))
+            Ok(exit_code(ids.len(), failed))
         }
         DeadCommand::Drop { ids } => {
-            let mut undone = 0;
+            let mut failed = 0;
             for id in &ids {
-                undone += tell(match bus.forget(id).await {
-                    Ok(true) => Ok(format!("{id}: gone")),
-                    Ok(false) => Err(absent(id)),
+                failed += print_result(match bus.forget(id).await {
+                    Ok(true) => Ok(format!("{id}: deleted")),
+                    Ok(false) => Err(describe_missing(id)),
                     Err(e) => Err(format!("{id}: {e}")),
                 });
             }
-            Ok(exit(ids.len(), undone))
+            Ok(exit_code(ids.len(), failed))
         }
     }
 }
 
-fn absent(id: &str) -> String {
-    format!("there is no dead letter {id}; `trimtab dead list` shows which there are")
+fn describe_missing(id: &str) -> String {
+    format!("dead letter {id} does not exist; see `trimtab dead list`")
 }
 
-fn tell(says: Result<String, String>) -> usize {
-    match says {
-        Ok(says) => println!("{says}"),
+/// Returns the number of failures: 0 or 1.
+fn print_result(result: Result<String, String>) -> usize {
+    match result {
+        Ok(message) => println!("{message}"),
         Err(why) => {
             eprintln!("{why}");
             return 1;
@@ -83,22 +83,22 @@ fn tell(says: Result<String, String>) -> usize {
     0
 }
 
-fn exit(all: usize, undone: usize) -> Exit {
-    match undone {
+fn exit_code(all: usize, failed: usize) -> Exit {
+    match failed {
         0 => Exit::Done,
-        undone if undone == all => Exit::Failed,
+        failed if failed == all => Exit::Failed,
         _ => Exit::Partial,
     }
 }
 
-fn list(letters: &[DeadLetter]) {
+fn print_letters(letters: &[DeadLetter]) {
     if letters.is_empty() {
-        println!("Nothing was given up.");
+        println!("No dead letters.");
         return;
     }
-    let mut rows = table::table(&["NUMBER", "WHEN", "ROLE", "TRIES", "SUBJECT", "WHY"], &[0, 3]);
+    let mut rows = table::table(&["ID", "TIME", "ROLE", "ATTEMPTS", "SUBJECT", "REASON"], &[0, 3]);
     for DeadLetter { id, role, why, tries, at_ms, event } in letters {
-        let subject = Event::from_bytes(event.as_bytes()).map_or_else(|_| "(no event)".to_owned(), |e| e.subject);
+        let subject = Event::from_bytes(event.as_bytes()).map_or_else(|_| "(invalid event)".to_owned(), |e| e.subject);
         rows.add_row([
             id.clone(),
             timestamp(*at_ms).to_string(),
@@ -111,11 +111,11 @@ fn list(letters: &[DeadLetter]) {
     table::print(&rows);
 }
 
-fn show(letter: &DeadLetter) {
+fn print_letter(letter: &DeadLetter) {
     let DeadLetter { id, role, why, tries, at_ms, event } = letter;
-    println!("number  {id}\nwhen    {}\nrole    {role}\ntries   {tries}\nwhy     {why}\n", timestamp(*at_ms));
+    println!("id        {id}\ntime      {}\nrole      {role}\nattempts  {tries}\nreason    {why}\n", timestamp(*at_ms));
     let pretty =
         serde_json::from_str::<serde_json::Value>(event).and_then(|event| serde_json::to_string_pretty(&event));
-    // What is no event is shown as it is kept.
+    // A payload that is not JSON is printed as stored.
     println!("{}", pretty.unwrap_or_else(|_| event.clone()));
 }

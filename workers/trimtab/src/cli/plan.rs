@@ -1,27 +1,26 @@
-//! `plan` and `snapshot`.
+//! `plan`: scans a cluster or a snapshot, and prints or saves the proposed actions.
 
 use std::io::BufWriter;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use trimtab_events::{Holder, ImpliedReader, PlanDocument, PlanItem, ScanRef, show_ledgers};
-use trimtab_targets::Inventory;
-use trimtab_targets::bookkeeper::{self, LedgerSnapshot};
-use trimtab_targets::hedwig::HedwigSnapshot;
-use trimtab_targets::pulsar::snapshot::{Snapshot, write};
-use uuid::Uuid;
-
-use super::args::{PlanArgs, SnapshotArgs};
-use super::planning::PlanSession;
-use super::table::{self, Groups};
-use super::{Context, Exit, runtime};
-use crate::config::{FullConfig, System, show_bytes};
-use trimtab_runtime::clock::{Clock, ago, timestamp};
+use trimtab_events::{Accounting, PlanDocument, PlanItem, ScanRef};
+use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_scanner::has_read_errors;
 use trimtab_scanner::plan::{Backlogs, Planned, Spool};
+use trimtab_state::scans::over_caps;
+use trimtab_targets::Inventory;
+use uuid::Uuid;
 
-/// `plan`
+use super::args::PlanArgs;
+use super::planning::PlanSession;
+use super::progress::PlanProgress;
+use super::snapshot::open_snapshot;
+use super::table::{self, Groups};
+use super::text::count;
+use super::{Context, Exit, runtime};
+use crate::config::{FullConfig, System};
+
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
@@ -37,7 +36,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     let clock = Clock::system();
     let mut live = None;
     let (inventory, taken_ms): (Arc<dyn Inventory>, Option<i64>) = match &args.snapshot {
-        Some(file) => from_file(&config, file, args.now.map(|now| now.0))?,
+        Some(file) => open_snapshot(&config, file, args.now.map(|now| now.0))?,
         None => {
             let journal =
                 config.pulsar.ask_brokers.then(|| runtime::journal(&config, "plan", clock.clone())).transpose()?;
@@ -45,18 +44,19 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
         }
     };
     let now_ms = args.now.map(|now| now.0).or(taken_ms).unwrap_or_else(|| clock.now_ms());
-    // Before anything else: a server that goes away in the middle costs what it had not told yet, not the whole plan.
+    // Read first, so that losing the server during the scan loses only the unread shards and not the whole plan.
     let identity = inventory.identity().await?;
-    let PlanSession { planner, process } = PlanSession::open(&config, inventory, live.as_ref(), args.remember).await?;
+    let PlanSession { mut planner, process } =
+        PlanSession::open(&config, inventory, live.as_ref(), args.remember).await?;
+    let progress = PlanProgress::attach(&mut planner, config.system);
     let (mut spool, mut groups) = (Spool::new()?, Groups::default());
     let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
     let mut each = |item: PlanItem| {
         groups.add(&item);
         spool.push(&item);
     };
-    let result = process
-        .while_store_answers(planner.plan_with_notes(scan, &scope, now_ms, args.explain.is_some(), &mut each))
-        .await;
+    let planning = planner.plan_with_notes(scan, &scope, now_ms, args.explain.is_some(), &mut each);
+    let result = progress.show_during(process.while_store_answers(planning)).await;
     let fingerprint = process.fingerprint.clone();
     process.finish().await;
     let (planned, mut notes, backlogs) = result??;
@@ -70,16 +70,17 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     let accounting = notes.accounting.clone().unwrap_or_default();
     let head = PlanDocument { notes, plan: planner.head(identity, scope, now_ms, &planned) };
     super::print_warnings(&head.notes.warnings);
-    let failed = "writing the plan";
+    let failed = "cannot write the plan";
     if let Some(file) = &args.out {
-        let out = std::fs::File::create(file).with_context(|| format!("writing the plan {}", file.display()))?;
+        let out = std::fs::File::create(file).with_context(|| format!("cannot write the plan {}", file.display()))?;
         spool.write_document(&head, &mut BufWriter::new(&out)).context(failed)?;
-        out.sync_all().with_context(|| format!("writing the plan {}", file.display()))?;
+        out.sync_all().with_context(|| format!("cannot write the plan {}", file.display()))?;
     }
     if context.json() {
         spool.write_document(&head, &mut BufWriter::new(std::io::stdout().lock())).context(failed)?;
     } else {
-        print_plan(&head, &planned, &backlogs, &mut spool, &groups, &args, &config)?;
+        let findings = Findings { planned: &planned, groups: &groups, backlogs: &backlogs, accounting: &accounting };
+        print_plan(&findings, &mut spool, now_ms, &args, &config)?;
     }
     Ok(if has_read_errors(&planned.report, &accounting) || (args.detailed_exitcode && planned.report.unknown > 0) {
         Exit::Partial
@@ -90,148 +91,87 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     })
 }
 
-/// What a snapshot file holds, and when it was taken, if it says so.
-pub(crate) fn from_file(
-    config: &FullConfig,
-    file: &Path,
-    now_ms: Option<i64>,
-) -> anyhow::Result<(Arc<dyn Inventory>, Option<i64>)> {
-    Ok(match config.system {
-        System::Hedwig => {
-            let snapshot = HedwigSnapshot::open(file, runtime::hedwig_settings(config))?;
-            let taken_ms = snapshot.header().taken_ms;
-            (Arc::new(snapshot), taken_ms)
-        }
-        System::Bookkeeper => {
-            let snapshot = LedgerSnapshot::open(file, runtime::ledger_options(config)?, now_ms)?
-                .exclusive(config.exclusive_bookkeeper);
-            let taken_ms = snapshot.header().taken_ms;
-            (Arc::new(snapshot), taken_ms)
-        }
-        _ => {
-            let snapshot = Snapshot::open(file, runtime::settings(config)?)?;
-            let taken_ms = snapshot.header().taken_ms;
-            (Arc::new(snapshot), taken_ms)
-        }
-    })
+/// The parts of a scan that `plan` and a dry run both print.
+pub(super) struct Findings<'a> {
+    pub(super) planned: &'a Planned,
+    pub(super) groups: &'a Groups,
+    pub(super) backlogs: &'a Backlogs,
+    pub(super) accounting: &'a Accounting,
 }
 
-/// Topics that a plan for a person lists, the first ones.
-const LISTED: usize = 200;
+impl Findings<'_> {
+    /// Prints the first line of the output.
+    pub(super) fn print_result(&self, config: &FullConfig) {
+        let has_findings = !self.groups.is_empty() || self.backlogs.subscribers.count + self.backlogs.streams.count > 0;
+        let over_limit = self.exceeded_limit(config).is_some();
+        println!("{}", table::headline(&self.planned.report, has_findings, over_limit, config.system));
+    }
+
+    pub(super) fn print_groups(&self, system: System) {
+        self.groups.print(system);
+        self.groups.print_protected();
+    }
+
+    pub(super) fn print_totals(&self, system: System) {
+        let report = &self.planned.report;
+        self.groups.print_purge_warning();
+        table::print_backlogs(self.backlogs, system);
+        table::print_accounting(self.accounting, system);
+        println!("\n{}", table::totals(report, system));
+        if let Some(survey) = &report.survey {
+            println!("\n{}", table::survey(survey, report.proposed.acts));
+        }
+    }
+
+    /// Starts the last paragraph, which gives the next steps.
+    pub(super) fn print_limit_warning(&self, config: &FullConfig) {
+        println!();
+        if let Some(why) = self.exceeded_limit(config) {
+            println!("A safety limit would stop this plan: {why}.");
+        }
+    }
+
+    /// The check that `apply` makes, with the configured limits. It only informs here.
+    fn exceeded_limit(&self, config: &FullConfig) -> Option<String> {
+        over_caps(&self.planned.report, self.planned.user_topics, None, &config.caps)
+    }
+}
 
 fn print_plan(
-    document: &PlanDocument,
-    planned: &Planned,
-    backlogs: &Backlogs,
+    findings: &Findings,
     spool: &mut Spool,
-    groups: &Groups,
+    now_ms: i64,
     args: &PlanArgs,
     config: &FullConfig,
 ) -> anyhow::Result<()> {
-    let (head, system) = (&document.plan, config.system);
-    if args.explain.is_some() {
-        explain(spool, head.now_ms, args.explain.as_deref() == Some(""), system)?;
-    } else if !groups.is_empty() {
-        groups.print(system);
-    } else if !planned.report.complete {
-        println!("No action is proposed, but the scan is incomplete.");
-    } else if backlogs.subscribers.count + backlogs.streams.count > 0 {
-        println!("No action is proposed.");
-    } else {
-        println!("Nothing to reclaim.");
+    let (planned, system) = (findings.planned, config.system);
+    findings.print_result(config);
+    match &args.explain {
+        Some(topic) => table::print_explanations(spool, now_ms, topic.is_empty(), system)?,
+        None => findings.print_groups(system),
     }
-    if args.explain.is_none() {
-        groups.print_protected();
-    }
-    groups.print_purge_warning();
-    table::print_backlogs(backlogs, system);
-    document.notes.accounting.iter().for_each(|accounting| table::print_accounting(accounting, system));
-    println!("\n{}", table::totals(&planned.report, system));
-    if let Some(survey) = &planned.report.survey {
-        println!("\n{}", table::survey(survey, planned.report.proposed.acts));
-    }
+    findings.print_totals(system);
     for problem in &planned.problems {
         eprintln!("incomplete: {problem}");
     }
-    println!("Ages count from {}; {} metadata operations.", timestamp(head.now_ms), planned.report.operations);
+    let operations = count(planned.report.operations, "metadata operation");
+    println!("Ages are relative to {}; the scan took {operations}.", timestamp(now_ms));
+    findings.print_limit_warning(config);
     match (&args.out, &args.snapshot) {
-        (Some(file), _) => println!("Saved. Carry it out with: {}", super::apply::command_line(file, config)?),
-        (None, Some(_)) => println!(
-            "Nothing was changed. Your own cluster: trimtab plan --from {}zk://HOST:2181   (reads metadata only; add --explain to see why topics are kept)",
-            if system == System::Hedwig { "hedwig+" } else { "" }
-        ),
-        (None, None) => println!("Nothing was changed. Save it with -o FILE, carry it out with trimtab apply FILE."),
-    }
-    Ok(())
-}
-
-fn explain(spool: &mut Spool, now_ms: i64, cut: bool, system: System) -> anyhow::Result<()> {
-    let count = spool.count();
-    for (index, line) in spool.lines().context("reading the plan's temporary file")?.enumerate() {
-        if cut && index == LISTED {
-            println!("… and {} more; --output json shows all", count - LISTED as u64);
-            break;
-        }
-        let item: PlanItem = serde_json::from_str(&line?)?;
-        println!("{:<16} {}", item.verdict, item.subject);
-        if !item.ledgers.is_empty() {
+        (Some(file), _) => println!("Saved the plan. To execute it: {}", super::apply::command_line(file, config)?),
+        (None, Some(_)) => {
+            let scheme = if system == System::Hedwig { "hedwig+zk" } else { "zk" };
             println!(
-                "                 ledgers {}, {}",
-                show_ledgers(&item.ledgers),
-                table::ledger_size(item.bytes, system)
+                "Nothing was changed.{}",
+                if args.explain.is_none() { " To see the reasons, add --explain." } else { "" }
             );
+            println!("To plan on a live cluster (reads metadata only): trimtab plan --from {scheme}://HOST:2181");
         }
-        for reason in &item.reasons {
-            println!("                 {}: {}", reason.rule, reason.says);
-            if !reason.inputs.is_empty() {
-                let inputs: Vec<String> = reason.inputs.iter().map(|(k, v)| format!("{k}={v}")).collect();
-                println!("                 {}", inputs.join(" "));
-            }
+        (None, None) if findings.groups.has_actions() => {
+            println!("Nothing was changed. Save the plan with -o FILE, then execute it with `trimtab apply FILE`.");
         }
-        if let Some((_, next_step)) = trimtab_policy::not_evaluated(&item.reasons) {
-            println!("                 next step: {next_step}");
-        }
-        if let Some(holder) = &item.holder {
-            println!("                 {}", describe_holder(holder, now_ms, system));
-        }
+        (None, None) if args.explain.is_none() => println!("Nothing was changed. To see the reasons, add --explain."),
+        (None, None) => println!("Nothing was changed."),
     }
     Ok(())
-}
-
-fn describe_holder(holder: &Holder, now_ms: i64, system: System) -> String {
-    let (name, position, size) = (table::printable(&holder.cursor), holder.position, show_bytes(holder.bytes));
-    let held = match system {
-        System::JetStream if ImpliedReader::parse(&name).is_some() => return format!("held by {name}, about {size}"),
-        System::JetStream => format!("consumer {name} at sequence {}, about {size}", position.entry),
-        System::Hedwig => format!("subscriber {name} at message {}, size unknown,", position.entry),
-        System::Pulsar | System::Bookkeeper => format!("cursor {name} at {position}, {size}"),
-    };
-    match holder.since_ms {
-        ..=0 => format!("held by {held} since an unknown time"),
-        since_ms => format!("held by {held} since {} ({} ago)", timestamp(since_ms), ago(now_ms - since_ms)),
-    }
-}
-
-/// `snapshot`
-pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
-    args.source.apply(&mut config)?;
-    if config.system == System::Bookkeeper {
-        let (inventory, _) = runtime::ledger_inventory(&config).await?;
-        let totals = bookkeeper::write(&inventory, &args.out, Clock::system().now_ms()).await?;
-        let (lines, operations) = (totals.lines, inventory.operations());
-        println!("{}: {lines} lines, {operations} metadata operations", args.out.display());
-        return Ok(Exit::Done);
-    }
-    let live = runtime::pulsar(&config, None).await?;
-    let totals = write(&live.inventory, &args.scope.scope(), &args.out, Clock::system().now_ms()).await?;
-    println!(
-        "{}: {} topics of {} namespaces in {} lines, {} metadata operations",
-        args.out.display(),
-        totals.topics,
-        totals.shards,
-        totals.lines,
-        live.inventory.operations()
-    );
-    Ok(Exit::Done)
 }

@@ -2,16 +2,15 @@
 
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
+use trimtab_runtime::clock::timestamp;
+use trimtab_state::protections::Wishes;
 
 use super::args::ProtectArgs;
 use super::process::Process;
 use super::runtime::{self, StoreAccess};
 use super::table::{print, printable, table};
 use super::{Context, Exit};
-use trimtab_runtime::clock::timestamp;
-use trimtab_state::protections::Wishes;
 
-/// `protect`
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.bus.apply(&mut config);
@@ -19,16 +18,20 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     let process = Process::open_store(config, StoreAccess::Shared).await?;
     match (args.subject, args.by) {
         (Some(subject), Some(by)) => {
-            change(&process, &Protection { subject, by, until_ms: args.until.map(|until| until.0) }, args.remove)
-                .await?;
+            change_protection(
+                &process,
+                &Protection { subject, by, until_ms: args.until.map(|until| until.0) },
+                args.remove,
+            )
+            .await?;
         }
-        _ => list(context, &process).await?,
+        _ => list_protections(context, &process).await?,
     }
     process.finish().await;
     Ok(Exit::Done)
 }
 
-async fn change(process: &Process, protection: &Protection, remove: bool) -> anyhow::Result<()> {
+async fn change_protection(process: &Process, protection: &Protection, remove: bool) -> anyhow::Result<()> {
     let journal = runtime::journal(&process.config, "protect", process.clock.clone())?;
     Wishes::new(process.activity(), journal).note(protection, remove).await?;
     let (subject, now_ms) = (printable(&protection.subject), process.clock.now_ms());
@@ -51,7 +54,7 @@ async fn change(process: &Process, protection: &Protection, remove: bool) -> any
     Ok(())
 }
 
-async fn list(context: &Context, process: &Process) -> anyhow::Result<()> {
+async fn list_protections(context: &Context, process: &Process) -> anyhow::Result<()> {
     let activity = process.activity();
     let (mut all, marks) = (activity.all_protections().await?, activity.all_marks().await?);
     all.sort_by(|one, other| one.protection.subject.cmp(&other.protection.subject));
@@ -60,7 +63,7 @@ async fn list(context: &Context, process: &Process) -> anyhow::Result<()> {
         println!("{}", serde_json::json!({ "protected": protections, "marked": marks }));
         return Ok(());
     }
-    let mut rows = table(&["", "SUBJECT", "BY", "UNTIL OR SINCE", "TARGET"], &[]);
+    let mut rows = table(&["STATE", "SUBJECT", "BY", "UNTIL OR SINCE", "TARGET"], &[]);
     for stored in all {
         let Protection { subject, by, until_ms } = stored.protection;
         let state = match until_ms {
@@ -68,7 +71,7 @@ async fn list(context: &Context, process: &Process) -> anyhow::Result<()> {
             _ if Pattern::parse(&subject).is_err() => "malformed",
             _ => "protected",
         };
-        let until = until_ms.map_or("for ever".to_owned(), |until| timestamp(until).to_string());
+        let until = until_ms.map_or("no expiry".to_owned(), |until| timestamp(until).to_string());
         rows.add_row(
             [state, &subject, &by, &until, if subject.contains("://") { &stored.target } else { "all" }].map(printable),
         );

@@ -1,53 +1,27 @@
-//! `trimtab recovery`: a worker that verifies segments of log dirs for `trimtab recover`, over NATS.
+//! `recovery`: a worker that verifies Kafka log segments for `recover`, over NATS. It only reads the log directories.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clap::Args;
 use tokio::sync::Semaphore;
 use trimtab_bus::Role;
 use trimtab_recovery::Properties;
-
-use super::process::{Process, Told, stop_on_signals};
-use super::recover::SharedArgs;
-use super::{Context, Exit, Usage, roles, runtime};
-use trimtab_recovery_worker::RecoveryParts;
-use trimtab_recovery_worker::RecoveryWorker;
+use trimtab_recovery_worker::{RecoveryParts, RecoveryWorker};
 use trimtab_runtime::metrics::RecoveryMetrics;
 
-/// Verify segments of Kafka log dirs for `trimtab recover`, over NATS. Reads the log dirs only.
-#[derive(Args, Debug)]
-pub struct RecoveryArgs {
-    /// Log dirs that this process sees. Without any, those of --properties
-    #[arg(value_name = "DIR", required_unless_present = "properties")]
-    pub dirs: Vec<PathBuf>,
-    /// The broker's server.properties: its log dirs
-    #[arg(long, value_name = "FILE")]
-    pub properties: Option<PathBuf>,
-    /// Segments read at once [default: the number of cores]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
-    pub threads: Option<u16>,
-    /// Name of this process in records (default: host and process id)
-    #[arg(long, value_name = "NAME")]
-    pub name: Option<String>,
-    /// What it shares with `recover`.
-    #[command(flatten)]
-    pub shared: SharedArgs,
-    /// The bus.
-    #[command(flatten)]
-    pub bus: super::args::BusArgs,
-}
+use super::args::RecoveryArgs;
+use super::process::{Process, Told, stop_on_signals};
+use super::text::describe_error;
+use super::{Context, Exit, Usage, roles, runtime};
 
-/// Runs it until it is told to stop.
+/// Runs the worker until the process is stopped.
 pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.bus.apply(&mut config);
     config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
     if !config.has_shared_store() {
         anyhow::bail!(Usage(
-            "`recovery` verifies for another process over NATS: give --nats URL. In one process, use `recover`"
-                .to_owned()
+            "`recovery` is a worker for `recover`: give --nats URL, or use `recover` on its own".to_owned()
         ));
     }
     let mut dirs = args.dirs.clone();
@@ -56,13 +30,16 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
             Properties::read(file).and_then(|mut file| file.resolved_log_dirs()).map_err(|e| Usage(e.to_string()))?;
     }
     args.shared.check_side_dir(&dirs).map_err(|e| Usage(e.to_string()))?;
-    let lanes = args.shared.lanes(&dirs).map_err(|e| Usage(format!("{e:#}")))?;
+    let lanes = args.shared.lanes(&dirs).map_err(|e| Usage(describe_error(&e)))?;
     if lanes.is_empty() {
-        anyhow::bail!(Usage("no broker has used these log dirs yet: none has a meta.properties".to_owned()));
+        anyhow::bail!(Usage(
+            "none of the log directories has a meta.properties file, so no broker has used them yet".to_owned()
+        ));
     }
     for lane in &lanes {
-        std::fs::create_dir_all(&lane.side)
-            .with_context(|| format!("making {}; choose another folder with --side-dir", lane.side.display()))?;
+        std::fs::create_dir_all(&lane.side).with_context(|| {
+            format!("cannot create {}; choose another directory with --side-dir", lane.side.display())
+        })?;
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = args.threads.map_or(cores, usize::from);
@@ -78,7 +55,7 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
         metrics: Arc::new(RecoveryMetrics::new()),
     });
     for lane in lanes {
-        tracing::info!(dir = %lane.dir.display(), lane = lane.lane, "verifying segments of this log dir");
+        tracing::info!(dir = %lane.dir.display(), lane = lane.lane, "verifying segments of this log directory");
         process.start(Arc::new(RecoveryWorker::new(lane, parts.clone())), threads);
     }
     let told = Told { name: "recovery", queue: Role::Recovery, store: false, live: None, follow: None };

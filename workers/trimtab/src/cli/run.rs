@@ -1,55 +1,47 @@
-//! `run`, `scan` and `confirm`.
-
-#[cfg(feature = "nats")]
-mod policy_check;
-mod wait;
+//! `run`: scans in this process, as a dry run or with all workers.
 
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_bus::Role;
-use trimtab_events::{Accounting, ScanRef, Scope, Trigger};
-use uuid::Uuid;
-
-use super::args::{ConfirmArgs, RunArgs, ScanArgs};
-use super::planning::PlanSession;
-use super::process::{Process, Source, Told, stop_on_signals};
-use super::runtime::{self};
-use super::table::{self, Groups};
-use super::{Context, Exit, Usage};
-use crate::config::{FullConfig, RunMode};
 use trimtab_console::Hands;
+use trimtab_events::{Accounting, ScanRef, Scope};
 use trimtab_runtime::clock::Clock;
-use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_scanner::has_read_errors;
 use trimtab_scanner::once::{Judgement, Ran};
+use uuid::Uuid;
 
-/// `run`
+use super::args::RunArgs;
+use super::plan::Findings;
+use super::planning::PlanSession;
+use super::process::{Process, Source, Told, stop_on_signals};
+use super::progress::{PlanProgress, show_stored_during};
+use super::table::{self, Groups};
+use super::text::count;
+use super::{Context, Exit, Usage, runtime};
+use crate::config::{FullConfig, RunMode};
+
 pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit> {
     let config = args.config(&context.global)?;
     let scope = args.scope.scope();
     if config.follow.enabled && config.mode != RunMode::Apply {
-        anyhow::bail!(Usage(
-            "--follow asks for scans of what has changed, and is for `run --apply` and scanners; who only looks, looks at everything: \
-             leave it out, or give --apply"
-                .to_owned()
-        ));
+        anyhow::bail!(Usage("--follow requires --apply; a dry run always performs a full scan".to_owned()));
     }
     if config.follow.enabled && !scope.is_all() {
-        anyhow::bail!(Usage("--follow looks after everything; leave out the scope, or leave out --follow".to_owned()));
+        anyhow::bail!(Usage("--follow covers the whole cluster; remove the scope flags or --follow".to_owned()));
     }
     match config.mode {
-        // With a page to look at there is nothing to print.
+        // The console shows the results instead of standard output.
         RunMode::DryRun if config.every.is_some() && config.http.listen.is_some() => {
             super::console::serve(context, config, scope, None).await
         }
-        RunMode::DryRun => look(context, &config, &scope).await,
-        RunMode::Apply => act(context, config, scope).await,
+        RunMode::DryRun => dry_run(context, &config, &scope).await,
+        RunMode::Apply => run_workers(context, config, scope).await,
     }
 }
 
-/// Only looks: no event leaves this process, so no executor elsewhere acts on it.
-async fn look(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::Result<Exit> {
+/// Scans without publishing events, so that no executor elsewhere can act on the result.
+async fn dry_run(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::Result<Exit> {
     let stop = CancellationToken::new();
     stop_on_signals(&stop);
     let clock = Clock::system();
@@ -59,10 +51,11 @@ async fn look(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::
         let mut groups = Groups::default();
         let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
         // Opened for each scan, so that other commands can use the state directory in between.
-        let session = PlanSession::open(config, live.inventory.clone(), Some(&live), true).await?;
+        let mut session = PlanSession::open(config, live.inventory.clone(), Some(&live), true).await?;
+        let progress = PlanProgress::attach(&mut session.planner, config.system);
         let mut each = |item| groups.add(&item);
         let plan = session.planner.plan_with_notes(scan, scope, clock.now_ms(), false, &mut each);
-        let result = session.process.while_store_answers(plan).await;
+        let result = progress.show_during(session.process.while_store_answers(plan)).await;
         session.process.finish().await;
         let (planned, notes, backlogs) = result??;
         super::print_warnings(&notes.warnings);
@@ -71,16 +64,13 @@ async fn look(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::
         if context.json() {
             println!("{}", with_notes(&planned.report, &notes.warnings, Some(&accounting))?);
         } else {
-            groups.print(config.system);
-            groups.print_protected();
-            groups.print_purge_warning();
-            table::print_backlogs(&backlogs, config.system);
-            table::print_accounting(&accounting, config.system);
-            println!("\n{}", table::totals(&planned.report, config.system));
-            if let Some(survey) = &planned.report.survey {
-                println!("\n{}", table::survey(survey, planned.report.proposed.acts));
-            }
-            println!("Only looked. Act with --apply.");
+            let findings =
+                Findings { planned: &planned, groups: &groups, backlogs: &backlogs, accounting: &accounting };
+            findings.print_result(config);
+            findings.print_groups(config.system);
+            findings.print_totals(config.system);
+            findings.print_limit_warning(config);
+            println!("Dry run: nothing was changed. To execute actions, add --apply.");
         }
         let exit = if has_read_errors(&planned.report, &accounting) { Exit::Partial } else { Exit::Done };
         let Some(every) = config.every else { return Ok(exit) };
@@ -88,13 +78,14 @@ async fn look(context: &Context, config: &FullConfig, scope: &Scope) -> anyhow::
     }
 }
 
-async fn act(context: &Context, config: FullConfig, scope: Scope) -> anyhow::Result<Exit> {
+/// Runs the scanner, decider, executor and audit worker, for one scan or until stopped.
+async fn run_workers(context: &Context, config: FullConfig, scope: Scope) -> anyhow::Result<Exit> {
     let mut process = Process::open(config, runtime::instance()).await?;
     stop_on_signals(&process.stop);
     if process.config.nats.url.is_none()
         && let Some(scan) = process.scans.abandon(process.config.target()).await?
     {
-        info!(%scan, "the process before this one ended in the middle of a scan; nothing of it was carried out that is not recorded");
+        info!(%scan, "the previous process exited during a scan; every action that it executed is in the audit log");
     }
     let journal = runtime::journal(&process.config, "executor", process.clock.clone())?;
     let live = runtime::live(&process.config, Some(journal.clone())).await?;
@@ -116,14 +107,14 @@ async fn act(context: &Context, config: FullConfig, scope: Scope) -> anyhow::Res
         every: process.config.every,
     };
     let console = process.console(source, scope.clone(), journal.clone(), hands).unwrap_or_else(|e| {
-        warn!("no console: {e}");
+        warn!("the console is disabled: {e}");
         None
     });
     let follow = process.start_follower(&live);
     let told = Told { name: "run", queue: Role::Audit, store: true, live: Some(&live), follow };
     process.tell(context.registry.clone(), told, Some(process.triggers()), Some(journal), console).await?;
     let exit = match process.config.every {
-        None if !process.config.follow.enabled => once(context, &process, scope).await,
+        None if !process.config.follow.enabled => run_once(context, &process, scope).await,
         _ => {
             #[cfg(feature = "nats")]
             if let Some(nats) = &process.wires.nats {
@@ -138,19 +129,20 @@ async fn act(context: &Context, config: FullConfig, scope: Scope) -> anyhow::Res
             Ok(Exit::Done)
         }
     };
-    // However it ended: an act that is under way comes to its end, and is recorded.
+    // Also after an error: actions in flight must finish and be recorded.
     process.finish().await;
     exit
 }
 
-/// One scan, and everything that comes of it.
-async fn once(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
-    let ran = process.once().run(scope).await?;
+/// Runs one scan, waits for its actions and prints their outcomes.
+async fn run_once(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
+    let once = process.once();
+    let ran = show_stored_during(once.run(scope), &process.scans, &process.config, None).await?;
     match &ran {
         Ran::Interrupted => {
-            println!("Stopped before the scan's end. What was decided is not carried out; the next run begins anew.");
+            println!("Interrupted before the scan finished. No action was executed; the next run starts a new scan.");
         }
-        Ran::Stopped { why, .. } => eprintln!("{}", super::over_a_limit(why)),
+        Ran::Stopped { why, .. } => eprintln!("{}", super::describe_exceeded_limit(why)),
         Ran::Through { scan, gate, tally } => {
             let summary = process.scans.summary(process.config.target(), *scan).await?;
             let accounting = summary.as_ref().map(|summary| &summary.accounting);
@@ -170,7 +162,8 @@ async fn once(context: &Context, process: &Process, scope: Scope) -> anyhow::Res
             }
             let missing = gate.proposed.acts.saturating_sub(tally.outcomes());
             if missing > 0 {
-                eprintln!("{missing} of {} proposed acts have no outcome; the log says why", gate.proposed.acts);
+                let proposed = count(gate.proposed.acts, "proposed action");
+                eprintln!("no outcome was recorded for {missing} of {proposed}; see the log for the cause");
             }
         }
     }
@@ -183,7 +176,7 @@ async fn once(context: &Context, process: &Process, scope: Scope) -> anyhow::Res
 }
 
 /// A JSON object with the additional fields `warnings` and `accounting`, where they exist.
-fn with_notes(
+pub(super) fn with_notes(
     result: &impl serde::Serialize,
     warnings: &[String],
     accounting: Option<&Accounting>,
@@ -198,59 +191,4 @@ fn with_notes(
         accounting: Option<&'a Accounting>,
     }
     serde_json::to_string(&Annotated { result, warnings, accounting })
-}
-
-/// `scan`
-pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
-    args.bus.apply(&mut config);
-    let scope = args.scope.scope();
-    if let Some(system) = args.system {
-        config.system = serde_json::from_value(system.into())?;
-    } else if let Some(name) = [&scope.topic, &scope.namespace, &scope.tenant].into_iter().flatten().next() {
-        config.select_system_of(name);
-    }
-    if !config.has_shared_store() {
-        anyhow::bail!(Usage(
-            "`scan` asks running scanners over NATS: give --nats URL. In one process, use `run`".to_owned()
-        ));
-    }
-    let process = Process::open(config, runtime::instance()).await?;
-    stop_on_signals(&process.stop);
-    let exit = if args.wait {
-        wait::scan_and_wait(context, &process, scope).await?
-    } else {
-        let scan = process.triggers().scan(scope, Trigger::Cli).await?;
-        println!(
-            "{}",
-            if context.json() { serde_json::json!({ "scan": scan }).to_string() } else { format!("scan {scan}") }
-        );
-        Exit::Done
-    };
-    process.finish().await;
-    Ok(exit)
-}
-
-/// `confirm`
-pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
-    args.bus.apply(&mut config);
-    let process = Process::open(config, runtime::instance()).await?;
-    let journal = runtime::journal(&process.config, "confirm", process.clock.clone())?;
-    let Some(seen) = process.scans.gate(args.scan).await? else {
-        anyhow::bail!("no scan {} has ended here, so there is nothing to confirm", args.scan);
-    };
-    let body = serde_json::json!({ "scan": args.scan, "by": args.by, "why": seen.stopped });
-    let entry = Entry {
-        kind: RecordKind::Confirm,
-        id: args.scan.to_string(),
-        subject: String::new(),
-        trace_id: String::new(),
-        body,
-    };
-    journal.write(entry).await?;
-    let gate = process.scans.confirm(&seen, &args.by).await?;
-    println!("Confirmed: {} acts of scan {} may be carried out.", gate.proposed.acts, args.scan);
-    process.finish().await;
-    Ok(Exit::Done)
 }

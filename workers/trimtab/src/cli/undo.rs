@@ -1,4 +1,4 @@
-//! `undo`: takes an act back, from its record.
+//! `undo`: reverses an action, using its records in the audit log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,6 +6,8 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Decision, Loaded, Outcome, Status, Verdict};
 use trimtab_policy::{Context as PolicyContext, PROTECTED, Policy, PolicyConfig, decide, forbids_loading};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
 use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
 use uuid::Uuid;
 
@@ -14,24 +16,25 @@ use super::planning::PlanSession;
 use super::runtime::Live;
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::config::{FullConfig, System};
-use trimtab_runtime::clock::Clock;
-use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
 
-/// `undo`
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
-    let (undo, outcome, cluster) = recorded(&audit::files(context, &args.file)?, args.decision)?;
-    // The record says what it is about.
+    let (undo, outcome, cluster) = read_last_action(&audit::find_files(context, &args.file)?, args.decision)?;
+    // Undoing the deletion of an unreferenced ledger does not need --kind orphan.
     if undo.decision.target == config.bookkeeper.name && config.system == System::Pulsar {
         config.system = System::Bookkeeper;
     }
     if undo.decision.target != config.target() {
-        let why = format!("the act was on {:?}, the configuration is for {:?}", undo.decision.target, config.target());
+        let why = format!(
+            "the action ran on target {:?}, but the configuration is for {:?}",
+            undo.decision.target,
+            config.target()
+        );
         anyhow::bail!(Usage(why));
     }
     if !matches!(outcome.status, Status::Done | Status::Pending) {
-        println!("Nothing to take back: the act ended as {}.", outcome.status.name());
+        println!("Nothing to undo: the action's status is {}.", outcome.status.name());
         return Ok(Exit::Done);
     }
     let journal = runtime::journal(&config, "undo", Clock::system())?;
@@ -40,42 +43,41 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         let identity = live.inventory.identity().await?;
         if identity != cluster {
             anyhow::bail!(Usage(format!(
-                "action {} ran on the cluster {cluster:?}, this is {identity:?}; check --from",
+                "action {} ran on cluster {cluster:?}, but this is {identity:?}; check --from",
                 args.decision
             )));
         }
     }
     let refusal = check_protections(&config, &live, &undo.decision).await?;
-    // Naming the act is the switch.
-    let Some(permit) = Permit::for_mode(Mode::Apply) else { anyhow::bail!("an undo is an act") };
-    let note = Note { journal, decision: undo.decision.clone() };
-    note.write(
-        RecordKind::Undo,
-        serde_json::json!({ "by": args.by, "decision": undo.decision, "before": undo.before }),
-    )
-    .await?;
-    let taken_back = match refusal {
+    // Naming an action enables the undo; there is no --apply.
+    let Some(permit) = Permit::for_mode(Mode::Apply) else {
+        anyhow::bail!("internal error: cannot get a permit to execute the undo")
+    };
+    let log = UndoLog { journal, decision: undo.decision.clone() };
+    log.write(RecordKind::Undo, serde_json::json!({ "by": args.by, "decision": undo.decision, "before": undo.before }))
+        .await?;
+    let result = match refusal {
         Some(says) => {
             Ok(Effect { skipped: Some(Skipped { rule: PROTECTED, says, alive: false }), ..Effect::default() })
         }
-        None => live.act.undo(&undo, &note, &permit).await,
+        None => live.act.undo(&undo, &log, &permit).await,
     };
-    let body = match &taken_back {
+    let body = match &result {
         Ok(effect) => serde_json::json!({
             "done": effect.skipped.is_none(), "pending": effect.pending, "notes": effect.notes,
             "skipped": effect.skipped.as_ref().map(|skipped| &skipped.says),
         }),
         Err(e) => serde_json::json!({ "done": false, "error": e.to_string() }),
     };
-    note.write(RecordKind::Undone, body.clone()).await?;
-    let effect = taken_back?;
+    log.write(RecordKind::Undone, body.clone()).await?;
+    let effect = result?;
     if context.json() {
         println!("{body}");
     } else {
         match &effect.skipped {
-            Some(skipped) => println!("Not taken back: {}", skipped.says),
-            None if effect.pending => println!("Taken back; the metadata does not show it yet."),
-            None => println!("Taken back: {} of {}.", undo.decision.verdict, undo.decision.subject),
+            Some(skipped) => println!("Not undone: {}", skipped.says),
+            None if effect.pending => println!("Undone; the metadata does not show it yet."),
+            None => println!("Undone: {} of {}.", undo.decision.verdict, undo.decision.subject),
         }
         for note in &effect.notes {
             println!("  {note}");
@@ -111,8 +113,8 @@ async fn check_protections(config: &FullConfig, live: &Live, decision: &Decision
     }))
 }
 
-/// What the records say of the last act of a decision, with the identity of its cluster.
-fn recorded(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome, Option<String>)> {
+/// Reads the last action of a decision from the audit log, with the identity of its cluster.
+fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome, Option<String>)> {
     let id = decision.to_string();
     let (mut undo, mut outcome): (Option<Undo>, Option<Outcome>) = (None, None);
     let mut cluster = None;
@@ -141,24 +143,24 @@ fn recorded(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome,
         })?;
     }
     let Some(mut undo) = undo else {
-        anyhow::bail!(Usage(format!("no record of an act of decision {id}; `trimtab audit list` shows them")));
+        anyhow::bail!(Usage(format!("the audit log has no action for decision {id}; see `trimtab audit list`")));
     };
     let Some(outcome) = outcome else {
         anyhow::bail!(Usage(format!(
-            "the record has no outcome of {id}: start its executor once, it judges what was begun"
+            "the audit log has no outcome for decision {id}; restart its executor, which verifies unfinished actions"
         )));
     };
     undo.after.clone_from(&outcome.after);
     Ok((undo, outcome, cluster))
 }
 
-/// What goes into the record about it.
-struct Note {
+/// Writes the audit records of one undo.
+struct UndoLog {
     journal: Arc<Journal>,
     decision: Decision,
 }
 
-impl Note {
+impl UndoLog {
     async fn write(&self, kind: RecordKind, body: serde_json::Value) -> anyhow::Result<()> {
         let entry = Entry {
             kind,
@@ -172,11 +174,11 @@ impl Note {
     }
 }
 
-impl Record for Note {
+impl Record for UndoLog {
     fn record(&self, evidence: serde_json::Value) -> BoxFuture<'_, Result<(), TargetError>> {
         async move {
             let body = serde_json::json!({ "scan": self.decision.scan, "evidence": evidence });
-            let what = format!("recording what was seen of {}", self.decision.subject);
+            let what = format!("recording the state of {} in the audit log", self.decision.subject);
             self.write(RecordKind::Evidence, body).await.map_err(|e| TargetError::new(Class::Transient, what, e))
         }
         .boxed()

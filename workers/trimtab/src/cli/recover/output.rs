@@ -1,4 +1,4 @@
-//! What `trimtab recover` prints: progress on standard error, and the report.
+//! Prints the progress and the report of `recover`.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -9,25 +9,27 @@ use std::time::{Duration, Instant};
 use indicatif::{HumanBytes, HumanDuration, MultiProgress, ProgressBar, ProgressStyle};
 use trimtab_recovery::{DirProgress, DirReport, DirState, Outcome, PartitionState, RunReport};
 
-/// How often a plain progress line is written when standard error is no terminal.
-const PLAIN_EVERY: Duration = Duration::from_secs(1);
+use crate::cli::text::count;
+
+/// How often a plain progress line is written if standard error is not a terminal.
+const PLAIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shows progress on standard error.
-pub(super) struct Display {
+pub(super) struct ProgressDisplay {
     bars: Option<MultiProgress>,
-    state: Mutex<Shown>,
+    state: Mutex<DisplayState>,
 }
 
-struct Shown {
+struct DisplayState {
     bars: BTreeMap<PathBuf, ProgressBar>,
-    /// When lines were last written; in the beginning, when it began.
+    /// When plain lines were last written, or else when recovery started.
     last_lines: Instant,
 }
 
-impl Display {
+impl ProgressDisplay {
     pub(super) fn new() -> Self {
         let bars = std::io::stderr().is_terminal().then(MultiProgress::new);
-        Self { bars, state: Mutex::new(Shown { bars: BTreeMap::new(), last_lines: Instant::now() }) }
+        Self { bars, state: Mutex::new(DisplayState { bars: BTreeMap::new(), last_lines: Instant::now() }) }
     }
 
     pub(super) fn show(&self, progress: &[DirProgress]) {
@@ -47,7 +49,7 @@ impl Display {
                 }
             }
             None => {
-                if state.last_lines.elapsed() >= PLAIN_EVERY {
+                if state.last_lines.elapsed() >= PLAIN_INTERVAL {
                     state.last_lines = Instant::now();
                     for dir in progress {
                         eprintln!("{}: {}", dir.path.display(), progress_text(dir));
@@ -85,29 +87,34 @@ fn progress_text(dir: &DirProgress) -> String {
 
 pub(super) fn print_report(report: &RunReport) {
     for dir in &report.dirs {
-        print_dir(dir);
+        print_dir(dir, report.check);
     }
-    let what = match (report.outcome, report.check) {
+    let summary = match (report.outcome, report.check) {
         (Outcome::NothingToDo, _) => "nothing to do",
         (Outcome::Recovered, true) => "check only: recovery would succeed",
         (Outcome::Recovered, false) => "recovered",
-        (Outcome::Failed, _) => "log recovery failed",
-        (Outcome::Stopped, _) => "log recovery stopped before it was finished",
-        (Outcome::Refused, _) => "log recovery refused a part",
+        (Outcome::Failed, true) => "check only: recovery would fail",
+        (Outcome::Failed, false) => "log recovery failed",
+        (Outcome::Stopped, true) => "check only: stopped before the check was finished",
+        (Outcome::Stopped, false) => "log recovery stopped before it was finished",
+        (Outcome::Refused, true) => "check only: recovery would refuse a directory or partition",
+        (Outcome::Refused, false) => "log recovery refused a directory or partition",
     };
-    println!("{what} ({:.1} s, {} threads)", report.duration_ms as f64 / 1000.0, report.threads);
+    println!("{summary} ({:.1} s, {})", report.duration_ms as f64 / 1000.0, count(report.threads, "thread"));
     if !report.errors.is_empty() {
-        eprintln!("{what}:");
+        eprintln!("{summary}:");
         for error in &report.errors {
             eprintln!("  {error}");
         }
     }
 }
 
-fn print_dir(dir: &DirReport) {
+fn print_dir(dir: &DirReport, check: bool) {
     let has_marker = dir.path.join(".kafka_cleanshutdown").exists();
     let state = match dir.state {
         DirState::Clean if !has_marker => "not checked",
+        DirState::Refused if check => "would be refused",
+        DirState::Failed if check => "would fail",
         DirState::Refused if has_marker => "refused",
         DirState::Failed if has_marker => "failed",
         DirState::Clean => "clean, nothing to do",
@@ -117,13 +124,16 @@ fn print_dir(dir: &DirReport) {
         DirState::Failed => "failed, no clean-shutdown marker",
         DirState::Unfinished => "not finished, no clean-shutdown marker",
     };
+    // A check changes nothing, so it must not report changes as made.
+    let would_be = if check { "would be " } else { "" };
     let unflushed: usize = dir.partitions.iter().map(|partition| partition.unflushed_segments).sum();
     let lost: u64 = dir.partitions.iter().map(|partition| partition.lost_bytes()).sum();
     println!("{}: {state}", dir.path.display());
     if !dir.partitions.is_empty() {
         println!(
-            "  {} partitions, {unflushed} unflushed segments, {} read, {} verified earlier, {} cut",
-            dir.partitions.len(),
+            "  {}, {}, {} read, {} verified earlier, {} {would_be}cut",
+            count(dir.partitions.len(), "partition"),
+            count(unflushed, "unflushed segment"),
             HumanBytes(dir.bytes_read),
             dir.segments_remembered,
             HumanBytes(lost),
@@ -132,11 +142,11 @@ fn print_dir(dir: &DirReport) {
     for partition in &dir.partitions {
         let name = &partition.folder;
         if partition.state == PartitionState::Skipped {
-            println!("  {name}: waits to be deleted, left alone");
+            println!("  {name}: skipped, scheduled for deletion");
         }
         for cut in &partition.cuts {
             println!(
-                "  {name}: segment {} cut at byte {}, {} from offset {} on ({})",
+                "  {name}: segment {} {would_be}cut at byte {}, {} from offset {} on ({})",
                 cut.segment,
                 cut.at_byte,
                 HumanBytes(cut.bytes),
@@ -144,8 +154,13 @@ fn print_dir(dir: &DirReport) {
                 cut.why
             );
         }
-        for gone in &partition.removed {
-            println!("  {name}: segment {} taken out, {} ({})", gone.segment, HumanBytes(gone.bytes), gone.why);
+        for removed in &partition.removed {
+            println!(
+                "  {name}: segment {} {would_be}removed, {} ({})",
+                removed.segment,
+                HumanBytes(removed.bytes),
+                removed.why
+            );
         }
         for warning in &partition.warnings {
             println!("  {name}: {warning}");
@@ -155,6 +170,6 @@ fn print_dir(dir: &DirReport) {
         println!("  {warning}");
     }
     if let Some(folder) = &dir.cut_folder {
-        println!("  what was cut is in {}", folder.display());
+        println!("  the removed data is saved in {}", folder.display());
     }
 }

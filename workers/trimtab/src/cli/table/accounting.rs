@@ -3,6 +3,7 @@
 use trimtab_events::Accounting;
 
 use super::{printable, size};
+use crate::cli::text::count;
 use crate::config::System;
 
 pub(crate) fn print_accounting(all: &Accounting, system: System) {
@@ -12,7 +13,7 @@ pub(crate) fn print_accounting(all: &Accounting, system: System) {
     }
     // For JetStream, `holders` has only the consumers that block an action.
     if !all.holders.is_empty() && system != System::JetStream {
-        println!("\nHeld most by:");
+        println!("\nCursors that hold the most data:");
         for (name, bytes) in all.largest_holders() {
             println!("  {:>10}  {}", size(bytes), printable(name));
         }
@@ -20,8 +21,7 @@ pub(crate) fn print_accounting(all: &Accounting, system: System) {
     }
     for (code, entry) in &all.not_evaluated {
         let bytes = if entry.bytes > 0 { format!(", at least {}", size(entry.bytes)) } else { String::new() };
-        let plural = if entry.resources == 1 { "" } else { "s" };
-        println!("\nNot evaluated ({code}): {} resource{plural}{bytes}", entry.resources);
+        println!("\nNot evaluated ({code}): {}{bytes}", count(entry.resources, "resource"));
         println!("  Example: {}\n  Next step: {}", printable(&entry.example), entry.next_step);
     }
 }

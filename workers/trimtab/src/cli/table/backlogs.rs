@@ -1,11 +1,13 @@
 //! Prints the largest backlogs and the rules that would reclaim them.
 
-use super::rules::{stale_rule, ttl_rule};
-use super::{print, printable, size, table};
-use crate::config::System;
 use trimtab_runtime::clock::ago;
 use trimtab_scanner::plan::{Backlog, Backlogs, Idle, Largest};
 
+use super::rules::{stale_rule, ttl_rule};
+use super::{print, printable, size, table};
+use crate::config::System;
+
+/// A subscriber that was active within this time is the last choice for a suggested rule.
 const RECENT_MS: i64 = 60_000;
 
 pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
@@ -24,18 +26,23 @@ pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
         println!("\nStreams that keep messages by their retention policy:");
         print_list(streams, &["STREAM", "RETENTION", "MESSAGES", "SIZE", "VERDICT"], false);
     }
-    let mut unruled: Vec<&Backlog> =
-        subscribers.listed.iter().filter(|one| one.needs_rule && !matches!(one.idle, Idle::Connected)).collect();
+    let mut without_rule: Vec<&Backlog> = subscribers
+        .listed
+        .iter()
+        .filter(|backlog| backlog.needs_rule && !matches!(backlog.idle, Idle::Connected))
+        .collect();
     // A client that fetches from time to time is not connected, but is probably in use.
-    unruled.sort_by_key(|one| matches!(one.idle, Idle::For(..RECENT_MS)));
-    if let Some(rule) = unruled.into_iter().find_map(|one| stale_rule(&one.log, &one.holder, system)) {
-        println!("\nTo discard the backlog of the largest idle holder without a rule once it is stale,");
+    without_rule.sort_by_key(|backlog| matches!(backlog.idle, Idle::For(..RECENT_MS)));
+    if let Some(rule) = without_rule.into_iter().find_map(|backlog| stale_rule(&backlog.log, &backlog.holder, system)) {
+        println!("\nTo discard the largest idle backlog that has no rule once it becomes stale,");
         println!("add this to the file that you give as --config:\n\n{rule}");
-        println!("Idle time counts from the first recorded scan, and 3 scans must agree. The holder is then marked,");
+        println!("Idle time counts from the first recorded scan, and 3 scans must agree. The backlog is then marked,");
         println!("and the action follows after `grace` (default 24 h).");
         println!("Record scans with `trimtab plan --remember` or `trimtab run --every 6h`.");
     }
-    if let Some(rule) = streams.listed.iter().filter(|one| one.needs_rule).find_map(|one| ttl_rule(&one.log)) {
+    if let Some(rule) =
+        streams.listed.iter().filter(|backlog| backlog.needs_rule).find_map(|backlog| ttl_rule(&backlog.log))
+    {
         println!("\nIf the largest stream without a rule does not need its old messages, set its max_age,");
         print!("or add this to the file that you give as --config:\n\n{rule}");
     }
@@ -43,16 +50,16 @@ pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
 
 fn print_list(list: &Largest, header: &[&str], with_idle: bool) {
     let mut rows = table(header, &[2, 3]);
-    for one in &list.listed {
-        let name = one.log.split_once("://").map_or(one.log.as_str(), |(_, path)| path);
-        let size = one.bytes.map_or("unknown".to_owned(), size);
-        let cells = [printable(name), printable(&one.holder), one.messages.to_string(), size];
-        rows.add_row(cells.into_iter().chain(with_idle.then(|| idle(one.idle))).chain([verdict(one)]));
+    for backlog in &list.listed {
+        let name = backlog.log.split_once("://").map_or(backlog.log.as_str(), |(_, path)| path);
+        let size = backlog.bytes.map_or("unknown".to_owned(), size);
+        let cells = [printable(name), printable(&backlog.holder), backlog.messages.to_string(), size];
+        rows.add_row(cells.into_iter().chain(with_idle.then(|| idle(backlog.idle))).chain([verdict(backlog)]));
     }
     print(&rows);
     let more = list.count - list.listed.len() as u64;
     if more > 0 {
-        println!(" … and {more} more that hold no more than these; narrow the scope with --include");
+        println!(" … and {more} more of equal or smaller size; narrow the scope with --include");
     }
 }
 

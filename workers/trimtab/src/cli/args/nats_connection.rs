@@ -2,37 +2,36 @@
 
 use std::path::PathBuf;
 
+use super::heading::NATS;
 use crate::config::nats_access::{Access, Login, NatsFlags};
 use crate::config::{ConfigError, FullConfig, System, nats_context};
 
-const HEADING: &str = "NATS connection (to a JetStream target, otherwise to the bus)";
-
-/// How to connect to NATS.
+/// The credentials and TLS settings for NATS.
 #[derive(Debug, clap::Args)]
 pub(super) struct NatsConnectionArgs {
-    /// A context of the nats CLI, by name or as a .json file
-    #[arg(long, global = true, value_name = "NAME", help_heading = HEADING)]
+    /// Context of the nats CLI, by name or as a .json file
+    #[arg(long, global = true, value_name = "NAME", help_heading = NATS)]
     context: Option<String>,
     /// Credentials file with a user JWT and its seed
-    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = NATS)]
     creds: Option<PathBuf>,
     /// File with the seed of an nkey
-    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = NATS)]
     nkey: Option<PathBuf>,
-    /// PEM certificate authorities
-    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    /// CA certificates (PEM)
+    #[arg(long, global = true, value_name = "FILE", help_heading = NATS)]
     tlsca: Option<PathBuf>,
-    /// PEM client certificate
-    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    /// Client certificate (PEM)
+    #[arg(long, global = true, value_name = "FILE", help_heading = NATS)]
     tlscert: Option<PathBuf>,
-    /// PEM key of the client certificate
-    #[arg(long, global = true, value_name = "FILE", help_heading = HEADING)]
+    /// Private key of the client certificate (PEM)
+    #[arg(long, global = true, value_name = "FILE", help_heading = NATS)]
     tlskey: Option<PathBuf>,
     /// Start with the TLS handshake, for servers with handshake_first
-    #[arg(long, global = true, help_heading = HEADING)]
+    #[arg(long, global = true, help_heading = NATS)]
     tlsfirst: bool,
     /// JetStream domain
-    #[arg(long, global = true, value_name = "DOMAIN", help_heading = HEADING)]
+    #[arg(long, global = true, value_name = "DOMAIN", help_heading = NATS)]
     js_domain: Option<String>,
 }
 
@@ -54,7 +53,7 @@ impl NatsConnectionArgs {
 }
 
 /// Takes the target's address from `--context` or `NATS_URL`, for a command without `--from`.
-pub(super) fn default_target(config: &mut FullConfig) {
+pub(super) fn use_context_as_target(config: &mut FullConfig) {
     let other_target =
         config.is_explicit("system") || config.pulsar.metadata.is_some() || config.hedwig.metadata.is_some();
     match config.nats_flags.context.as_ref().and_then(Access::address) {
@@ -71,7 +70,7 @@ pub(super) fn default_target(config: &mut FullConfig) {
 
 /// Takes the bus's address from `--context`. Only for commands that cannot work without a bus: any other command
 /// would silently switch to another store of protections.
-pub(super) fn default_bus(config: &mut FullConfig) {
+pub(crate) fn use_context_as_bus(config: &mut FullConfig) {
     config.nats_flags.bus_only = true;
     if let Some(url) = config.nats_flags.context.as_ref().and_then(Access::address) {
         config.nats.url = Some(url);

@@ -43,8 +43,8 @@ impl PolicyCheck {
         let compare = |decider: &Worker| {
             let scanner = scanners.iter().find(|scanner| scanner.policy != decider.policy)?;
             Some(printable(&format!(
-                "decider {} has other rules than scanner {} (policy {} instead of {}), so proposed actions may not run; \
-                 start both with the same --config",
+                "decider {} has other rules than scanner {} (policy {} instead of {}), so proposed actions may not \
+                 run; start both with the same --config",
                 decider.instance, scanner.instance, decider.policy, scanner.policy
             )))
         };

@@ -3,12 +3,13 @@
 use std::io::IsTerminal;
 
 use trimtab_events::{Scope, Trigger};
+use trimtab_state::scans::Gate;
 
-use super::with_notes;
 use crate::cli::process::Process;
+use crate::cli::progress::show_stored_during;
+use crate::cli::run::with_notes;
 use crate::cli::{Context, Exit, print_warnings, table};
 use crate::config::System;
-use trimtab_state::scans::Gate;
 
 pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
     let target = process.config.target();
@@ -18,7 +19,9 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
         None => None,
     };
     let scan = process.triggers().scan(scope, Trigger::Cli).await?;
-    let Some(gate) = process.once().ended(scan).await? else { return Ok(Exit::Partial) };
+    let once = process.once();
+    let gate = show_stored_during(once.ended(scan), &process.scans, &process.config, Some(scan)).await?;
+    let Some(gate) = gate else { return Ok(Exit::Partial) };
     let warnings = process.scans.warnings(target, scan).await?;
     #[cfg(feature = "nats")]
     let warnings = match check {
@@ -43,7 +46,7 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
 
 fn describe(gate: &Gate, system: System) -> String {
     let id = gate.scan.id;
-    let mut text = format!("Scan {id} has ended: {}.", table::proposed(gate.proposed, system));
+    let mut text = format!("Scan {id} finished: {}.", table::proposed(gate.proposed, system));
     if gate.incomplete {
         text += "\nThe scan is incomplete; the scanner's log names what could not be read.";
     }

@@ -1,0 +1,181 @@
+//! The sections at the end of each command's help: examples, exit codes and signals.
+
+use clap::Command;
+use clap::builder::Styles;
+
+/// The examples of each command, as shell text. Lines stay below 98 columns, because clap wraps piped help at 100.
+const EXAMPLES: &[(&str, &[&str])] = &[
+    (
+        "trimtab",
+        &[
+            "# Try trimtab without a cluster\ntrimtab demo",
+            "# Show what can be reclaimed in a Pulsar cluster\ntrimtab plan --from zk://zk1:2181",
+        ],
+    ),
+    (
+        "plan",
+        &[
+            "# Show what can be reclaimed in a Pulsar cluster\ntrimtab plan --from zk://zk1:2181",
+            "# Show why a topic keeps its data\n\
+             trimtab plan --from zk://zk1:2181 --explain persistent://acme/orders/paid",
+            "# Save the plan for one namespace\ntrimtab plan --from zk://zk1:2181 --namespace acme/orders -o plan.json",
+            "# Find unreferenced BookKeeper ledgers\ntrimtab plan --from zk://zk1:2181 --kind orphan --remember",
+            "# Find JetStream consumers that hold messages\ntrimtab plan --from nats://nats1:4222",
+        ],
+    ),
+    (
+        "apply",
+        &[
+            "trimtab apply plan.json --from zk://zk1:2181",
+            "# Allow a reviewed plan to affect up to 80 % of the cluster\n\
+             trimtab apply plan.json --from zk://zk1:2181 --max-share 0.8",
+        ],
+    ),
+    (
+        "run",
+        &[
+            "# Dry run\ntrimtab run --from zk://zk1:2181",
+            "# Reclaim storage every 6 hours, and serve metrics\n\
+             trimtab run --from zk://zk1:2181 --apply --every 6h --http 127.0.0.1:8222",
+        ],
+    ),
+    ("snapshot", &["trimtab snapshot --from zk://zk1:2181 -o metadata.jsonl.zst"]),
+    (
+        "recover",
+        &[
+            "# Report what recovery would do\ntrimtab recover /var/lib/kafka/data --check",
+            "# Recover all log directories of a broker, for at most 10 minutes\n\
+             trimtab recover --properties /etc/kafka/server.properties --max-interval 10m",
+        ],
+    ),
+    ("scan", &["trimtab scan --nats nats://nats1:4222 --namespace acme/orders --wait"]),
+    ("confirm", &["trimtab confirm 0197a1b2-0000-7000-8000-000000000000 --by alice --nats nats://nats1:4222"]),
+    (
+        "protect",
+        &[
+            "# Protect a namespace until the end of a day\ntrimtab protect acme/orders --by alice --until 2030-06-30",
+            "# List the protections\ntrimtab protect --list",
+            "# Remove a protection\ntrimtab protect acme/orders --by alice --remove",
+        ],
+    ),
+    ("undo", &["trimtab undo 0197a1b2-0000-7000-8000-000000000000 --by alice --from zk://zk1:2181"]),
+    ("scanner", &["trimtab scanner --nats nats://nats1:4222 --from zk://zk1:2181 --every 6h"]),
+    ("decider", &["trimtab decider --nats nats://nats1:4222 --config trimtab.toml --seed-file decider.seed"]),
+    (
+        "executor",
+        &["trimtab executor --apply --nats nats://nats1:4222 --from zk://zk1:2181 \\\n  \
+           --seed-file executor.seed --trust-decider DECIDER_PUBLIC_KEY"],
+    ),
+    ("recovery", &["trimtab recovery /var/lib/kafka/data --nats nats://nats1:4222 --seed-file worker.seed"]),
+    (
+        "console",
+        &[
+            "# Serve a console on 127.0.0.1:8222 that cannot approve plans\ntrimtab console --from zk://zk1:2181",
+            "# Create a login token\ntrimtab console token alice --role operator",
+        ],
+    ),
+    (
+        "audit",
+        &[
+            "# List the actions on one namespace\ntrimtab audit list --subject acme/orders",
+            "# Show the history of one topic\ntrimtab audit show persistent://acme/orders/paid",
+            "# Check that no record was modified\ntrimtab audit verify",
+        ],
+    ),
+    ("health", &["trimtab health --http 127.0.0.1:8222 --ready"]),
+    ("doctor", &["trimtab doctor --from zk://zk1:2181 --token-file admin.jwt"]),
+    (
+        "config",
+        &[
+            "# Create trimtab.toml\ntrimtab config init",
+            "# Show the rule for one topic\ntrimtab config explain persistent://acme/orders/paid --config trimtab.toml",
+        ],
+    ),
+    ("keys", &["trimtab keys new decider.seed"]),
+    ("nats", &["trimtab nats setup --nats nats://nats1:4222"]),
+    (
+        "dead",
+        &[
+            "# List the dead letters\ntrimtab dead list --nats nats://nats1:4222",
+            "# Requeue 2 of them\ntrimtab dead retry 17 18 --nats nats://nats1:4222",
+        ],
+    ),
+    ("schemas", &["trimtab schemas ./schemas"]),
+    ("completions", &["trimtab completions bash"]),
+    ("man", &["trimtab man /usr/local/share/man/man1"]),
+];
+
+const EXIT_CODES: &str = "\
+0  Success, or nothing to do
+1  Failure
+2  Invalid arguments or configuration
+3  Stopped by a safety limit
+4  Partial success
+5  There is something to reclaim (plan --detailed-exitcode)";
+
+const SIGNALS: &str = "\
+On SIGTERM or SIGINT, a worker stops taking events, finishes those in flight (for at most 25 s;
+a scanner for 1 s), returns the rest for redelivery, and exits with 0 within 30 s. A second
+signal ends the process immediately with exit code 130.";
+
+const RECOVER_EXIT_CODES: &str = "\
+0  Recovered, or nothing to do
+1  Failure
+2  Invalid arguments
+3  Stopped by the time limit or a signal
+4  Refused: a broker is running, or would not start on a log directory or partition either
+
+After 1, 3 and 4, another run or the broker itself can still recover the log directories.";
+
+pub(super) fn add_examples(root: Command) -> Command {
+    add_sections(root).mut_subcommands(add_sections)
+}
+
+fn add_sections(command: Command) -> Command {
+    let Some((name, examples)) = EXAMPLES.iter().find(|(name, _)| *name == command.get_name()) else { return command };
+    let mut sections = vec![format_section("Examples", &examples.join("\n\n"))];
+    match *name {
+        "trimtab" => sections.extend([format_section("Exit codes", EXIT_CODES), format_section("Signals", SIGNALS)]),
+        "recover" => sections.push(format_section("Exit codes", RECOVER_EXIT_CODES)),
+        _ => {}
+    }
+    command.after_help(sections.join("\n\n"))
+}
+
+fn format_section(title: &str, body: &str) -> String {
+    let style = *Styles::default().get_header();
+    let lines: Vec<String> = body.lines().map(|line| format!("  {line}").trim_end().to_owned()).collect();
+    format!("{style}{title}:{style:#}\n{}", lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::args::command;
+
+    #[test]
+    fn every_example_parses_as_its_command() {
+        for (name, examples) in EXAMPLES {
+            for example in *examples {
+                let words = shlex::split(&example.replace("\\\n", "")).unwrap();
+                assert_eq!(words[0], "trimtab", "{example}");
+                let matches = command().try_get_matches_from(words).unwrap_or_else(|e| panic!("{example}\n{e}"));
+                assert!(*name == "trimtab" || matches.subcommand_name() == Some(name), "{example}");
+                assert!(example.lines().all(|line| line.len() < 98), "{example}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_command_with_arguments_has_an_example() {
+        for command in command().get_subcommands().filter(|command| command.get_name() != "demo") {
+            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            assert!(help.starts_with("Examples:"), "{}", command.get_name());
+        }
+    }
+
+    #[test]
+    fn command_definition_is_consistent() {
+        command().debug_assert();
+    }
+}

@@ -1,0 +1,118 @@
+//! The flags that select a cluster, authenticate to it and limit the rate of reads.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+
+use super::heading::{AUTHENTICATION, LIMITS, SOURCE};
+use super::{nats_connection, override_with};
+use crate::cli::Usage;
+use crate::config::{FullConfig, System};
+
+/// The kind of resource that a scan evaluates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    /// Ledgers past retention or TTL, and stale subscribers
+    Topic,
+    /// Unreferenced BookKeeper ledgers of a Pulsar cluster
+    Orphan,
+}
+
+/// The cluster to read, with its credentials and rate limit.
+#[derive(Debug, Default, Args)]
+pub struct SourceArgs {
+    /// Cluster to read: zk://HOST:PORT,HOST:PORT/CHROOT for Pulsar, hedwig+zk://HOST:PORT for a Hedwig region, or
+    /// nats://HOST:PORT for JetStream
+    #[arg(long, value_name = "ADDRESS", help_heading = SOURCE)]
+    pub from: Option<String>,
+    /// Pulsar's configuration store, if it is separate (configurationMetadataStoreUrl in broker.conf)
+    #[arg(long, value_name = "ADDRESS", help_heading = SOURCE)]
+    pub configuration_metadata: Option<String>,
+    /// BookKeeper's metadata store, if it is separate (bookkeeperMetadataServiceUri in broker.conf)
+    #[arg(long, value_name = "ADDRESS", help_heading = SOURCE)]
+    pub bookkeeper_metadata: Option<String>,
+    /// Kind of resource to scan [default: topic]
+    #[arg(long, value_enum, value_name = "KIND", help_heading = SOURCE)]
+    pub kind: Option<Kind>,
+    /// JSON file with all topic-level policies. Maps each topic to {"retention": [MINUTES, MB], "ttl": SECONDS}; a
+    /// topic that is not listed is assumed to have none
+    #[arg(long, value_name = "FILE", help_heading = SOURCE)]
+    pub topic_policies: Option<PathBuf>,
+    /// Query brokers for topic-level policies and the cursor positions of loaded topics. A query can load a topic, so
+    /// the topic's state is written to the audit log first
+    #[arg(long, help_heading = SOURCE)]
+    pub ask_brokers: bool,
+    /// Admin URL of a Pulsar broker or proxy, http(s)://HOST:PORT with an optional path prefix; may be repeated
+    #[arg(long, value_name = "URL", help_heading = SOURCE)]
+    pub admin: Vec<String>,
+    /// File with the token for Pulsar brokers (a new token takes effect without a restart) or for a JetStream target
+    #[arg(long, value_name = "FILE", help_heading = AUTHENTICATION)]
+    pub token_file: Option<PathBuf>,
+    /// CA certificates (PEM) for TLS to Pulsar brokers or to a JetStream target
+    #[arg(long, value_name = "FILE", help_heading = AUTHENTICATION)]
+    pub ca_file: Option<PathBuf>,
+    /// Additional address that brokers may redirect requests to; may be repeated
+    #[arg(long, value_name = "HOST:PORT", help_heading = AUTHENTICATION)]
+    pub allowed_host: Vec<String>,
+    /// Maximum metadata operations per second, shared by all scanners; 0 disables the limit
+    #[arg(long, value_name = "N", help_heading = LIMITS)]
+    pub metadata_rate: Option<f64>,
+    /// Number of ZooKeeper sessions
+    #[arg(long, value_name = "N", help_heading = LIMITS)]
+    pub sessions: Option<usize>,
+}
+
+impl SourceArgs {
+    pub(crate) fn apply(&self, config: &mut FullConfig) -> Result<(), Usage> {
+        match self.from.as_deref().map(|from| (from, from.strip_prefix("hedwig+"))) {
+            Some((_, Some(region))) => {
+                config.system = System::Hedwig;
+                config.hedwig.metadata = Some(region.to_owned());
+            }
+            Some((from, None)) if ["nats://", "tls://"].iter().any(|scheme| from.starts_with(scheme)) => {
+                config.system = System::JetStream;
+                config.jetstream.url = Some(from.to_owned());
+            }
+            Some((from, None)) => {
+                if matches!(config.system, System::Hedwig | System::JetStream) {
+                    config.system = System::Pulsar;
+                }
+                config.pulsar.metadata = Some(from.to_owned());
+            }
+            None => nats_connection::use_context_as_target(config),
+        }
+        config.nats_flags.has_target = true;
+        if config.system == System::JetStream {
+            let flags = &mut config.nats_flags.access;
+            override_with(&mut flags.login.token_file, &self.token_file);
+            override_with(&mut flags.ca_file, &self.ca_file);
+        }
+        match (self.kind, config.system) {
+            (Some(Kind::Orphan), System::Pulsar) => config.system = System::Bookkeeper,
+            (Some(Kind::Topic), System::Bookkeeper) => config.system = System::Pulsar,
+            (Some(Kind::Orphan), System::Hedwig) => {
+                return Err(Usage(
+                    "--kind orphan requires a Pulsar cluster; it is not supported for Hedwig".to_owned(),
+                ));
+            }
+            (Some(Kind::Orphan), System::JetStream) => {
+                return Err(Usage("--kind orphan requires a Pulsar cluster; NATS has no ledgers".to_owned()));
+            }
+            _ => {}
+        }
+        override_with(&mut config.configuration_metadata, &self.configuration_metadata);
+        override_with(&mut config.bookkeeper_metadata, &self.bookkeeper_metadata);
+        let pulsar = &mut config.pulsar;
+        override_with(&mut pulsar.topic_policies_file, &self.topic_policies);
+        override_with(&mut pulsar.token_file, &self.token_file);
+        override_with(&mut pulsar.ca_file, &self.ca_file);
+        pulsar.ask_brokers |= self.ask_brokers;
+        if !self.admin.is_empty() {
+            pulsar.admin.clone_from(&self.admin);
+        }
+        pulsar.allowed_hosts.extend(self.allowed_host.iter().cloned());
+        config.limits.metadata_rate = self.metadata_rate.unwrap_or(config.limits.metadata_rate);
+        config.limits.sessions = self.sessions.unwrap_or(config.limits.sessions);
+        Ok(())
+    }
+}

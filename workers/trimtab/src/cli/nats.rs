@@ -1,0 +1,112 @@
+//! `nats`: creates and checks the streams of the event bus, and dead-letters exhausted events.
+
+#[cfg(feature = "nats")]
+use std::path::Path;
+
+#[cfg(feature = "nats")]
+use anyhow::Context as _;
+#[cfg(feature = "nats")]
+use tracing::warn;
+
+#[cfg(feature = "nats")]
+use super::args::NatsCommand;
+use super::args::{NatsArgs, use_context_as_bus};
+#[cfg(feature = "nats")]
+use super::text::count;
+use super::{Context, Exit, Usage, runtime};
+#[cfg(feature = "nats")]
+use crate::config::FullConfig;
+
+/// The key-value buckets that the workers share.
+#[cfg(feature = "nats")]
+const BUCKETS: [&str; 8] = [
+    trimtab_state::scans::BUCKET,
+    trimtab_state::quota::BUCKET,
+    trimtab_state::sightings::BUCKET,
+    trimtab_state::activity::PAGES,
+    trimtab_state::activity::MARKS,
+    trimtab_state::activity::OWN,
+    trimtab_state::activity::PROTECTED,
+    trimtab_recovery_worker::BUCKET,
+];
+
+pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Exit> {
+    let mut config = context.global.config()?;
+    use_context_as_bus(&mut config);
+    args.bus.apply(&mut config);
+    #[cfg(feature = "nats")]
+    if let NatsCommand::Setup { print: Some(directory) } = &args.command {
+        return write_definitions(&config, directory);
+    }
+    if config.nats.url.is_none() {
+        anyhow::bail!(Usage(
+            "no NATS server is configured; give --nats URL or --context NAME, or set nats.url".to_owned()
+        ));
+    }
+    config.nats.create = false;
+    let wires = runtime::wires(&config, &runtime::instance()).await?;
+    #[cfg(feature = "nats")]
+    if let Some(nats) = &wires.nats {
+        match args.command {
+            NatsCommand::Setup { .. } => {
+                println!("The bus needs {}.", nats.requirements(&BUCKETS));
+                nats.provision(&BUCKETS).await?;
+                warn_of_single_replica(&config, nats);
+                println!("The streams, consumers and buckets are ready.");
+            }
+            NatsCommand::Check => {
+                nats.verify().await?;
+                nats.store().verify(&BUCKETS).await?;
+                println!("The streams, consumers and buckets are configured correctly.");
+            }
+            NatsCommand::Bury { every: None } => {
+                println!("{} moved to the dead-letter stream.", count(nats.janitor_pass().await?, "event"));
+            }
+            NatsCommand::Bury { every: Some(every) } => loop {
+                match nats.janitor_pass().await {
+                    Ok(0) => {}
+                    Ok(moved) => warn!(moved, "dead-lettered events that reached their delivery limit"),
+                    Err(e) => {
+                        warn!(error = %e, "cannot check for events that reached their delivery limit; will retry")
+                    }
+                }
+                tokio::time::sleep(every).await;
+            },
+        }
+    }
+    #[cfg(not(feature = "nats"))]
+    drop(wires);
+    Ok(Exit::Done)
+}
+
+#[cfg(feature = "nats")]
+fn warn_of_single_replica(config: &FullConfig, nats: &trimtab_bus::JetStream) {
+    let server = nats.client().server_info();
+    // A single leaf node reports its own name as that of a cluster.
+    let Some(cluster) = server.cluster.filter(|cluster| *cluster != server.server_name) else { return };
+    if config.nats.replicas == 1 && !config.is_explicit("nats.replicas") {
+        eprintln!(
+            "warning: the bus has 1 replica on cluster {cluster}, so the loss of one server can lose protections; set \
+             nats.replicas = 3 and run `nats stream edit NAME --replicas 3` for each TT_ and KV_tt_ stream, or set \
+             nats.replicas = 1 to accept this"
+        );
+    }
+}
+
+/// Writes the definitions for an administrator who may create streams, and prints the commands that use them.
+#[cfg(feature = "nats")]
+fn write_definitions(config: &FullConfig, directory: &Path) -> anyhow::Result<Exit> {
+    std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    for definition in trimtab_bus::JetStream::definitions_with(&runtime::definition_settings(config), &BUCKETS)? {
+        let trimtab_bus::Definition { stream, consumer, config } = definition;
+        let (file, command) = match &consumer {
+            None => (format!("{stream}.json"), format!("nats stream add {stream}")),
+            Some(consumer) => (format!("{stream}.{consumer}.json"), format!("nats consumer add {stream} {consumer}")),
+        };
+        let path = directory.join(file);
+        let text = serde_json::to_string_pretty(&config)? + "\n";
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        println!("{command} --config {}", path.display());
+    }
+    Ok(Exit::Done)
+}

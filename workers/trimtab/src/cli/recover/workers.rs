@@ -1,0 +1,130 @@
+//! Connects `recover` to the recovery workers and the audit worker, over NATS.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use futures::{StreamExt, TryStreamExt};
+use trimtab_events::{Event, Trace};
+use trimtab_recovery::{DirReport, Options, PartitionReport, RunReport, check_outside_log_dirs};
+use trimtab_recovery_worker::{LogDirLane, OverBus, OverOptions, Run, Segments, outcomes, this_host};
+use trimtab_runtime::clock::{Clock, timestamp};
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::worker::source;
+
+use crate::cli::args::{RecoverArgs, SharedArgs};
+use crate::cli::runtime::{self, Wires};
+use crate::cli::text::describe_error;
+use crate::cli::{Context, Usage, roles};
+
+/// After this time, recovery continues without NATS.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// Limits the time for publishing outcomes, because the broker is waiting to start.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(15);
+const PUBLISH_CONCURRENCY: usize = 64;
+
+impl SharedArgs {
+    pub(crate) fn check_side_dir(&self, log_dirs: &[PathBuf]) -> trimtab_recovery::Result<()> {
+        self.side_dir.as_ref().map_or(Ok(()), |folder| check_outside_log_dirs("--side-dir", folder, log_dirs))
+    }
+
+    /// The lanes (work queues) of the log directories that a broker has used.
+    pub(crate) fn lanes<'a>(&self, dirs: impl IntoIterator<Item = &'a PathBuf>) -> Result<Vec<LogDirLane>> {
+        let host = self.host.clone().map_or_else(this_host, Ok)?;
+        let lanes = dirs.into_iter().map(|dir| LogDirLane::of(dir, &host, self.side_dir.as_deref()));
+        Ok(lanes.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
+    }
+}
+
+/// The connection to the workers, which also carries the outcomes to the audit worker.
+pub(super) struct Workers {
+    pub(super) wires: Wires,
+    pub(super) lanes: Vec<LogDirLane>,
+    pub(super) instance: String,
+    trusted: Trusted,
+    signer: Signer,
+}
+
+impl Workers {
+    /// Returns `None` if NATS is unavailable: the broker's start must not depend on it.
+    pub(super) async fn connect(
+        context: &Context,
+        args: &RecoverArgs,
+        options: &Options,
+        url: &str,
+    ) -> Result<Option<Workers>> {
+        let mut config = context.global.config()?;
+        config.nats.url = Some(url.to_owned());
+        config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
+        let signer = roles::signer(&config, "finisher")?;
+        let trusted = Trusted::new(args.trust_worker.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
+        let lanes = match args.shared.lanes(options.dirs.iter().chain(&options.optional_dirs)) {
+            Ok(lanes) => lanes,
+            Err(error) => {
+                tracing::warn!(
+                    error = describe_error(&error),
+                    "cannot identify the log directories to workers; recovering without workers"
+                );
+                return Ok(None);
+            }
+        };
+        let instance = runtime::instance();
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, runtime::wires(&config, &instance)).await;
+        match connected {
+            Ok(Ok(wires)) => Ok(Some(Workers { wires, lanes, trusted, signer, instance })),
+            Ok(Err(error)) if error.downcast_ref::<Usage>().is_some() => Err(error),
+            Ok(Err(error)) => {
+                tracing::warn!(url, error = describe_error(&error), "cannot use NATS; recovering without workers");
+                Ok(None)
+            }
+            Err(_) => {
+                tracing::warn!(url, "connecting to NATS timed out; recovering without workers");
+                Ok(None)
+            }
+        }
+    }
+
+    pub(super) fn over_bus(&self) -> OverBus {
+        OverBus {
+            bus: self.wires.bus.clone(),
+            runtime: tokio::runtime::Handle::current(),
+            lanes: self.lanes.clone(),
+            trusted: self.trusted.clone(),
+            instance: self.instance.clone(),
+            clock: Clock::system(),
+            options: OverOptions::default(),
+        }
+    }
+
+    /// Publishes the outcomes and removes temporary files. Recovery is over, so nothing here changes its result.
+    pub(super) async fn finish(self, report: &RunReport, run: &Run, segments: &Segments) {
+        for lane in &self.lanes {
+            lane.clean();
+        }
+        if !report.check
+            && let Err(error) = self.publish_outcomes(report, run, segments).await
+        {
+            tracing::warn!(error = describe_error(&error), "cannot send the recovery outcomes to the audit log");
+        }
+        #[cfg(feature = "nats")]
+        if let Some(nats) = &self.wires.nats {
+            let _ = nats.flush().await;
+        }
+    }
+
+    async fn publish_outcomes(&self, report: &RunReport, run: &Run, segments: &Segments) -> Result<()> {
+        let now_ms = Clock::system().now_ms();
+        let trace_of = |dir: &DirReport, partition: &PartitionReport| segments.trace_of(&dir.path, &partition.folder);
+        let publications = outcomes(run, now_ms, report, &self.lanes, trace_of).into_iter().map(|outcome| async {
+            let (source, at) = (source("finisher", &self.instance), timestamp(now_ms));
+            let id = format!("{}/{}/{}", run.id, outcome.lane, outcome.folder.as_deref().unwrap_or_default());
+            let lane = outcome.lane.clone();
+            let mut event = Event::new(id, &source, &lane, at, Trace::default(), outcome)?;
+            self.signer.sign(&mut event)?;
+            self.wires.bus.publish(&event).await?;
+            anyhow::Ok(())
+        });
+        let all = futures::stream::iter(publications).buffer_unordered(PUBLISH_CONCURRENCY).try_collect::<Vec<()>>();
+        tokio::time::timeout(PUBLISH_TIMEOUT, all).await.context("publishing timed out")?.map(drop)
+    }
+}

@@ -1,0 +1,151 @@
+//! Sums up the items of a plan by namespace, stream or region.
+
+use std::collections::BTreeMap;
+
+use trimtab_events::names::Naming;
+use trimtab_events::{PlanItem, Verdict};
+use trimtab_policy::not_evaluated;
+use trimtab_scanner::plan::{DISCARDS, group_of_item};
+
+use super::{REMOTE_COPIES, print, printable, purges_stream, table};
+use crate::config::{System, show_bytes};
+
+/// The totals of one namespace.
+#[derive(Debug, Default)]
+struct Group {
+    verdicts: BTreeMap<Verdict, u64>,
+    ledgers: u64,
+    bytes: i64,
+    held: i64,
+    not_evaluated: u64,
+}
+
+/// The totals by namespace, and the items that the output lists individually.
+#[derive(Debug, Default)]
+pub(crate) struct Groups {
+    groups: BTreeMap<String, Group>,
+    protected: Listing,
+    discards: Listing,
+    /// The number of report-only items and the first of them, by reason code.
+    reported: BTreeMap<String, (u64, String)>,
+    purges_stream: bool,
+}
+
+/// The first lines of a section, and the total number of its items.
+#[derive(Debug, Default)]
+struct Listing {
+    lines: Vec<String>,
+    count: usize,
+}
+
+/// The maximum number of items in a section.
+const LISTED: usize = 20;
+
+impl Listing {
+    fn add(&mut self, subject: &str, message: &str) {
+        self.count += 1;
+        if self.lines.len() < LISTED {
+            self.lines.push(printable(&format!("{subject}: {message}")));
+        }
+    }
+
+    fn print(&self, heading: &str) {
+        if self.count > 0 {
+            println!("\n{heading}:\n  {}", self.lines.join("\n  "));
+        }
+        if self.count > self.lines.len() {
+            println!("  … and {} more; `plan --output json` lists all", self.count - self.lines.len());
+        }
+    }
+}
+
+impl Groups {
+    pub(crate) fn add(&mut self, item: &PlanItem) {
+        if let Some(reason) = trimtab_policy::protection_of(item.verdict, &item.reasons) {
+            return self.protected.add(&item.subject, &reason.says);
+        }
+        if let Some(reason) = item.reasons.iter().find(|reason| reason.rule == DISCARDS) {
+            let freed = if item.bytes > 0 { format!(" (frees {})", show_bytes(item.bytes)) } else { String::new() };
+            self.discards.add(&format!("{}{freed}", item.subject), &reason.says);
+        }
+        self.purges_stream |= purges_stream(item.verdict, &item.subject);
+        let evaluated = not_evaluated(&item.reasons).is_none();
+        if let Some(reason) = item.reasons.first().filter(|_| evaluated && item.verdict == Verdict::Report) {
+            let first = || (0, printable(&format!("{}: {}", item.subject, reason.says)));
+            self.reported.entry(reason.rule.to_string()).or_insert_with(first).0 += 1;
+        }
+        let group = self.groups.entry(group_of_item(item).to_owned()).or_default();
+        *group.verdicts.entry(item.verdict).or_default() += 1;
+        if item.verdict.acts() {
+            group.ledgers += item.ledgers.len() as u64;
+            group.bytes = group.bytes.saturating_add(item.bytes);
+        }
+        // A blocked Pulsar subscriber repeats the holder of its topic.
+        if item.kind == "topic" || Naming::split(&item.subject).0 != Some(Naming::Pulsar) {
+            group.held = group.held.saturating_add(item.holder.as_ref().map_or(0, |holder| holder.bytes));
+        }
+        group.not_evaluated += u64::from(!evaluated);
+    }
+
+    /// Prints the namespaces that have items, the largest first.
+    pub(crate) fn print(&self, system: System) {
+        if self.groups.is_empty() {
+            return;
+        }
+        let mut rows: Vec<(&String, &Group)> = self.groups.iter().collect();
+        rows.sort_by(|a, b| (b.1.bytes, b.1.held, a.0).cmp(&(a.1.bytes, a.1.held, b.0)));
+        let (first, amounts): (_, &[&str]) = match system {
+            System::JetStream => ("STREAM", &["RECLAIMABLE"]),
+            System::Hedwig => ("REGION", &["LEDGERS", "RECLAIMABLE"]),
+            System::Pulsar | System::Bookkeeper => ("NAMESPACE", &["LEDGERS", "RECLAIMABLE", "HELD BY CURSORS"]),
+        };
+        let header = [&[first, "ACTIONS", "BLOCKED", "REPORT"], amounts, &["NOT EVALUATED"]].concat();
+        let mut table = table(&header, &Vec::from_iter(1..header.len()));
+        for (name, group) in rows {
+            let count = |of: &dyn Fn(Verdict) -> bool| -> u64 {
+                group.verdicts.iter().filter(|(verdict, _)| of(**verdict)).map(|(_, n)| *n).sum()
+            };
+            let is_unknown = group.bytes == 0 && (group.ledgers > 0 || group.not_evaluated > 0);
+            let known = if is_unknown { "unknown".to_owned() } else { show_bytes(group.bytes) };
+            let amounts = match system {
+                System::JetStream => vec![known],
+                System::Hedwig => vec![group.ledgers.to_string(), if is_unknown { known } else { "none".to_owned() }],
+                System::Pulsar | System::Bookkeeper => {
+                    vec![group.ledgers.to_string(), show_bytes(group.bytes), show_bytes(group.held)]
+                }
+            };
+            let counts = [count(&Verdict::acts), count(&|v| v == Verdict::Blocked), count(&|v| v == Verdict::Report)];
+            let cells = [printable(name)].into_iter().chain(counts.map(|count| count.to_string())).chain(amounts);
+            table.add_row(cells.chain([group.not_evaluated.to_string()]));
+        }
+        println!();
+        print(&table);
+        self.discards.print(if system == System::JetStream {
+            "Actions discard"
+        } else {
+            "Actions on subscribers discard"
+        });
+        for (code, (count, example)) in &self.reported {
+            println!("\nReport only ({code}): {count}\n  Example: {example}");
+        }
+    }
+
+    pub(crate) fn print_protected(&self) {
+        self.protected.print("Kept by a protection");
+    }
+
+    pub(crate) fn print_purge_warning(&self) {
+        if self.purges_stream {
+            println!("\n{REMOTE_COPIES}");
+        }
+    }
+
+    /// Whether applying the plan would do anything, including marking a resource.
+    pub(crate) fn has_actions(&self) -> bool {
+        self.groups.values().any(|group| group.verdicts.keys().any(|verdict| verdict.acts()))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.groups.is_empty() && self.protected.count == 0
+    }
+}
