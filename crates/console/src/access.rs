@@ -1,31 +1,33 @@
-//! Who is there, and what they may do.
+//! Authentication and roles.
 //!
-//! On loopback without any setting, whoever reaches the port is the user that runs this process. Otherwise people log in with a token of their
-//! own, or a reverse proxy says who they are. Nothing here is kept on disk: sessions end with the process.
+//! On a loopback address without authentication settings, every request is attributed to the user who runs this
+//! process. Otherwise users log in with a personal token, or a trusted reverse proxy identifies them. Sessions are kept
+//! in memory and end with the process.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
 use axum::http::{HeaderMap, HeaderName};
+use ipnet::IpNet;
 use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
 
 use crate::config::ConsoleConfig;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::config::secret;
-use trimtab_runtime::journal::hex;
 
-/// What somebody may do.
+/// The role of a console user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grade {
-    /// Look.
+    /// Read-only access.
     Viewer,
-    /// Act: approve, confirm, protect, and so on.
+    /// May also approve plans, confirm or stop scans, and change protections and dead letters.
     Operator,
 }
 
 impl Grade {
-    /// Its name in the tokens' file and on pages.
+    /// The role's name in the tokens file and on pages.
     pub fn name(self) -> &'static str {
         match self {
             Grade::Viewer => "viewer",
@@ -33,48 +35,40 @@ impl Grade {
         }
     }
 
-    /// The one with this name.
+    /// Parses a role name.
     ///
     /// # Errors
-    /// When there is none.
+    /// When the name is neither `viewer` nor `operator`.
     pub fn of_name(name: &str) -> Result<Grade, String> {
         [Grade::Viewer, Grade::Operator]
             .into_iter()
             .find(|grade| grade.name() == name)
-            .ok_or_else(|| format!("{name:?} is no role; use viewer or operator"))
+            .ok_or_else(|| format!("unknown role {name:?}; use viewer or operator"))
     }
 }
 
-/// Somebody.
+/// An authenticated user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Who {
-    /// The name that goes into the record.
+pub(super) struct User {
+    /// The name that is written to the audit log.
     pub(super) name: String,
-    /// What they may do.
     pub(super) grade: Grade,
-    /// The session's id, where there is one.
+    /// The session ID, if the user logged in with a cookie.
     session: Option<String>,
 }
 
-/// A token's owner. The token itself is not kept anywhere.
-struct Named {
+/// An entry of the tokens file. Only the token's hash is kept.
+struct TokenOwner {
     name: String,
     grade: Grade,
     hash: [u8; 32],
 }
 
-/// A proxy that says who asks.
+/// The reverse proxies that are trusted to identify users.
 struct Proxy {
     header: HeaderName,
-    from: Vec<Network>,
+    networks: Vec<IpNet>,
     operators: Vec<String>,
-}
-
-/// Addresses that begin with the same bits.
-#[derive(Debug, Clone, Copy)]
-struct Network {
-    address: IpAddr,
-    bits: u32,
 }
 
 struct Session {
@@ -83,34 +77,34 @@ struct Session {
     until_ms: i64,
 }
 
-/// The door.
+/// Authenticates console requests and determines their role.
 pub struct Access {
-    /// Who everybody is, where nobody is asked.
+    /// The user name for all requests when authentication is not configured.
     local: Option<String>,
-    tokens: Vec<Named>,
+    tokens: Vec<TokenOwner>,
     proxy: Option<Proxy>,
     hosts: Vec<String>,
     behind_tls: bool,
-    /// Of this process: what forms carry is made from it.
+    /// A random per-process key from which CSRF tokens are derived.
     key: [u8; 32],
     clock: Clock,
     sessions: Mutex<HashMap<String, Session>>,
 }
 
-/// The cookie with the session's id.
+/// The name of the session cookie.
 const COOKIE: &str = "trimtab_session";
-/// How long a session lasts.
+/// The lifetime of a session.
 const SESSION_MS: i64 = 12 * 3600 * 1000;
-/// Sessions at once; the oldest goes.
-const SESSIONS: usize = 1_000;
-/// Bytes of the longest name that is believed.
-const NAME: usize = 128;
+/// The maximum number of sessions; the oldest is evicted.
+const MAX_SESSIONS: usize = 1_000;
+/// The maximum length of a user name, in bytes.
+const MAX_NAME_BYTES: usize = 128;
 
 impl Access {
-    /// Checks the settings without reading any file.
+    /// Validates the settings without reading any file.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// When the proxy settings are invalid or incomplete.
     pub fn check(config: &ConsoleConfig) -> Result<(), String> {
         Access::proxy(config).map(|_| ())
     }
@@ -120,24 +114,25 @@ impl Access {
             return match config.trusted_proxies.is_empty() && config.operators.is_empty() {
                 true => Ok(None),
                 false => {
-                    Err("console.trusted_proxies and console.operators go with console.identity_header".to_owned())
+                    Err("console.trusted_proxies and console.operators require console.identity_header".to_owned())
                 }
             };
         };
         if config.trusted_proxies.is_empty() {
-            let why = "console.identity_header would be believed from anybody: say in console.trusted_proxies which proxies set it";
+            let why = "console.identity_header requires console.trusted_proxies; otherwise any client could set the \
+                 header";
             return Err(why.to_owned());
         }
         let header = HeaderName::try_from(header.as_str())
-            .map_err(|_| format!("console.identity_header is {header:?}, which is not the name of a header"))?;
-        let from = config.trusted_proxies.iter().map(|text| Network::parse(text)).collect::<Result<_, _>>()?;
-        Ok(Some(Proxy { header, from, operators: config.operators.clone() }))
+            .map_err(|_| format!("console.identity_header: {header:?} is not a valid HTTP header name"))?;
+        let networks = config.trusted_proxies.iter().map(|text| parse_network(text)).collect::<Result<_, _>>()?;
+        Ok(Some(Proxy { header, networks, operators: config.operators.clone() }))
     }
 
-    /// The door of a console that listens on `listen`.
+    /// Creates the access control for a console that listens on `listen`.
     ///
     /// # Errors
-    /// When others could reach it without saying who they are, and when a setting or file cannot be used.
+    /// When other hosts could connect without authentication, or a setting or the tokens file is invalid.
     pub fn new(config: &ConsoleConfig, listen: SocketAddr, clock: Clock) -> Result<Access, String> {
         let proxy = Access::proxy(config)?;
         let tokens = match &config.tokens_file {
@@ -145,20 +140,21 @@ impl Access {
                 .map_err(|why| format!("{}: {why}", file.display()))?,
             None => Vec::new(),
         };
-        if !config.asks_who() && !listen.ip().is_loopback() {
+        if !config.requires_authentication() && !listen.ip().is_loopback() {
             return Err(format!(
-                "the console would be open to whoever reaches {listen}: set console.tokens_file (make a line with `trimtab console token`), \
-                 or console.identity_header with console.trusted_proxies, or listen on 127.0.0.1"
+                "the console on {listen} would have no authentication: set console.tokens_file (create an entry \
+                     with `trimtab console token`), or console.identity_header with console.trusted_proxies, or \
+                     listen on 127.0.0.1"
             ));
         }
-        let local = (!config.asks_who()).then(|| format!("{} (on this machine)", user()));
-        let (key, sessions) = (random()?, Mutex::default());
+        let local = (!config.requires_authentication()).then(|| format!("{} (on this machine)", process_user_name()));
+        let (key, sessions) = (random_bytes()?, Mutex::default());
         let hosts = config.hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
         Ok(Access { local, tokens, proxy, hosts, behind_tls: config.behind_tls, key, clock, sessions })
     }
 
-    /// Whether the console may be called by this name: with any other, a page of somebody else's could have a browser read ours.
-    pub(super) fn known_host(&self, host: &str) -> bool {
+    /// Whether this `Host` header is allowed. Rejecting other names prevents DNS rebinding.
+    pub(super) fn is_allowed_host(&self, host: &str) -> bool {
         let host = host.to_ascii_lowercase();
         let name = match host.strip_prefix('[') {
             Some(rest) => rest.split(']').next().unwrap_or_default(),
@@ -167,61 +163,69 @@ impl Access {
         name == "localhost" || name.parse::<IpAddr>().is_ok() || self.hosts.iter().any(|known| *known == name)
     }
 
-    /// Whether people can log in with a token.
+    /// Whether users can log in with a token.
     pub(super) fn has_login(&self) -> bool {
         !self.tokens.is_empty()
     }
 
-    /// Who asks, if anybody we know.
-    pub(super) fn who(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<Who> {
+    /// Identifies the user by bearer token, session cookie or proxy header, in that order.
+    pub(super) fn authenticate(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<User> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         if let Some(token) = bearer(headers) {
-            return self.owner(token).map(|named| Who { name: named.name.clone(), grade: named.grade, session: None });
+            return self.find_owner(token).map(|named| User {
+                name: named.name.clone(),
+                grade: named.grade,
+                session: None,
+            });
         }
         if let Some(id) = text("cookie").and_then(|cookies| cookie(cookies)) {
             let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
             if let Some(found) = sessions.get(id).filter(|session| self.clock.now_ms() < session.until_ms) {
                 let (name, grade) = (found.name.clone(), found.grade);
-                return Some(Who { name, grade, session: Some(id.to_owned()) });
+                return Some(User { name, grade, session: Some(id.to_owned()) });
             }
         }
         if let Some(proxy) = &self.proxy
-            && proxy.from.iter().any(|network| network.has(peer.ip()))
+            && proxy.networks.iter().any(|network| contains_peer(network, peer.ip()))
         {
-            // Two of them: one may be the asker's own.
+            // Ignore a repeated header: one of the values may come from the client.
             let mut named = headers.get_all(&proxy.header).iter();
             let name = named.next().and_then(|value| value.to_str().ok()).map(str::trim).unwrap_or_default();
-            if named.next().is_none() && !name.is_empty() && name.len() <= NAME && !name.contains(char::is_control) {
+            if named.next().is_none()
+                && !name.is_empty()
+                && name.len() <= MAX_NAME_BYTES
+                && !name.contains(char::is_control)
+            {
                 let operator = proxy.operators.iter().any(|operator| operator == name);
                 let grade = if operator { Grade::Operator } else { Grade::Viewer };
-                return Some(Who { name: name.to_owned(), grade, session: None });
+                return Some(User { name: name.to_owned(), grade, session: None });
             }
         }
-        self.local.clone().map(|name| Who { name, grade: Grade::Operator, session: None })
+        self.local.clone().map(|name| User { name, grade: Grade::Operator, session: None })
     }
 
-    /// Whose token it is. All hashes are compared, each in a time that does not depend on where they differ.
-    fn owner(&self, token: &str) -> Option<&Named> {
+    /// Finds a token's owner. Every hash is compared, each in constant time.
+    fn find_owner(&self, token: &str) -> Option<&TokenOwner> {
         let hash: [u8; 32] = Sha256::digest(token.trim()).into();
         let mut found = None;
         for named in &self.tokens {
-            if same(&named.hash, &hash) {
+            if constant_time_eq(&named.hash, &hash) {
                 found = Some(named);
             }
         }
         found
     }
 
-    /// Begins a session; the cookie to set. None when nobody has this token.
+    /// Starts a session and returns its `Set-Cookie` value, or `None` if the token is unknown.
     ///
     /// # Errors
-    /// When the system has no random numbers.
+    /// When the system's random number generator fails.
     pub(super) fn log_in(&self, token: &str) -> Result<Option<String>, String> {
-        let Some(named) = self.owner(token) else { return Ok(None) };
-        let (id, now) = (hex(&random()?), self.clock.now_ms());
+        let Some(named) = self.find_owner(token) else { return Ok(None) };
+        let (id, now) = (hex::encode(random_bytes()?), self.clock.now_ms());
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         sessions.retain(|_, session| now < session.until_ms);
-        if sessions.len() >= SESSIONS
+        if sessions.len() >= MAX_SESSIONS
             && let Some(oldest) = sessions.iter().min_by_key(|(_, session)| session.until_ms).map(|(id, _)| id.clone())
         {
             sessions.remove(&oldest);
@@ -232,32 +236,32 @@ impl Access {
         Ok(Some(format!("{COOKIE}={id}; Path=/; HttpOnly; SameSite=Strict; Max-Age={}{secure}", SESSION_MS / 1000)))
     }
 
-    /// Ends somebody's session; the cookie to set.
-    pub(super) fn log_out(&self, who: &Who) -> String {
-        if let Some(id) = &who.session {
+    /// Ends the user's session and returns the `Set-Cookie` value that clears the cookie.
+    pub(super) fn log_out(&self, user: &User) -> String {
+        if let Some(id) = &user.session {
             self.sessions.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
         }
         format!("{COOKIE}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0")
     }
 
-    /// What somebody's forms carry, and nobody else can know.
-    pub(super) fn form_token(&self, who: &Who) -> String {
+    /// The CSRF token for this user and session.
+    pub(super) fn form_token(&self, user: &User) -> String {
         let about = Sha256::new()
-            .chain_update(who.session.as_deref().unwrap_or_default())
+            .chain_update(user.session.as_deref().unwrap_or_default())
             .chain_update([0])
-            .chain_update(&who.name)
+            .chain_update(&user.name)
             .finalize();
-        hex(&Sha256::new().chain_update(self.key).chain_update(about).finalize())
+        hex::encode(Sha256::new().chain_update(self.key).chain_update(about).finalize())
     }
 
-    /// Whether a form is one of ours.
-    pub(super) fn own_form(&self, who: &Who, token: &str) -> bool {
-        same(self.form_token(who).as_bytes(), token.as_bytes())
+    /// Whether `token` is the user's CSRF token.
+    pub(super) fn is_valid_form_token(&self, user: &User, token: &str) -> bool {
+        constant_time_eq(self.form_token(user).as_bytes(), token.as_bytes())
     }
 }
 
-/// Whether the browser says that a call comes from a page of ours. Who says nothing is no browser, and has to carry what forms carry all
-/// the same.
+/// Whether the browser reports a same-origin request. A request with neither header is not from a browser and passes,
+/// but it still needs the CSRF token.
 pub(super) fn same_origin(headers: &HeaderMap) -> bool {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     if let Some(site) = text("sec-fetch-site") {
@@ -268,8 +272,8 @@ pub(super) fn same_origin(headers: &HeaderMap) -> bool {
     origin.split_once("://").is_some_and(|(_, of)| !host.is_empty() && of.eq_ignore_ascii_case(host))
 }
 
-fn parse_tokens(text: &str) -> Result<Vec<Named>, String> {
-    let mut all: Vec<Named> = Vec::new();
+fn parse_tokens(text: &str) -> Result<Vec<TokenOwner>, String> {
+    let mut all: Vec<TokenOwner> = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.split('#').next().unwrap_or_default().trim();
         if line.is_empty() {
@@ -280,90 +284,87 @@ fn parse_tokens(text: &str) -> Result<Vec<Named>, String> {
             return Err(wrong("expected a name, a role, and sha256: with the hash of the token".to_owned()));
         };
         let grade = Grade::of_name(grade).map_err(wrong)?;
-        let hash = hash.strip_prefix("sha256:").and_then(unhex);
-        let hash = hash.ok_or_else(|| wrong("the hash is not sha256: and 64 hexadecimal digits".to_owned()))?;
+        let hash = hash.strip_prefix("sha256:").and_then(decode_hash);
+        let hash =
+            hash.ok_or_else(|| wrong("the hash must be sha256: followed by 64 hexadecimal digits".to_owned()))?;
         if all.iter().any(|named| named.name == name && named.grade != grade) {
             return Err(wrong(format!("{name} has two roles")));
         }
-        all.push(Named { name: name.to_owned(), grade, hash });
+        all.push(TokenOwner { name: name.to_owned(), grade, hash });
     }
-    if all.is_empty() { Err("nobody is in it".to_owned()) } else { Ok(all) }
+    if all.is_empty() { Err("the file lists no users".to_owned()) } else { Ok(all) }
 }
 
-/// A new token, and what the file says of it.
+/// Generates a token and returns it with its line for the tokens file.
 ///
 /// # Errors
-/// When the name is not usable, or the system has no random numbers.
+/// When the name is invalid or the system's random number generator fails.
 pub fn new_token(name: &str, grade: Grade) -> Result<(String, String), String> {
-    if name.is_empty() || name.len() > NAME || name.contains(|c: char| c.is_whitespace() || c.is_control() || c == '#')
+    if name.is_empty()
+        || name.len() > MAX_NAME_BYTES
+        || name.contains(|c: char| c.is_whitespace() || c.is_control() || c == '#')
     {
-        return Err(format!("{name:?} is not a name for a person: no blanks and no #"));
+        return Err(format!(
+            "invalid user name {name:?}: use 1 to {MAX_NAME_BYTES} bytes without whitespace, control characters or #"
+        ));
     }
-    let token = hex(&random()?);
-    let line = format!("{name} {} sha256:{}", grade.name(), hex(&Sha256::digest(&token)));
+    let token = hex::encode(random_bytes()?);
+    let line = format!("{name} {} sha256:{}", grade.name(), hex::encode(Sha256::digest(&token)));
     Ok((token, line))
 }
 
-impl Network {
-    fn parse(text: &str) -> Result<Network, String> {
-        let wrong = || {
-            format!(
-                "console.trusted_proxies has {text:?}, which is neither an address nor a network such as 10.0.0.0/24"
-            )
-        };
-        let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Ok(most), str::parse).map_err(|_| wrong())?;
-        if bits > most { Err(wrong()) } else { Ok(Network { address, bits }) }
-    }
-
-    fn has(&self, other: IpAddr) -> bool {
-        let agree = |a: u128, b: u128, width: u32| self.bits == 0 || (a ^ b) >> (width - self.bits) == 0;
-        match (self.address, other.to_canonical()) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => agree(a.to_bits().into(), b.to_bits().into(), 32),
-            (IpAddr::V6(a), IpAddr::V6(b)) => agree(a.to_bits(), b.to_bits(), 128),
-            _ => false,
+/// Parses a network in CIDR notation, whose host bits are ignored, or a single address.
+///
+/// `IpNet::from_str` is not used: it rejects bare addresses and accepts octets with leading zeros.
+fn parse_network(text: &str) -> Result<IpNet, String> {
+    let network = match text.split_once('/') {
+        None => text.parse::<IpAddr>().ok().map(IpNet::from),
+        Some((address, prefix)) => {
+            address.parse().ok().zip(prefix.parse().ok()).and_then(|(address, prefix)| IpNet::new(address, prefix).ok())
         }
-    }
+    };
+    network.ok_or_else(|| {
+        format!("console.trusted_proxies: {text:?} is neither an IP address nor a network such as 10.0.0.0/24")
+    })
+}
+
+/// A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses; they are matched as IPv4.
+fn contains_peer(network: &IpNet, peer: IpAddr) -> bool {
+    network.contains(&peer.to_canonical())
 }
 
 fn cookie(cookies: &str) -> Option<&str> {
     cookies.split(';').filter_map(|pair| pair.trim().split_once('=')).find(|(name, _)| *name == COOKIE).map(|(_, v)| v)
 }
 
-/// The token that a request carries as a bearer.
+/// The bearer token in a request's `Authorization` header.
 pub fn bearer(headers: &HeaderMap) -> Option<&str> {
     headers.get("authorization")?.to_str().ok()?.strip_prefix("Bearer ")
 }
 
-/// Compared in a time that does not depend on where they differ.
-pub fn same(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |acc, (a, b)| acc | (a ^ b)) == 0
+/// Compares two byte strings in a time that depends only on their lengths.
+pub fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
+    a.ct_eq(b).into()
 }
 
-fn random() -> Result<[u8; 32], String> {
+fn random_bytes() -> Result<[u8; 32], String> {
     let mut bytes = [0; 32];
     let provider = rustls::crypto::ring::default_provider();
-    provider.secure_random.fill(&mut bytes).map_err(|_| "the system has no random numbers".to_owned())?;
+    provider.secure_random.fill(&mut bytes).map_err(|_| "the system's random number generator failed".to_owned())?;
     Ok(bytes)
 }
 
-fn unhex(text: &str) -> Option<[u8; 32]> {
-    let digits = text.as_bytes();
-    if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
-        return None;
-    }
-    let mut bytes = [0; 32];
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(bytes)
+fn decode_hash(text: &str) -> Option<[u8; 32]> {
+    hex::FromHex::from_hex(text).ok()
 }
 
-/// The user that runs this process.
-fn user() -> String {
-    let named = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty() && user.len() <= NAME);
+/// The name of the user who runs this process.
+fn process_user_name() -> String {
+    let named = |name: &str| {
+        std::env::var(name)
+            .ok()
+            .filter(|process_user_name| !process_user_name.is_empty() && process_user_name.len() <= MAX_NAME_BYTES)
+    };
     let uid = rustix::process::getuid().as_raw().to_string();
     let listed = || {
         let all = std::fs::read_to_string("/etc/passwd").ok()?;
@@ -397,42 +398,43 @@ mod tests {
     }
 
     #[test]
-    fn others_than_loopback_have_to_say_who_they_are() {
+    fn non_loopback_address_requires_authentication() {
         let open = ConsoleConfig::default();
-        assert!(access(&open).who(HERE, &HeaderMap::new()).is_some_and(|who| who.grade == Grade::Operator));
+        assert!(access(&open).authenticate(HERE, &HeaderMap::new()).is_some_and(|user| user.grade == Grade::Operator));
         let all: SocketAddr = "0.0.0.0:8222".parse().unwrap();
         assert!(Access::new(&open, all, Clock::fixed(0)).is_err_and(|why| why.contains("tokens_file")));
         let anybody = ConsoleConfig { identity_header: Some("x-user".into()), ..ConsoleConfig::default() };
         assert!(Access::new(&anybody, all, Clock::fixed(0)).is_err_and(|why| why.contains("trusted_proxies")));
         let (asks, ..) = with_tokens();
-        assert_eq!(asks.who(HERE, &HeaderMap::new()), None);
+        assert_eq!(asks.authenticate(HERE, &HeaderMap::new()), None);
     }
 
     #[test]
-    fn a_token_is_its_owners_and_a_session_ends() {
+    fn token_identifies_its_owner_and_logout_ends_the_session() {
         let (access, alice, bob) = with_tokens();
-        let bearer = |token: &str| access.who(HERE, &headers(&[("authorization", &format!("Bearer {token}"))]));
-        assert_eq!(bearer(&alice).map(|who| (who.name, who.grade)), Some(("alice".into(), Grade::Operator)));
-        assert_eq!(bearer(&bob).map(|who| who.grade), Some(Grade::Viewer));
-        for wrong in ["", "x", &alice[1..], &hex(&[0; 32])] {
+        let bearer =
+            |token: &str| access.authenticate(HERE, &headers(&[("authorization", &format!("Bearer {token}"))]));
+        assert_eq!(bearer(&alice).map(|user| (user.name, user.grade)), Some(("alice".into(), Grade::Operator)));
+        assert_eq!(bearer(&bob).map(|user| user.grade), Some(Grade::Viewer));
+        for wrong in ["", "x", &alice[1..], &hex::encode([0; 32])] {
             assert_eq!(bearer(wrong), None);
             assert_eq!(access.log_in(wrong).unwrap(), None);
         }
         let cookie = access.log_in(&bob).unwrap().unwrap();
         assert!(cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict") && !cookie.contains(&bob));
         let sent = headers(&[("cookie", cookie.split(';').next().unwrap())]);
-        let who = access.who(HERE, &sent).unwrap();
-        assert_eq!(who.name, "bob");
-        let token = access.form_token(&who);
-        assert!(access.own_form(&who, &token) && !access.own_form(&who, &token[1..]));
-        let other = access.who(HERE, &headers(&[("authorization", &format!("Bearer {bob}"))])).unwrap();
-        assert!(!access.own_form(&other, &token), "a form's token is of one session");
-        access.log_out(&who);
-        assert_eq!(access.who(HERE, &sent), None);
+        let user = access.authenticate(HERE, &sent).unwrap();
+        assert_eq!(user.name, "bob");
+        let token = access.form_token(&user);
+        assert!(access.is_valid_form_token(&user, &token) && !access.is_valid_form_token(&user, &token[1..]));
+        let other = access.authenticate(HERE, &headers(&[("authorization", &format!("Bearer {bob}"))])).unwrap();
+        assert!(!access.is_valid_form_token(&other, &token), "a CSRF token is valid for one session only");
+        access.log_out(&user);
+        assert_eq!(access.authenticate(HERE, &sent), None);
     }
 
     #[test]
-    fn a_header_is_believed_from_the_proxy_alone() {
+    fn identity_header_is_accepted_only_from_trusted_proxies() {
         let config = ConsoleConfig {
             identity_header: Some("x-user".into()),
             trusted_proxies: vec!["10.1.0.0/16".into(), "fd00::1".into()],
@@ -441,29 +443,29 @@ mod tests {
         };
         let access = access(&config);
         let from = |peer: &str, name: &str| {
-            access.who(SocketAddr::new(peer.parse().unwrap(), 1), &headers(&[("x-user", name)]))
+            access.authenticate(SocketAddr::new(peer.parse().unwrap(), 1), &headers(&[("x-user", name)]))
         };
-        assert_eq!(from("10.1.2.3", "alice").map(|who| who.grade), Some(Grade::Operator));
-        assert_eq!(from("::ffff:10.1.2.3", "bob").map(|who| who.grade), Some(Grade::Viewer));
-        assert_eq!(from("fd00::1", "bob").map(|who| who.grade), Some(Grade::Viewer));
+        assert_eq!(from("10.1.2.3", "alice").map(|user| user.grade), Some(Grade::Operator));
+        assert_eq!(from("::ffff:10.1.2.3", "bob").map(|user| user.grade), Some(Grade::Viewer));
+        assert_eq!(from("fd00::1", "bob").map(|user| user.grade), Some(Grade::Viewer));
         assert_eq!(from("10.2.0.1", "alice"), None);
         assert_eq!(from("127.0.0.1", "alice"), None);
         assert_eq!(from("10.1.2.3", " "), None);
         let mut twice = headers(&[("x-user", "bob")]);
         twice.append("x-user", "alice".parse().unwrap());
-        assert_eq!(access.who("10.1.2.3:1".parse().unwrap(), &twice), None);
+        assert_eq!(access.authenticate("10.1.2.3:1".parse().unwrap(), &twice), None);
     }
 
     #[test]
-    fn only_known_names_and_our_own_pages() {
+    fn unknown_hosts_and_cross_origin_requests_are_rejected() {
         let access = access(&ConsoleConfig { hosts: vec!["Trimtab.example".into()], ..ConsoleConfig::default() });
         for host in
             ["localhost", "localhost:8222", "127.0.0.1:8222", "[::1]:8222", "trimtab.example:443", "TRIMTAB.example"]
         {
-            assert!(access.known_host(host), "{host}");
+            assert!(access.is_allowed_host(host), "{host}");
         }
         for host in ["evil.example", "evil.example:8222", "", "localhost.evil.example", "127.0.0.1.evil.example"] {
-            assert!(!access.known_host(host), "{host}");
+            assert!(!access.is_allowed_host(host), "{host}");
         }
         let from = |all: &[(&'static str, &str)]| same_origin(&headers(all));
         assert!(from(&[("host", "a:1")]) && from(&[("host", "a:1"), ("origin", "http://a:1")]));
@@ -475,10 +477,10 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_in_the_file_are_named() {
+    fn tokens_file_errors_name_the_problem() {
         let hash = "0".repeat(64);
         for (text, named) in [
-            ("", "nobody"),
+            ("", "no users"),
             ("alice operator", "line 1"),
             (&format!("\nalice boss sha256:{hash}"), "boss"),
             ("alice viewer sha256:12", "64"),
@@ -487,5 +489,57 @@ mod tests {
             assert!(parse_tokens(text).is_err_and(|why| why.contains(named)), "{text}");
         }
         assert!(new_token("a b", Grade::Viewer).is_err());
+    }
+
+    fn trusts(network: &str, peer: &str) -> bool {
+        contains_peer(&parse_network(network).unwrap(), peer.parse().unwrap())
+    }
+
+    #[test]
+    fn bare_address_matches_only_itself() {
+        assert!(trusts("10.0.0.7", "10.0.0.7") && !trusts("10.0.0.7", "10.0.0.6"));
+        assert!(trusts("fd00::1", "fd00::1") && !trusts("fd00::1", "fd00::"));
+    }
+
+    #[test]
+    fn ipv4_mapped_peer_matches_only_ipv4_networks() {
+        assert!(trusts("10.0.0.0/24", "::ffff:10.0.0.7") && !trusts("10.0.0.0/24", "::ffff:10.0.1.7"));
+        for network in ["::ffff:10.0.0.7", "::ffff:10.0.0.0/120", "::/0"] {
+            assert!(!trusts(network, "::ffff:10.0.0.7") && !trusts(network, "10.0.0.7"), "{network}");
+        }
+        assert!(!trusts("0.0.0.0/0", "::1") && !trusts("10.0.0.0/24", "::10.0.0.7"));
+    }
+
+    #[test]
+    fn host_bits_are_ignored() {
+        assert!(trusts("10.0.0.7/24", "10.0.0.0") && trusts("10.0.0.7/24", "10.0.0.255"));
+        assert!(!trusts("10.0.0.7/24", "10.0.1.0") && !trusts("10.0.0.7/24", "9.255.255.255"));
+        assert!(trusts("10.0.0.7/0", "192.0.2.1") && trusts("fd00::7/0", "::1") && trusts("fd00::7/64", "fd00::1"));
+    }
+
+    #[test]
+    fn invalid_prefix_or_address_is_rejected() {
+        let prefixes = ["10.0.0.0/33", "::/129", "::/256", "10.0.0.0/", "10.0.0.0/-1", "10.0.0.0/ 8", "10.0.0.0/8/8"];
+        for text in prefixes.into_iter().chain(["", "/8", "10.0.0/8", "010.0.0.0/8", " 10.0.0.1", "[::1]", "proxy"]) {
+            assert!(parse_network(text).is_err_and(|why| why.contains("trusted_proxies")), "{text:?}");
+        }
+        for text in ["10.0.0.0/32", "::/128", "10.0.0.0/008", "10.0.0.0/+8"] {
+            assert!(parse_network(text).is_ok(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn hash_is_exactly_64_hex_digits_of_either_case() {
+        assert_eq!(decode_hash(&"aB".repeat(32)), Some([0xab; 32]));
+        for text in ["0".repeat(62), "0".repeat(63), "0".repeat(66), "+1".repeat(32), "0g".repeat(32), "é".repeat(32)]
+        {
+            assert_eq!(decode_hash(&text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn comparison_requires_equal_length_and_content() {
+        assert!(constant_time_eq(b"", b"") && constant_time_eq(b"abc", b"abc"));
+        assert!(!constant_time_eq(b"abc", b"abd") && !constant_time_eq(b"abc", b"ab") && !constant_time_eq(b"", b"a"));
     }
 }

@@ -1,4 +1,4 @@
-//! The read API: what the pages show, as JSON, and the document that describes it.
+//! The read-only JSON API and its OpenAPI document.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,28 +13,28 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::index::{Filter, Mark, Part};
-use super::record::File;
+use super::audit_index::AuditFile;
+use super::plan_index::{Filter, PageCursor, PagePosition};
 use super::views::{
-    ActsView, CandidateView, CandidatesView, LetterView, LimitsView, MarksView, Overview, PlanView, RecoveryView,
-    StoryView,
+    ActionsView, CandidateView, CandidatesView, DeadLetterView, LimitsView, MarksView, Overview, PlanView,
+    RecoveryView, TimelineView,
 };
-use super::{Console, Refusal};
+use super::{Console, HttpError};
 
-type Answer<T> = Result<Json<T>, Refusal>;
+type ApiResult<T> = Result<Json<T>, HttpError>;
 
-/// Why there is no answer.
+/// An error response.
 #[derive(Serialize, JsonSchema)]
 struct Problem {
     /// What was attempted, and why it failed.
     error: String,
 }
 
-pub(super) fn refused(refusal: &Refusal) -> Response {
-    (refusal.status, Json(Problem { error: refusal.says.clone() })).into_response()
+pub(super) fn error_response(error: &HttpError) -> Response {
+    (error.status, Json(Problem { error: error.says.clone() })).into_response()
 }
 
-/// What is asked for in an address, of lists.
+/// The query parameters of the plan's item list.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct ListQuery {
@@ -46,18 +46,18 @@ pub(super) struct ListQuery {
     pub(super) after: Option<String>,
     pub(super) before: Option<String>,
     pub(super) last: Option<String>,
-    /// What was just done, for a page to say so.
+    /// The code of the confirmation message that the page shows.
     pub(super) done: Option<String>,
 }
 
 impl ListQuery {
-    pub(super) fn filter(&self) -> Result<Filter, Refusal> {
+    pub(super) fn filter(&self) -> Result<Filter, HttpError> {
         let some = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         let acts = match self.acts.as_deref() {
             None | Some("") => None,
             Some("true") => Some(true),
             Some("false") => Some(false),
-            Some(_) => return Err(Refusal::new(StatusCode::BAD_REQUEST, "acts is true or false")),
+            Some(_) => return Err(HttpError::new(StatusCode::BAD_REQUEST, "acts must be true or false")),
         };
         Ok(Filter {
             namespace: some(&self.namespace),
@@ -68,22 +68,26 @@ impl ListQuery {
         })
     }
 
-    pub(super) fn part(&self) -> Result<Part, Refusal> {
+    pub(super) fn part(&self) -> Result<PagePosition, HttpError> {
         let mark = |text: &str| {
-            Mark::parse(text)
-                .ok_or_else(|| Refusal::new(StatusCode::BAD_REQUEST, "after and before are as an answer had them"))
+            PageCursor::parse(text).ok_or_else(|| {
+                HttpError::new(
+                    StatusCode::BAD_REQUEST,
+                    "after and before must be a next or previous value from an earlier response",
+                )
+            })
         };
         Ok(match (self.after.as_deref(), self.before.as_deref(), self.last.is_some()) {
-            (Some(after), None, false) => Part::After(mark(after)?),
-            (None, Some(before), false) => Part::Before(mark(before)?),
-            (None, None, true) => Part::Last,
-            (None, None, false) => Part::First,
-            _ => return Err(Refusal::new(StatusCode::BAD_REQUEST, "give one of after, before and last")),
+            (Some(after), None, false) => PagePosition::After(mark(after)?),
+            (None, Some(before), false) => PagePosition::Before(mark(before)?),
+            (None, None, true) => PagePosition::Last,
+            (None, None, false) => PagePosition::First,
+            _ => return Err(HttpError::new(StatusCode::BAD_REQUEST, "use only one of after, before and last")),
         })
     }
 }
 
-/// Which acts.
+/// The query parameters of the action list.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct ActsQuery {
@@ -91,7 +95,7 @@ pub(super) struct ActsQuery {
 }
 
 impl ActsQuery {
-    pub(super) fn before(&self) -> Result<Option<(i64, i64)>, Refusal> {
+    pub(super) fn before(&self) -> Result<Option<(i64, i64)>, HttpError> {
         let parse = |text: &str| {
             let (at, id) = text.split_once('_')?;
             Some((at.parse().ok()?, id.parse().ok()?))
@@ -100,16 +104,19 @@ impl ActsQuery {
             None => Ok(None),
             Some(text) => match parse(text) {
                 Some(before) => Ok(Some(before)),
-                None => Err(Refusal::new(StatusCode::BAD_REQUEST, "before is as an answer had it in next")),
+                None => Err(HttpError::new(
+                    StatusCode::BAD_REQUEST,
+                    "before must be the next value from an earlier response",
+                )),
             },
         }
     }
 }
 
-/// Whose story.
+/// The query parameters of a timeline.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct StoryQuery {
+pub(super) struct TimelineQuery {
     pub(super) about: String,
     #[serde(default)]
     pub(super) done: Option<String>,
@@ -129,139 +136,154 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/api/v1/recoveries", get(recoveries))
         .route("/api/v1/record", get(record))
         .route("/api/v1/openapi.json", get(async || Json(openapi())))
-        .route("/api/{*rest}", get(async || Refusal::absent("such path; /api/v1/openapi.json lists them")))
+        .route("/api/{*rest}", get(async || HttpError::not_found("unknown API path; see /api/v1/openapi.json")))
 }
 
-async fn overview(State(console): State<Arc<Console>>) -> Answer<Overview> {
+async fn overview(State(console): State<Arc<Console>>) -> ApiResult<Overview> {
     Ok(Json(console.overview().await?))
 }
 
-async fn plan(State(console): State<Arc<Console>>) -> Answer<PlanView> {
-    let index = console.looker.present().ok_or_else(|| Refusal::absent("plan yet"))?;
+async fn plan(State(console): State<Arc<Console>>) -> ApiResult<PlanView> {
+    let index = console.plan_runner.latest().ok_or_else(HttpError::no_plan)?;
     Ok(Json(PlanView::of(&index)))
 }
 
-async fn items(State(console): State<Arc<Console>>, Query(query): Query<ListQuery>) -> Answer<CandidatesView> {
-    let index = console.looker.present().ok_or_else(|| Refusal::absent("plan yet"))?;
+async fn items(State(console): State<Arc<Console>>, Query(query): Query<ListQuery>) -> ApiResult<CandidatesView> {
+    let index = console.plan_runner.latest().ok_or_else(HttpError::no_plan)?;
     Ok(Json(console.candidates(index, query.filter()?, query.part()?).await?))
 }
 
-async fn item(State(console): State<Arc<Console>>, Path(id): Path<i64>) -> Answer<CandidateView> {
-    let index = console.looker.present().ok_or_else(|| Refusal::absent("plan yet"))?;
-    console.candidate(index, id).await?.map(Json).ok_or_else(|| Refusal::absent("such item in the newest plan"))
+async fn item(State(console): State<Arc<Console>>, Path(id): Path<i64>) -> ApiResult<CandidateView> {
+    let index = console.plan_runner.latest().ok_or_else(HttpError::no_plan)?;
+    console.candidate(index, id).await?.map(Json).ok_or_else(|| HttpError::no_item(id))
 }
 
-async fn acts(State(console): State<Arc<Console>>, Query(query): Query<ActsQuery>) -> Answer<ActsView> {
+async fn acts(State(console): State<Arc<Console>>, Query(query): Query<ActsQuery>) -> ApiResult<ActionsView> {
     Ok(Json(console.acts(query.before()?).await?))
 }
 
-async fn story(State(console): State<Arc<Console>>, Query(query): Query<StoryQuery>) -> Answer<StoryView> {
-    Ok(Json(console.story(&query.about).await?))
+async fn story(State(console): State<Arc<Console>>, Query(query): Query<TimelineQuery>) -> ApiResult<TimelineView> {
+    Ok(Json(console.timeline(&query.about).await?))
 }
 
-async fn limits(State(console): State<Arc<Console>>) -> Answer<LimitsView> {
+async fn limits(State(console): State<Arc<Console>>) -> ApiResult<LimitsView> {
     Ok(Json(console.limits().await?))
 }
 
-async fn marks(State(console): State<Arc<Console>>) -> Answer<MarksView> {
+async fn marks(State(console): State<Arc<Console>>) -> ApiResult<MarksView> {
     Ok(Json(console.marks().await?))
 }
 
-async fn letters(State(console): State<Arc<Console>>) -> Answer<Vec<LetterView>> {
+async fn letters(State(console): State<Arc<Console>>) -> ApiResult<Vec<DeadLetterView>> {
     Ok(Json(console.letters().await?))
 }
 
-async fn recoveries(State(console): State<Arc<Console>>) -> Answer<Vec<RecoveryView>> {
+async fn recoveries(State(console): State<Arc<Console>>) -> ApiResult<Vec<RecoveryView>> {
     Ok(Json(console.recoveries().await?))
 }
 
-async fn record(State(console): State<Arc<Console>>) -> Answer<Vec<File>> {
-    Ok(Json(console.records.files()))
+async fn record(State(console): State<Arc<Console>>) -> ApiResult<Vec<AuditFile>> {
+    Ok(Json(console.audit_index.files()))
 }
 
-/// A path of the API: address, what it answers with, and its parameters: name, where, whether it must be there, and what it is.
-struct Described {
+/// An API path for the OpenAPI document. Each parameter is (name, location, required, description).
+struct Endpoint {
     path: &'static str,
     says: &'static str,
     schema: fn(&mut SchemaGenerator) -> schemars::Schema,
     parameters: &'static [(&'static str, &'static str, bool, &'static str)],
 }
 
-fn of<T: JsonSchema>(generator: &mut SchemaGenerator) -> schemars::Schema {
+fn schema_of<T: JsonSchema>(generator: &mut SchemaGenerator) -> schemars::Schema {
     generator.subschema_for::<T>()
 }
 
-const LIST: &[(&str, &str, bool, &str)] = &[
-    ("namespace", "query", false, "Only this namespace"),
-    ("verdict", "query", false, "Only this verdict"),
-    ("reason", "query", false, "Only what this rule spoke first about"),
-    ("text", "query", false, "Only names that contain this. A page that finds few, or none, may have a `next`"),
-    ("acts", "query", false, "`true`: only what would be carried out; `false`: only what would not"),
-    ("after", "query", false, "The page after this place: `next` of an answer"),
-    ("before", "query", false, "The page before this place: `previous` of an answer"),
+const LIST_PARAMETERS: &[(&str, &str, bool, &str)] = &[
+    (
+        "namespace",
+        "query",
+        false,
+        "Only items in this group: a Pulsar namespace, a Hedwig region or a JetStream account/stream",
+    ),
+    ("verdict", "query", false, "Only items with this verdict"),
+    ("reason", "query", false, "Only items whose first reason comes from this rule"),
+    (
+        "text",
+        "query",
+        false,
+        "Only names that contain this text. A page with few or no matches may still have a `next`",
+    ),
+    ("acts", "query", false, "`true`: only items that approval would execute; `false`: only the others"),
+    ("after", "query", false, "The page after this cursor: `next` of an earlier response"),
+    ("before", "query", false, "The page before this cursor: `previous` of an earlier response"),
     ("last", "query", false, "The last page"),
 ];
 
-const PATHS: &[Described] = &[
-    Described { path: "/api/v1/overview", says: "How things are", schema: of::<Overview>, parameters: &[] },
-    Described { path: "/api/v1/plan", says: "The newest plan, summed up", schema: of::<PlanView>, parameters: &[] },
-    Described {
-        path: "/api/v1/plan/items",
-        says: "Its items, the largest first, in pages of 100",
-        schema: of::<CandidatesView>,
-        parameters: LIST,
+const PATHS: &[Endpoint] = &[
+    Endpoint { path: "/api/v1/overview", says: "Status overview", schema: schema_of::<Overview>, parameters: &[] },
+    Endpoint {
+        path: "/api/v1/plan",
+        says: "Summary of the latest plan",
+        schema: schema_of::<PlanView>,
+        parameters: &[],
     },
-    Described {
+    Endpoint {
+        path: "/api/v1/plan/items",
+        says: "Items of the latest plan, largest first, in pages of 100",
+        schema: schema_of::<CandidatesView>,
+        parameters: LIST_PARAMETERS,
+    },
+    Endpoint {
         path: "/api/v1/plan/items/{id}",
         says: "One item with its evidence",
-        schema: of::<CandidateView>,
-        parameters: &[("id", "path", true, "Its number in the plan")],
+        schema: schema_of::<CandidateView>,
+        parameters: &[("id", "path", true, "The item's number in the plan")],
     },
-    Described {
+    Endpoint {
         path: "/api/v1/acts",
-        says: "Acts, the newest first, in pages of 100",
-        schema: of::<ActsView>,
-        parameters: &[("before", "query", false, "The next page: `next` of an answer")],
+        says: "Actions, newest first, in pages of 100",
+        schema: schema_of::<ActionsView>,
+        parameters: &[("before", "query", false, "The page after this cursor: `next` of an earlier response")],
     },
-    Described {
+    Endpoint {
         path: "/api/v1/stories",
-        says: "Everything recorded about a subject, a decision, a scan or a trace",
-        schema: of::<StoryView>,
-        parameters: &[("about", "query", true, "Its name or id")],
+        says: "Timeline of a resource, decision, scan or trace, from the audit log",
+        schema: schema_of::<TimelineView>,
+        parameters: &[("about", "query", true, "A resource name, or the ID of a decision, scan or trace")],
     },
-    Described {
+    Endpoint {
         path: "/api/v1/limits",
-        says: "Limits, and the scans held against them",
-        schema: of::<LimitsView>,
+        says: "Safety limits, and recent scans and approved plans",
+        schema: schema_of::<LimitsView>,
         parameters: &[],
     },
-    Described {
+    Endpoint {
         path: "/api/v1/marks",
-        says: "Subscribers in their grace period, and wishes to be left alone",
-        schema: of::<MarksView>,
+        says: "Stale subscribers in their grace period, and protections",
+        schema: schema_of::<MarksView>,
         parameters: &[],
     },
-    Described {
+    Endpoint {
         path: "/api/v1/dead-letters",
-        says: "Events that were given up, the newest first",
-        schema: of::<Vec<LetterView>>,
+        says: "Dead letters, newest first",
+        schema: schema_of::<Vec<DeadLetterView>>,
         parameters: &[],
     },
-    Described {
+    Endpoint {
         path: "/api/v1/recoveries",
-        says: "The last recovery of each log dir",
-        schema: of::<Vec<RecoveryView>>,
+        says: "Running and finished recoveries of Kafka log directories",
+        schema: schema_of::<Vec<RecoveryView>>,
         parameters: &[],
     },
-    Described {
+    Endpoint {
         path: "/api/v1/record",
-        says: "The journals, and whether they are whole",
-        schema: of::<Vec<File>>,
+        says: "Audit log files and their verification status",
+        schema: schema_of::<Vec<AuditFile>>,
         parameters: &[],
     },
 ];
 
-/// The document that describes the read API, OpenAPI 3.1, made from its types.
+/// Generates the OpenAPI 3.1 document of the read-only API from its types.
 pub fn openapi() -> Value {
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
@@ -269,7 +291,7 @@ pub fn openapi() -> Value {
     let mut generator = SchemaGenerator::new(settings);
     let mut paths = BTreeMap::new();
     let problem = generator.subschema_for::<Problem>();
-    for Described { path, says, schema, parameters } in PATHS {
+    for Endpoint { path, says, schema, parameters } in PATHS {
         let schema = schema(&mut generator);
         let parameters: Vec<Value> = parameters
             .iter()
@@ -282,7 +304,7 @@ pub fn openapi() -> Value {
             "summary": says,
             "responses": {
                 "200": {"description": says, "content": {"application/json": {"schema": schema}}},
-                "default": {"description": "Why not", "content": {"application/json": {"schema": problem}}},
+                "default": {"description": "Error", "content": {"application/json": {"schema": problem}}},
             },
         }});
         if !parameters.is_empty() {
@@ -295,7 +317,7 @@ pub fn openapi() -> Value {
         "info": {
             "title": "trimtab console",
             "version": "1",
-            "description": "What the console shows, to be read by programs. Nothing here changes anything.",
+            "description": "Read-only access to the data that the console shows.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "security": [{"token": []}, {}],

@@ -1,4 +1,5 @@
-//! Approving a plan: exactly what was shown is handed to the same code that `trimtab apply` and executors run. Nothing is called from here.
+//! Plan approval. Exactly the decisions that the user reviewed are passed to the code that `trimtab apply` and the
+//! executors run. This module never calls the target itself.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,12 +15,12 @@ use trimtab_events::{Event, Proposed};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use super::access::Who;
-use super::commands::{Fields, goto};
-use super::index::{Index, Selection};
-use super::record::{Came, UNDER_WAY};
+use super::access::User;
+use super::audit_index::{IN_PROGRESS, ScanOutcomes};
+use super::commands::{Fields, redirect_to};
+use super::plan_index::{PlanIndex, Selection};
 use super::views::ApprovedView;
-use super::{Console, Refusal};
+use super::{Console, HttpError};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::carry_out;
 use trimtab_runtime::clock::timestamp;
@@ -32,58 +33,54 @@ use trimtab_scanner::plan::exceeded_limit;
 use trimtab_state::caps::Caps;
 use trimtab_state::scans::Gate;
 
-/// What carries out an approved plan.
-pub enum Hands {
-    /// Nothing: why, and what can be done instead.
+/// How an approved plan is executed.
+pub enum PlanDispatcher {
+    /// Plans cannot be approved. The text gives the reason and an alternative.
     None(String),
-    /// This process's own executor.
+    /// This process's executor runs the decisions.
     Executor {
         /// The executor.
         executor: Arc<Executor>,
-        /// Where outcomes go.
+        /// Publishes the outcomes.
         out: Out,
-        /// Acts at once.
+        /// The maximum number of concurrent actions.
         at_once: usize,
     },
-    /// Executors elsewhere, which obey what this key signed.
+    /// Decisions are signed and published for remote executors that trust the key.
     Signed {
-        /// The key.
+        /// The signing key.
         signer: Box<Signer>,
-        /// Where decisions go.
+        /// Publishes the decisions.
         out: Out,
         /// Name of this process.
         instance: String,
     },
 }
 
-/// Decisions signed and sent together.
-const TOGETHER: usize = 64;
+/// The number of decisions that are signed and published together.
+const BATCH_SIZE: usize = 64;
 
-/// A plan that was approved, but for what the record has of its acts.
+/// An approved plan, without the outcomes that the audit log holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Approved {
-    /// The plan.
     plan: Uuid,
-    /// Who approved it.
     by: String,
-    /// When, milliseconds since 1970.
     at_ms: i64,
-    /// Decisions in it.
     decisions: u64,
-    /// Nothing of it begins after, milliseconds since 1970.
+    /// No action of the plan starts after this time.
     expires_ms: i64,
-    /// What the record does not have: those that were handed on, and those that were not begun, by why.
-    aside: BTreeMap<String, u64>,
-    /// This process is through with it, or was another when it was approved.
-    through: bool,
+    /// Counts by status of the decisions that the audit log lacks: dispatched to remote executors, or not started.
+    unrecorded: BTreeMap<String, u64>,
+    /// This process has dispatched every decision, or another process approved the plan.
+    dispatched: bool,
 }
 
-/// Handed on to executors elsewhere, which record what comes of it.
-const HANDED_ON: &str = "handed on";
+/// The status of a decision that was sent to remote executors, which record its outcome. Released API value.
+const DISPATCHED: &str = "handed on";
 
 impl Approved {
-    /// As the record has it.
-    fn recorded(record: &Record) -> Option<Approved> {
+    /// Reads an approval record.
+    fn from_record(record: &Record) -> Option<Approved> {
         let Record { at_ms, id, body, .. } = record;
         let number = |name: &str| body[name].as_u64().unwrap_or(0);
         Some(Approved {
@@ -92,36 +89,36 @@ impl Approved {
             at_ms: *at_ms,
             decisions: number("acts") + number("marks"),
             expires_ms: body["expires_ms"].as_i64().unwrap_or(0),
-            aside: BTreeMap::new(),
-            through: true,
+            unrecorded: BTreeMap::new(),
+            dispatched: true,
         })
     }
 
-    /// With what came of its acts; they are carried out elsewhere or here.
-    fn view(self, came: &Came, elsewhere: bool, now_ms: i64) -> ApprovedView {
-        let Approved { plan, by, at_ms, decisions, expires_ms, mut aside, through } = self;
-        let handed = aside.remove(HANDED_ON);
-        let ended = came.statuses.iter().filter(|(status, _)| *status != UNDER_WAY).map(|(_, n)| n).sum::<u64>();
+    /// Adds the plan's outcomes. `remote` is true if remote executors run the plan.
+    fn view(self, came: &ScanOutcomes, remote: bool, now_ms: i64) -> ApprovedView {
+        let Approved { plan, by, at_ms, decisions, expires_ms, mut unrecorded, dispatched } = self;
+        let handed = unrecorded.remove(DISPATCHED);
+        let ended = came.statuses.iter().filter(|(status, _)| *status != IN_PROGRESS).map(|(_, n)| n).sum::<u64>();
         let begun: u64 = came.statuses.values().sum();
-        // Of what executors elsewhere have in hand nobody knows more than that it expires.
-        let settled = ended + aside.values().sum::<u64>() >= decisions;
-        let ended = through && (settled || !elsewhere || now_ms > expires_ms);
+        // A decision that was sent to a remote executor may still run until it has an outcome or expires.
+        let settled = ended + unrecorded.values().sum::<u64>() >= decisions;
+        let ended = dispatched && (settled || !remote || now_ms > expires_ms);
         let mut all = came.statuses.clone();
-        aside.into_iter().for_each(|(what, n)| *all.entry(what).or_default() += n);
+        unrecorded.into_iter().for_each(|(what, n)| *all.entry(what).or_default() += n);
         if let Some(waiting) = handed.map(|n| n.saturating_sub(begun)).filter(|n| *n > 0) {
-            all.insert(HANDED_ON.to_owned(), waiting);
+            all.insert(DISPATCHED.to_owned(), waiting);
         }
         ApprovedView { plan, by, at_ms, decisions, came: all, freed_bytes: came.bytes, ended }
     }
 }
 
-/// The plan that was approved last.
+/// The most recently approved plan.
 #[derive(Default)]
 pub(super) struct State(Mutex<Option<Approved>>);
 
 impl State {
-    /// Who approved this plan, if it is the one that was approved last.
-    pub(super) fn by(&self, plan: Uuid) -> Option<String> {
+    /// The user who approved `plan`, if it is the most recently approved one.
+    pub(super) fn approver_of(&self, plan: Uuid) -> Option<String> {
         self.last().filter(|last| last.plan == plan).map(|last| last.by)
     }
 
@@ -145,123 +142,129 @@ impl State {
     }
 }
 
-/// What stands in the way of carrying a selection out.
+/// What prevents the approval of a selection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Obstacles {
-    /// It cannot be approved.
-    pub(super) never: Option<String>,
-    /// A limit that a person may confirm.
+    /// The reason why the selection cannot be approved.
+    pub(super) blocker: Option<String>,
+    /// An exceeded safety limit that the user may override.
     pub(super) limit: Option<String>,
 }
 
 impl Console {
-    /// Plans that were approved, the newest first, with what came of them.
+    /// Approved plans with their outcomes, newest first.
     pub(super) async fn approved(&self, most: usize) -> Result<Vec<ApprovedView>, Failure> {
-        let records = self.records.clone();
+        let records = self.audit_index.clone();
         let found = self.blocking(move || records.last(RecordKind::Approve, most)).await?;
-        let mut known: Vec<_> = found.iter().rev().filter_map(|(record, _)| Approved::recorded(record)).collect();
-        // After a start it is the record that knows which was the last one; what was approved this moment is not read in it yet.
-        let last = self.approving.last_or(known.first());
+        let mut known: Vec<_> = found.iter().rev().filter_map(|(record, _)| Approved::from_record(record)).collect();
+        // After a restart only the audit log knows the last approval. A very recent approval is not indexed yet.
+        let last = self.last_approval.last_or(known.first());
         known.retain(|one| last.as_ref().is_none_or(|last| last.plan != one.plan));
         known.splice(0..0, last);
         known.truncate(most);
-        let records = self.records.clone();
-        let with_came = move |one: Approved| Ok((records.came(&one.plan.to_string())?, one));
+        let records = self.audit_index.clone();
+        let with_came = move |one: Approved| Ok((records.outcomes(&one.plan.to_string())?, one));
         let all: Vec<_> =
             self.blocking(move || known.into_iter().map(with_came).collect::<Result<_, Failure>>()).await?;
         Ok(all.into_iter().map(|(came, one)| self.approved_view(one, &came)).collect())
     }
 
-    /// The plan that this process approved last, if something came of its acts; does not block.
-    pub(super) fn approved_now(&self, came: &BTreeMap<String, Came>) -> Option<ApprovedView> {
-        let last = self.approving.last()?;
+    /// The most recently approved plan, if `came` has outcomes for it. Does not block.
+    pub(super) fn approved_now(&self, came: &BTreeMap<String, ScanOutcomes>) -> Option<ApprovedView> {
+        let last = self.last_approval.last()?;
         let came = came.get(&last.plan.to_string())?;
         Some(self.approved_view(last, came))
     }
 
-    fn approved_view(&self, approved: Approved, came: &Came) -> ApprovedView {
-        let elsewhere = matches!(self.parts.hands, Hands::Signed { .. });
-        approved.view(came, elsewhere, self.parts.clock.now_ms())
+    fn approved_view(&self, approved: Approved, came: &ScanOutcomes) -> ApprovedView {
+        let remote = matches!(self.parts.hands, PlanDispatcher::Signed { .. });
+        approved.view(came, remote, self.parts.clock.now_ms())
     }
 
-    /// What stands in the way of approving this now.
-    pub(super) async fn obstacles(&self, index: &Index, selection: &Selection) -> Result<Obstacles, Failure> {
+    /// Checks whether the selection can be approved now.
+    pub(super) async fn obstacles(&self, index: &PlanIndex, selection: &Selection) -> Result<Obstacles, Failure> {
         let (head, caps) = (&index.head, &self.parts.caps);
-        let never = |why: String| Ok(Obstacles { never: Some(why), limit: None });
-        if let Hands::None(why) = &self.parts.hands {
-            return never(why.clone());
+        let blocker = |why: String| Ok(Obstacles { blocker: Some(why), limit: None });
+        if let PlanDispatcher::None(why) = &self.parts.hands {
+            return blocker(why.clone());
         }
-        if let Some((name, why)) = self.records.damaged() {
-            return never(format!(
-                "the record cannot be believed ({name}: {why}). Find out who changed it, and set it aside, before anything more is done"
+        if let Some((name, why)) = self.audit_index.damaged() {
+            return blocker(format!(
+                "the audit log failed verification ({name}: {why}). Find out who changed the file, move it away \
+                     and restart the console"
             ));
         }
         if selection.proposed.acts + selection.marks == 0 {
-            return never("there is nothing in it to carry out".to_owned());
+            return blocker("the plan contains no actions".to_owned());
         }
         if self.parts.clock.now_ms() > head.expires_ms {
-            return never(format!("the plan expired at {}; look again", timestamp(head.expires_ms)));
+            return blocker(format!("the plan expired at {}; refresh the plan", timestamp(head.expires_ms)));
         }
         if let Some(gate) = self.parts.scans.gate(index.scan.id).await? {
-            let by = gate.confirmed_by.unwrap_or_else(|| "somebody".to_owned());
-            return never(format!("{by} approved this plan already; look again to make another"));
+            let by = gate.confirmed_by.unwrap_or_else(|| "another user".to_owned());
+            return blocker(format!("{by} already approved this plan; refresh the plan to create a new one"));
         }
-        // Executors keep these two whatever a person says.
+        // Executors enforce `max_acts` and `max_bytes` even for an approved plan.
         let bounds = Caps { max_share: 1.0, ..*caps };
         if let Some(why) = exceeded_limit(head, &index.notes, selection.proposed, index.scan, &bounds) {
-            return never(format!("{why}; or leave some of it out"));
+            return blocker(format!("{why}; or exclude some items"));
         }
-        if let Hands::Signed { .. } = &self.parts.hands {
+        if let PlanDispatcher::Signed { .. } = &self.parts.hands {
             let leader = self.parts.scans.leader(&self.parts.target).await?;
             let Some(leader) = leader.filter(|leader| leader.ended) else {
-                return never(
-                    "executors take nothing while a scan goes on, or before there was one; wait for its end".to_owned(),
+                return blocker(
+                    "executors accept no decisions until the current or first scan has finished; wait for it"
+                        .to_owned(),
                 );
             };
             if let Some(why) = self.parts.scans.gate(leader.scan.id).await?.as_ref().and_then(Gate::closed) {
-                return never(format!("executors take nothing, since the last scan is stopped: {why}"));
+                return blocker(format!("executors accept no decisions because the last scan is stopped: {why}"));
             }
         }
-        Ok(Obstacles { never: None, limit: exceeded_limit(head, &index.notes, selection.proposed, index.scan, caps) })
+        Ok(Obstacles { blocker: None, limit: exceeded_limit(head, &index.notes, selection.proposed, index.scan, caps) })
     }
 }
 
-/// Approves what was shown.
+/// Approves the selection whose digest the user submitted.
 pub(super) async fn approve(
     Extracted(console): Extracted<Arc<Console>>,
-    Extension(who): Extension<Who>,
+    Extension(user): Extension<User>,
     fields: Fields,
-) -> Result<Response, Refusal> {
-    let (plan, digest) = (fields.one("plan")?.to_owned(), fields.one("digest")?.to_owned());
-    let confirmed = fields.some("although") == Some("yes");
-    let gone = |says: &str| Refusal::new(StatusCode::CONFLICT, says);
-    let index = console.looker.present().filter(|index| index.scan.id.to_string() == plan);
+) -> Result<Response, HttpError> {
+    let (plan, digest) = (fields.required("plan")?.to_owned(), fields.required("digest")?.to_owned());
+    let confirmed = fields.optional("although") == Some("yes");
+    let conflict = |says: &str| HttpError::new(StatusCode::CONFLICT, says);
+    let index = console.plan_runner.latest().filter(|index| index.scan.id.to_string() == plan);
     let Some(index) = index else {
-        return Err(gone("there is a newer plan than the one that was shown; look at that one. Nothing was done"));
+        return Err(conflict("a newer plan has replaced the one you reviewed; reload the plan. Nothing was executed"));
     };
     let of = index.clone();
     let selection = console.blocking(move || of.selection()).await?;
     if selection.digest != digest {
-        return Err(gone(
-            "the plan, or what was left out of it, is not what was shown any more; look at it again. Nothing was done",
+        return Err(conflict(
+            "the plan or its excluded items changed after you reviewed it; review it again. Nothing was \
+                 executed",
         ));
     }
-    // Who approves relies on the record: it is read again, whole, before anything is added to it.
-    console.check_record().await?;
+    // The approval relies on the audit log, so verify all of it before appending.
+    console.verify_audit_log().await?;
     let obstacles = console.obstacles(&index, &selection).await?;
-    if let Some(why) = obstacles.never {
-        return Err(gone(&format!("{why}. Nothing was done")));
+    if let Some(why) = obstacles.blocker {
+        return Err(conflict(&format!("{why}. Nothing was executed")));
     }
     if let Some(why) = obstacles.limit.as_ref().filter(|_| !confirmed) {
-        return Err(gone(&format!(
-            "a limit stops it before the first act: {why}. Confirm that as well, or leave some of it out"
+        return Err(conflict(&format!(
+            "the plan exceeds a safety limit: {why}. Override the limit or exclude some items"
         )));
     }
-    if let Some(identity) = console.looker.identity().await?
+    if let Some(identity) = console.plan_runner.identity().await?
         && index.head.cluster != identity
     {
         let cluster = &index.head.cluster;
-        return Err(gone(&format!("the plan is for the cluster {cluster:?}, this is {identity:?}. Nothing was done")));
+        return Err(conflict(&format!(
+            "the plan is for cluster {cluster:?}, but the console is connected to {identity:?}. Nothing was \
+             executed"
+        )));
     }
     let entry = Entry {
         kind: RecordKind::Approve,
@@ -269,87 +272,90 @@ pub(super) async fn approve(
         subject: String::new(),
         trace_id: telemetry::trace_id(&Span::current()),
         body: serde_json::json!({
-            "by": who.name, "target": console.parts.target, "cluster": index.head.cluster, "policy": index.head.policy,
-            "digest": digest, "acts": selection.proposed.acts, "ledgers": selection.proposed.ledgers, "bytes": selection.proposed.bytes,
-            "marks": selection.marks, "left_out": selection.left_out, "confirmed": obstacles.limit, "expires_ms": index.head.expires_ms,
+            "by": user.name, "target": console.parts.target, "cluster": index.head.cluster, "policy": index.head.policy,
+            "digest": digest, "acts": selection.proposed.acts, "ledgers": selection.proposed.ledgers,
+            "bytes": selection.proposed.bytes,
+            "marks": selection.marks, "left_out": selection.left_out, "confirmed": obstacles.limit,
+            "expires_ms": index.head.expires_ms,
         }),
     };
-    // In the record first; of two at the same moment one gets no further than that.
+    // Write the audit record first. Of two concurrent approvals, one then fails to create the gate.
     console.parts.journal.write(entry).await.map_err(Failure::from)?;
     let gate = Gate {
         scan: index.scan,
         proposed: selection.proposed,
         stopped: obstacles.limit,
-        confirmed_by: Some(who.name.clone()),
+        confirmed_by: Some(user.name.clone()),
         incomplete: !index.head.complete,
     };
     console.parts.scans.approve(&gate).await?;
     let approved = Approved {
         plan: index.scan.id,
-        by: who.name.clone(),
+        by: user.name.clone(),
         at_ms: console.parts.clock.now_ms(),
         decisions: selection.ids.len() as u64,
         expires_ms: index.head.expires_ms,
-        aside: BTreeMap::new(),
-        through: false,
+        unrecorded: BTreeMap::new(),
+        dispatched: false,
     };
-    *console.approving.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(approved);
-    info!(plan = %index.scan.id, by = who.name, acts = selection.proposed.acts, "a plan was approved");
+    *console.last_approval.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(approved);
+    info!(plan = %index.scan.id, by = user.name, acts = selection.proposed.acts, "a plan was approved");
     let span =
-        info_span!("approved", otel.name = "approved plan", trimtab.scan = %index.scan.id, trimtab.by = who.name);
+        info_span!("approved", otel.name = "approved plan", trimtab.scan = %index.scan.id, trimtab.by = user.name);
     let work = console.clone();
     console.parts.tasks.spawn(
         async move {
             let plan = index.scan.id;
-            work.carry_out(&index, selection.ids).await;
-            work.approving.change(plan, |approved| approved.through = true);
-            let records = work.records.clone();
-            if let Err(e) = work.blocking(move || records.tell_of(&plan.to_string())).await {
-                warn!(error = %e, "pages do not show by themselves that an approved plan came to its end");
+            work.dispatch(&index, selection.ids).await;
+            work.last_approval.change(plan, |approved| approved.dispatched = true);
+            let records = work.audit_index.clone();
+            if let Err(e) = work.blocking(move || records.publish_scan_change(&plan.to_string())).await {
+                warn!(error = %e, "cannot notify open pages that the approved plan has finished");
             }
         }
         .instrument(span),
     );
-    Ok(goto("/acts?done=approved").into_response())
+    Ok(redirect_to("/acts?done=approved").into_response())
 }
 
 impl Console {
-    /// Hands over the decisions with these numbers.
-    async fn carry_out(&self, index: &Arc<Index>, ids: Vec<i64>) {
+    /// Executes or publishes the decisions of these plan items.
+    async fn dispatch(&self, index: &Arc<PlanIndex>, ids: Vec<i64>) {
         match &self.parts.hands {
-            Hands::None(_) => {}
-            Hands::Executor { executor, out, at_once } => {
-                let each = |id| self.carry_out_one(index, id, executor, out);
+            PlanDispatcher::None(_) => {}
+            PlanDispatcher::Executor { executor, out, at_once } => {
+                let each = |id| self.execute_decision(index, id, executor, out);
                 futures::stream::iter(ids).for_each_concurrent((*at_once).max(1), each).await;
             }
-            Hands::Signed { signer, out, instance } => {
+            PlanDispatcher::Signed { signer, out, instance } => {
                 let source = source("console", instance);
-                for some in ids.chunks(TOGETHER) {
+                for some in ids.chunks(BATCH_SIZE) {
                     let sent = self.send(index, some, signer, &source, out).await;
                     if let Err(e) = sent {
-                        warn!(error = %e, "decisions of an approved plan could not be handed on");
-                        self.aside(index, "not sent", some.len() as u64);
+                        warn!(error = %e, "cannot send decisions of an approved plan to the executors");
+                        self.count_unrecorded(index, "not sent", some.len() as u64);
                     }
                 }
             }
         }
     }
 
-    fn aside(&self, index: &Index, what: &str, count: u64) {
-        self.approving.change(index.scan.id, |approved| *approved.aside.entry(what.to_owned()).or_default() += count);
+    fn count_unrecorded(&self, index: &PlanIndex, what: &str, count: u64) {
+        self.last_approval
+            .change(index.scan.id, |approved| *approved.unrecorded.entry(what.to_owned()).or_default() += count);
     }
 
-    async fn decision(&self, index: &Arc<Index>, id: i64) -> Result<trimtab_events::Decision, Failure> {
+    async fn decision(&self, index: &Arc<PlanIndex>, id: i64) -> Result<trimtab_events::Decision, Failure> {
         let index = index.clone();
         self.blocking(move || index.decision(id)).await
     }
 
-    async fn carry_out_one(&self, index: &Arc<Index>, id: i64, executor: &Executor, out: &Out) {
+    async fn execute_decision(&self, index: &Arc<PlanIndex>, id: i64, executor: &Executor, out: &Out) {
         if self.parts.stop.is_cancelled() {
-            return self.aside(index, "not begun", 1);
+            return self.count_unrecorded(index, "not begun", 1);
         }
         let carried = async {
-            // Somebody may have stopped it meanwhile.
+            // A user may have stopped the plan in the meantime.
             match self.parts.scans.gate(index.scan.id).await? {
                 Some(gate) if gate.closed().is_none() => {}
                 _ => return Ok(false),
@@ -360,18 +366,18 @@ impl Console {
         };
         match carried.await {
             Ok(true) => {}
-            Ok(false) => self.aside(index, "not begun", 1),
+            Ok(false) => self.count_unrecorded(index, "not begun", 1),
             Err(e) => {
                 let e: Failure = e;
-                warn!(error = %e, "a decision of an approved plan failed before it was carried out");
-                self.aside(index, "failed", 1);
+                warn!(error = %e, "a decision of an approved plan failed before execution");
+                self.count_unrecorded(index, "failed", 1);
             }
         }
     }
 
     async fn send(
         &self,
-        index: &Arc<Index>,
+        index: &Arc<PlanIndex>,
         ids: &[i64],
         signer: &Signer,
         source: &str,
@@ -385,13 +391,17 @@ impl Console {
         }
         signer.sign_all(&mut events).map_err(|e| Failure::new(Class::Bug, e))?;
         for published in out.emit_all(&events).await? {
-            self.aside(index, if published == Published::Outstanding { "another outstanding" } else { HANDED_ON }, 1);
+            self.count_unrecorded(
+                index,
+                if published == Published::Outstanding { "another outstanding" } else { DISPATCHED },
+                1,
+            );
         }
         Ok(())
     }
 }
 
-/// What somebody would approve, for a page.
+/// The numbers of actions, ledgers and bytes, for display.
 pub(super) fn totals(proposed: Proposed) -> (u64, u64, i64) {
     (proposed.acts, proposed.ledgers, i64::try_from(proposed.bytes).unwrap_or(i64::MAX))
 }

@@ -1,4 +1,5 @@
-//! What changes something, each in the record with who did it before it is done, and each going the way that the command line goes.
+//! Handlers for forms. Each change is written to the audit log with the user's name before it takes effect, and uses
+//! the same code as the command line.
 
 use std::sync::Arc;
 
@@ -10,68 +11,78 @@ use trimtab_bus::Published;
 use trimtab_events::Protection;
 use uuid::Uuid;
 
-use super::access::Who;
-use super::{Console, Refusal, pages};
+use super::access::User;
+use super::{Console, HttpError, pages};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::protections::Wishes;
 
-type Done = Result<Redirect, Refusal>;
+type FormResult = Result<Redirect, HttpError>;
 
-/// To a page, by GET.
-pub(super) fn goto(page: &str) -> Redirect {
+/// Redirects to a page with 303 See Other.
+pub(super) fn redirect_to(page: &str) -> Redirect {
     Redirect::to(page)
 }
 
-/// The fields of a form that is one of ours.
+/// The fields of a submitted form.
 pub(super) struct Fields(Vec<(String, String)>);
 
-/// A form is refused unless it came from a page that this person was given.
+/// Rejects a form that lacks this user's CSRF token.
 impl FromRequest<Arc<Console>> for Fields {
-    type Rejection = Refusal;
+    type Rejection = HttpError;
 
-    async fn from_request(request: Request, console: &Arc<Console>) -> Result<Fields, Refusal> {
-        let who = request.extensions().get::<Who>().cloned();
+    async fn from_request(request: Request, console: &Arc<Console>) -> Result<Fields, HttpError> {
+        let user = request.extensions().get::<User>().cloned();
         let Form(pairs) =
-            Pairs::from_request(request, console).await.map_err(|e| Refusal::new(e.status(), e.body_text()))?;
+            Pairs::from_request(request, console).await.map_err(|e| HttpError::new(e.status(), e.body_text()))?;
         let fields = Fields(pairs);
-        match who.is_some_and(|who| console.parts.access.own_form(&who, fields.some("form").unwrap_or_default())) {
+        match user.is_some_and(|user| {
+            console.parts.access.is_valid_form_token(&user, fields.optional("form").unwrap_or_default())
+        }) {
             true => Ok(fields),
             false => {
-                Err(Refusal::new(StatusCode::FORBIDDEN, "the form is not one of this session; load the page again"))
+                Err(HttpError::new(StatusCode::FORBIDDEN, "the form does not belong to this session; reload the page"))
             }
         }
     }
 }
 
 impl Fields {
-    pub(super) fn some(&self, name: &str) -> Option<&str> {
+    pub(super) fn optional(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
     }
 
-    pub(super) fn one(&self, name: &str) -> Result<&str, Refusal> {
-        self.some(name).ok_or_else(|| Refusal::new(StatusCode::BAD_REQUEST, format!("the form lacks {name}")))
+    pub(super) fn required(&self, name: &str) -> Result<&str, HttpError> {
+        self.optional(name)
+            .ok_or_else(|| HttpError::new(StatusCode::BAD_REQUEST, format!("the form field {name} is missing")))
     }
 
     fn numbers(&self, name: &str) -> Vec<i64> {
         self.0.iter().filter(|(field, _)| field == name).filter_map(|(_, value)| value.parse().ok()).collect()
     }
 
-    fn id(&self) -> Result<Uuid, Refusal> {
-        self.one("id")?.parse().map_err(|_| Refusal::new(StatusCode::BAD_REQUEST, "the form's id is none"))
+    fn id(&self) -> Result<Uuid, HttpError> {
+        self.required("id")?
+            .parse()
+            .map_err(|_| HttpError::new(StatusCode::BAD_REQUEST, "the form field id is not a UUID"))
     }
 
-    /// Where to go afterwards: a page of ours.
+    /// The local page to redirect to, or `or` if the form names none.
     fn back<'a>(&'a self, or: &'a str) -> &'a str {
-        // Browsers drop tabs and line ends from an address, and read a backslash as a slash.
+        // Browsers strip tabs and line breaks from a URL and treat a backslash as a slash.
         let plain = |byte: u8| byte.is_ascii_graphic() && byte != b'\\';
-        self.some("back")
+        self.optional("back")
             .filter(|back| back.starts_with('/') && !back.starts_with("//") && back.bytes().all(plain))
             .unwrap_or(or)
     }
 }
 
-async fn note(console: &Console, kind: RecordKind, id: String, body: serde_json::Value) -> Result<(), Failure> {
+async fn write_audit_record(
+    console: &Console,
+    kind: RecordKind,
+    id: String,
+    body: serde_json::Value,
+) -> Result<(), Failure> {
     let entry = Entry { kind, id, subject: String::new(), trace_id: String::new(), body };
     console.parts.journal.write(entry).await?;
     Ok(())
@@ -79,138 +90,170 @@ async fn note(console: &Console, kind: RecordKind, id: String, body: serde_json:
 
 type Pairs = Form<Vec<(String, String)>>;
 
-/// Asks for a new plan. Changes nothing but what is shown, so it is not in the record.
-pub(super) async fn look(State(console): State<Arc<Console>>, _ours: Fields) -> Done {
-    if !console.looker.can_look() {
-        return Err(Refusal::new(StatusCode::CONFLICT, "this console makes no plans"));
+/// Requests a new plan. This changes only what is displayed, so it is not audited.
+pub(super) async fn refresh_plan(State(console): State<Arc<Console>>, _checked_form: Fields) -> FormResult {
+    if !console.plan_runner.can_plan() {
+        return Err(HttpError::new(
+            StatusCode::CONFLICT,
+            "this console has no metadata source to plan from; start it with --from",
+        ));
     }
-    console.looker.ask();
-    Ok(goto("/?done=looking"))
+    console.plan_runner.request_plan();
+    Ok(redirect_to("/?done=looking"))
 }
 
-/// Has the record read again, whole. Changes nothing but what is known of it, so it is not in it.
-pub(super) async fn check(State(console): State<Arc<Console>>, fields: Fields) -> Done {
-    console.check_record().await?;
-    Ok(goto(fields.back("/acts?done=checked")))
+/// Verifies the whole audit log. This is read-only, so it is not audited.
+pub(super) async fn verify_log(State(console): State<Arc<Console>>, fields: Fields) -> FormResult {
+    console.verify_audit_log().await?;
+    Ok(redirect_to(fields.back("/acts?done=checked")))
 }
 
-/// Leaves items of one page out of the plan, or takes them in again.
+/// Excludes items of one page from the plan, or includes them again.
 pub(super) async fn choose(
     State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
+    Extension(user): Extension<User>,
     fields: Fields,
-) -> Done {
-    let plan = fields.one("plan")?;
-    let Some(index) = console.looker.present().filter(|index| index.scan.id.to_string() == plan) else {
-        return Err(Refusal::new(
+) -> FormResult {
+    let plan = fields.required("plan")?;
+    let Some(index) = console.plan_runner.latest().filter(|index| index.scan.id.to_string() == plan) else {
+        return Err(HttpError::new(
             StatusCode::CONFLICT,
-            "there is a newer plan than the one that was shown; look at that one",
+            "a newer plan has replaced the one you reviewed; reload the plan",
         ));
     };
-    let (shown, ticked, name) = (fields.numbers("shown"), fields.numbers("ticked"), who.name.clone());
+    let (shown, ticked, name) = (fields.numbers("shown"), fields.numbers("ticked"), user.name.clone());
     console.blocking(move || index.choose(&shown, &ticked, &name)).await?;
-    Ok(goto(fields.back("/plan")))
+    Ok(redirect_to(fields.back("/plan")))
 }
 
-/// Opens the gate of a scan that a limit or a person stopped.
+/// Confirms a scan that a safety limit or a user stopped.
 pub(super) async fn confirm(
     State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
+    Extension(user): Extension<User>,
     fields: Fields,
-) -> Done {
+) -> FormResult {
     let scan = fields.id()?;
-    let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| Refusal::absent("such scan"))?;
-    // What was read before the button was pressed is what is confirmed; a second press changes nothing.
+    let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
+    // Confirm only the stop reason that the user saw. Confirming twice has no effect.
     if gate.closed().is_none() {
-        return Ok(goto("/limits?done=confirmed"));
+        return Ok(redirect_to("/limits?done=confirmed"));
     }
-    if gate.stopped.as_deref() != fields.some("why") {
-        return Err(Refusal::new(StatusCode::CONFLICT, "it is stopped for another reason by now; look again"));
+    if gate.stopped.as_deref() != fields.optional("why") {
+        return Err(HttpError::new(
+            StatusCode::CONFLICT,
+            "the scan is now stopped for a different reason; reload the page",
+        ));
     }
-    let body = serde_json::json!({ "scan": scan, "by": who.name, "why": gate.stopped });
-    note(&console, RecordKind::Confirm, scan.to_string(), body).await?;
-    console.parts.scans.confirm(&gate, &who.name).await?;
-    Ok(goto("/limits?done=confirmed"))
+    let body = serde_json::json!({ "scan": scan, "by": user.name, "why": gate.stopped });
+    write_audit_record(&console, RecordKind::Confirm, scan.to_string(), body).await?;
+    console.parts.scans.confirm(&gate, &user.name).await?;
+    Ok(redirect_to("/limits?done=confirmed"))
 }
 
-/// Closes the gate of a scan or an approved plan.
-pub(super) async fn stop(State(console): State<Arc<Console>>, Extension(who): Extension<Who>, fields: Fields) -> Done {
+/// Stops a scan or an approved plan.
+pub(super) async fn stop(
+    State(console): State<Arc<Console>>,
+    Extension(user): Extension<User>,
+    fields: Fields,
+) -> FormResult {
     let scan = fields.id()?;
-    let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| Refusal::absent("such scan"))?;
+    let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
     if gate.closed().is_none() {
-        let approved = console.approved(super::views::SCANS).await?;
+        let approved = console.approved(super::views::MAX_SCANS).await?;
         if console.scan(&gate, &approved).await?.state == "finished" {
-            return Err(Refusal::new(
+            return Err(HttpError::new(
                 StatusCode::CONFLICT,
-                "it came to its end already: there is nothing left to stop",
+                "the scan or plan has already finished; there is nothing to stop",
             ));
         }
-        note(&console, RecordKind::Stop, scan.to_string(), serde_json::json!({ "scan": scan, "by": who.name })).await?;
-        console.parts.scans.stop(scan, &format!("{} stopped it", who.name)).await?;
+        write_audit_record(
+            &console,
+            RecordKind::Stop,
+            scan.to_string(),
+            serde_json::json!({ "scan": scan, "by": user.name }),
+        )
+        .await?;
+        console.parts.scans.stop(scan, &format!("stopped by {}", user.name)).await?;
     }
-    Ok(goto("/limits?done=stopped"))
+    Ok(redirect_to("/limits?done=stopped"))
 }
 
-/// Notes a wish to be left alone, or takes one back.
+/// Adds or removes a protection.
 pub(super) async fn protect(
     State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
+    Extension(user): Extension<User>,
     fields: Fields,
-) -> Done {
-    let remove = fields.some("remove") == Some("yes");
-    let bad = |says: String| Refusal::new(StatusCode::BAD_REQUEST, says);
-    let until = fields.some("until").map(str::trim).filter(|until| !until.is_empty());
+) -> FormResult {
+    let remove = fields.optional("remove") == Some("yes");
+    let bad = |says: String| HttpError::new(StatusCode::BAD_REQUEST, says);
+    let until = fields.optional("until").map(str::trim).filter(|until| !until.is_empty());
     let until_ms =
         until.map(trimtab_runtime::values::parse_until).transpose().map_err(|why| bad(format!("until: {why}")))?;
     if until_ms.is_some_and(|until| until <= console.parts.clock.now_ms()) {
         return Err(bad("until is in the past; enter the last day of the protection".to_owned()));
     }
-    let subject = fields.one("subject")?.trim().to_owned();
-    let noted = console.parts.activity.protections().await?.iter().any(|wish| wish.subject.trim() == subject);
-    let wish = Protection { subject, by: who.name.clone(), until_ms };
-    // Taken back twice is taken back.
-    if !remove || noted {
-        Wishes::new(console.parts.activity.clone(), console.parts.journal.clone()).note(&wish, remove).await?;
+    let subject = fields.required("subject")?.trim().to_owned();
+    let exists =
+        console.parts.activity.protections().await?.iter().any(|protection| protection.subject.trim() == subject);
+    let protection = Protection { subject, by: user.name.clone(), until_ms };
+    // Removing a protection twice is not an error.
+    if !remove || exists {
+        Wishes::new(console.parts.activity.clone(), console.parts.journal.clone()).note(&protection, remove).await?;
     }
     let done = if remove { "unprotected" } else { "protected" };
-    Ok(goto(&format!("/marks?done={done}")))
+    Ok(redirect_to(&format!("/marks?done={done}")))
 }
 
-/// Puts an event that was given up back into its queue.
-pub(super) async fn retry(State(console): State<Arc<Console>>, Extension(who): Extension<Who>, fields: Fields) -> Done {
-    let id = fields.one("id")?;
-    note(&console, RecordKind::Letter, id.to_owned(), serde_json::json!({ "by": who.name, "what": "put back" }))
-        .await?;
+/// Returns a dead letter to its queue.
+pub(super) async fn retry(
+    State(console): State<Arc<Console>>,
+    Extension(user): Extension<User>,
+    fields: Fields,
+) -> FormResult {
+    let id = fields.required("id")?;
+    write_audit_record(
+        &console,
+        RecordKind::Letter,
+        id.to_owned(),
+        serde_json::json!({ "by": user.name, "what": "put back" }),
+    )
+    .await?;
     match console.parts.bus.retry(id).await.map_err(Failure::from)? {
-        Some(Published::Outstanding) => {
-            Err(Refusal::new(StatusCode::CONFLICT, "another decision about it is outstanding; the letter stays"))
-        }
-        // Somebody else has put it back, or this was pressed twice.
-        Some(_) | None => Ok(goto("/dead?done=retried")),
+        Some(Published::Outstanding) => Err(HttpError::new(
+            StatusCode::CONFLICT,
+            "another decision for this resource is pending; the dead letter was kept",
+        )),
+        // `None`: another request has already retried it.
+        Some(_) | None => Ok(redirect_to("/dead?done=retried")),
     }
 }
 
-/// Takes an event that was given up away for good.
-pub(super) async fn forget(
+/// Discards a dead letter permanently.
+pub(super) async fn discard(
     State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
+    Extension(user): Extension<User>,
     fields: Fields,
-) -> Done {
-    let id = fields.one("id")?;
-    note(&console, RecordKind::Letter, id.to_owned(), serde_json::json!({ "by": who.name, "what": "took away" }))
-        .await?;
+) -> FormResult {
+    let id = fields.required("id")?;
+    write_audit_record(
+        &console,
+        RecordKind::Letter,
+        id.to_owned(),
+        serde_json::json!({ "by": user.name, "what": "took away" }),
+    )
+    .await?;
     console.parts.bus.forget(id).await.map_err(Failure::from)?;
-    Ok(goto("/dead?done=dropped"))
+    Ok(redirect_to("/dead?done=dropped"))
 }
 
-/// Begins a session.
-pub(super) async fn log_in(State(console): State<Arc<Console>>, Form(fields): Pairs) -> Result<Response, Refusal> {
+/// Starts a session.
+pub(super) async fn log_in(State(console): State<Arc<Console>>, Form(fields): Pairs) -> Result<Response, HttpError> {
     let token = Fields(fields);
-    let failed = |why: String| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, why);
-    match console.parts.access.log_in(token.one("token")?).map_err(failed)? {
+    let failed = |why: String| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, why);
+    match console.parts.access.log_in(token.required("token")?).map_err(failed)? {
         Some(cookie) => with_cookie(&cookie, "/"),
         None => {
-            // Nobody guesses one of these; nor should anybody try fast.
+            // Tokens are too long to guess, but slow down attempts anyway.
             tokio::time::sleep(std::time::Duration::from_millis(300)).await;
             Ok((StatusCode::UNAUTHORIZED, pages::log_in(&console, true)).into_response())
         }
@@ -220,14 +263,14 @@ pub(super) async fn log_in(State(console): State<Arc<Console>>, Form(fields): Pa
 /// Ends a session.
 pub(super) async fn log_out(
     State(console): State<Arc<Console>>,
-    Extension(who): Extension<Who>,
-    _ours: Fields,
-) -> Result<Response, Refusal> {
-    with_cookie(&console.parts.access.log_out(&who), "/login")
+    Extension(user): Extension<User>,
+    _checked_form: Fields,
+) -> Result<Response, HttpError> {
+    with_cookie(&console.parts.access.log_out(&user), "/login")
 }
 
-fn with_cookie(cookie: &str, page: &str) -> Result<Response, Refusal> {
+fn with_cookie(cookie: &str, page: &str) -> Result<Response, HttpError> {
     let value =
-        HeaderValue::from_str(cookie).map_err(|e| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
-    Ok(([(header::SET_COOKIE, value)], goto(page)).into_response())
+        HeaderValue::from_str(cookie).map_err(|e| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+    Ok(([(header::SET_COOKIE, value)], redirect_to(page)).into_response())
 }

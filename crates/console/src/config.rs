@@ -4,28 +4,34 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The console, on the HTTP server's address.
+/// Access to the web console, which is served on the address of the HTTP server. Without `tokens_file` or
+/// `identity_header`, the console listens only on a loopback address and every visitor is an operator.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ConsoleConfig {
-    /// File with who may log in, one a line: name, role (`viewer` or `operator`), and `sha256:` with the hash of their token, as
-    /// `trimtab console token` prints it.
+    /// File that lists the users who may log in, one per line: name, role (`viewer` or `operator`), and `sha256:`
+    /// followed by the hash of the user's token. `trimtab console token` prints such a line. Default: none.
     pub tokens_file: Option<PathBuf>,
-    /// Header in which a reverse proxy says who asks. It is believed only from `trusted_proxies`.
+    /// HTTP header in which a reverse proxy passes the name of the authenticated user. Requires `trusted_proxies`.
+    /// Default: none.
     pub identity_header: Option<String>,
-    /// Addresses (`10.0.0.7`, `10.0.0.0/24`) of proxies whose `identity_header` is believed.
+    /// IP addresses (`10.0.0.7`) or networks (`10.0.0.0/24`) of the proxies that may set `identity_header`. The header
+    /// is ignored on other connections. Default: empty.
     pub trusted_proxies: Vec<String>,
-    /// Names in that header that may act. Everybody else may look.
+    /// User names in `identity_header` that get the operator role. All other names get the read-only viewer role.
+    /// Default: empty.
     pub operators: Vec<String>,
-    /// Names under which the console may be called, besides IP addresses and localhost.
+    /// Host names under which the console may be reached, in addition to IP addresses and `localhost`. Requests for
+    /// other names are rejected. Default: empty.
     pub hosts: Vec<String>,
-    /// People reach it by https, through a proxy: cookies are sent back over https only.
+    /// Set to `true` if users reach the console over HTTPS through a proxy. The session cookie is then marked `Secure`.
+    /// Default: `false`.
     pub behind_tls: bool,
 }
 
 impl ConsoleConfig {
-    /// Whether people have to say who they are.
-    pub fn asks_who(&self) -> bool {
+    /// Whether users must authenticate.
+    pub fn requires_authentication(&self) -> bool {
         self.tokens_file.is_some() || self.identity_header.is_some()
     }
 }

@@ -1,24 +1,26 @@
-//! The console: a page on which a team sees what would be freed and why, approves it, watches it happen and follows one act back.
+//! The web console: review and approve plans, watch actions as they execute, and trace an action in the audit log.
 //!
-//! Pages are made here, whole, and read without any script; the one small script adds acts as they happen and questions before buttons.
-//! What is shown comes from four places: plans that the console makes itself ([`look`], indexed by [`index`]), the record of the state
-//! folder ([`record`]), the store's documents, and the bus's dead letters. [`views`] gathers it once for pages ([`pages`]) and for the read
-//! API ([`api`]). What changes something is in [`doing`] and [`approve`], and goes the ways that the command line goes: there is no second
-//! way of acting.
+//! Pages are rendered on the server and work without JavaScript; one small script adds live updates and confirmation
+//! dialogs. The data comes from four sources: plans that the console creates (`planner`, indexed by `plan_index`), the
+//! audit log in the state directory (`audit_index`), the state store, and the dead letters of the bus. `views` collects
+//! it for both the `pages` and the read-only `api`. Requests that change state are handled in `commands` and `approve`,
+//! which call the same code as the command line.
 
 mod access;
 mod api;
 mod approve;
+mod audit_index;
 mod commands;
+mod compat;
 pub mod config;
-mod index;
 mod live;
 mod outcome_feed;
 mod pages;
+mod plan_index;
 mod planner;
-mod record;
-mod recovering;
-mod story;
+mod recovery_progress;
+mod terms;
+mod timeline;
 mod treemap;
 mod views;
 
@@ -40,16 +42,22 @@ use trimtab_bus::Bus;
 use trimtab_events::Scope;
 use trimtab_target_api::Class;
 
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Hands;
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::same;
 pub use access::{Access, Grade, new_token};
-pub use access::{bearer, same};
+pub use access::{bearer, constant_time_eq};
 pub use api::openapi;
-pub use approve::Hands;
+pub use approve::PlanDispatcher;
 
-use access::{Who, same_origin};
+use access::{User, same_origin};
+use audit_index::AuditIndex;
 use pages::Assets;
-use planner::Looker;
-use record::Records;
+use planner::PlanRunner;
+use terms::Terms;
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::config::System;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::Planner;
@@ -57,107 +65,117 @@ use trimtab_state::activity::Activity;
 use trimtab_state::caps::Caps;
 use trimtab_state::scans::Scans;
 
-/// Pages that read the disk at once.
-const TURNS: usize = 4;
-/// Browsers that watch at once.
-const WATCHERS: usize = 256;
-/// Requests larger than this are refused.
+/// The maximum number of concurrent blocking reads for pages.
+const MAX_BLOCKING_READS: usize = 4;
+/// The maximum number of concurrent live-update connections.
+const MAX_WATCHERS: usize = 256;
+/// The maximum size of a request body, in bytes.
 const MAX_BODY: usize = 256 * 1024;
 
-/// What a console is made of.
+/// The settings and dependencies of a [`Console`].
 pub struct ConsoleParts {
     /// Name of the target.
     pub target: String,
-    /// Makes plans; without it there are none.
+    /// Creates plans. Without a planner the console shows no plan.
     pub planner: Option<Planner>,
-    /// What plans are about.
+    /// The resources that plans cover.
     pub scope: Scope,
-    /// The moment that ages count from, where it is not the present.
+    /// Overrides the time from which ages are measured, in milliseconds since the Unix epoch.
     pub now_ms: Option<i64>,
-    /// Plan again after this time.
+    /// The interval between plans.
     pub every: Option<Duration>,
-    /// Where plans and indexes go.
+    /// The directory for plan files and indexes.
     pub folder: PathBuf,
-    /// Where the journals are.
+    /// The directory of the audit log.
     pub audit: PathBuf,
-    /// Gates, budgets, progress.
+    /// The gates, budgets and progress of scans.
     pub scans: Scans,
-    /// Marks, and wishes to be left alone.
+    /// Marked subscribers and protections.
     pub activity: Activity,
-    /// Where recoveries say how far they are.
+    /// Where recovery runs publish their progress.
     pub recoveries: trimtab_recovery_worker::Place,
-    /// Dead letters.
+    /// The bus, which holds the dead letters.
     pub bus: Arc<dyn Bus>,
-    /// Who did what goes here before it is done.
+    /// The audit log file that records each user request before it takes effect.
     pub journal: Arc<Journal>,
-    /// What carries out an approved plan.
-    pub hands: Hands,
-    /// Limits on what is carried out of one plan.
+    /// Executes approved plans.
+    pub hands: PlanDispatcher,
+    /// The safety limits for one plan.
     pub caps: Caps,
-    /// Where a trace can be looked at; `{trace_id}` is replaced.
+    /// The URL template of a trace viewer; `{trace_id}` is replaced.
     pub trace_link: Option<String>,
-    /// Who may look, and who may act.
+    /// Authentication and roles.
     pub access: Access,
     /// The clock.
     pub clock: Clock,
-    /// Ends what goes on behind the pages.
+    /// Cancels the background tasks.
     pub stop: CancellationToken,
-    /// What has to come to its end before the process may.
+    /// Tasks that must finish before the process exits.
     pub tasks: TaskTracker,
 }
 
-/// A console.
+/// The shared state of a running console. Serve it with [`routes`].
 pub struct Console {
     parts: ConsoleParts,
-    looker: Arc<Looker>,
-    records: Arc<Records>,
-    approving: approve::State,
+    terms: Terms,
+    plan_runner: Arc<PlanRunner>,
+    audit_index: Arc<AuditIndex>,
+    last_approval: approve::State,
     assets: Assets,
-    turns: Semaphore,
+    blocking_permits: Semaphore,
     watchers: Arc<Semaphore>,
-    /// How it hears of what is done elsewhere; nothing where it does not listen.
-    hearing: std::sync::Mutex<Option<outcome_feed::Hearing>>,
-    /// What overviews show of the store, and when that was read.
-    stored: tokio::sync::Mutex<Option<(tokio::time::Instant, Result<views::Stored, Failure>)>>,
-    /// How many dead letters there were, and when that was asked: over NATS each of them is read.
+    /// The status of the feed of remote outcomes; `None` if the console does not read that feed.
+    hearing: std::sync::Mutex<Option<outcome_feed::FeedStatus>>,
+    /// The cached store data of the overview, and when it was read.
+    stored: tokio::sync::Mutex<Option<(tokio::time::Instant, Result<views::StoreStatus, Failure>)>>,
+    /// The cached dead letter count, and when it was read. Counting over NATS reads every dead letter.
     dead: tokio::sync::Mutex<Option<(tokio::time::Instant, Option<u64>)>>,
-    recovering: recovering::Watched,
-    /// Recoveries as who watches is told of them.
-    recoveries_told: tokio::sync::watch::Sender<axum::body::Bytes>,
+    recovery_cache: recovery_progress::ProgressCache,
+    /// The latest recovery event for live-update connections.
+    recovery_events: tokio::sync::watch::Sender<axum::body::Bytes>,
 }
 
 impl Console {
-    /// Starts one: the record is followed and plans are made from now on.
+    /// Starts a console whose pages use Pulsar's terms. See [`Console::start_for`].
     ///
     /// # Errors
-    /// When its folder cannot be used.
-    pub fn start(mut parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
-        let looker = Looker::new(
+    /// When the console's directory cannot be used.
+    pub fn start(parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
+        Console::start_for(System::Pulsar, parts)
+    }
+
+    /// Starts the background tasks that index the audit log and create plans. Pages use the terms of `system`.
+    ///
+    /// # Errors
+    /// When the console's directory cannot be used.
+    pub fn start_for(system: System, mut parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
+        let plan_runner = PlanRunner::new(
             parts.planner.take(),
             parts.scope.clone(),
             parts.now_ms,
             parts.folder.clone(),
             parts.clock.clone(),
         )?;
-        let records = Records::open(&parts.folder.join("record.index"), parts.audit.clone(), parts.clock.clone())?;
-        let (looker, records) = (Arc::new(looker), Arc::new(records));
+        let records = AuditIndex::open(&parts.folder.join("record.index"), parts.audit.clone(), parts.clock.clone())?;
+        let (plan_runner, records) = (Arc::new(plan_runner), Arc::new(records));
         let (every, stop) = (parts.every, parts.stop.clone());
-        tokio::spawn(looker.clone().run(every, stop.clone()));
+        tokio::spawn(plan_runner.clone().run(every, stop.clone()));
         tokio::spawn(records.clone().follow(stop.clone()));
-        tokio::spawn(records.clone().recheck(stop.clone()));
+        tokio::spawn(records.clone().verify_periodically(stop.clone()));
         let console = Console {
             parts,
-            looker,
-            records,
-            approving: approve::State::default(),
+            terms: Terms::of(system),
+            plan_runner,
+            audit_index: records,
+            last_approval: approve::State::default(),
             assets: Assets::new(),
-            turns: Semaphore::new(TURNS),
-            watchers: Arc::new(Semaphore::new(WATCHERS)),
+            blocking_permits: Semaphore::new(MAX_BLOCKING_READS),
+            watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
             hearing: std::sync::Mutex::default(),
             stored: tokio::sync::Mutex::default(),
             dead: tokio::sync::Mutex::default(),
-            recovering: recovering::Watched::default(),
-            recoveries_told: tokio::sync::watch::Sender::default(),
+            recovery_cache: recovery_progress::ProgressCache::default(),
+            recovery_events: tokio::sync::watch::Sender::default(),
         };
         let console = Arc::new(console);
         tokio::spawn(live::follow_recoveries(console.clone(), stop));
@@ -165,7 +183,7 @@ impl Console {
     }
 }
 
-/// The console's routes: everything but health, metrics and webhooks.
+/// The console's routes. Health checks, metrics and webhooks are served separately.
 pub fn routes(console: Arc<Console>) -> Router {
     let pages = Router::new()
         .route("/", get(pages::overview))
@@ -173,21 +191,21 @@ pub fn routes(console: Arc<Console>) -> Router {
         .route("/plan/item/{id}", get(pages::item))
         .route("/plan/choose", post(commands::choose))
         .route("/plan/approve", get(pages::approve).post(approve::approve))
-        .route("/story", get(pages::story))
-        .route("/acts", get(pages::acts))
+        .route("/story", get(pages::timeline))
+        .route("/acts", get(pages::is_mutating))
         .route("/limits", get(pages::limits))
         .route("/marks", get(pages::marks))
         .route("/dead", get(pages::dead))
         .route("/recovery", get(pages::recovery))
         .route("/live", get(live::live))
         .route("/live/recovery", get(live::recovery))
-        .route("/look", post(commands::look))
-        .route("/record/check", post(commands::check))
+        .route("/look", post(commands::refresh_plan))
+        .route("/record/check", post(commands::verify_log))
         .route("/scans/confirm", post(commands::confirm))
         .route("/scans/stop", post(commands::stop))
         .route("/protect", post(commands::protect))
         .route("/dead/retry", post(commands::retry))
-        .route("/dead/drop", post(commands::forget))
+        .route("/dead/drop", post(commands::discard))
         .route("/login", get(pages::login).post(commands::log_in))
         .route("/logout", post(commands::log_out))
         .route("/static/{name}", get(pages::asset));
@@ -198,29 +216,41 @@ pub fn routes(console: Arc<Console>) -> Router {
         .with_state(console)
 }
 
-/// What a page may load, and whom it may talk to: this server, and nothing inside the page itself.
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
-                      base-uri 'none'; frame-ancestors 'none'";
+/// The content security policy: same-origin resources only, and no inline scripts or styles.
+const CONTENT_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
+    connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// Why something is not answered.
+/// An error response: an HTTP status and a message for the user.
 #[derive(Debug, Clone)]
-pub(crate) struct Refusal {
+pub(crate) struct HttpError {
     status: StatusCode,
     says: String,
 }
 
-impl Refusal {
-    fn new(status: StatusCode, says: impl Into<String>) -> Refusal {
-        Refusal { status, says: says.into() }
+impl HttpError {
+    fn new(status: StatusCode, says: impl Into<String>) -> HttpError {
+        HttpError { status, says: says.into() }
     }
 
-    fn absent(what: &str) -> Refusal {
-        Refusal::new(StatusCode::NOT_FOUND, format!("there is no {what}"))
+    fn not_found(message: &str) -> HttpError {
+        HttpError::new(StatusCode::NOT_FOUND, message)
+    }
+
+    fn no_plan() -> HttpError {
+        HttpError::not_found("there is no plan yet")
+    }
+
+    fn no_item(id: i64) -> HttpError {
+        HttpError::not_found(&format!("the latest plan has no item {id}"))
+    }
+
+    fn no_scan(id: uuid::Uuid) -> HttpError {
+        HttpError::not_found(&format!("scan {id} does not exist"))
     }
 }
 
-impl From<Failure> for Refusal {
-    fn from(e: Failure) -> Refusal {
+impl From<Failure> for HttpError {
+    fn from(e: Failure) -> HttpError {
         let status = match &e {
             Failure::Failed { class: Class::Invalid, .. } => StatusCode::BAD_REQUEST,
             Failure::Failed { class: Class::Gone, .. } => StatusCode::CONFLICT,
@@ -228,20 +258,20 @@ impl From<Failure> for Refusal {
             Failure::Failed { class: Class::Bug, .. } => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Refusal::new(status, e.to_string())
+        HttpError::new(status, e.to_string())
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        // Told as a page or as JSON by the guard, who knows what was asked for.
+        // `guard` renders the error as HTML or JSON, depending on the request path.
         let mut response = self.status.into_response();
         response.extensions_mut().insert(self);
         response
     }
 }
 
-/// Everything passes here: by which name, from whom, what for; and what browsers are told about every answer.
+/// Middleware for every request: checks the host, origin and role, renders errors, and sets the security headers.
 async fn guard(
     State(console): State<Arc<Console>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
@@ -250,33 +280,33 @@ async fn guard(
 ) -> Response {
     let path = request.uri().path().to_owned();
     let api = path.starts_with("/api/");
-    let who = console.parts.access.who(peer, request.headers());
-    let refusal = console.refuses(&request, who.as_ref());
-    let response = match refusal {
-        Some(refusal) => refusal.into_response(),
+    let user = console.parts.access.authenticate(peer, request.headers());
+    let error = console.check_request(&request, user.as_ref());
+    let response = match error {
+        Some(error) => error.into_response(),
         None => {
-            if let Some(who) = who.clone() {
-                request.extensions_mut().insert(who);
+            if let Some(user) = user.clone() {
+                request.extensions_mut().insert(user);
             }
-            let acting = acts(&request);
+            let mutating = is_mutating(&request);
             let response = next.run(request).await;
-            if acting {
-                console.look_again().await;
+            if mutating {
+                console.clear_caches().await;
             }
             response
         }
     };
-    let mut response = match response.extensions().get::<Refusal>() {
-        Some(refusal) if api => api::refused(refusal),
-        Some(refusal) if refusal.status == StatusCode::UNAUTHORIZED && console.parts.access.has_login() => {
+    let mut response = match response.extensions().get::<HttpError>() {
+        Some(error) if api => api::error_response(error),
+        Some(error) if error.status == StatusCode::UNAUTHORIZED && console.parts.access.has_login() => {
             (StatusCode::SEE_OTHER, [(header::LOCATION, "/login")]).into_response()
         }
-        Some(refusal) => pages::refused(&console, who.as_ref(), refusal),
+        Some(error) => pages::error_page(&console, user.as_ref(), error),
         None => response,
     };
     let headers = response.headers_mut();
     let set = [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::X_FRAME_OPTIONS, "DENY"),
         (header::REFERRER_POLICY, "same-origin"),
@@ -292,37 +322,36 @@ async fn guard(
     response
 }
 
-/// Whether a request changes something.
-fn acts(request: &Request) -> bool {
+fn is_mutating(request: &Request) -> bool {
     ![Method::GET, Method::HEAD].contains(request.method())
 }
 
 impl Console {
-    /// Why a request goes no further, if so.
-    fn refuses(&self, request: &Request, who: Option<&Who>) -> Option<Refusal> {
+    /// The reason to reject a request, if there is one.
+    fn check_request(&self, request: &Request, user: Option<&User>) -> Option<HttpError> {
         let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        if !self.parts.access.known_host(host) {
-            let says = format!("the console is not called {host:?}: add the name to console.hosts");
-            return Some(Refusal::new(StatusCode::MISDIRECTED_REQUEST, says));
+        if !self.parts.access.is_allowed_host(host) {
+            let says = format!("the host name {host:?} is not allowed; add it to console.hosts");
+            return Some(HttpError::new(StatusCode::MISDIRECTED_REQUEST, says));
         }
         let path = request.uri().path();
-        let acting = acts(request);
-        if acting && !same_origin(request.headers()) {
-            return Some(Refusal::new(StatusCode::FORBIDDEN, "this did not come from a page of the console"));
+        let mutating = is_mutating(request);
+        if mutating && !same_origin(request.headers()) {
+            return Some(HttpError::new(StatusCode::FORBIDDEN, "cross-origin requests are not allowed"));
         }
         if path == "/login" || path.starts_with("/static/") {
             return None;
         }
-        let Some(who) = who else {
+        let Some(user) = user else {
             let says = match self.parts.access.has_login() {
-                true => "log in, or send a token as a bearer",
-                false => "nobody is let in who does not come through the proxy that says who they are",
+                true => "authentication required; log in or send a bearer token",
+                false => "authentication required; connect through a trusted proxy that sets the identity header",
             };
-            return Some(Refusal::new(StatusCode::UNAUTHORIZED, says));
+            return Some(HttpError::new(StatusCode::UNAUTHORIZED, says));
         };
-        if acting && path != "/logout" && who.grade < Grade::Operator {
-            let says = format!("{} may look; this needs the role operator", who.name);
-            return Some(Refusal::new(StatusCode::FORBIDDEN, says));
+        if mutating && path != "/logout" && user.grade < Grade::Operator {
+            let says = format!("{} has the viewer role; this request requires the operator role", user.name);
+            return Some(HttpError::new(StatusCode::FORBIDDEN, says));
         }
         None
     }

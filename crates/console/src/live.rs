@@ -1,4 +1,4 @@
-//! Acts as they happen, and recoveries as they go on, for browsers that watch: server-sent events, each made once for all of them.
+//! Server-sent events for actions and recovery progress. Each event is rendered once for all connections.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,77 +14,77 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::record::Happened;
-use super::{Console, Refusal, pages};
+use super::audit_index::AuditUpdate;
+use super::{Console, HttpError, pages};
 
-/// Something is sent after this time, so that nothing on the way takes the connection for a dead one.
-const SILENCE: Duration = Duration::from_secs(15);
-/// How often recoveries are looked at while somebody watches.
-const EVERY: Duration = Duration::from_secs(1);
+/// The interval of keep-alive comments, which stop proxies from closing an idle connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// How often recovery progress is polled while a browser is connected.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Each event `act` holds a row for the table of acts, `approved` how the plan goes that was approved last, `record` how the record is;
-/// `missed` says that some acts were left out.
-pub(super) async fn live(State(console): State<Arc<Console>>) -> Result<Response, Refusal> {
-    let of = (console.records.watch(), console.clone());
+/// Streams audit log updates. The events are `act` (a row of the actions table), `approved` (the progress of the last
+/// approved plan), `record` (the audit log's status) and `missed` (some updates were dropped).
+pub(super) async fn live(State(console): State<Arc<Console>>) -> Result<Response, HttpError> {
+    let of = (console.audit_index.watch(), console.clone());
     let acts = futures::stream::unfold(of, |(mut acts, console)| async move {
-        let told = match acts.recv().await {
-            Ok(happened) => happened.told.get_or_init(|| told(&console, &happened)).clone(),
-            Err(RecvError::Lagged(looks)) => missed(looks).into(),
+        let rendered = match acts.recv().await {
+            Ok(update) => update.rendered.get_or_init(|| render_update(&console, &update)).clone(),
+            Err(RecvError::Lagged(skipped)) => missed(skipped).into(),
             Err(RecvError::Closed) => return None,
         };
-        Some((told, (acts, console)))
+        Some((rendered, (acts, console)))
     });
-    sent(&console, acts)
+    stream_events(&console, acts)
 }
 
-/// Each event `recovery` holds what the page of recoveries shows.
-pub(super) async fn recovery(State(console): State<Arc<Console>>) -> Result<Response, Refusal> {
-    let mut shown = console.recoveries_told.subscribe();
-    // What is known already as well: the page may have been made before.
+/// Streams `recovery` events, each with the content of the recovery page.
+pub(super) async fn recovery(State(console): State<Arc<Console>>) -> Result<Response, HttpError> {
+    let mut shown = console.recovery_events.subscribe();
+    // Send the current value too: the page may have been rendered before it.
     shown.mark_changed();
     let cards = futures::stream::unfold(shown, |mut shown| async move {
         shown.changed().await.ok()?;
-        let told = shown.borrow_and_update().clone();
-        Some((told, shown))
+        let rendered = shown.borrow_and_update().clone();
+        Some((rendered, shown))
     });
-    // Nothing is known when nobody watched before.
-    sent(&console, cards.filter(|told| std::future::ready(!told.is_empty())))
+    // The value is empty if no browser was connected before.
+    stream_events(&console, cards.filter(|rendered| std::future::ready(!rendered.is_empty())))
 }
 
-/// Sends events to one more who watches.
-fn sent(console: &Console, events: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response, Refusal> {
-    let place = console.watchers.clone().try_acquire_owned().map_err(|_| {
-        let says = "too many watch already; load the page again to see more";
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, says)
+/// Builds the event stream response for one connection.
+fn stream_events(console: &Console, events: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response, HttpError> {
+    let permit = console.watchers.clone().try_acquire_owned().map_err(|_| {
+        let says = "too many live connections; reload the page to see updates";
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, says)
     })?;
-    let events = futures::stream::unfold((Box::pin(events), place), |(mut events, place)| async move {
-        let told = match tokio::time::timeout(SILENCE, events.next()).await {
-            Ok(told) => told?,
+    let events = futures::stream::unfold((Box::pin(events), permit), |(mut events, permit)| async move {
+        let rendered = match tokio::time::timeout(KEEP_ALIVE, events.next()).await {
+            Ok(rendered) => rendered?,
             Err(_) => Bytes::from_static(b":\n\n"),
         };
-        Some((Ok::<_, Infallible>(told), (events, place)))
+        Some((Ok::<_, Infallible>(rendered), (events, permit)))
     });
-    // Whoever watches does not keep the process from ending.
+    // An open connection must not delay shutdown.
     let stop = console.parts.stop.clone();
     let events = events.take_until(async move { stop.cancelled().await });
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
     Ok((headers, Body::from_stream(events)).into_response())
 }
 
-/// Follows recoveries while somebody watches, until `stop`.
+/// Polls recovery progress while a browser is connected, until `stop` is cancelled.
 pub(super) async fn follow_recoveries(console: Arc<Console>, stop: CancellationToken) {
-    let told: &watch::Sender<Bytes> = &console.recoveries_told;
+    let rendered: &watch::Sender<Bytes> = &console.recovery_events;
     loop {
-        tokio::select! { biased; () = stop.cancelled() => return, () = tokio::time::sleep(EVERY) => {} }
-        if told.receiver_count() == 0 {
-            // Old by the time that somebody watches again.
-            told.send_replace(Bytes::new());
+        tokio::select! { biased; () = stop.cancelled() => return, () = tokio::time::sleep(POLL_INTERVAL) => {} }
+        if rendered.receiver_count() == 0 {
+            // The value would be stale when the next browser connects.
+            rendered.send_replace(Bytes::new());
             continue;
         }
-        // What cannot be read now is what the page says when it is loaded again.
+        // Ignore read errors here; reloading the page shows them.
         if let Ok(dirs) = console.recoveries().await {
-            let event: Bytes = event("recovery", "", pages::recovery_cards(&dirs)).into();
-            told.send_if_modified(|known| {
+            let event: Bytes = render_event("recovery", "", pages::recovery_cards(&dirs)).into();
+            rendered.send_if_modified(|known| {
                 let other = *known != event;
                 *known = event;
                 other
@@ -93,24 +93,24 @@ pub(super) async fn follow_recoveries(console: Arc<Console>, stop: CancellationT
     }
 }
 
-/// What happened, once for everybody who watches.
-fn told(console: &Console, happened: &Happened) -> Bytes {
-    let mut text = if happened.missed > 0 { missed(happened.missed) } else { String::new() };
-    for act in &happened.acts {
+/// Renders the events for one audit log update.
+fn render_update(console: &Console, update: &AuditUpdate) -> Bytes {
+    let mut text = if update.missed > 0 { missed(update.missed) } else { String::new() };
+    for act in &update.acts {
         let act = console.act_view(act.clone());
-        // An act's row is replaced by its next one.
-        text.push_str(&event("act", &format!("id: {}\n", pages::row_id(&act)), pages::act_row(&act)));
+        // A later row with the same ID replaces this one.
+        text.push_str(&render_event("act", &format!("id: {}\n", pages::row_id(&act)), pages::act_row(&act)));
     }
-    if let Some(approved) = console.approved_now(&happened.came) {
-        text.push_str(&event("approved", "", pages::approved_card(&approved)));
+    if let Some(approved) = console.approved_now(&update.came) {
+        text.push_str(&render_event("approved", "", pages::approved_card(&approved, console.terms)));
     }
-    text.push_str(&event("record", "", pages::record_says(console)));
+    text.push_str(&render_event("record", "", pages::audit_log_status(console)));
     text.into()
 }
 
-fn event(name: &str, more: &str, part: Markup) -> String {
+fn render_event(name: &str, more: &str, part: Markup) -> String {
     let mut text = format!("event: {name}\n{more}");
-    // A line break ends a field: each line is one.
+    // A line break ends an SSE field, so each line needs its own `data` field.
     for line in part.into_string().split(['\n', '\r']) {
         text.push_str(&format!("data: {line}\n"));
     }

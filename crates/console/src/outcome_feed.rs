@@ -1,5 +1,6 @@
-//! What is said over NATS by executors, scanners and recoveries elsewhere: their own records may be on other machines. It is read beside the
-//! audit, from which nothing is taken, and of outcomes only those are believed that a trusted key signed.
+//! Reads the results that remote executors, scanners and recovery workers publish on NATS, because their audit logs may
+//! be on other machines. The feed is read independently of the audit worker and consumes nothing. An outcome is shown
+//! only if a trusted key signed it.
 
 use std::sync::PoisonError;
 
@@ -8,33 +9,33 @@ use serde::Serialize;
 
 use super::Console;
 
-/// How the console hears of what executors elsewhere do.
+/// The status of the feed of outcomes from remote executors.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "HearingView")]
-pub(super) struct Hearing {
-    /// When all that they had said was read, milliseconds since 1970.
+pub(super) struct FeedStatus {
+    /// When the feed was last read to its end, in milliseconds since the Unix epoch.
     pub(super) until_ms: Option<i64>,
-    /// Why nothing is heard now, if so.
+    /// Why the feed cannot be read at present, if it cannot.
     pub(super) failed: Option<String>,
-    /// Outcomes that no trusted executor signed: they are not shown.
+    /// Outcomes that are hidden because no trusted executor signed them.
     pub(super) unsigned: u64,
-    /// Results that were gone before they were read: the list of acts lacks them.
+    /// Results that left the stream before they were read. The list of actions lacks them.
     pub(super) missed: u64,
 }
 
 impl Console {
-    /// How it hears; none where it does not listen.
-    pub(super) fn hearing(&self) -> Option<Hearing> {
+    /// The feed's status; `None` if this console does not read the feed.
+    pub(super) fn feed_status(&self) -> Option<FeedStatus> {
         self.hearing.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn hears(&self, change: impl FnOnce(&mut Hearing)) {
+    fn update_feed_status(&self, change: impl FnOnce(&mut FeedStatus)) {
         change(self.hearing.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_default());
     }
 
-    /// Says on the pages why nothing is heard of others.
-    pub fn is_deaf(&self, why: &str) {
-        self.hears(|hearing| hearing.failed = Some(why.to_owned()));
+    /// Shows on the pages why outcomes from remote executors are unavailable.
+    pub fn set_feed_error(&self, why: &str) {
+        self.update_feed_status(|hearing| hearing.failed = Some(why.to_owned()));
     }
 }
 
@@ -53,54 +54,50 @@ mod over_nats {
     use trimtab_runtime::sign::Trusted;
     use trimtab_runtime::worker::Failure;
 
-    /// How often it is asked what is new.
-    const EVERY: Duration = Duration::from_millis(500);
-    /// And when that failed.
-    const AGAIN: Duration = Duration::from_secs(2);
-    /// Results that are read between two looks at how many there are.
-    const AT_ONCE: u64 = 512;
+    const POLL_INTERVAL: Duration = Duration::from_millis(500);
+    const RETRY_DELAY: Duration = Duration::from_secs(2);
+    /// The maximum number of results per read.
+    const BATCH_SIZE: u64 = 512;
 
     impl Console {
-        /// Listens for ever. Where it is it knows by itself: servers that were away are read on from there.
-        pub async fn hear(self: Arc<Self>, nats: Arc<JetStream>, trusted: Trusted) {
+        /// Reads the feed forever. The position is kept here, so reading resumes from it after a NATS outage.
+        pub async fn follow_outcomes(self: Arc<Self>, nats: Arc<JetStream>, trusted: Trusted) {
             let (mut place, trusted) = (Place::default(), Arc::new(trusted));
             loop {
-                let wait = match self.clone().hear_more(&nats, &mut place, &trusted).await {
+                let wait = match self.clone().read_batch(&nats, &mut place, &trusted).await {
                     Ok(true) => continue,
-                    Ok(false) => EVERY,
+                    Ok(false) => POLL_INTERVAL,
                     Err(e) => {
                         let why = e.to_string();
-                        if self.hearing().is_none_or(|hearing| hearing.failed.as_ref() != Some(&why)) {
-                            tracing::warn!(why, "the console does not hear of outcomes; trying again");
+                        if self.feed_status().is_none_or(|hearing| hearing.failed.as_ref() != Some(&why)) {
+                            tracing::warn!(why, "the console cannot read outcomes from NATS; retrying");
                         }
-                        self.is_deaf(&why);
-                        AGAIN
+                        self.set_feed_error(&why);
+                        RETRY_DELAY
                     }
                 };
                 tokio::time::sleep(wait).await;
             }
         }
 
-        /// Whether there is more.
-        async fn hear_more(
+        /// Indexes the next batch and returns whether more results are waiting.
+        async fn read_batch(
             self: Arc<Self>,
             nats: &JetStream,
             place: &mut Place,
             trusted: &Arc<Trusted>,
         ) -> Result<bool, Failure> {
-            let read = nats.results(place, AT_ONCE).await?;
+            let read = nats.results(place, BATCH_SIZE).await?;
             if read.anew {
-                tracing::warn!(
-                    "the stream of results is another one than before; what the old one held and was not read is lost"
-                );
+                tracing::warn!("the results stream was recreated; unread results of the old stream are lost");
             }
             let (console, trusted) = (self.clone(), trusted.clone());
             let added = tokio::task::spawn_blocking(move || {
-                read.events.iter().try_for_each(|event| console.heard(event, &trusted))
+                read.events.iter().try_for_each(|event| console.index_event(event, &trusted))
             });
             added.await.map_err(|e| Failure::new(Class::Bug, e))??;
             *place = read.place;
-            self.hears(|hearing| {
+            self.update_feed_status(|hearing| {
                 hearing.missed += read.missed;
                 hearing.failed = None;
                 if !read.more {
@@ -110,18 +107,19 @@ mod over_nats {
             Ok(read.more)
         }
 
-        /// Adds an event to what is shown, if it is about this target or about log dirs, and signed where it has to be. Blocks.
-        fn heard(&self, event: &Event, trusted: &Trusted) -> Result<(), Failure> {
+        /// Indexes an event if it concerns this target or a recovery, and has a trusted signature where one is
+        /// required. Blocks.
+        fn index_event(&self, event: &Event, trusted: &Trusted) -> Result<(), Failure> {
             let recovery = &*event.kind == "dev.trimtab.recovery.outcome.v1";
             if event.target != self.parts.target && !recovery {
                 return Ok(());
             }
-            // Announcements and reports of scans are not signed, and change nothing that is decided here.
+            // Notices and scan reports are unsigned and affect no decision here.
             if (recovery || &*event.kind == "dev.trimtab.outcome.v1")
                 && let Err(e) = trusted.check(event)
             {
-                tracing::warn!(event = event.id, error = %e, "an outcome is not shown");
-                self.hears(|hearing| hearing.unsigned += 1);
+                tracing::warn!(event = event.id, error = %e, "hiding an outcome that has no trusted signature");
+                self.update_feed_status(|hearing| hearing.unsigned += 1);
                 return Ok(());
             }
             let Ok(body) = event.body() else { return Ok(()) };
@@ -129,7 +127,7 @@ mod over_nats {
             let at_ms = entry.body["ended_ms"].as_i64().or(entry.body["at_ms"].as_i64());
             let at_ms = at_ms.unwrap_or(event.time.as_millisecond());
             let Entry { kind, id, subject, trace_id, body } = entry;
-            self.records.add_heard(&Record { seq: 0, at_ms, kind, id, subject, trace_id, body })
+            self.audit_index.add_remote_record(&Record { seq: 0, at_ms, kind, id, subject, trace_id, body })
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Plans that the console makes itself, as `trimtab plan` does: at the start, every so often, and when somebody asks.
+//! Creates plans as `trimtab plan` does: at startup, at an interval and on request.
 
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
@@ -13,84 +13,82 @@ use trimtab_events::{PlanDocument, ScanRef, Scope};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
-use super::index::Index;
+use super::plan_index::PlanIndex;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::{Planner, Spool};
 
-/// Plan files that are kept, the newest.
-const KEPT: usize = 5;
+/// The number of plan files that are kept.
+const KEPT_PLANS: usize = 5;
 
-/// How looking goes.
+/// The progress of planning.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Looking {
-    /// Since when somebody looks, milliseconds since 1970.
+pub(super) struct PlanningState {
+    /// When the current planning run started; `None` if there is none.
     pub(super) since_ms: Option<i64>,
-    /// What was found so far.
+    /// The number of items found so far.
     pub(super) items: u64,
-    /// Why the last look failed, if it did.
+    /// The error of the last run, if it failed.
     pub(super) failed: Option<String>,
 }
 
-/// Makes plans.
-pub(super) struct Looker {
+/// Runs the planner in the background and holds the latest plan.
+pub(super) struct PlanRunner {
     planner: Option<Planner>,
     scope: Scope,
-    /// The moment that ages count from, where it is not the present: that of a snapshot.
+    /// Overrides the time from which ages are measured, for example with the time of a snapshot.
     now_ms: Option<i64>,
     folder: PathBuf,
     clock: Clock,
-    present: RwLock<Option<Arc<Index>>>,
-    state: Mutex<Looking>,
+    present: RwLock<Option<Arc<PlanIndex>>>,
+    state: Mutex<PlanningState>,
     items: AtomicU64,
-    asked: Notify,
+    requested: Notify,
 }
 
-fn io(path: &Path) -> impl Fn(std::io::Error) -> Failure + '_ {
+fn io_failure(path: &Path) -> impl Fn(std::io::Error) -> Failure + '_ {
     move |e| Failure::new(Class::Transient, format!("{}: {e}", path.display()))
 }
 
-impl Looker {
-    /// Plans go into `folder`. Without a planner there are none.
+impl PlanRunner {
+    /// Creates a runner that writes plans to `folder`. Without a planner it creates no plans.
     ///
     /// # Errors
-    /// When the folder cannot be made.
+    /// When the directory cannot be created.
     pub(super) fn new(
         planner: Option<Planner>,
         scope: Scope,
         now_ms: Option<i64>,
         folder: PathBuf,
         clock: Clock,
-    ) -> Result<Looker, Failure> {
-        std::fs::create_dir_all(&folder).map_err(io(&folder))?;
+    ) -> Result<PlanRunner, Failure> {
+        std::fs::create_dir_all(&folder).map_err(io_failure(&folder))?;
         let state = Mutex::default();
-        let (present, items, asked) = (RwLock::default(), AtomicU64::new(0), Notify::new());
-        let looker = Looker { planner, scope, now_ms, folder, clock, present, state, items, asked };
-        // Of a process that was killed.
-        looker.files("index").iter().for_each(|index| Index::remove(index));
-        Ok(looker)
+        let (present, items, requested) = (RwLock::default(), AtomicU64::new(0), Notify::new());
+        let plan_runner = PlanRunner { planner, scope, now_ms, folder, clock, present, state, items, requested };
+        // Remove the indexes that a killed process left behind.
+        plan_runner.files("index").iter().for_each(|index| PlanIndex::remove(index));
+        Ok(plan_runner)
     }
 
-    /// The newest plan.
-    pub(super) fn present(&self) -> Option<Arc<Index>> {
+    /// The latest plan.
+    pub(super) fn latest(&self) -> Option<Arc<PlanIndex>> {
         self.present.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// How looking goes.
-    pub(super) fn state(&self) -> Looking {
+    pub(super) fn state(&self) -> PlanningState {
         let state = self.state.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Looking { items: self.items.load(Ordering::Relaxed), ..state }
+        PlanningState { items: self.items.load(Ordering::Relaxed), ..state }
     }
 
-    /// Whether it can look at all.
-    pub(super) fn can_look(&self) -> bool {
+    pub(super) fn can_plan(&self) -> bool {
         self.planner.is_some()
     }
 
-    /// Identity of the cluster that plans are about, read now.
+    /// Reads the current identity of the cluster.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the target cannot be read.
     pub(super) async fn identity(&self) -> Result<Option<String>, Failure> {
         match &self.planner {
             Some(planner) => Ok(Some(planner.inventory.identity().await?)),
@@ -98,57 +96,68 @@ impl Looker {
         }
     }
 
-    /// Asks for another look. Nothing happens while one is under way: whoever asks twice looks once.
-    pub(super) fn ask(&self) -> bool {
+    /// Requests a new plan. The request is ignored, and `false` returned, while planning is in progress.
+    pub(super) fn request_plan(&self) -> bool {
         let idle = self.state().since_ms.is_none();
         if idle && self.planner.is_some() {
-            self.asked.notify_one();
+            self.requested.notify_one();
         }
         idle
     }
 
-    /// Looks at the start, every so often and when asked, until `stop`.
+    /// Creates a plan at startup, at each interval and on request, until `stop` is cancelled.
     pub(super) async fn run(self: Arc<Self>, every: Option<Duration>, stop: CancellationToken) {
         if self.planner.is_none() {
             return;
         }
         loop {
-            let looker = self.clone();
+            let plan_runner = self.clone();
             let handle = tokio::runtime::Handle::current();
-            self.change(|state| state.since_ms = Some(looker.clock.now_ms()));
-            // A thread of its own: planning writes to disk as it goes.
-            let look = {
-                let (looker, stop) = (self.clone(), stop.clone());
+            self.change(|state| state.since_ms = Some(plan_runner.clock.now_ms()));
+            // Planning writes to disk as it goes, so it needs a blocking thread.
+            let create_plan = {
+                let (plan_runner, stop) = (self.clone(), stop.clone());
                 tokio::task::spawn_blocking(move || {
                     handle.block_on(async {
-                        tokio::select! { biased; () = stop.cancelled() => Ok(()), looked = looker.look() => looked }
+                        tokio::select! {
+                            biased;
+                            () = stop.cancelled() => Ok(()),
+                            result = plan_runner.create_plan() => result,
+                        }
                     })
                 })
             };
-            let looked = look.await.unwrap_or_else(|e| Err(Failure::new(Class::Bug, e)));
-            if let Err(e) = &looked {
-                warn!(error = %e, "the console could not make a plan");
+            let result = create_plan.await.unwrap_or_else(|e| Err(Failure::new(Class::Bug, e)));
+            if let Err(e) = &result {
+                warn!(error = %e, "the console cannot create a plan");
             }
-            self.change(|state| *state = Looking { failed: looked.err().map(|e| e.to_string()), ..Looking::default() });
+            self.change(|state| {
+                *state = PlanningState { failed: result.err().map(|e| e.to_string()), ..PlanningState::default() }
+            });
             let next = async {
                 match every {
                     Some(every) => tokio::time::sleep(every).await,
                     None => std::future::pending().await,
                 }
             };
-            tokio::select! { biased; () = stop.cancelled() => return, () = self.asked.notified() => {}, () = next => {} }
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = self.requested.notified() => {}
+                () = next => {}
+            }
         }
     }
 
-    fn change(&self, by: impl FnOnce(&mut Looking)) {
+    fn change(&self, by: impl FnOnce(&mut PlanningState)) {
         by(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Makes one plan.
+    /// Creates and indexes one plan.
     ///
     /// # Errors
-    /// When the target cannot be read or the plan not be written.
-    pub(super) async fn look(&self) -> Result<(), Failure> {
+    /// When the target cannot be read or the plan cannot be written.
+    pub(super) async fn create_plan(&self) -> Result<(), Failure> {
         let Some(planner) = &self.planner else { return Ok(()) };
         let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
         let now_ms = self.now_ms.unwrap_or_else(|| self.clock.now_ms());
@@ -163,28 +172,28 @@ impl Looker {
         notes.warnings.iter().for_each(|warning| warn!("{warning}"));
         let head = PlanDocument { notes, plan: planner.head(identity, self.scope.clone(), now_ms, &planned) };
         let file = self.folder.join(format!("plan-{}.json", scan.id));
-        // Under its name only when it is whole.
-        let half = self.folder.join("plan.new");
-        let out = std::fs::File::create(&half).map_err(io(&half))?;
-        spool.write_document(&head, &mut BufWriter::new(&out)).map_err(io(&half))?;
-        out.sync_all().and_then(|()| std::fs::rename(&half, &file)).map_err(io(&file))?;
+        // Write to a temporary name so that a plan file is never partial.
+        let partial = self.folder.join("plan.new");
+        let out = std::fs::File::create(&partial).map_err(io_failure(&partial))?;
+        spool.write_document(&head, &mut BufWriter::new(&out)).map_err(io_failure(&partial))?;
+        out.sync_all().and_then(|()| std::fs::rename(&partial, &file)).map_err(io_failure(&file))?;
         let mut index = {
-            let lines = spool.lines().map_err(io(&file))?;
-            Index::build(&file.with_extension("index"), file.clone(), head.plan, scan, lines)?
+            let lines = spool.lines().map_err(io_failure(&file))?;
+            PlanIndex::build(&file.with_extension("index"), file.clone(), head.plan, scan, lines)?
         };
         index.notes = head.notes;
-        info!(plan = %scan.id, items = self.items.load(Ordering::Relaxed), "the console has a plan");
+        info!(plan = %scan.id, items = self.items.load(Ordering::Relaxed), "the console created a plan");
         *self.present.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(index));
-        self.tidy();
+        self.remove_old_plans();
         Ok(())
     }
 
-    /// Removes old plans; their indexes go by themselves, once nobody reads them any more.
-    fn tidy(&self) {
+    /// Removes old plan files. An index removes its own files when it is dropped.
+    fn remove_old_plans(&self) {
         let mut plans = self.files("json");
-        // Version 7: in order of time.
+        // The names contain version 7 UUIDs, which sort by time.
         plans.sort();
-        let gone = plans.len().saturating_sub(KEPT);
+        let gone = plans.len().saturating_sub(KEPT_PLANS);
         for plan in &plans[..gone] {
             let _ = std::fs::remove_file(plan);
         }

@@ -1,4 +1,4 @@
-//! Areas that are as large as what they stand for, near to squares (Bruls, Huizing, van Wijk 2000).
+//! Squarified treemap layout (Bruls, Huizing, van Wijk 2000).
 
 /// A rectangle.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -9,7 +9,7 @@ pub(super) struct Area {
     pub(super) height: f64,
 }
 
-/// Divides `whole` among the sizes, which are positive and the largest first.
+/// Divides `whole` in proportion to `sizes`, which must be positive and in descending order.
 pub(super) fn squarified(sizes: &[f64], whole: Area) -> Vec<Area> {
     let total: f64 = sizes.iter().sum();
     if total <= 0.0 {
@@ -20,9 +20,9 @@ pub(super) fn squarified(sizes: &[f64], whole: Area) -> Vec<Area> {
     let (mut left, mut done, mut rest) = (whole, Vec::with_capacity(areas.len()), areas.as_slice());
     while !rest.is_empty() {
         let side = left.width.min(left.height);
-        // As many in one row as make it squarer.
+        // Extend the row while its worst aspect ratio does not get worse.
         let mut count = 1;
-        while count < rest.len() && worst(&rest[..=count], side) <= worst(&rest[..count], side) {
+        while count < rest.len() && worst_ratio(&rest[..=count], side) <= worst_ratio(&rest[..count], side) {
             count += 1;
         }
         let (row, later) = rest.split_at(count);
@@ -46,8 +46,8 @@ pub(super) fn squarified(sizes: &[f64], whole: Area) -> Vec<Area> {
     done
 }
 
-/// The largest of the ratios of a row's sides.
-fn worst(row: &[f64], side: f64) -> f64 {
+/// The largest aspect ratio of the rectangles in a row.
+fn worst_ratio(row: &[f64], side: f64) -> f64 {
     let sum: f64 = row.iter().sum();
     let (square, side) = (sum * sum, side * side);
     row.iter().map(|area| (side * area / square).max(square / (side * area))).fold(0.0, f64::max)
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn areas_are_as_large_as_their_sizes_and_fill_the_whole() {
+    fn areas_are_proportional_and_within_bounds() {
         let whole = Area { x: 0.0, y: 0.0, width: 600.0, height: 400.0 };
         for sizes in [vec![1.0], vec![6.0, 6.0, 4.0, 3.0, 2.0, 2.0, 1.0], vec![1e12, 1.0, 1.0], vec![1.0; 40]] {
             let areas = squarified(&sizes, whole);

@@ -1,4 +1,4 @@
-//! What was and is carried out.
+//! Running and finished actions.
 
 use axum::Extension;
 use axum::extract::{Query, State};
@@ -6,56 +6,60 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::{Answer, Here, bytes, count, escaped, hearing_note, resource_size, story_of, tag, when};
-use crate::access::Who;
+use super::{
+    ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, resource_size, tag,
+    timeline_url,
+};
+use crate::access::User;
 use crate::api::ActsQuery;
-use crate::views::{ActView, ApprovedView, PAGE};
-use trimtab_runtime::journal::hex;
+use crate::views::{ActionView, ApprovedView, PAGE_SIZE};
 
 pub(crate) async fn acts(
-    State(console): Here,
-    Extension(who): Extension<Who>,
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
     Query(query): Query<ActsPage>,
-) -> Answer {
+) -> PageResult {
     let before = ActsQuery { before: query.before.clone() }.before()?;
     let found = console.acts(before).await?;
     let first = before.is_none();
     let approved = console.approved(1).await?.pop();
     let body = html! {
-        h1 { "Acts" }
-        div data-approved { @if let Some(approved) = &approved { (approved_card(approved)) } }
-        section class="card" { (acts_table(&found.acts, PAGE, first)) }
+        h1 { "Actions" }
+        div data-approved { @if let Some(approved) = &approved { (approved_card(approved, console.terms)) } }
+        section class="card" { (acts_table(&found.acts, PAGE_SIZE, first)) }
         nav class="pager" aria-label="Pages of the list" {
             @if !first { a class="button" href="/acts" { "Newest" } }
-            @if let Some(next) = &found.next { a class="button" rel="next" href=(format!("/acts?before={}", escaped(next))) { "Older" } }
+            @if let Some(next) = &found.next {
+                a class="button" rel="next" href=(format!("/acts?before={}", percent_encode(next))) { "Older" }
+            }
         }
-        (hearing_note(console.hearing().as_ref()))
-        (console.record_note(&who, "/acts"))
+        (feed_warnings(console.feed_status().as_ref()))
+        (console.audit_log_section(&user, "/acts"))
     };
-    Ok(console.page(Some(&who), "/acts", "Acts", query.done.as_deref(), body))
+    Ok(console.page(Some(&user), "/acts", "Actions", query.done.as_deref(), body))
 }
 
-/// How the plan goes that was approved last.
-pub(crate) fn approved_card(approved: &ApprovedView) -> Markup {
+/// The progress of the most recently approved plan.
+pub(crate) fn approved_card(approved: &ApprovedView, terms: Terms) -> Markup {
     let ApprovedView { plan, by, at_ms, decisions, came, freed_bytes, ended } = approved;
     html! {
         section class="card" {
-            h2 { "The plan that " (by) " approved at " (when(*at_ms)) }
+            h2 { "Plan approved by " (by) " at " (format_time(*at_ms)) }
             p {
                 (count(*decisions, "decision", "decisions")) ": "
                 @for (what, n) in came { (n) " " (tag(what)) " " }
-                (bytes(*freed_bytes)) " freed. "
-                @if *ended { "It came to its end." } @else { "It goes on." }
+                (terms.size(*freed_bytes)) " freed. "
+                @if *ended { "The plan has finished." } @else { "The plan is still running." }
             }
             p class="quiet small" {
-                a href=(story_of(&plan.to_string())) { "Plan " code { (plan) } }
-                @if !ended { " · " a href="/limits" { "To the page on which it can be stopped" } }
+                a href=(timeline_url(&plan.to_string())) { "Plan " code { (plan) } }
+                @if !ended { " · " a href="/limits" { "Stop it on the Limits page" } }
             }
         }
     }
 }
 
-/// Which acts, and what was just done.
+/// The query parameters of the actions page.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ActsPage {
@@ -63,39 +67,43 @@ pub(crate) struct ActsPage {
     done: Option<String>,
 }
 
-/// What an act's row is known by on a page.
-pub(crate) fn row_id(act: &ActView) -> String {
+/// The element ID of an action's row.
+pub(crate) fn row_id(act: &ActionView) -> String {
     let mark = Sha256::digest(format!("{}/{}", act.decision, act.scan));
-    format!("act-{}", &hex(&mark)[..16])
+    format!("act-{}", &hex::encode(mark)[..16])
 }
 
-/// An act in the table of acts.
-pub(crate) fn act_row(act: &ActView) -> Markup {
+/// A row of the actions table.
+pub(crate) fn act_row(act: &ActionView) -> Markup {
     html! {
         tr id=(row_id(act)) {
-            td class="when" data-label="When" { (when(act.at_ms)) }
+            td class="when" data-label="When" { (format_time(act.at_ms)) }
             td data-label="Status" { (tag(&act.status)) }
-            td data-label="What" { (act.verdict) }
+            td data-label="Action" { (act.verdict) }
             td class="n" data-label="Freed" {
-                @if act.status == "under way" { span class="quiet" { (resource_size(&act.subject, act.predicted_bytes)) " to go" } } @else { (resource_size(&act.subject, act.bytes)) }
+                @if act.status == "under way" {
+                    span class="quiet" { (resource_size(&act.subject, act.predicted_bytes)) " expected" }
+                } @else { (resource_size(&act.subject, act.bytes)) }
             }
-            td class="name" data-label="On" {
-                a href=(story_of(&act.subject)) { (act.subject) }
+            td class="name" data-label="Resource" {
+                a href=(timeline_url(&act.subject)) { (act.subject) }
                 @if act.status != "done" && !act.why.is_empty() { div class="quiet small" { (act.why) } }
             }
         }
     }
 }
 
-pub(super) fn acts_table(acts: &[ActView], most: usize, live: bool) -> Markup {
+pub(super) fn acts_table(acts: &[ActionView], most: usize, live: bool) -> Markup {
     html! {
-        @if live { p class="quiet small" role="status" data-said { "Load the page again to see what is new." } }
+        @if live { p class="quiet small" role="status" data-said { "Reload the page to see new actions." } }
         div class="scroll" {
             table class="stack" {
-                thead { tr { th { "When" } th { "Status" } th { "What" } th class="n" { "Freed" } th { "On" } } }
+                thead { tr {
+                    th { "When" } th { "Status" } th { "Action" } th class="n" { "Freed" } th { "Resource" }
+                } }
                 tbody data-live=[live.then_some(most)] {
                     @for act in acts { (act_row(act)) }
-                    @if acts.is_empty() { tr data-nothing { td colspan="5" class="quiet" { "Nothing was carried out yet." } } }
+                    @if acts.is_empty() { tr data-nothing { td colspan="5" class="quiet" { "No actions yet." } } }
                 }
             }
         }

@@ -1,31 +1,41 @@
-//! Events that were given up.
+//! Dead letters: events that a worker could not process.
 
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::html;
 
-use super::{Answer, Here, Just, when};
-use crate::access::Who;
+use super::{ConsoleState, FlashQuery, PageResult, format_time};
+use crate::access::User;
 
-pub(crate) async fn dead(State(console): Here, Extension(who): Extension<Who>, Query(query): Query<Just>) -> Answer {
+pub(crate) async fn dead(
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
+    Query(query): Query<FlashQuery>,
+) -> PageResult {
     let letters = console.letters().await?;
+    let question = "Discard this dead letter permanently? The next scan evaluates its resource again.";
     let body = html! {
         h1 { "Dead letters" }
         section class="card" {
-            @if letters.is_empty() { p class="quiet" { "Nothing was given up." } }
+            @if letters.is_empty() { p class="quiet" { "There are no dead letters." } }
             @else {
                 div class="scroll" { table class="stack" {
-                    thead { tr { th { "When" } th { "Role" } th class="n" { "Tries" } th { "About" } th { "Change it" } } }
+                    thead { tr {
+                        th { "When" } th { "Role" } th class="n" { "Attempts" } th { "Subject" } th { "Manage" }
+                    } }
                     tbody {
                         @for letter in &letters {
                             tr {
-                                td class="when" data-label="When" { (when(letter.at_ms)) }
+                                td class="when" data-label="When" { (format_time(letter.at_ms)) }
                                 td data-label="Role" { (letter.role) }
-                                td class="n" data-label="Tries" { (letter.tries) }
-                                td class="name" data-label="About" { (letter.subject) div class="quiet small" { (letter.why) } }
+                                td class="n" data-label="Attempts" { (letter.tries) }
+                                td class="name" data-label="Subject" {
+                                    (letter.subject) div class="quiet small" { (letter.why) }
+                                }
                                 td { div class="row" {
-                                    (console.button(&who, "/dead/retry", &[("id", &letter.id)], "Put back", None))
-                                    (console.button(&who, "/dead/drop", &[("id", &letter.id)], "Take away", Some("Take it away for good? The next scan finds again what it was about.")))
+                                    @let fields = [("id", letter.id.as_str())];
+                                    (console.button(&user, "/dead/retry", &fields, "Retry", None))
+                                    (console.button(&user, "/dead/drop", &fields, "Discard", Some(question)))
                                 } }
                             }
                         }
@@ -34,5 +44,5 @@ pub(crate) async fn dead(State(console): Here, Extension(who): Extension<Who>, Q
             }
         }
     };
-    Ok(console.page(Some(&who), "/dead", "Dead letters", query.done.as_deref(), body))
+    Ok(console.page(Some(&user), "/dead", "Dead letters", query.done.as_deref(), body))
 }

@@ -1,36 +1,41 @@
-//! Limits, and the scans and plans that are held against them.
+//! The safety limits, and recent scans and approved plans.
 
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
 
-use super::{Answer, Here, Just, bytes, count, story_of, tag, unsigned, when};
+use super::{ConsoleState, FlashQuery, PageResult, count, format_bytes, format_time, signed, tag, timeline_url};
 use crate::Console;
-use crate::access::Who;
+use crate::access::User;
 use crate::approve::totals;
 use crate::views::ScanView;
 
-pub(crate) async fn limits(State(console): Here, Extension(who): Extension<Who>, Query(query): Query<Just>) -> Answer {
+pub(crate) async fn limits(
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
+    Query(query): Query<FlashQuery>,
+) -> PageResult {
     let limits = console.limits().await?;
     let body = html! {
-        h1 { "Limits" }
+        h1 { "Safety limits" }
         section class="card" {
-            h2 { "What one scan, or one plan, may do" }
+            h2 { "Maximum per scan or plan" }
             dl class="facts" {
-                dt { "Acts" } dd { (limits.max_acts) }
-                dt { "Bytes" } dd { (unsigned(limits.max_bytes)) }
-                dt { "Share of what was seen" } dd { (format!("{:.0} %", limits.max_share * 100.0)) }
-                dt { "Fewer topics than before" } dd { (format!("{:.0} %", limits.max_shrink * 100.0)) }
+                dt { "Actions" } dd { (limits.max_acts) }
+                dt { "Bytes freed" } dd { (format_bytes(limits.max_bytes)) }
+                dt { "Share of the scanned data" } dd { (format!("{:.0} %", limits.max_share * 100.0)) }
+                dt { "Drop in scanned " (console.terms.resources()) }
+                dd { (format!("{:.0} %", limits.max_shrink * 100.0)) }
             }
         }
-        @if limits.scans.is_empty() { p class="card" { "No scan has proposed anything lately." } }
-        @for scan in &limits.scans { (scan_card(&console, &who, scan)) }
+        @if limits.scans.is_empty() { p class="card" { "No recent scan has proposed an action." } }
+        @for scan in &limits.scans { (scan_card(&console, &user, scan)) }
     };
-    Ok(console.page(Some(&who), "/limits", "Limits", query.done.as_deref(), body))
+    Ok(console.page(Some(&user), "/limits", "Limits", query.done.as_deref(), body))
 }
 
-fn scan_card(console: &Console, who: &Who, scan: &ScanView) -> Markup {
-    let id = scan.id.to_string();
+fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
+    let (id, terms) = (scan.id.to_string(), console.terms);
     let (acts, ledgers, freed) = totals(scan.proposed);
     let begun = scan.id.get_timestamp().map(|at| {
         let (seconds, nanos) = at.to_unix();
@@ -39,36 +44,48 @@ fn scan_card(console: &Console, who: &Who, scan: &ScanView) -> Markup {
     html! {
         section class="card" {
             div class="row spread" {
-                h2 { @if scan.plan { "Plan " } @else { "Scan " } (tag(&scan.state)) " " @if let Some(begun) = begun { (when(begun)) } }
-                a href=(story_of(&id)) { code { (id) } }
+                h2 {
+                    @if scan.plan { "Plan " } @else { "Scan " }
+                    (tag(&scan.state)) " " @if let Some(begun) = begun { (format_time(begun)) }
+                }
+                a href=(timeline_url(&id)) { code { (id) } }
             }
             @if let Some(why) = &scan.stopped {
                 p class=(if scan.state == "stopped" { "note warn" } else { "quiet" }) {
                     @match (scan.state.as_str(), scan.plan) {
                         ("stopped", _) => {}
-                        (_, true) => "Approved although a limit was crossed: ",
-                        (_, false) => "Confirmed although a limit was crossed: ",
+                        (_, true) => "Approved despite a safety limit: ",
+                        (_, false) => "Confirmed after it was stopped: ",
                     }
                     (why)
                 }
             }
             dl class="facts" {
                 @if let Some([read, all]) = scan.shards { dt { "Read" } dd { (read) " of " (all) " shards" } }
-                dt { "Proposes" } dd { (count(acts, "act", "acts")) ", " (count(ledgers, "ledger", "ledgers")) ", " (bytes(freed)) }
-                dt { "Used of the limits" } dd { (count(scan.used_acts, "act", "acts")) ", " (unsigned(scan.used_bytes)) }
+                dt { "Proposed" } dd { (count(acts, "action", "actions")) ", " (terms.amount(ledgers, freed)) }
+                dt { "Counted against the limits" }
+                dd { (count(scan.used_acts, "action", "actions")) ", " (terms.size(signed(scan.used_bytes))) }
                 @if !scan.outcomes.is_empty() {
-                    dt { "Came of it" } dd { @for (status, n) in &scan.outcomes { (n) " " (tag(status)) " " } (bytes(scan.freed_bytes)) " freed" }
+                    dt { "Outcomes" }
+                    dd {
+                        @for (status, n) in &scan.outcomes { (n) " " (tag(status)) " " }
+                        (terms.size(scan.freed_bytes)) " freed"
+                    }
                 }
-                @if let Some(by) = &scan.by { dt { @if scan.plan || scan.stopped.is_none() { "Approved by" } @else { "Confirmed by" } } dd { (by) } }
-                @if scan.incomplete { dt { "Incomplete" } dd { "not everything could be read" } }
+                @if let Some(by) = &scan.by {
+                    dt { @if scan.plan || scan.stopped.is_none() { "Approved by" } @else { "Confirmed by" } }
+                    dd { (by) }
+                }
+                @if scan.incomplete { dt { "Incomplete" } dd { "some metadata could not be read" } }
             }
             div class="row" {
                 @if scan.state == "stopped" {
-                    @let asks = format!("Let its {} be carried out although it was stopped?", count(acts, "act", "acts"));
-                    (console.button(who, "/scans/confirm", &[("id", &id), ("why", scan.stopped.as_deref().unwrap_or_default())],
-                        "Confirm: let it be carried out", Some(&asks)))
+                    @let question = format!("Execute {} of this stopped scan?", count(acts, "action", "actions"));
+                    @let fields = [("id", id.as_str()), ("why", scan.stopped.as_deref().unwrap_or_default())];
+                    (console.button(user, "/scans/confirm", &fields, "Confirm and execute", Some(&question)))
                 } @else if scan.state != "under way" && scan.state != "finished" {
-                    (console.button(who, "/scans/stop", &[("id", &id)], "Stop it", Some("Let nothing more of it begin? What is under way comes to its end.")))
+                    @let question = "Stop starting new actions? Actions in progress will finish.";
+                    (console.button(user, "/scans/stop", &[("id", &id)], "Stop", Some(question)))
                 }
             }
         }

@@ -1,12 +1,12 @@
-//! Who is not known yet.
+//! The login page.
 
 use axum::extract::State;
 use maud::{Markup, html};
 
-use super::{Answer, Here};
+use super::{ConsoleState, PageResult};
 use crate::Console;
 
-pub(crate) async fn login(State(console): Here) -> Answer {
+pub(crate) async fn login(State(console): ConsoleState) -> PageResult {
     Ok(log_in(&console, false))
 }
 
@@ -14,13 +14,16 @@ pub(crate) fn log_in(console: &Console, failed: bool) -> Markup {
     let body = html! {
         h1 { "Log in" }
         section class="card" {
-            @if failed { p class="note bad" role="alert" { "Nobody has this token." } }
+            @if failed { p class="note bad" role="alert" { "Unknown token." } }
             @if console.parts.access.has_login() {
                 form method="post" action="/login" class="row" {
-                    label class="field" { "Your token" input type="password" name="token" required autocomplete="current-password" autofocus; }
+                    label class="field" {
+                        "Your token"
+                        input type="password" name="token" required autocomplete="current-password" autofocus;
+                    }
                     button class="main" { "Log in" }
                 }
-            } @else { p { "Nobody logs in here. " a href="/" { "To the overview" } } }
+            } @else { p { "This console does not use token login. " a href="/" { "Back to the overview" } } }
         }
     };
     console.page(None, "/login", "Log in", None, body)

@@ -1,76 +1,98 @@
-//! What is announced, and what is left alone.
+//! Stale subscribers in their grace period, and protections.
 
 use axum::Extension;
 use axum::extract::{Query, State};
-use maud::html;
+use maud::{Markup, html};
 
-use super::{Answer, Here, Just, protect_form, resource_size, story_of, when};
-use crate::access::{Grade, Who};
+use super::{ConsoleState, FlashQuery, PageResult, format_time, protect_form, resource_size, timeline_url};
+use crate::Console;
+use crate::access::{Grade, User};
+use crate::views::{MarkView, ProtectionView};
 use trimtab_runtime::clock::ago;
 
-pub(crate) async fn marks(State(console): Here, Extension(who): Extension<Who>, Query(query): Query<Just>) -> Answer {
+pub(crate) async fn marks(
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
+    Query(query): Query<FlashQuery>,
+) -> PageResult {
     let found = console.marks().await?;
-    let now = console.parts.clock.now_ms();
+    let (now, terms) = (console.parts.clock.now_ms(), console.terms);
     let body = html! {
-        h1 { "Grace and protection" }
+        h1 { "Grace periods and protections" }
         section class="card" {
-            h2 { "Announced to be acted on" }
-            @if found.marks.is_empty() { p class="quiet" { "Nobody is in the grace period." } }
+            h2 { "Marked as stale" }
+            @if found.marks.is_empty() { p class="quiet" { "No " (terms.subscriber()) " is in its grace period." } }
             @else {
                 div class="scroll" { table class="stack" {
-                    thead { tr { th { "Subscriber" } th { "Announced" } th { "Not before" } th class="n" { "Frees" } th { "Leave it alone" } } }
-                    tbody {
-                        @for mark in &found.marks {
-                            tr {
-                                td class="name" data-label="Subscriber" { a href=(story_of(&mark.subject)) { (mark.subject) } div class="quiet small" { (mark.says) } }
-                                td class="when" data-label="Announced" { (when(mark.marked_ms)) }
-                                td class="when" data-label="Not before" {
-                                    @if let Some(at) = mark.not_before_ms {
-                                        (when(at)) br; @if at > now { "in " (ago(at - now)) } @else { "over" }
-                                    } @else { "not told in this record" }
-                                }
-                                td class="n" data-label="Frees" { (resource_size(&mark.subject, mark.bytes)) }
-                                td data-label="Leave it alone" {
-                                    @if let Some(by) = &mark.protected_by { "left alone: " (by) } @else { (protect_form(&console, &who, &mark.subject)) }
-                                }
-                            }
-                        }
-                    }
+                    thead { tr {
+                        th { "Name" } th { "Marked" } th { "Grace period ends" } th class="n" { "Frees" }
+                        th { "Protection" }
+                    } }
+                    tbody { @for mark in &found.marks { (mark_row(&console, &user, mark, now)) } }
                 } }
             }
         }
         section class="card" {
-            h2 { "Left alone" }
-            @if found.protections.is_empty() { p class="quiet" { "Nobody asked for anything to be left alone." } }
+            h2 { "Protections" }
+            @if found.protections.is_empty() { p class="quiet" { "No protection has been added." } }
             @else {
                 div class="scroll" { table class="stack" {
-                    thead { tr { th { "What" } th { "Who asked" } th { "Until" } th { "Change it" } } }
-                    tbody {
-                        @for wish in &found.protections {
-                            tr {
-                                td class="name" data-label="What" { a href=(story_of(&wish.subject)) { (wish.subject) } }
-                                td data-label="Who asked" { (wish.by) }
-                                td class="when" data-label="Until" {
-                                    @if let Some(until) = wish.until_ms { (when(until)) @if until <= now { " (over)" } } @else { "for ever" }
-                                }
-                                td { (console.button(&who, "/protect", &[("subject", &wish.subject), ("remove", "yes")], "Take back", Some("Let the rules judge it again?"))) }
-                            }
-                        }
-                    }
+                    thead { tr { th { "Name" } th { "Added by" } th { "Expires" } th { "Manage" } } }
+                    tbody { @for one in &found.protections { (protection_row(&console, &user, one, now)) } }
                 } }
             }
         }
-        @if who.grade == Grade::Operator {
+        @if user.grade == Grade::Operator {
             section class="card" {
-                h2 { "Leave something else alone" }
+                h2 { "Add a protection" }
                 form method="post" action="/protect" class="row" {
-                    (console.form(&who))
-                    label class="field" { "Name or glob" input name="subject" required placeholder="persistent://tenant/namespace/topic" size="44"; }
-                    label class="field" { "Last day (empty: for ever)" input type="date" name="until"; }
+                    (console.form(&user))
+                    label class="field" {
+                        "Name or glob" input name="subject" required placeholder=(terms.example_name()) size="44";
+                    }
+                    label class="field" { "Last day (empty: no expiry)" input type="date" name="until"; }
                     button { "Protect" }
                 }
             }
         }
     };
-    Ok(console.page(Some(&who), "/marks", "Grace and protection", query.done.as_deref(), body))
+    Ok(console.page(Some(&user), "/marks", "Grace periods and protections", query.done.as_deref(), body))
+}
+
+fn mark_row(console: &Console, user: &User, mark: &MarkView, now: i64) -> Markup {
+    html! {
+        tr {
+            td class="name" data-label="Name" {
+                a href=(timeline_url(&mark.subject)) { (mark.subject) } div class="quiet small" { (mark.says) }
+            }
+            td class="when" data-label="Marked" { (format_time(mark.marked_ms)) }
+            td class="when" data-label="Grace period ends" {
+                @if let Some(at) = mark.not_before_ms {
+                    (format_time(at)) br; @if at > now { "in " (ago(at - now)) } @else { "ended" }
+                } @else { "not in this audit log" }
+            }
+            td class="n" data-label="Frees" { (resource_size(&mark.subject, mark.bytes)) }
+            td data-label="Protection" {
+                @if let Some(by) = &mark.protected_by { "protected by " (by) }
+                @else { (protect_form(console, user, &mark.subject)) }
+            }
+        }
+    }
+}
+
+fn protection_row(console: &Console, user: &User, protection: &ProtectionView, now: i64) -> Markup {
+    let ProtectionView { subject, by, until_ms } = protection;
+    let question = "Remove this protection? The rules will apply to the resource again.";
+    html! {
+        tr {
+            td class="name" data-label="Name" { a href=(timeline_url(subject)) { (subject) } }
+            td data-label="Added by" { (by) }
+            td class="when" data-label="Expires" {
+                @if let Some(until) = *until_ms { (format_time(until)) @if until <= now { " (expired)" } }
+                @else { "never" }
+            }
+            @let fields = [("subject", subject.as_str()), ("remove", "yes")];
+            td { (console.button(user, "/protect", &fields, "Remove", Some(question))) }
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The pages. Everything that comes from outside is escaped by the templates, here and nowhere else.
+//! The HTML pages. The templates in this module are the only place where external input is escaped.
 
 mod acts;
 mod approve;
@@ -10,7 +10,7 @@ mod marks;
 mod overview;
 mod plan;
 mod recovery;
-mod story;
+mod timeline;
 
 use std::sync::Arc;
 
@@ -18,16 +18,16 @@ use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::access::{Grade, Who};
-use super::outcome_feed::Hearing;
-use super::views::LookingView;
-use super::{Console, Refusal};
+use super::access::{Grade, User};
+use super::outcome_feed::FeedStatus;
+use super::terms::{Terms, count};
+use super::views::PlanningView;
+use super::{Console, HttpError};
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::config::System;
-use trimtab_runtime::journal::hex;
 use trimtab_runtime::values::show_bytes;
 
 pub(super) use acts::{act_row, acts, approved_card, row_id};
@@ -40,15 +40,15 @@ pub(super) use marks::marks;
 pub(super) use overview::overview;
 pub(super) use plan::plan;
 pub(super) use recovery::{recovery, recovery_cards};
-pub(super) use story::story;
+pub(super) use timeline::timeline;
 
-type Answer = Result<Markup, Refusal>;
-type Here = State<Arc<Console>>;
+type PageResult = Result<Markup, HttpError>;
+type ConsoleState = State<Arc<Console>>;
 
 const CSS: &str = include_str!("assets/console.css");
 const JS: &str = include_str!("assets/console.js");
 
-/// Addresses of the style and the script: named by what is in them, so browsers keep them for ever.
+/// The URLs of the style sheet and the script. They contain a content hash, so browsers can cache them forever.
 pub(super) struct Assets {
     css: String,
     js: String,
@@ -56,51 +56,51 @@ pub(super) struct Assets {
 
 impl Assets {
     pub(crate) fn new() -> Assets {
-        let name = |text: &str, end: &str| format!("/static/{}.{end}", &hex(&Sha256::digest(text))[..16]);
+        let name = |text: &str, end: &str| format!("/static/{}.{end}", &hex::encode(Sha256::digest(text))[..16]);
         Assets { css: name(CSS, "css"), js: name(JS, "js") }
     }
 }
 
-pub(super) async fn asset(State(console): Here, Path(name): Path<String>) -> Result<Response, Refusal> {
+pub(super) async fn asset(State(console): ConsoleState, Path(name): Path<String>) -> Result<Response, HttpError> {
     let path = format!("/static/{name}");
     let (kind, text) = match path {
         path if path == console.assets.css => ("text/css; charset=utf-8", CSS),
         path if path == console.assets.js => ("text/javascript; charset=utf-8", JS),
-        _ => return Err(Refusal::absent("such file")),
+        _ => return Err(HttpError::not_found("no such file")),
     };
     let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
     Ok((headers, text).into_response())
 }
 
-/// The pages that everything is reached from.
+/// The navigation bar.
 const PAGES: [(&str, &str); 7] = [
     ("/", "Overview"),
     ("/plan", "Plan"),
-    ("/acts", "Acts"),
+    ("/acts", "Actions"),
     ("/limits", "Limits"),
-    ("/marks", "Grace"),
+    ("/marks", "Protections"),
     ("/dead", "Dead letters"),
     ("/recovery", "Recovery"),
 ];
 
-/// What a page says of what was just done: only these, whatever an address says.
-fn done(code: Option<&str>) -> Option<&'static str> {
+/// The confirmation message for a `done` parameter. Only these fixed texts are shown, whatever the URL contains.
+fn flash_message(code: Option<&str>) -> Option<&'static str> {
     Some(match code? {
-        "looking" => "Looking again. The page shows the new plan once it is there; load it again.",
-        "approved" => "Approved. What comes of it appears here.",
-        "checked" => "The record was read again from its first entry on; below is how it is.",
-        "confirmed" => "Confirmed: its decisions may be carried out.",
-        "stopped" => "Stopped: nothing more of it begins. What is under way comes to its end.",
-        "protected" => "It is left alone from now on.",
-        "unprotected" => "The rules judge it again.",
-        "retried" => "It waits in its queue again.",
-        "dropped" => "It is gone. The next scan finds again what it was about.",
+        "looking" => "Creating a new plan. Reload the page to see it when it is ready.",
+        "approved" => "Plan approved. Its outcomes appear here.",
+        "checked" => "The audit log was checked from its first record. The result is below.",
+        "confirmed" => "Confirmed: the scan's decisions may now be executed.",
+        "stopped" => "Stopped: no further actions start. Actions in progress will finish.",
+        "protected" => "Protection added.",
+        "unprotected" => "Protection removed. The rules apply to the resource again.",
+        "retried" => "The event is back in its queue.",
+        "dropped" => "Dead letter discarded. The next scan evaluates its resource again.",
         _ => return None,
     })
 }
 
 impl Console {
-    fn page(&self, who: Option<&Who>, path: &str, title: &str, said: Option<&str>, body: Markup) -> Markup {
+    fn page(&self, user: Option<&User>, path: &str, title: &str, flash: Option<&str>, body: Markup) -> Markup {
         html! {
             (DOCTYPE)
             html lang="en" {
@@ -112,11 +112,11 @@ impl Console {
                     script src=(self.assets.js) defer {}
                 }
                 body {
-                    a class="skip" href="#main" { "To the content" }
+                    a class="skip" href="#main" { "Skip to content" }
                     header class="top" {
                         div {
                             a class="brand" href="/" { "trimtab " span { (self.parts.target) } }
-                            @if let Some(who) = who {
+                            @if let Some(user) = user {
                                 nav aria-label="Pages" {
                                     ul {
                                         @for (to, name) in PAGES {
@@ -125,16 +125,16 @@ impl Console {
                                     }
                                 }
                                 div class="who" {
-                                    span { (who.name) ", " (who.grade.name()) }
+                                    span { (user.name) ", " (user.grade.name()) }
                                     @if self.parts.access.has_login() {
-                                        form method="post" action="/logout" { (self.form(who)) button { "Log out" } }
+                                        form method="post" action="/logout" { (self.form(user)) button { "Log out" } }
                                     }
                                 }
                             }
                         }
                     }
                     main id="main" {
-                        @if let Some(says) = done(said) { p class="note good" role="status" { (says) } }
+                        @if let Some(says) = flash_message(flash) { p class="note good" role="status" { (says) } }
                         (body)
                     }
                     footer { "trimtab " (env!("CARGO_PKG_VERSION")) }
@@ -143,83 +143,89 @@ impl Console {
         }
     }
 
-    /// What makes a form one of this session's.
-    fn form(&self, who: &Who) -> Markup {
-        html! { input type="hidden" name="form" value=(self.parts.access.form_token(who)); }
+    /// The hidden field with the CSRF token.
+    fn form(&self, user: &User) -> Markup {
+        html! { input type="hidden" name="form" value=(self.parts.access.form_token(user)); }
     }
 
-    /// How the record is, and a button to have it read again.
-    fn record_note(&self, who: &Who, here: &str) -> Markup {
+    /// The audit log's status and a button to verify it.
+    fn audit_log_section(&self, user: &User, here: &str) -> Markup {
         html! {
-            div data-record { (record_says(self)) }
-            (self.button(who, "/record/check", &[("back", &format!("{here}?done=checked"))], "Check the record now", None))
+            div data-record { (audit_log_status(self)) }
+            @let back = format!("{here}?done=checked");
+            (self.button(user, "/record/check", &[("back", &back)], "Verify the audit log", None))
         }
     }
 
-    /// A form that is one button.
-    fn button(&self, who: &Who, action: &str, fields: &[(&str, &str)], label: &str, asks: Option<&str>) -> Markup {
+    /// A one-button form, shown only to operators. `confirmation` is the text of its confirmation dialog.
+    fn button(
+        &self,
+        user: &User,
+        action: &str,
+        fields: &[(&str, &str)],
+        label: &str,
+        confirmation: Option<&str>,
+    ) -> Markup {
         html! {
-            @if who.grade == Grade::Operator {
-                form method="post" action=(action) data-confirm=[asks] {
-                    (self.form(who))
+            @if user.grade == Grade::Operator {
+                form method="post" action=(action) data-confirm=[confirmation] {
+                    (self.form(user))
                     @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
-                    button class=[asks.map(|_| "danger")] { (label) }
+                    button class=[confirmation.map(|_| "danger")] { (label) }
                 }
             }
         }
     }
 }
 
-pub(super) fn refused(console: &Console, who: Option<&Who>, refusal: &Refusal) -> Response {
-    let reason = refusal.status.canonical_reason().unwrap_or("Refused");
+pub(super) fn error_page(console: &Console, user: Option<&User>, error: &HttpError) -> Response {
+    let reason = error.status.canonical_reason().unwrap_or("Error");
     let body = html! {
         h1 { (reason) }
-        p class="note bad" role="alert" { (refusal.says) }
-        p { a href="/" { "To the overview" } }
+        p class="note bad" role="alert" { (error.says) }
+        p { a href="/" { "Back to the overview" } }
     };
-    (refusal.status, console.page(who, "", reason, None, body)).into_response()
+    (error.status, console.page(user, "", reason, None, body)).into_response()
 }
 
-// Parts of pages.
-
-fn bytes(n: i64) -> String {
-    show_bytes(n)
-}
-
-/// A size that belongs to this resource. Hedwig's metadata has no sizes.
+/// Formats the size of one resource.
 fn resource_size(subject: &str, n: i64) -> String {
-    if System::of_subject(subject) == Some(System::Hedwig) { "unknown size".to_owned() } else { bytes(n) }
+    Terms::default().for_resource(subject).size(n)
 }
 
-fn unsigned(n: u64) -> String {
-    bytes(i64::try_from(n).unwrap_or(i64::MAX))
+fn signed(n: u64) -> i64 {
+    i64::try_from(n).unwrap_or(i64::MAX)
 }
 
-fn when(ms: i64) -> Markup {
+fn format_bytes(n: u64) -> String {
+    show_bytes(signed(n))
+}
+
+fn format_time(ms: i64) -> Markup {
     let at = timestamp(ms);
     html! { time datetime=(at) { (at.strftime("%Y-%m-%d %H:%M:%SZ")) } }
 }
 
-fn count(n: u64, one: &str, many: &str) -> String {
-    format!("{n} {}", if n == 1 { one } else { many })
+/// Percent-encodes everything except the unreserved characters of RFC 3986.
+fn percent_encode(text: &str) -> String {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
-/// Text in an address.
-fn escaped(text: &str) -> String {
-    use std::fmt::Write;
-    text.bytes().fold(String::new(), |mut out, byte| {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => out.push(char::from(byte)),
-            _ => {
-                let _ = write!(out, "%{byte:02X}");
-            }
-        }
-        out
-    })
+fn timeline_url(about: &str) -> String {
+    format!("/story?about={}", percent_encode(about))
 }
 
-fn story_of(about: &str) -> String {
-    format!("/story?about={}", escaped(about))
+/// The display text for a status. The API keeps the released values.
+fn status_label(status: &str) -> &str {
+    match status {
+        "under way" => "in progress",
+        "no word" => "not responding",
+        "handed on" => "dispatched",
+        "not begun" => "not started",
+        "another outstanding" => "another decision pending",
+        other => other,
+    }
 }
 
 fn tag(status: &str) -> Markup {
@@ -231,62 +237,72 @@ fn tag(status: &str) -> Markup {
         "skipped" | "pending" | "blocked" | "report" | "unfinished" | "not begun" | "no word" => "tag warn",
         _ => "tag act",
     };
-    html! { span class=(class) { (status) } }
+    html! { span class=(class) { (status_label(status)) } }
 }
 
-fn looking(console: &Console, who: &Who, looking: &LookingView) -> Markup {
+fn planning_note(console: &Console, user: &User, looking: &PlanningView) -> Markup {
     html! {
         @if let Some(since) = looking.since_ms {
             p class="note" role="status" {
-                "Looking since " (when(since)) ": " (count(looking.items, "item", "items")) " so far. It keeps within the cluster's limit of metadata operations."
+                "Planning since " (format_time(since)) ": " (count(looking.items, "item", "items")) " so far. "
+                "The scan stays within the cluster's metadata rate limit."
             }
         }
-        @if let Some(why) = &looking.failed { p class="note bad" role="alert" { "The last look failed: " (why) } }
-        @if looking.can_look && looking.since_ms.is_none() { (console.button(who, "/look", &[], "Look again", None)) }
+        @if let Some(why) = &looking.failed { p class="note bad" role="alert" { "Planning failed: " (why) } }
+        @if looking.can_look && looking.since_ms.is_none() {
+            (console.button(user, "/look", &[], "Refresh plan", None))
+        }
     }
 }
 
-/// How the record is.
-pub(super) fn record_says(console: &Console) -> Markup {
-    let files = console.records.files();
+/// The audit log's verification status.
+pub(super) fn audit_log_status(console: &Console) -> Markup {
+    let files = console.audit_index.files();
     let records: u64 = files.iter().map(|file| file.records).sum();
     let checked_ms = files.iter().map(|file| file.checked_ms).min().flatten();
     html! {
         @for file in &files {
             @if let Some(why) = &file.damaged {
                 p class="note bad" role="alert" {
-                    "The record cannot be believed: " (file.name) ": " (why) ". Nothing is approved here until it was moved away and this process was started again (docs/runbook.md)."
+                    "The audit log failed verification: " (file.name) ": " (why) ". Plans cannot be approved until "
+                    "you move the file away and restart this process (see docs/runbook.md)."
                 }
             }
         }
         @if files.iter().all(|file| file.damaged.is_none()) && !files.is_empty() {
             p class="quiet small" {
-                "The record: " (count(records, "record", "records")) " in " (count(files.len() as u64, "journal", "journals")) " in "
-                code { (console.records.folder.display()) }
+                "Audit log: " (count(records, "record", "records")) " in "
+                (count(files.len() as u64, "file", "files")) " in "
+                code { (console.audit_index.folder.display()) }
                 @match checked_ms {
-                    Some(at) => { ", read from the first on and found whole at " (when(at)) "." }
-                    None => ", being read.",
+                    Some(at) => { ", verified intact at " (format_time(at)) "." }
+                    None => ", verification in progress.",
                 }
             }
         }
     }
 }
 
-fn hearing_note(hearing: Option<&Hearing>) -> Markup {
+fn feed_warnings(hearing: Option<&FeedStatus>) -> Markup {
     html! {
-        @if let Some(Hearing { until_ms, failed, unsigned, missed }) = hearing {
+        @if let Some(FeedStatus { until_ms, failed, unsigned, missed }) = hearing {
             @if let Some(why) = failed {
                 p class="note warn" role="alert" {
-                    "What executors elsewhere do is not heard now"
-                    @if let Some(until) = until_ms { ", and nothing is shown of what they did after " (when(*until)) }
+                    "Outcomes from remote executors are unavailable"
+                    @if let Some(until) = until_ms { " (last updated at " (format_time(*until)) ")" }
                     ": " (why)
                 }
             }
             @if *unsigned > 0 {
-                p class="note warn" { (count(*unsigned, "outcome is", "outcomes are")) " not shown: no executor that this console trusts signed it." }
+                p class="note warn" {
+                    (count(*unsigned, "outcome is", "outcomes are")) " not shown: not signed by a trusted executor."
+                }
             }
             @if *missed > 0 {
-                p class="note warn" { (count(*missed, "result was", "results were")) " gone from the stream before it was read; the audit's record tells of them." }
+                p class="note warn" {
+                    (count(*missed, "result", "results")) " left the stream before the console could read it. "
+                    "See the audit worker's log."
+                }
             }
         }
     }
@@ -311,27 +327,41 @@ fn reasons(all: &[trimtab_events::Reason]) -> Markup {
     }
 }
 
-fn protect_form(console: &Console, who: &Who, subject: &str) -> Markup {
+fn protect_form(console: &Console, user: &User, subject: &str) -> Markup {
     html! {
-        @if who.grade == Grade::Operator {
+        @if user.grade == Grade::Operator {
             form method="post" action="/protect" class="row" {
-                (console.form(who))
+                (console.form(user))
                 input type="hidden" name="subject" value=(subject);
-                label class="field" { "Leave it alone until (empty: for ever)" input type="date" name="until"; }
+                label class="field" { "Last day (empty: no expiry)" input type="date" name="until"; }
                 button { "Protect" }
             }
         }
     }
 }
 
-/// What an approval page is asked for.
+/// The query of a page that takes no parameters.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Nothing {}
+pub(super) struct EmptyQuery {}
 
-/// What was just done.
+/// The query of a page that takes only the code of a confirmation message.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Just {
+pub(super) struct FlashQuery {
     done: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_unreserved_characters_stay_unencoded() {
+        let ascii: String = (0..128_u8).map(char::from).collect();
+        let expected = ascii.chars().map(|c| match c.is_ascii_alphanumeric() || "-._~".contains(c) {
+            true => c.to_string(),
+            false => format!("%{:02X}", u32::from(c)),
+        });
+        assert_eq!(super::percent_encode(&ascii), expected.collect::<String>());
+        assert_eq!(super::percent_encode("ü %41"), "%C3%BC%20%2541");
+    }
 }

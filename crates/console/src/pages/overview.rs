@@ -1,4 +1,4 @@
-//! What would be freed, and what happens.
+//! The overview: reclaimable storage and recent actions.
 
 use axum::Extension;
 use axum::extract::{Query, State};
@@ -6,60 +6,70 @@ use maud::{Markup, html};
 use trimtab_events::Verdict;
 
 use super::acts::acts_table;
-use super::{Answer, Here, bytes, count, escaped, hearing_note, looking, story_of, unsigned, when};
-use crate::access::Who;
+use super::{
+    ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, planning_note, signed,
+    status_label, timeline_url,
+};
+use crate::access::User;
 use crate::api::ListQuery;
 use crate::treemap::{Area, squarified};
-use crate::views::{ACTS, PlanView, Status, SumView};
+use crate::views::{OVERVIEW_ACTIONS, PlanView, Status, SumView};
 
 pub(crate) async fn overview(
-    State(console): Here,
-    Extension(who): Extension<Who>,
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
     Query(query): Query<ListQuery>,
-) -> Answer {
-    let plan = console.looker.present();
-    let Status { looking: look, hearing, scan, attention, acts, .. } = console.status().await?;
+) -> PageResult {
+    let plan = console.plan_runner.latest();
+    let Status { looking: planning, hearing, scan, attention, acts, .. } = console.status().await?;
+    let terms = console.terms;
     let body = html! {
-        div class="row spread" { h1 { "What would be freed" } (looking(&console, &who, &look)) }
+        div class="row spread" { h1 { "Reclaimable storage" } (planning_note(&console, &user, &planning)) }
         @if attention.stopped {
-            p class="note warn" { "The last scan is stopped: nothing of it is carried out. " a href="/limits" { "See why, and confirm" } }
-        }
-        @if attention.dead_letters.is_some_and(|n| n > 0) {
             p class="note warn" {
-                (count(attention.dead_letters.unwrap_or(0), "event was", "events were")) " given up. " a href="/dead" { "See why, and put back" }
+                "The last scan is stopped, so its actions are not executed. " a href="/limits" { "Review and confirm" }
+            }
+        }
+        @if let Some(dead) = attention.dead_letters.filter(|n| *n > 0) {
+            p class="note warn" {
+                (count(dead, "event", "events")) " could not be processed. " a href="/dead" { "Review dead letters" }
             }
         }
         @if attention.marked > 0 {
-            p class="note" { (count(attention.marked, "subscriber is", "subscribers are")) " in the grace period. " a href="/marks" { "See which, and protect" } }
+            p class="note" {
+                (terms.count_stale(attention.marked)) " in the grace period. " a href="/marks" { "Review or protect" }
+            }
         }
-        @if let Some(by) = plan.as_ref().and_then(|plan| console.approving.by(plan.scan.id)) {
+        @if let Some(by) = plan.as_ref().and_then(|plan| console.last_approval.approver_of(plan.scan.id)) {
             p class="note warn" {
-                (by) " approved this plan: its figures are from before that. " a href="/acts" { "See what came of it" } ", or look again for what is left."
+                (by) " approved this plan; the figures below predate its execution. "
+                a href="/acts" { "See the outcomes" } ", or refresh the plan to see what remains."
             }
         }
         @match &plan {
-            Some(plan) => (plan.shown.get_or_init(|| plan_summary(&PlanView::of(plan)))),
-            None if look.since_ms.is_some() => p class="card" { "The first plan is being made." },
-            None if look.can_look => p class="card" { "There is no plan yet." },
-            None => p class="card" { "This console makes no plans: it was not told what to read (see --from)." },
+            Some(plan) => (plan.shown.get_or_init(|| plan_summary(&PlanView::of(plan), terms))),
+            None if planning.since_ms.is_some() => p class="card" { "The first plan is being created." },
+            None if planning.can_look => p class="card" { "There is no plan yet." },
+            None => p class="card" { "This console has no metadata source to plan from (see --from)." },
         }
         section class="card" {
-            div class="row spread" { h2 { "What happens" } a href="/acts" { "All acts" } }
-            (acts_table(&acts, ACTS, true))
+            div class="row spread" { h2 { "Recent actions" } a href="/acts" { "All actions" } }
+            (acts_table(&acts, OVERVIEW_ACTIONS, true))
         }
         @if let Some(scan) = &scan {
             p class="quiet small" {
-                "Scan " a href=(story_of(&scan.id.to_string())) { code { (scan.id) } } " is " (scan.state)
+                "Scan " a href=(timeline_url(&scan.id.to_string())) { code { (scan.id) } }
+                " is " (status_label(&scan.state))
                 @if let Some([read, all]) = scan.shards { ", " (read) " of " (all) " shards read" } "."
             }
         }
-        (hearing_note(hearing.as_ref()))
-        (console.record_note(&who, "/"))
+        (feed_warnings(hearing.as_ref()))
+        (console.audit_log_section(&user, "/"))
     };
-    Ok(console.page(Some(&who), "/", "What would be freed", query.done.as_deref(), body))
+    Ok(console.page(Some(&user), "/", "Reclaimable storage", query.done.as_deref(), body))
 }
 
-fn plan_summary(plan: &PlanView) -> Markup {
+fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
     let held: Vec<SumView> = {
         let mut held: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
         held.sort_by_key(|sum| std::cmp::Reverse(sum.held_bytes));
@@ -67,72 +77,82 @@ fn plan_summary(plan: &PlanView) -> Markup {
         held
     };
     let largest: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.bytes > 0).take(12).cloned().collect();
-    let announced = plan.verdicts.iter().find(|sum| sum.name == Verdict::Mark.name()).map_or(0, |sum| sum.items);
+    let marked = plan.verdicts.iter().find(|sum| sum.name == Verdict::Mark.name()).map_or(0, |sum| sum.items);
     let acting: Vec<SumView> = plan.reasons.iter().filter(|sum| sum.items > 0).cloned().collect();
     html! {
         section class="card" {
             div class="row spread" {
                 div {
-                    p class="big" { (bytes(plan.total.bytes)) }
+                    p class="big" { (terms.size(plan.total.bytes)) }
                     p class="quiet" {
                         @if plan.total.ledgers > 0 { "in " (count(plan.total.ledgers, "ledger", "ledgers")) ", " }
-                        "by " (count(plan.total.items.saturating_sub(announced), "act", "acts"))
-                        @if announced > 0 { ", and " (count(announced, "stale subscriber", "stale subscribers")) " announced" }
-                        "; of " (unsigned(plan.seen_bytes)) " in " (count(plan.topics, "topic", "topics")) " seen (one replica)"
+                        "by " (count(plan.total.items.saturating_sub(marked), "action", "actions"))
+                        @if marked > 0 { ", and " (terms.count_stale(marked)) " to mark" }
+                        ". Scanned: " (terms.count_resources(plan.topics)) ", " (terms.size(signed(plan.seen_bytes)))
+                        @if terms.has_sizes() { " (one replica)" } "."
                     }
                 }
                 a class="button main" href="/plan?acts=true" { "Review and approve" }
             }
-            @if announced > 0 {
+            @if marked > 0 {
                 p class="note" {
-                    "What is announced stays until its grace is over. It goes only if it is still stale then, by a later plan."
+                    "A marked " (terms.subscriber()) " keeps its backlog until its grace period ends. "
+                    "A later plan discards the backlog only if the " (terms.subscriber()) " is still stale."
                 }
             }
             @for warning in &plan.warnings {
                 p class="note warn" { "Warning: " (warning) }
             }
             @if !plan.complete {
-                p class="note warn" { "Not everything could be read, and what could not be read is kept: " (plan.problems.join("; ")) }
+                p class="note warn" {
+                    "Some metadata could not be read; the affected resources are kept: " (plan.problems.join("; "))
+                }
             }
             @if plan.unknown > 0 {
-                p class="note warn" { (count(plan.unknown, "resource was", "resources were")) " not evaluated, so more may be reclaimable. " a href="/plan" { "The plan" } " lists each with its reason." }
+                p class="note warn" {
+                    (count(plan.unknown, "resource was", "resources were")) " not evaluated, so more may be "
+                    "reclaimable. " a href="/plan" { "The plan" } " lists each with its reason."
+                }
             }
-            (treemap(&plan.namespaces))
-            div class="narrow" { (bars(&largest, "acts=true&namespace", Measure::Freed)) }
-            p class="quiet small" { "As seen at " (when(plan.now_ms)) " of " code { (plan.cluster) } ", " (plan.scope) "." }
+            (treemap(&plan.namespaces, terms))
+            div class="narrow" { (bars(&largest, "acts=true&namespace", Measure::Freed, terms)) }
+            p class="quiet small" {
+                "As of " (format_time(plan.now_ms)) ". Cluster: " code { (plan.cluster) } ". Scope: " (plan.scope) "."
+            }
         }
         div class="grid" {
             section class="card" {
-                h2 { "Why it may go" }
+                h2 { "By rule" }
                 @if acting.is_empty() { p class="quiet" { "No action is proposed." } }
-                (bars(&acting, "acts=true&reason", Measure::Freed))
+                (bars(&acting, "acts=true&reason", Measure::Freed, terms))
             }
             section class="card" {
-                h2 { "What would be done" }
-                @let verdicts: Vec<SumView> = plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
-                (bars(&verdicts, "verdict", Measure::Freed))
+                h2 { "By verdict" }
+                @let verdicts: Vec<SumView> =
+                    plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
+                (bars(&verdicts, "verdict", Measure::Freed, terms))
             }
             @if !held.is_empty() {
                 section class="card" {
-                    h2 { "Held back by cursors" }
-                    (bars(&held, "namespace", Measure::Held))
+                    h2 { "Retained by " (terms.holder()) "s" }
+                    (bars(&held, "namespace", Measure::Held, terms))
                 }
             }
         }
     }
 }
 
-/// What the length of a bar says.
+/// What the length of a bar represents.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Measure {
-    /// Bytes that would go.
+    /// Reclaimable bytes.
     Freed,
-    /// Bytes that cursors hold. Sums do not count the items that these are in.
+    /// Bytes that cursors retain. The totals have no item count for these.
     Held,
 }
 
-/// Sums as bars, each of which leads to the plan's list with its name as the value of `filter`.
-fn bars(sums: &[SumView], filter: &str, measure: Measure) -> Markup {
+/// A bar chart. Each bar links to the plan's list, with its name as the value of `filter`.
+fn bars(sums: &[SumView], filter: &str, measure: Measure, terms: Terms) -> Markup {
     let of = |sum: &SumView| if measure == Measure::Held { sum.held_bytes } else { sum.bytes };
     let most = sums.iter().map(of).max().unwrap_or(0).max(1);
     html! {
@@ -141,8 +161,13 @@ fn bars(sums: &[SumView], filter: &str, measure: Measure) -> Markup {
                 @let width = 1000.0 * of(sum).max(0) as f64 / most as f64;
                 li {
                     div class="label" {
-                        a href=(format!("/plan?{filter}={}", escaped(&sum.name))) { @if sum.name.is_empty() { "(no reason given)" } @else { (sum.name) } }
-                        span { (bytes(of(sum))) @if measure == Measure::Freed { " · " (count(sum.items, "item", "items")) } }
+                        a href=(format!("/plan?{filter}={}", percent_encode(&sum.name))) {
+                            @if sum.name.is_empty() { "(no reason given)" } @else { (sum.name) }
+                        }
+                        span {
+                            (terms.size(of(sum)))
+                            @if measure == Measure::Freed { " · " (count(sum.items, "item", "items")) }
+                        }
                     }
                     svg class="bar" viewBox="0 0 1000 1" preserveAspectRatio="none" aria-hidden="true" {
                         rect width=(format!("{width:.1}")) height="1" {}
@@ -153,7 +178,7 @@ fn bars(sums: &[SumView], filter: &str, measure: Measure) -> Markup {
     }
 }
 
-/// A namespace's name in at most `room` letters. Its tenant goes first, since neighbours share that.
+/// Shortens a namespace to at most `room` characters. The tenant is dropped first, because neighbours share it.
 fn shortened(name: &str, room: usize) -> String {
     let own = name.rsplit('/').next().unwrap_or(name);
     match [name, own].into_iter().find(|text| text.chars().count() <= room) {
@@ -163,8 +188,8 @@ fn shortened(name: &str, room: usize) -> String {
     }
 }
 
-/// Namespaces as areas.
-fn treemap(sums: &[SumView]) -> Markup {
+/// A treemap of reclaimable bytes by namespace.
+fn treemap(sums: &[SumView], terms: Terms) -> Markup {
     const WIDTH: f64 = 1200.0;
     const HEIGHT: f64 = 380.0;
     let shown: Vec<&SumView> = sums.iter().filter(|sum| sum.bytes > 0).collect();
@@ -173,22 +198,27 @@ fn treemap(sums: &[SumView]) -> Markup {
     }
     let sizes: Vec<f64> = shown.iter().map(|sum| sum.bytes as f64).collect();
     let areas = squarified(&sizes, Area { x: 0.0, y: 0.0, width: WIDTH, height: HEIGHT });
-    // How many letters of this width fit.
+    // The number of characters of this width that fit.
     let room = |area: &Area, letter: f64| ((area.width - 16.0) / letter).max(0.0) as usize;
     html! {
-        svg class="treemap wide" viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) role="group" aria-label="Reclaimable bytes by namespace" {
+        svg class="treemap wide" viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) role="group"
+            aria-label=(format!("Reclaimable bytes by {}", terms.group().to_lowercase())) {
             @for (index, (sum, area)) in shown.iter().zip(&areas).enumerate() {
-                @let says = format!("{}: {} in {}", sum.name, bytes(sum.bytes), count(sum.items, "item", "items"));
-                a href=(format!("/plan?acts=true&namespace={}", escaped(&sum.name))) {
+                @let size = terms.size(sum.bytes);
+                @let says = format!("{}: {size} in {}", sum.name, count(sum.items, "item", "items"));
+                a href=(format!("/plan?acts=true&namespace={}", percent_encode(&sum.name))) {
                     title { (says) }
                     rect class=(format!("t{}", index % 8)) x=(format!("{:.1}", area.x)) y=(format!("{:.1}", area.y))
                         width=(format!("{:.1}", area.width)) height=(format!("{:.1}", area.height)) {}
                     @if area.height > 26.0 {
-                        text x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 21.0)) { (shortened(&sum.name, room(area, 8.6))) }
+                        text x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 21.0)) {
+                            (shortened(&sum.name, room(area, 8.6)))
+                        }
                     }
-                    @let size = bytes(sum.bytes);
                     @if area.height > 46.0 && size.len() <= room(area, 7.4) {
-                        text class="size" x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 39.0)) { (size) }
+                        text class="size" x=(format!("{:.1}", area.x + 9.0)) y=(format!("{:.1}", area.y + 39.0)) {
+                            (size)
+                        }
                     }
                 }
             }
@@ -198,8 +228,52 @@ fn treemap(sums: &[SumView]) -> Markup {
 
 #[cfg(test)]
 mod tests {
+    use trimtab_runtime::config::System;
+
+    use super::*;
+
+    fn render_summary(system: System, ledgers: u64, bytes: i64) -> String {
+        let sum = |name: &str| SumView { name: name.to_owned(), items: 2, ledgers, bytes, held_bytes: 0 };
+        let plan = PlanView {
+            id: uuid::Uuid::nil(),
+            target: "t".to_owned(),
+            cluster: "c".to_owned(),
+            scope: "everything".to_owned(),
+            now_ms: 0,
+            expires_ms: 0,
+            complete: true,
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            topics: 3,
+            seen_bytes: bytes.unsigned_abs(),
+            unknown: 0,
+            total: sum(""),
+            namespaces: vec![sum("group")],
+            verdicts: vec![sum("trim"), SumView { items: 1, ..sum(Verdict::Mark.name()) }],
+            reasons: vec![sum("retention")],
+        };
+        plan_summary(&plan, Terms::of(system)).into_string()
+    }
+
     #[test]
-    fn a_name_that_does_not_fit_keeps_what_tells_it_apart() {
+    fn hedwig_totals_are_shown_as_unknown() {
+        let page = render_summary(System::Hedwig, 5, 0);
+        assert!(page.contains(">unknown size</p>") && page.contains("in 5 ledgers"), "{page}");
+        assert!(!page.contains("0 B"), "{page}");
+        assert!(render_summary(System::Pulsar, 5, 0).contains(">0 B</p>"));
+    }
+
+    #[test]
+    fn jetstream_summary_uses_no_pulsar_terms() {
+        let page = render_summary(System::JetStream, 0, 2048).replace("namespace=", "");
+        assert!(page.contains("3 streams") && page.contains("1 stale consumer"), "{page}");
+        for word in ["topic", "namespace", "ledger", "subscriber", "cursor"] {
+            assert!(!page.contains(word), "{word}: {page}");
+        }
+    }
+
+    #[test]
+    fn shortened_name_drops_the_tenant_first() {
         let names = [11, 10, 5, 3].map(|room| super::shortened("acme/bücher", room));
         assert_eq!(names, ["acme/bücher", "bücher", "büch…", ""]);
     }

@@ -1,16 +1,16 @@
-//! The plan as a list.
+//! The plan's item list.
 
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
 
-use super::{Answer, Here, bytes, count, escaped, looking, resource_size, tag};
-use crate::access::{Grade, Who};
+use super::{ConsoleState, PageResult, Terms, count, percent_encode, planning_note, tag};
+use crate::access::{Grade, User};
 use crate::api::ListQuery;
 use crate::views::ItemView;
 
-/// An address of the list with another place in it.
-pub(super) fn list_at(query: &ListQuery, place: Option<(&str, &str)>) -> String {
+/// The URL of the list with the same filter at another position.
+pub(super) fn list_url(query: &ListQuery, place: Option<(&str, &str)>) -> String {
     let fields = [
         ("acts", &query.acts),
         ("namespace", &query.namespace),
@@ -21,35 +21,39 @@ pub(super) fn list_at(query: &ListQuery, place: Option<(&str, &str)>) -> String 
     let mut parts: Vec<String> = fields
         .into_iter()
         .filter_map(|(name, value)| Some((name, value.as_deref().filter(|value| !value.is_empty())?)))
-        .map(|(name, value)| format!("{name}={}", escaped(value)))
+        .map(|(name, value)| format!("{name}={}", percent_encode(value)))
         .collect();
-    parts.extend(place.map(|(name, value)| format!("{name}={}", escaped(value))));
+    parts.extend(place.map(|(name, value)| format!("{name}={}", percent_encode(value))));
     if parts.is_empty() { "/plan".to_owned() } else { format!("/plan?{}", parts.join("&")) }
 }
 
 pub(crate) async fn plan(
-    State(console): Here,
-    Extension(who): Extension<Who>,
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
     Query(query): Query<ListQuery>,
-) -> Answer {
-    let Some(index) = console.looker.present() else {
-        let body = html! { h1 { "Plan" } p class="card" { "There is no plan yet." } (looking(&console, &who, &console.looking())) };
-        return Ok(console.page(Some(&who), "/plan", "Plan", query.done.as_deref(), body));
+) -> PageResult {
+    let Some(index) = console.plan_runner.latest() else {
+        let body = html! {
+            h1 { "Plan" }
+            p class="card" { "There is no plan yet." }
+            (planning_note(&console, &user, &console.planning_view()))
+        };
+        return Ok(console.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body));
     };
     let verdicts: Vec<String> = index.summary.verdicts.iter().map(|sum| sum.name.clone()).collect();
     let plan_id = index.scan.id.to_string();
     let list = console.candidates(index, query.filter()?, query.part()?).await?;
-    let operator = who.grade == Grade::Operator;
-    let next = list.next.as_deref().map(|next| list_at(&query, Some(("after", next))));
+    let (operator, terms) = (user.grade == Grade::Operator, console.terms);
+    let next = list.next.as_deref().map(|next| list_url(&query, Some(("after", next))));
     let here = match (query.after.as_deref(), query.before.as_deref(), query.last.is_some()) {
-        (Some(after), ..) => list_at(&query, Some(("after", after))),
-        (_, Some(before), _) => list_at(&query, Some(("before", before))),
-        (.., true) => list_at(&query, Some(("last", "1"))),
-        _ => list_at(&query, None),
+        (Some(after), ..) => list_url(&query, Some(("after", after))),
+        (_, Some(before), _) => list_url(&query, Some(("before", before))),
+        (.., true) => list_url(&query, Some(("last", "1"))),
+        _ => list_url(&query, None),
     };
-    let acting = list.items.iter().any(|item| item.acts) && operator;
-    // Buttons of the list's form carry its ticks with them, wherever they lead.
-    let to = |place: &str, label: &str, class: Option<&str>| match acting {
+    let selectable = list.items.iter().any(|item| item.acts) && operator;
+    // Navigation buttons submit the form, so that the checkboxes are saved.
+    let nav_button = |place: &str, label: &str, class: Option<&str>| match selectable {
         true => html! { button form="ticks" name="back" value=(place) class=[class] { (label) } },
         false => html! { a class=(format!("button {}", class.unwrap_or_default())) href=(place) { (label) } },
     };
@@ -58,15 +62,17 @@ pub(crate) async fn plan(
             table class="stack" {
                 thead {
                     tr {
-                        @if acting { th { "In" } }
-                        th { "Name" } th { "What" } th class="n" { "Frees" } th class="n" { "Held" } th { "Why" }
+                        @if selectable { th { "Include" } }
+                        th { "Name" } th { "Verdict" } th class="n" { "Frees" } th class="n" { "Retained" }
+                        th { "Reason" }
                     }
                 }
                 tbody {
-                    @for item in &list.items { (item_row(item, acting)) }
+                    @for item in &list.items { (item_row(item, selectable, terms)) }
                     @if list.items.is_empty() {
                         tr { td colspan="6" class="quiet" {
-                            @if next.is_some() { "Nothing so far: the next page looks on." } @else { "Nothing here." }
+                            @if next.is_some() { "No matches so far. The next page continues the search." }
+                            @else { "No matching items." }
                         } }
                     }
                 }
@@ -76,22 +82,24 @@ pub(crate) async fn plan(
     let body = html! {
         div class="row spread" {
             h1 { "Plan" }
-            (to("/plan/approve", "Sum up and approve", Some("main")))
+            (nav_button("/plan/approve", "Review and approve", Some("main")))
         }
         form method="get" action="/plan" class="card row" role="search" aria-label="Filter" {
             label class="field" { "Name contains" input type="search" name="text" value=[query.text.as_deref()]; }
-            label class="field" { "Namespace" input name="namespace" value=[query.namespace.as_deref()]; }
+            label class="field" { (terms.group()) input name="namespace" value=[query.namespace.as_deref()]; }
             label class="field" {
-                "What"
+                "Verdict"
                 select name="verdict" {
-                    option value="" { "everything" }
-                    @for name in &verdicts { option value=(name) selected[query.verdict.as_deref() == Some(name)] { (name) } }
+                    option value="" { "any" }
+                    @for name in &verdicts {
+                        option value=(name) selected[query.verdict.as_deref() == Some(name)] { (name) }
+                    }
                 }
             }
             label class="field" {
-                "Carried out"
+                "Executed on approval"
                 select name="acts" {
-                    @for (value, name) in [("", "either"), ("true", "yes"), ("false", "no")] {
+                    @for (value, name) in [("", "any"), ("true", "yes"), ("false", "no")] {
                         option value=(value) selected[query.acts.as_deref().unwrap_or_default() == value] { (name) }
                     }
                 }
@@ -99,58 +107,65 @@ pub(crate) async fn plan(
             @if let Some(reason) = query.reason.as_deref().filter(|reason| !reason.is_empty()) {
                 label class="field" { "Reason" input name="reason" value=(reason); }
             }
-            button { "Show" }
-            @if here != "/plan" { a href="/plan" { "Everything" } }
+            button { "Filter" }
+            @if here != "/plan" { a href="/plan" { "Clear filter" } }
         }
         section class="card" {
             p class="quiet" {
                 (count(list.total.items, "item", "items")) ", "
-                (bytes(list.total.bytes)) " would go"
-                @if list.total.held_bytes > 0 { ", " (bytes(list.total.held_bytes)) " held by cursors" }
-                @if query.text.as_deref().is_some_and(|text| !text.is_empty()) { "; of these, the ones whose name contains the text" }
-                ". The largest first."
+                (terms.size(list.total.bytes)) " reclaimable"
+                @if list.total.held_bytes > 0 {
+                    ", " (terms.size(list.total.held_bytes)) " retained by " (terms.holder()) "s"
+                }
+                @if query.text.as_deref().is_some_and(|text| !text.is_empty()) { " (totals ignore the name filter)" }
+                ". Largest first."
             }
-            @if acting {
+            @if selectable {
                 form id="ticks" method="post" action="/plan/choose" {
-                    (console.form(&who))
+                    (console.form(&user))
                     input type="hidden" name="plan" value=(plan_id);
                     (table)
-                    p class="quiet small" { "What is not ticked is left out of the plan, for everybody who looks at it." }
-                    div class="row" data-ticks { button name="back" value=(here) { "Keep these ticks" } }
+                    p class="quiet small" { "Unchecked items are excluded from the plan for all users." }
+                    div class="row" data-ticks { button name="back" value=(here) { "Save selection" } }
                 }
             } @else { (table) }
             nav class="pager" aria-label="Pages of the list" {
-                @if list.previous.is_some() { (to(&list_at(&query, None), "First", None)) }
-                @if let Some(previous) = &list.previous { (to(&list_at(&query, Some(("before", previous))), "Previous", None)) }
-                @if let Some(next) = &next { (to(next, "Next", None)) }
-                @if list.next.is_some() { (to(&list_at(&query, Some(("last", "1"))), "Last", None)) }
+                @if list.previous.is_some() { (nav_button(&list_url(&query, None), "First", None)) }
+                @if let Some(previous) = &list.previous {
+                    (nav_button(&list_url(&query, Some(("before", previous))), "Previous", None))
+                }
+                @if let Some(next) = &next { (nav_button(next, "Next", None)) }
+                @if list.next.is_some() { (nav_button(&list_url(&query, Some(("last", "1"))), "Last", None)) }
             }
         }
     };
-    Ok(console.page(Some(&who), "/plan", "Plan", query.done.as_deref(), body))
+    Ok(console.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body))
 }
 
-fn item_row(item: &ItemView, acting: bool) -> Markup {
+fn item_row(item: &ItemView, selectable: bool, terms: Terms) -> Markup {
     html! {
         tr {
-            @if acting {
-                td data-label="In" {
+            @if selectable {
+                td data-label="Include" {
                     @if item.acts {
                         input type="hidden" name="shown" value=(item.id);
-                        input type="checkbox" name="ticked" value=(item.id) checked[!item.left_out] aria-label=(format!("{} is in the plan", item.subject));
+                        input type="checkbox" name="ticked" value=(item.id) checked[!item.left_out]
+                            aria-label=(format!("Include {}", item.subject));
                     }
                 }
             }
             td class="name" data-label="Name" {
                 a href=(format!("/plan/item/{}", item.id)) { (item.subject) }
-                @if item.left_out { " " span class="tag warn" { "left out" } }
+                @if item.left_out { " " span class="tag warn" { "excluded" } }
             }
-            td data-label="What" { (tag(&item.verdict)) }
+            td data-label="Verdict" { (tag(&item.verdict)) }
             td class="n" data-label="Frees" {
-                @if item.acts { (resource_size(&item.subject, item.bytes)) @if item.ledgers > 0 { " in " (item.ledgers) } } @else { "–" }
+                @if item.acts { (terms.for_resource(&item.subject).amount(item.ledgers, item.bytes)) } @else { "–" }
             }
-            td class="n" data-label="Held" { @if item.held_bytes > 0 { (bytes(item.held_bytes)) } @else { "–" } }
-            td data-label="Why" { @if !item.reason.is_empty() { strong { (item.reason) } ": " } (item.says) }
+            td class="n" data-label="Retained" {
+                @if item.held_bytes > 0 { (terms.size(item.held_bytes)) } @else { "–" }
+            }
+            td data-label="Reason" { @if !item.reason.is_empty() { strong { (item.reason) } ": " } (item.says) }
         }
     }
 }

@@ -1,59 +1,80 @@
-//! Recoveries of log dirs.
+//! Recoveries of Kafka log directories.
 
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
 
-use super::{Answer, Here, Nothing, count, story_of, tag, unsigned, when};
-use crate::access::Who;
+use super::{ConsoleState, EmptyQuery, PageResult, count, format_bytes, format_time, tag, timeline_url};
+use crate::access::User;
 use crate::views::{ProgressView, RecoveryView};
 use trimtab_recovery_worker::Stand;
 use trimtab_runtime::clock::ago;
 
-pub(crate) async fn recovery(State(console): Here, Extension(who): Extension<Who>, Query(_): Query<Nothing>) -> Answer {
+pub(crate) async fn recovery(
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
+    Query(_): Query<EmptyQuery>,
+) -> PageResult {
     let dirs = console.recoveries().await?;
     let body = html! {
         h1 { "Recovery" }
-        p class="quiet small" role="status" data-said { "Load the page again to see how far it is." }
+        p class="quiet small" role="status" data-said { "Reload the page to see the current progress." }
         div data-recovery { (recovery_cards(&dirs)) }
     };
-    Ok(console.page(Some(&who), "/recovery", "Recovery", None, body))
+    Ok(console.page(Some(&user), "/recovery", "Recovery", None, body))
 }
 
-/// What goes on, and what came of others.
+/// The progress of running recoveries and a table of finished ones.
 pub(crate) fn recovery_cards(dirs: &[RecoveryView]) -> Markup {
-    let (going, ended): (Vec<_>, Vec<_>) = dirs.iter().partition(|dir| ["under way", "no word"].contains(&&*dir.state));
+    let (running, ended): (Vec<_>, Vec<_>) =
+        dirs.iter().partition(|dir| ["under way", "no word"].contains(&&*dir.state));
     html! {
-        @for dir in going { @if let Some(progress) = &dir.progress { (progress_card(dir, progress)) } }
+        @for dir in running { @if let Some(progress) = &dir.progress { (progress_card(dir, progress)) } }
         section class="card" {
-            h2 { "Log dirs, by their last run" }
-            @if ended.is_empty() { p class="quiet" { "No recovery that has ended is known here. What " code { "trimtab recover" } " tells, and to whom, is in docs/recovery.md." } }
-            @else {
+            h2 { "Latest runs by log directory" }
+            @if ended.is_empty() {
+                p class="quiet" {
+                    "No finished recovery is known to this console. See docs/recovery.md for where "
+                    code { "trimtab recover" } " reports its results."
+                }
+            } @else {
                 div class="scroll" { table class="stack" {
-                    thead { tr { th { "When" } th { "State" } th { "Log dir" } th class="n" { "Segments" } th class="n" { "Cut" } th { "Partitions that were not clean" } } }
-                    tbody {
-                        @for dir in ended {
-                            tr {
-                                td class="when" data-label="When" { (when(dir.at_ms)) }
-                                td data-label="State" { @if dir.state.is_empty() { (tag("under way")) } @else { (tag(&dir.state)) } }
-                                td class="name" data-label="Log dir" {
-                                    (dir.host) " "
-                                    @if dir.cut_bytes.is_some() { a href=(story_of(&dir.run)) { (dir.log_dir) } } @else { (dir.log_dir) }
-                                    @if !dir.why.is_empty() { div class="quiet small" { (dir.why) } }
-                                }
-                                td class="n" data-label="Segments" { (dir.segments) }
-                                td class="n" data-label="Cut" { @if let Some(cut) = dir.cut_bytes { (unsigned(cut)) } @else { "not recorded here" } }
-                                td data-label="Partitions" {
-                                    @if dir.cut_bytes.is_none() { "not recorded here" } @else if dir.partitions.is_empty() { "none" }
-                                    @for (state, n) in &dir.partitions { (n) " " (tag(state)) " " }
-                                }
-                            }
-                        }
-                    }
+                    thead { tr {
+                        th { "When" } th { "State" } th { "Log directory" } th class="n" { "Segments" }
+                        th class="n" { "Truncated" } th { "Unclean partitions" }
+                    } }
+                    tbody { @for dir in ended { (result_row(dir)) } }
                 } }
             }
         }
     }
+}
+
+fn result_row(dir: &RecoveryView) -> Markup {
+    html! {
+        tr {
+            td class="when" data-label="When" { (format_time(dir.at_ms)) }
+            td data-label="State" { @if dir.state.is_empty() { (tag("under way")) } @else { (tag(&dir.state)) } }
+            td class="name" data-label="Log directory" {
+                (dir.host) " "
+                @if dir.cut_bytes.is_some() { a href=(timeline_url(&dir.run)) { (dir.log_dir) } }
+                @else { (dir.log_dir) }
+                @if !dir.why.is_empty() { div class="quiet small" { (dir.why) } }
+            }
+            td class="n" data-label="Segments" { (dir.segments) }
+            td class="n" data-label="Truncated" {
+                @if let Some(cut) = dir.cut_bytes { (format_bytes(cut)) } @else { "not recorded here" }
+            }
+            td data-label="Partitions" {
+                @if dir.cut_bytes.is_none() { "not recorded here" } @else if dir.partitions.is_empty() { "none" }
+                @for (state, n) in &dir.partitions { (n) " " (tag(state)) " " }
+            }
+        }
+    }
+}
+
+fn format_seconds(seconds: u64) -> String {
+    ago(i64::try_from(seconds * 1000).unwrap_or(i64::MAX))
 }
 
 fn progress_card(dir: &RecoveryView, progress: &ProgressView) -> Markup {
@@ -63,26 +84,38 @@ fn progress_card(dir: &RecoveryView, progress: &ProgressView) -> Markup {
         section class="card" {
             div class="row spread" {
                 h2 { (tag(&dir.state)) " " (dir.log_dir) }
-                span class="quiet small" { (dir.host) ", " (finisher) ", since " (when(progress.stand.started_ms)) }
+                span class="quiet small" {
+                    (dir.host) ", " (finisher) ", since " (format_time(progress.stand.started_ms))
+                }
             }
             @if let Some(silent) = progress.silent_s {
                 p class="note warn" {
-                    "No word from it for " (ago(i64::try_from(silent * 1000).unwrap_or(i64::MAX))) ", since " (when(dir.at_ms))
-                    ": it was killed, or is cut off. This is how far it was then. A new run goes on where it was."
+                    "No progress report for " (format_seconds(silent)) ", since " (format_time(dir.at_ms))
+                    ": the run was killed or is unreachable. This is its last reported progress. "
+                    "A new run resumes from there."
                 }
             }
-            svg class="bar" viewBox="0 0 1000 1" preserveAspectRatio="none" role="img" aria-label=(format!("{:.0} % read", width / 10.0)) {
+            svg class="bar" viewBox="0 0 1000 1" preserveAspectRatio="none" role="img"
+                aria-label=(format!("{:.0} % read", width / 10.0)) {
                 rect width=(format!("{width:.1}")) height="1" {}
             }
             dl class="facts" {
-                dt { "Phase" } dd { (phase) @if *check { ", looks only" } }
-                dt { "Read" } dd { (unsigned(*read)) " of " (unsigned(*all)) ", " (unsigned(progress.stand.bytes_per_second)) "/s" }
+                dt { "Phase" } dd { (phase) @if *check { ", dry run" } }
+                dt { "Read" }
+                dd {
+                    (format_bytes(*read)) " of " (format_bytes(*all)) ", "
+                    (format_bytes(progress.stand.bytes_per_second)) "/s"
+                }
                 dt { "Segments" } dd { (segments[0]) " of " (segments[1]) }
                 dt { "Partitions" } dd { (partitions[0]) " of " (partitions[1]) }
                 @if progress.silent_s.is_none() {
-                    dt { "Left" } dd { @match progress.stand.seconds_left { Some(s) => (ago(i64::try_from(s * 1000).unwrap_or(i64::MAX))), None => "not known yet" } }
+                    dt { "Time remaining" }
+                    dd { (progress.stand.seconds_left.map_or_else(|| "not known yet".to_owned(), format_seconds)) }
                 }
-                @if progress.stand.failed > 0 { dt { "Not recovered" } dd { (count(progress.stand.failed, "partition", "partitions")) ": failed or refused" } }
+                @if progress.stand.failed > 0 {
+                    dt { "Not recovered" }
+                    dd { (count(progress.stand.failed, "partition", "partitions")) ": failed or refused" }
+                }
             }
         }
     }

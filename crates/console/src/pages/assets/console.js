@@ -1,31 +1,32 @@
-// Adds to pages that are whole without it: acts as they happen, and questions before buttons.
+// Adds live updates and confirmation dialogs. Every page also works without this script.
 "use strict";
 (() => {
-  // The list of ticks was sent.
+  // Whether the plan's selection form was submitted.
   let sent = false;
 
   document.addEventListener("submit", (event) => {
     const form = event.target;
-    const asks = form.dataset.confirm;
-    if (asks && !window.confirm(asks)) {
+    const question = form.dataset.confirm;
+    if (question && !window.confirm(question)) {
       event.preventDefault();
       return;
     }
-    // Pressed twice is sent once. Not before the browser has taken down which button it was.
-    setTimeout(() => [...form.elements].filter((field) => field.type === "submit").forEach((button) => { button.disabled = true; }));
+    // Prevent a double submit. Defer, so that the browser still includes the clicked button in the form data.
+    const buttons = [...form.elements].filter((field) => field.type === "submit");
+    setTimeout(() => buttons.forEach((button) => { button.disabled = true; }));
   });
-  // A page that the browser kept is not one that was just sent.
+  // Reset a page that is restored from the back/forward cache.
   window.addEventListener("pageshow", (event) => {
     if (!event.persisted) return;
     sent = false;
     document.querySelectorAll("button").forEach((button) => { button.disabled = false; });
   });
 
-  // Ticks go with every button of the list; whoever leaves by another way is asked.
+  // The list's buttons save the selection. Warn before the user leaves with unsaved changes in any other way.
   const ticks = [...document.querySelectorAll("input[name=ticked]")];
   if (ticks.length > 1) {
     const place = document.querySelector("[data-ticks]");
-    for (const [label, checked] of [["Tick all of this page", true], ["Untick all of this page", false]]) {
+    for (const [label, checked] of [["Select all on this page", true], ["Deselect all on this page", false]]) {
       const button = document.createElement("button");
       button.type = "button";
       button.textContent = label;
@@ -39,41 +40,41 @@
     if (!sent && ticks.some((tick) => tick.checked !== tick.defaultChecked)) event.preventDefault();
   });
 
-  const said = document.querySelector("[data-said]");
+  const status = document.querySelector("[data-said]");
   const watch = (address, what) => {
     const source = new EventSource(address);
-    source.addEventListener("open", () => { said.textContent = what; });
-    source.addEventListener("error", () => { said.textContent = "Not live at the moment; trying again."; });
+    source.addEventListener("open", () => { status.textContent = what; });
+    source.addEventListener("error", () => { status.textContent = "Live updates are disconnected; reconnecting."; });
     window.addEventListener("pagehide", () => source.close());
     return source;
   };
-  // What the server made and escaped, from this origin alone. Not under the fingers of somebody who goes through it by keyboard.
+  // The HTML is rendered and escaped by this server. Do not replace an element that holds the keyboard focus.
   const follow = (source, name, place) => source.addEventListener(name, (event) => {
     if (place && !place.contains(document.activeElement)) place.innerHTML = event.data;
   });
   const recovery = document.querySelector("[data-recovery]");
   if (recovery && window.EventSource) {
-    follow(watch("/live/recovery", "Live: how far it is appears by itself."), "recovery", recovery);
+    follow(watch("/live/recovery", "Live: progress updates automatically."), "recovery", recovery);
   }
 
   const rows = document.querySelector("tbody[data-live]");
   if (!rows || !window.EventSource) return;
-  const most = Number(rows.dataset.live);
-  const source = watch("/live", "Live: new acts appear by themselves.");
+  const maxRows = Number(rows.dataset.live);
+  const source = watch("/live", "Live: new actions appear automatically.");
   follow(source, "approved", document.querySelector("[data-approved]"));
   follow(source, "record", document.querySelector("[data-record]"));
-  source.addEventListener("missed", () => { said.textContent = "More happened than could be shown; load the page again."; });
+  source.addEventListener("missed", () => { status.textContent = "Some updates were missed; reload the page."; });
   source.addEventListener("act", (event) => {
-    const made = document.createElement("template");
-    // A row that the server made and escaped, from this origin alone.
-    made.innerHTML = event.data;
-    const row = made.content.querySelector("tr");
+    const template = document.createElement("template");
+    // The row is rendered and escaped by this server.
+    template.innerHTML = event.data;
+    const row = template.content.querySelector("tr");
     if (!row) return;
     document.getElementById(row.id)?.remove();
     document.querySelector("[data-nothing]")?.remove();
     row.classList.add("new");
     setTimeout(() => row.classList.remove("new"), 3000);
     rows.prepend(row);
-    while (rows.rows.length > most) rows.rows[rows.rows.length - 1].remove();
+    while (rows.rows.length > maxRows) rows.rows[rows.rows.length - 1].remove();
   });
 })();

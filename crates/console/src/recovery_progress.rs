@@ -1,4 +1,4 @@
-//! Recoveries that go on: what they say of themselves, and whether they still do.
+//! The progress of running recoveries, and detection of runs that have stopped reporting.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,28 +12,29 @@ use super::views::{ProgressView, RecoveryView};
 use trimtab_recovery_worker::RecoveryProgress;
 use trimtab_runtime::worker::Failure;
 
-/// A recovery says something each second; after so long without a word it is not believed to go on.
-const SILENT: Duration = Duration::from_secs(10);
-/// How long what was read is shown to all who look.
-const AGAIN: Duration = Duration::from_millis(500);
+/// A run reports every second. After this long without a report it is presumed dead.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the progress is cached for all readers.
+const CACHE_TTL: Duration = Duration::from_millis(500);
 
-/// What was read last.
+/// The cached progress reports.
 #[derive(Default)]
-pub(super) struct Watched(Mutex<State>);
+pub(super) struct ProgressCache(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     read: Option<(Instant, Vec<RecoveryView>)>,
-    /// When each run was first seen as it is: clocks of other hosts are not compared where it is seen to change.
-    heard: HashMap<(Uuid, String), (i64, Instant, bool)>,
+    /// For each run: the time in its last report, when this process first saw that report, and whether the report has
+    /// ever changed. Once it has, the remote clock is no longer compared with the local one.
+    last_reports: HashMap<(Uuid, String), (i64, Instant, bool)>,
 }
 
 impl State {
-    /// For how long nothing was heard of it.
-    fn silence(&mut self, progress: &RecoveryProgress, now_ms: i64) -> Duration {
+    /// The time since the run's last report.
+    fn report_age(&mut self, progress: &RecoveryProgress, now_ms: i64) -> Duration {
         let now = Instant::now();
         let key = (progress.run, progress.log_dir.clone());
-        let (at_ms, since, changed) = self.heard.entry(key).or_insert((progress.at_ms, now, false));
+        let (at_ms, since, changed) = self.last_reports.entry(key).or_insert((progress.at_ms, now, false));
         if *at_ms != progress.at_ms {
             (*at_ms, *since, *changed) = (progress.at_ms, now, true);
         }
@@ -43,23 +44,23 @@ impl State {
 }
 
 impl Console {
-    /// What recoveries say of themselves, the newest first.
-    pub(super) async fn recovering(&self) -> Result<Vec<RecoveryView>, Failure> {
-        let mut state = self.recovering.0.lock().await;
+    /// The progress of each recovery, newest first.
+    pub(super) async fn recovery_progress(&self) -> Result<Vec<RecoveryView>, Failure> {
+        let mut state = self.recovery_cache.0.lock().await;
         if let Some((at, known)) = &state.read
-            && at.elapsed() < AGAIN
+            && at.elapsed() < CACHE_TTL
         {
             return Ok(known.clone());
         }
         let mut all = self.parts.recoveries.read().await?;
         all.sort_by(|a, b| (b.stand.started_ms, &a.host, &a.log_dir).cmp(&(a.stand.started_ms, &b.host, &b.log_dir)));
-        state.heard.retain(|(run, dir), _| all.iter().any(|one| one.run == *run && one.log_dir == *dir));
+        state.last_reports.retain(|(run, dir), _| all.iter().any(|one| one.run == *run && one.log_dir == *dir));
         let now_ms = self.parts.clock.now_ms();
         let views: Vec<RecoveryView> = all
             .into_iter()
             .map(|progress| {
-                let silence = state.silence(&progress, now_ms);
-                view(progress, silence)
+                let report_age = state.report_age(&progress, now_ms);
+                view(progress, report_age)
             })
             .collect();
         state.read = Some((Instant::now(), views.clone()));
@@ -67,10 +68,10 @@ impl Console {
     }
 }
 
-fn view(progress: RecoveryProgress, silence: Duration) -> RecoveryView {
+fn view(progress: RecoveryProgress, report_age: Duration) -> RecoveryView {
     let RecoveryProgress { run, host, log_dir, state, mut stand, at_ms } = progress;
-    let silent_s = (state.is_none() && silence >= SILENT).then_some(silence.as_secs());
-    let is = match (&state, silent_s) {
+    let silent_s = (state.is_none() && report_age >= HEARTBEAT_TIMEOUT).then_some(report_age.as_secs());
+    let status = match (&state, silent_s) {
         (Some(state), _) => state.clone(),
         (None, Some(_)) => "no word".to_owned(),
         (None, None) => "under way".to_owned(),
@@ -80,7 +81,7 @@ fn view(progress: RecoveryProgress, silence: Duration) -> RecoveryView {
         host,
         log_dir,
         run: run.to_string(),
-        state: is,
+        state: status,
         at_ms,
         segments: stand.segments[0],
         cut_bytes: None,

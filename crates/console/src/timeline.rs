@@ -1,16 +1,16 @@
-//! Records as steps of a story: seen, decided, intended, called, verified, freed.
+//! Converts audit records to timeline steps: seen, decided, intended, called, verified, freed.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
 use trimtab_events::Reason;
 
+use super::terms::{Terms, count};
 use super::views::{Fact, Step};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::journal::{Record, RecordKind};
-use trimtab_runtime::values::show_bytes;
 
-/// The scan, or the plan, that a record's decision comes from.
+/// The ID of the scan or plan that produced a record's decision.
 pub(super) fn scan_of(record: &Record) -> Option<String> {
     let scan = match record.kind {
         RecordKind::Intent => &record.body["decision"]["scan"]["id"],
@@ -32,25 +32,25 @@ fn fact(name: &str, value: impl Into<String>) -> Fact {
     Fact { name: name.to_owned(), value: value.into() }
 }
 
-/// Facts of an object's fields that are there.
-fn facts(of: &Value, names: &[(&str, &str)]) -> Vec<Fact> {
+/// The non-empty fields of an object as facts. `names` pairs each field with its label.
+fn facts(terms: Terms, of: &Value, names: &[(&str, &str)]) -> Vec<Fact> {
     let shown = |field: &str, value: &Value| match value {
         Value::String(text) => text.clone(),
-        Value::Number(_) if field.ends_with("bytes") => show_bytes(value.as_i64().unwrap_or(0)),
+        Value::Number(_) if field.ends_with("bytes") => terms.size(value.as_i64().unwrap_or(0)),
         Value::Number(_) if field.ends_with("_ms") => timestamp(value.as_i64().unwrap_or(0)).to_string(),
         Value::Array(all) => list(all),
         other => other.to_string(),
     };
-    let there = names.iter().filter(|(field, _)| match &of[field] {
+    let present = names.iter().filter(|(field, _)| match &of[field] {
         Value::Null => false,
         Value::String(text) => !text.is_empty(),
         Value::Array(all) => !all.is_empty(),
         _ => true,
     });
-    there.map(|(field, name)| fact(name, shown(field, &of[field]))).collect()
+    present.map(|(field, name)| fact(name, shown(field, &of[field]))).collect()
 }
 
-/// A list for a person: not all of a long one.
+/// Formats a list, truncating a long one.
 fn list(all: &[Value]) -> String {
     const SHOWN: usize = 40;
     let some: Vec<String> =
@@ -59,27 +59,29 @@ fn list(all: &[Value]) -> String {
     some.join(", ") + &more
 }
 
-/// How many ledgers, and which.
+/// Formats the number and IDs of ledgers.
 fn ledgers(of: &Value) -> String {
     match of.as_array().map(Vec::as_slice) {
         None | Some([]) => "no ledgers".to_owned(),
-        Some(all) => format!("{} {}: {}", all.len(), if all.len() == 1 { "ledger" } else { "ledgers" }, list(all)),
+        Some(all) => format!("{}: {}", count(all.len() as u64, "ledger", "ledgers"), list(all)),
     }
 }
 
-fn state(of: &Value) -> String {
+/// Formats what a resource stored before or after an action.
+fn describe_storage(terms: Terms, of: &Value) -> String {
     if of.is_null() {
         return "not read".to_owned();
     }
-    format!("{}, {}", ledgers(&of["ledgers"]), show_bytes(of["bytes"].as_i64().unwrap_or(0)))
+    let size = terms.size(of["bytes"].as_i64().unwrap_or(0));
+    if terms.has_ledgers() { format!("{}, {size}", ledgers(&of["ledgers"])) } else { size }
 }
 
-/// The steps that these records tell of, each with the name of its journal, in order of time.
-pub(super) fn timeline(records: &[(Record, String)]) -> Vec<Step> {
+/// The steps of these records in time order. Each record is paired with the name of its file.
+pub(super) fn build(terms: Terms, records: &[(Record, String)]) -> Vec<Step> {
     let (mut all, mut intended) = (Vec::new(), HashMap::new());
     for (record, file) in records {
         let act = (&record.id, scan_of(record));
-        all.extend(steps(record, file, intended.get(&act).copied()));
+        all.extend(steps(terms, record, file, intended.get(&act).copied()));
         if record.kind == RecordKind::Intent {
             intended.insert(act, record.at_ms);
         }
@@ -88,9 +90,13 @@ pub(super) fn timeline(records: &[(Record, String)]) -> Vec<Step> {
     all
 }
 
-/// The steps that a record tells of; `intended_ms` is when the intent of its act was written, where that is known.
-fn steps(record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
-    let Record { seq, at_ms, kind, body, id, .. } = record;
+/// The steps of one record. `intended_ms` is the time of the action's intent record, if known.
+fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
+    let Record { seq, at_ms, kind, body, id, subject, .. } = record;
+    // Recovery records describe Kafka log directories, whose sizes are known for any target.
+    let terms = if *kind == RecordKind::Recovery { Terms::default() } else { terms.for_resource(subject) };
+    let facts = |of: &Value, names: &[(&str, &str)]| facts(terms, of, names);
+    let state = |of: &Value| describe_storage(terms, of);
     let step = |at_ms: i64, step: &str, says: String, facts: Vec<Fact>, reasons: Vec<Reason>| Step {
         at_ms,
         step: step.to_owned(),
@@ -105,10 +111,8 @@ fn steps(record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
             let decided_ms = decision["decided_ms"].as_i64().unwrap_or(*at_ms);
             let seen = facts(&body["evidence"], &[("kind", "kind"), ("class", "class"), ("subject", "name")]);
             let mut seen_facts = vec![fact("before", state(&body["before"]))];
-            seen_facts.extend(facts(
-                &decision["seen"],
-                &[("version", "version of the metadata"), ("modified_ms", "last written")],
-            ));
+            seen_facts
+                .extend(facts(&decision["seen"], &[("version", "metadata version"), ("modified_ms", "last written")]));
             seen_facts.extend(seen);
             let decided = facts(
                 decision,
@@ -121,18 +125,22 @@ fn steps(record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
                 ],
             );
             vec![
-                step(decided_ms, "seen", "its metadata was read".to_owned(), seen_facts, Vec::new()),
+                step(decided_ms, "seen", "the metadata was read".to_owned(), seen_facts, Vec::new()),
                 step(
                     decided_ms,
                     "decided",
-                    format!("{}: {}", text(&decision["verdict"]), ledgers(&decision["ledgers"])),
+                    match (text(&decision["verdict"]), terms.has_ledgers()) {
+                        (verdict, true) => format!("{verdict}: {}", ledgers(&decision["ledgers"])),
+                        (verdict, false) => verdict.to_owned(),
+                    },
                     decided,
                     reasons(decision),
                 ),
                 step(
                     *at_ms,
                     "intended",
-                    "read again, decided again with the same result, and written down before any call".to_owned(),
+                    "the decision was revalidated and written to the audit log before any call to the target"
+                        .to_owned(),
                     facts(&decision["scan"], &[("id", "scan or plan")]),
                     Vec::new(),
                 ),
@@ -144,25 +152,33 @@ fn steps(record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
             let acted = status != "skipped";
             let mut all = Vec::new();
             if acted {
-                let called = facts(body, &[("executor", "executor"), ("unloaded", "closed again")]);
-                let says = format!("{} was called for", text(&body["verdict"]));
-                // An outcome says when its executor began to look again. The call came later, right after the intent.
+                let called = facts(body, &[("executor", "executor"), ("unloaded", "unloaded afterwards")]);
+                let says = format!("the executor requested {}", text(&body["verdict"]));
+                // An outcome's start time is that of revalidation. The call came later, right after the intent.
                 let called_ms = body["started_ms"].as_i64().max(intended_ms).unwrap_or(*at_ms);
                 all.push(step(called_ms, "called", says, called, Vec::new()));
             }
             let ended_ms = body["ended_ms"].as_i64().unwrap_or(*at_ms);
             let shown = vec![fact("before", state(&body["before"])), fact("after", state(&body["after"]))];
             let says = match status {
-                "done" => "done: read once more, and the metadata shows it",
+                "done" => "done: the metadata confirms the change",
                 "pending" => "accepted; the metadata does not show it yet",
-                "skipped" => "not carried out",
+                "skipped" => "not executed",
                 _ => "failed",
             };
             all.push(step(ended_ms, "verified", says.to_owned(), shown, calls));
             if acted {
                 let bytes = |name: &str| show_bytes(body[name].as_i64().unwrap_or(0));
-                let says = format!("{} of {} that were predicted", bytes("freed_bytes"), bytes("predicted_bytes"));
-                let gone = vec![fact("gone", ledgers(&body["freed"])), fact("predicted", ledgers(&body["predicted"]))];
+                let says = match terms.has_sizes() {
+                    true => format!("{} of the predicted {}", bytes("freed_bytes"), bytes("predicted_bytes")),
+                    false => bytes("freed_bytes"),
+                };
+                let gone = match terms.has_ledgers() {
+                    true => {
+                        vec![fact("deleted", ledgers(&body["freed"])), fact("predicted", ledgers(&body["predicted"]))]
+                    }
+                    false => Vec::new(),
+                };
                 all.push(step(ended_ms, "freed", says, gone, Vec::new()));
             }
             all
@@ -170,10 +186,10 @@ fn steps(record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
         RecordKind::Approve => {
             let says = format!("{} approved the plan", text(&body["by"]));
             let more = [
-                ("digest", "digest of what was shown"),
-                ("acts", "acts"),
-                ("bytes", "would free, bytes"),
-                ("confirmed", "although"),
+                ("digest", "digest of the approved items"),
+                ("acts", "actions"),
+                ("bytes", "would free"),
+                ("confirmed", "overridden limit"),
                 ("policy", "policy"),
             ];
             vec![step(*at_ms, "approved", says, facts(body, &more), Vec::new())]
@@ -181,55 +197,60 @@ fn steps(record: &Record, file: &str, intended_ms: Option<i64>) -> Vec<Step> {
         RecordKind::Confirm => vec![step(
             *at_ms,
             "confirmed",
-            format!("{} confirmed what a limit had stopped", text(&body["by"])),
+            format!("{} confirmed the stopped scan", text(&body["by"])),
             vec![fact("scan", id.clone())],
             Vec::new(),
         )],
         RecordKind::Stop => vec![step(
             *at_ms,
             "stopped",
-            format!("{} stopped it: nothing more of it begins", text(&body["by"])),
+            format!("{} stopped the scan or plan; no further actions start", text(&body["by"])),
             vec![fact("scan", id.clone())],
             Vec::new(),
         )],
         RecordKind::Protect => {
-            let wants =
-                if body["remove"] == true { "took back the wish to leave it alone" } else { "asked to leave it alone" };
-            let says = format!("{} {wants}", text(&body["by"]));
+            let change = if body["remove"] == true { "removed the protection" } else { "added a protection" };
+            let says = format!("{} {change}", text(&body["by"]));
             vec![step(*at_ms, "protected", says, facts(body, &[("until_ms", "until")]), Vec::new())]
         }
         RecordKind::Notice => {
-            let more =
-                [("announced", "announced"), ("not_before_ms", "not acted on before"), ("bytes", "would free, bytes")];
+            let more = [("announced", "marked"), ("not_before_ms", "grace period ends"), ("bytes", "would free")];
             vec![step(*at_ms, "announced", text(&body["says"]).to_owned(), facts(body, &more), Vec::new())]
         }
         RecordKind::Undo | RecordKind::Undone => {
-            let says = if *kind == RecordKind::Undo { "is about to be taken back" } else { "was taken back" };
-            vec![step(*at_ms, "undone", says.to_owned(), facts(body, &[("by", "by"), ("says", "says")]), Vec::new())]
+            let says = if *kind == RecordKind::Undo { "undo started" } else { "the action was undone" };
+            vec![step(*at_ms, "undone", says.to_owned(), facts(body, &[("by", "by"), ("says", "details")]), Vec::new())]
         }
         RecordKind::Recovery => {
             let more = [
                 ("host", "host"),
-                ("log_dir", "log dir"),
+                ("log_dir", "log directory"),
                 ("folder", "partition"),
                 ("segments", "segments verified"),
-                ("cut_bytes", "cut, bytes"),
-                ("cut_folder", "kept in"),
+                ("cut_bytes", "truncated"),
+                ("cut_folder", "truncated data saved in"),
                 ("warnings", "warnings"),
                 ("errors", "errors"),
             ];
             vec![step(*at_ms, "recovered", text(&body["state"]).to_owned(), facts(body, &more), Vec::new())]
         }
         RecordKind::Scan => {
-            let more = [("target", "target"), ("complete", "complete"), ("topics", "topics"), ("stopped", "stopped")];
-            vec![step(*at_ms, "noted", "a scan came to its end".to_owned(), facts(body, &more), Vec::new())]
+            let more =
+                [("target", "target"), ("complete", "complete"), ("topics", terms.resources()), ("stopped", "stopped")];
+            vec![step(*at_ms, "noted", "the scan finished".to_owned(), facts(body, &more), Vec::new())]
         }
         RecordKind::Letter => {
-            let says = format!("{}: {} an event that was given up", text(&body["by"]), text(&body["what"]));
-            vec![step(*at_ms, "noted", says, vec![fact("number", id.clone())], Vec::new())]
+            // These are the values that the audit log stores.
+            let change = match text(&body["what"]) {
+                "put back" => "retried",
+                "took away" => "discarded",
+                other => other,
+            };
+            let says = format!("{} {change} a dead letter", text(&body["by"]));
+            vec![step(*at_ms, "noted", says, vec![fact("dead letter", id.clone())], Vec::new())]
         }
         RecordKind::Evidence => {
-            vec![step(*at_ms, "noted", "evidence that a call may erase".to_owned(), Vec::new(), Vec::new())]
+            vec![step(*at_ms, "noted", "saved evidence that the action may erase".to_owned(), Vec::new(), Vec::new())]
         }
         RecordKind::Note => vec![step(*at_ms, "noted", text(&body["says"]).to_owned(), Vec::new(), Vec::new())],
     }

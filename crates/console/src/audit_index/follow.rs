@@ -1,0 +1,169 @@
+//! Follows the files of the audit log and verifies their hash chains.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+use trimtab_runtime::journal::Tail;
+use trimtab_runtime::worker::Failure;
+
+use super::ingest::index_record;
+use super::{AuditFile, AuditIndex, FollowedFile, Inner, index_failure};
+
+/// How often the whole audit log is verified again.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(600);
+
+/// How often the files are polled for new records.
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+
+/// The maximum number of records per read of one file.
+const BATCH_SIZE: u64 = 2_000;
+
+impl AuditIndex {
+    /// Indexes new records until `stop` is cancelled.
+    pub(crate) async fn follow(self: Arc<Self>, stop: CancellationToken) {
+        let mut warned = false;
+        loop {
+            let records = self.clone();
+            let read = tokio::task::spawn_blocking(move || records.catch_up()).await;
+            match read {
+                // More records are waiting. The lock was released, so pages can read between batches.
+                Ok(Ok(true)) => continue,
+                Ok(Ok(false)) => warned = false,
+                Ok(Err(e)) if !warned => {
+                    warn!(error = %e, "the console cannot read the audit log");
+                    warned = true;
+                }
+                _ => {}
+            }
+            tokio::select! { biased; () = stop.cancelled() => return, () = tokio::time::sleep(POLL_INTERVAL) => {} }
+        }
+    }
+
+    /// Verifies the audit log periodically until `stop` is cancelled.
+    pub(crate) async fn verify_periodically(self: Arc<Self>, stop: CancellationToken) {
+        loop {
+            tokio::select! { biased; () = stop.cancelled() => return, () = tokio::time::sleep(VERIFY_INTERVAL) => {} }
+            let records = self.clone();
+            let _ = tokio::task::spawn_blocking(move || records.verify()).await;
+        }
+    }
+
+    /// Verifies every file from its first record up to the indexed position. Only this detects changes to records that
+    /// were already indexed. Blocks while it reads and hashes the files. [`Self::files`] reports the result.
+    pub(crate) fn verify(&self) {
+        let _one = self.checking.lock().unwrap_or_else(PoisonError::into_inner);
+        let known: Vec<(PathBuf, AuditFile)> =
+            self.states().iter().map(|(path, file)| (path.clone(), file.clone())).collect();
+        for (path, known) in known.into_iter().filter(|(_, known)| known.damaged.is_none() && known.records > 0) {
+            let again = verify_file(&path, &known);
+            let mut states = self.states();
+            let Some(file) = states.get_mut(&path) else { continue };
+            match again {
+                Ok(()) => file.checked_ms = Some(self.clock.now_ms()),
+                Err(why) => {
+                    warn!(error = why, "the audit log failed verification");
+                    file.damaged.get_or_insert(why);
+                    // Make open pages show the failure.
+                    let _ = self.live.send(Arc::default());
+                }
+            }
+        }
+    }
+
+    /// Indexes a batch of new records from each file and returns whether more are waiting.
+    ///
+    /// # Errors
+    /// When the directory cannot be read or the index cannot be written.
+    pub(crate) fn catch_up(&self) -> Result<bool, Failure> {
+        let entries = match std::fs::read_dir(&self.folder) {
+            Ok(entries) => entries,
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(false),
+            Err(e) => return Err(index_failure(format!("{}: {e}", self.folder.display()))),
+        };
+        let mut more = false;
+        for path in
+            entries.flatten().map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|e| e == "jsonl"))
+        {
+            let mut inner = self.inner();
+            if !inner.files.contains_key(&path) {
+                let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
+                inner
+                    .db
+                    .execute("INSERT OR IGNORE INTO files (path) VALUES (?1)", [path.to_string_lossy()])
+                    .map_err(index_failure)?;
+                let id = inner.db.last_insert_rowid();
+                self.states().insert(path.clone(), AuditFile { name, ..AuditFile::default() });
+                inner.files.insert(path.clone(), FollowedFile { id, tail: Tail::new(&path), length: 0 });
+            }
+            more |= self.read_batch(&mut inner, &path)?;
+        }
+        Ok(more)
+    }
+
+    fn read_batch(&self, inner: &mut Inner, path: &Path) -> Result<bool, Failure> {
+        let Inner { db, files } = inner;
+        let (Some(file), Some(state)) = (files.get_mut(path), self.states().get(path).cloned()) else {
+            return Ok(false);
+        };
+        let length = std::fs::metadata(path).map_or(0, |meta| meta.len());
+        // Stop reading a damaged file: records after the damage cannot be trusted.
+        if state.damaged.is_some() || (length == file.length && state.records > 0) {
+            return Ok(false);
+        }
+        let all = db.transaction().map_err(index_failure)?;
+        let (mut acts, mut wrong) = (Vec::new(), None);
+        let read =
+            file.tail.read(BATCH_SIZE, |record, place| match index_record(&all, file.id, &record, Some(place)) {
+                Ok(act) => acts.extend(act),
+                Err(e) => wrong = Some(e),
+            });
+        all.commit().map_err(index_failure)?;
+        if let Some(e) = wrong {
+            return Err(e);
+        }
+        let (state, more) = match read {
+            Ok(chain) => {
+                let more = chain.records - state.records == BATCH_SIZE;
+                file.length = if more { 0 } else { length };
+                let checked_ms = state.checked_ms.or_else(|| (!more).then(|| self.clock.now_ms()));
+                (AuditFile { records: chain.records, head: chain.head, checked_ms, ..state }, more)
+            }
+            Err(e) => {
+                warn!(error = %e, "the audit log failed verification");
+                acts.clear();
+                (AuditFile { damaged: Some(e.to_string()), ..state }, false)
+            }
+        };
+        // A concurrent verification may have found damage in the meantime.
+        let mut states = self.states();
+        let before = states.get(path).cloned().unwrap_or_default();
+        let (damaged, checked_ms) = (before.damaged.or(state.damaged), before.checked_ms.max(state.checked_ms));
+        states.insert(path.to_owned(), AuditFile { damaged, checked_ms, ..state });
+        drop(states);
+        // Subscribers render the record count as soon as they are notified, so it must be stored first.
+        self.publish_actions(db, acts)?;
+        Ok(more)
+    }
+}
+
+/// Verifies that a file still begins with the records that were indexed.
+fn verify_file(path: &Path, known: &AuditFile) -> Result<(), String> {
+    let mut tail = Tail::new(path);
+    let mut read = 0;
+    while read < known.records {
+        let most = BATCH_SIZE.min(known.records - read);
+        let chain = tail.read(most, |_, _| {}).map_err(|e| e.to_string())?;
+        if chain.records == read {
+            return Err(format!("{}: the record count fell from {} to {read}", path.display(), known.records));
+        }
+        read = chain.records;
+        if read == known.records && chain.head != known.head {
+            let why = "the hash chain is valid, but the records differ from those read earlier";
+            return Err(format!("{}: {why}", path.display()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! A SQLite index of the audit log: the status of each action, the records of each resource, and whether the hash
+//! chains are intact. The files in the state directory are read from the beginning at each start and then followed. The
+//! index is a cache that lasts as long as the process.
+
+mod follow;
+mod ingest;
+mod queries;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use axum::body::Bytes;
+use rusqlite::Connection;
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::sync::broadcast;
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::Tail;
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
+
+use ingest::TABLES;
+use queries::read_outcomes;
+
+/// The number of updates by which a subscriber may lag before it misses some.
+const MAX_LAG: usize = 16;
+
+/// The maximum number of actions in one update. A page would immediately drop any more.
+const MAX_UPDATE_ACTIONS: usize = crate::views::PAGE_SIZE;
+
+/// The current state of one action.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Action {
+    /// The row ID, which changes on restart.
+    pub(crate) id: i64,
+    /// When the intent was recorded.
+    pub(crate) begun_ms: i64,
+    /// When the latest record was written.
+    pub(crate) at_ms: i64,
+    pub(crate) subject: String,
+    pub(crate) decision: String,
+    /// The ID of the scan or plan.
+    pub(crate) scan: String,
+    pub(crate) verdict: String,
+    /// [`IN_PROGRESS`], or the status of the outcome.
+    pub(crate) status: String,
+    /// The number of deleted ledgers.
+    pub(crate) ledgers: u64,
+    /// Freed bytes.
+    pub(crate) bytes: i64,
+    /// The bytes that the decision predicted.
+    pub(crate) predicted: i64,
+    /// Trace id; may be empty.
+    pub(crate) trace_id: String,
+    pub(crate) executor: String,
+    /// The first reason of the outcome.
+    pub(crate) why: String,
+}
+
+/// A file of the audit log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "FileView")]
+pub(crate) struct AuditFile {
+    /// The file name in the `audit` directory.
+    pub(crate) name: String,
+    /// The number of complete records.
+    pub(crate) records: u64,
+    /// The hash of the last record. Store it elsewhere with the record count to detect a rewritten file.
+    pub(crate) head: String,
+    /// Why the file failed verification, if it did.
+    pub(crate) damaged: Option<String>,
+    /// When the whole hash chain was last verified, in milliseconds since the Unix epoch.
+    pub(crate) checked_ms: Option<i64>,
+}
+
+/// The outcomes of a scan's actions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ScanOutcomes {
+    /// The number of actions by status.
+    pub(crate) statuses: BTreeMap<String, u64>,
+    /// Freed bytes.
+    pub(crate) bytes: i64,
+}
+
+/// The recovery outcome of a log directory or of one of its partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Recovery {
+    pub(crate) at_ms: i64,
+    pub(crate) run: String,
+    pub(crate) host: String,
+    pub(crate) log_dir: String,
+    /// The partition's directory; empty for the log directory itself.
+    pub(crate) folder: String,
+    pub(crate) state: String,
+    /// Segments verified.
+    pub(crate) segments: u64,
+    /// Bytes truncated from the logs.
+    pub(crate) cut_bytes: u64,
+    /// The first error or warning.
+    pub(crate) why: String,
+    /// The number of partitions by state.
+    pub(crate) partitions: BTreeMap<String, u64>,
+}
+
+struct FollowedFile {
+    id: i64,
+    tail: Tail,
+    length: u64,
+}
+
+/// The changes since the previous poll of the audit log.
+#[derive(Debug, Default)]
+pub(crate) struct AuditUpdate {
+    /// The most recent changed actions.
+    pub(crate) acts: Vec<Action>,
+    /// The number of earlier changes that were omitted.
+    pub(crate) missed: u64,
+    /// The current outcomes of the affected scans.
+    pub(crate) came: BTreeMap<String, ScanOutcomes>,
+    /// The server-sent events, rendered on first use.
+    pub(crate) rendered: OnceLock<Bytes>,
+}
+
+struct Inner {
+    db: Connection,
+    files: BTreeMap<PathBuf, FollowedFile>,
+}
+
+/// The index of the audit log.
+pub(crate) struct AuditIndex {
+    /// The directory of the audit log.
+    pub(crate) folder: PathBuf,
+    clock: Clock,
+    inner: Mutex<Inner>,
+    /// Allows one full verification at a time.
+    checking: Mutex<()>,
+    /// The status of each file, locked separately so that pages do not wait for indexing.
+    states: Mutex<BTreeMap<PathBuf, AuditFile>>,
+    /// Incremented whenever an action changes.
+    changes: AtomicU64,
+    /// The latest actions, and the value of `changes` at which they were read.
+    newest: Mutex<(u64, Arc<[Action]>)>,
+    live: broadcast::Sender<Arc<AuditUpdate>>,
+}
+
+fn index_failure(e: impl std::fmt::Display) -> Failure {
+    Failure::new(Class::Transient, format!("cannot index the audit log: {e}"))
+}
+
+impl AuditIndex {
+    /// Creates an empty index at `path` for the audit log in `folder`.
+    ///
+    /// # Errors
+    /// When the index cannot be created.
+    pub(crate) fn open(path: &Path, folder: PathBuf, clock: Clock) -> Result<AuditIndex, Failure> {
+        let _ = std::fs::remove_file(path);
+        let db = Connection::open(path).map_err(index_failure)?;
+        db.execute_batch(TABLES).map_err(index_failure)?;
+        let inner = Mutex::new(Inner { db, files: BTreeMap::new() });
+        let live = broadcast::channel(MAX_LAG).0;
+        // `u64::MAX` never equals `changes`, so the cache starts out invalid.
+        let newest = Mutex::new((u64::MAX, Arc::default()));
+        let (states, checking, changes) = (Mutex::default(), Mutex::default(), AtomicU64::new(0));
+        Ok(AuditIndex { folder, clock, inner, checking, states, changes, newest, live })
+    }
+
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        // The index is only a cache, so it stays usable after a panic.
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn states(&self) -> MutexGuard<'_, BTreeMap<PathBuf, AuditFile>> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notifies subscribers of changed actions.
+    fn publish_actions(&self, db: &Connection, mut acts: Vec<Action>) -> Result<(), Failure> {
+        if acts.is_empty() {
+            return Ok(());
+        }
+        self.changes.fetch_add(1, Ordering::Release);
+        let mut came = BTreeMap::new();
+        for act in &acts {
+            if !came.contains_key(&act.scan) {
+                came.insert(act.scan.clone(), read_outcomes(db, &act.scan)?);
+            }
+        }
+        let missed = acts.len().saturating_sub(MAX_UPDATE_ACTIONS);
+        acts.drain(..missed);
+        let _ = self.live.send(Arc::new(AuditUpdate { acts, missed: missed as u64, came, rendered: OnceLock::new() }));
+        Ok(())
+    }
+
+    /// Notifies subscribers that a scan's status changed without a change to its actions.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub(crate) fn publish_scan_change(&self, scan: &str) -> Result<(), Failure> {
+        let came = BTreeMap::from([(scan.to_owned(), self.outcomes(scan)?)]);
+        let _ = self.live.send(Arc::new(AuditUpdate { came, ..AuditUpdate::default() }));
+        Ok(())
+    }
+
+    /// Subscribes to future updates.
+    pub(crate) fn watch(&self) -> broadcast::Receiver<Arc<AuditUpdate>> {
+        self.live.subscribe()
+    }
+
+    /// The status of each file.
+    pub(crate) fn files(&self) -> Vec<AuditFile> {
+        self.states().values().cloned().collect()
+    }
+
+    /// The name and error of a file that failed verification, if any.
+    pub(crate) fn damaged(&self) -> Option<(String, String)> {
+        self.states().values().find_map(|file| Some((file.name.clone(), file.damaged.clone()?)))
+    }
+}
+
+/// The status of an action that has no outcome yet. Released API value.
+pub(crate) const IN_PROGRESS: &str = "under way";

@@ -1,0 +1,207 @@
+//! Reads actions, outcomes, records and recoveries from the index.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use rusqlite::{Connection, params};
+use trimtab_runtime::journal::{self, Place, Record, RecordKind};
+use trimtab_runtime::worker::Failure;
+
+use super::ingest::kind_name;
+use super::{Action, AuditIndex, Recovery, ScanOutcomes, index_failure};
+
+impl AuditIndex {
+    /// The outcomes of a scan's actions.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub(crate) fn outcomes(&self, scan: &str) -> Result<ScanOutcomes, Failure> {
+        read_outcomes(&self.inner().db, scan)
+    }
+
+    /// The cached latest actions, unless an action has changed since they were read.
+    pub(crate) fn cached_newest(&self) -> Option<Arc<[Action]>> {
+        let known = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        (known.0 == self.changes.load(Ordering::Acquire)).then(|| known.1.clone())
+    }
+
+    /// Reads and caches the latest `limit` actions.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub(crate) fn newest(&self, limit: usize) -> Result<Arc<[Action]>, Failure> {
+        // Load the counter first, so that a concurrent change invalidates the cache.
+        let changes = self.changes.load(Ordering::Acquire);
+        let acts: Arc<[Action]> = self.acts(None, limit)?.into();
+        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = (changes, acts.clone());
+        Ok(acts)
+    }
+
+    /// Up to `limit` actions, newest first, optionally before a (time, ID) position.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub(crate) fn acts(&self, before: Option<(i64, i64)>, limit: usize) -> Result<Vec<Action>, Failure> {
+        let inner = self.inner();
+        let (at, id) = before.unwrap_or((i64::MAX, i64::MAX));
+        let sql = format!(
+            "SELECT {ACTION_COLUMNS} FROM acts WHERE (at_ms, id) < (?1, ?2) ORDER BY at_ms DESC, id DESC LIMIT ?3"
+        );
+        let mut query = inner.db.prepare_cached(&sql).map_err(index_failure)?;
+        let rows = query.query_map(params![at, id, limit as i64], read_action).map_err(index_failure)?;
+        rows.collect::<Result<_, _>>().map_err(index_failure)
+    }
+
+    /// The last `limit` records of a resource, ID or trace in time order, each with its file name.
+    ///
+    /// # Errors
+    /// When the index or a file cannot be read.
+    pub(crate) fn records_about(&self, what: &str, limit: usize) -> Result<Vec<(Record, String)>, Failure> {
+        self.load_records(
+            "SELECT id FROM (
+                SELECT id, at_ms FROM records WHERE subject = ?1 UNION SELECT id, at_ms FROM records WHERE ref = ?1
+                UNION SELECT id, at_ms FROM records WHERE trace = ?1 AND trace <> ''
+             ) ORDER BY at_ms DESC, id DESC LIMIT ?2",
+            what,
+            limit,
+        )
+    }
+
+    /// The last `limit` records of a kind.
+    ///
+    /// # Errors
+    /// When the index or a file cannot be read.
+    pub(crate) fn last(&self, kind: RecordKind, limit: usize) -> Result<Vec<(Record, String)>, Failure> {
+        self.load_records(
+            "SELECT id FROM records WHERE kind = ?1 ORDER BY at_ms DESC, id DESC LIMIT ?2",
+            &kind_name(kind),
+            limit,
+        )
+    }
+
+    fn load_records(&self, sql: &str, what: &str, limit: usize) -> Result<Vec<(Record, String)>, Failure> {
+        type Row = (Option<String>, i64, i64, String, Option<String>);
+        let rows: Vec<Row> = {
+            let inner = self.inner();
+            let sql = format!(
+                "SELECT files.path, records.at, records.length, records.kind || ' ' || records.seq, records.body FROM ({sql}) AS found \
+                 JOIN records ON records.id = found.id LEFT JOIN files ON files.id = records.file ORDER BY records.at_ms, records.id"
+            );
+            let mut query = inner.db.prepare_cached(&sql).map_err(index_failure)?;
+            let rows = query
+                .query_map(params![what, limit as i64], |row| {
+                    Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?))
+                })
+                .map_err(index_failure)?;
+            rows.collect::<Result<_, _>>().map_err(index_failure)?
+        };
+        // Read the files without holding the index lock.
+        let mut all = Vec::new();
+        for (path, at, length, _, body) in rows {
+            let record = match (&path, body) {
+                (_, Some(body)) => serde_json::from_str(&body).map_err(index_failure)?,
+                (Some(path), None) => {
+                    let number = |n: i64| u64::try_from(n).unwrap_or(0);
+                    journal::read_at(Path::new(path), Place { at: number(at), length: number(length) })?
+                }
+                (None, None) => continue,
+            };
+            let name = path
+                .as_deref()
+                .and_then(|path| Path::new(path).file_name())
+                .map(|name| name.to_string_lossy().into_owned());
+            all.push((record, name.unwrap_or_else(|| "received from the bus".to_owned())));
+        }
+        Ok(all)
+    }
+
+    /// The latest recovery runs of log directories, with partition counts by state.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub(crate) fn recoveries(&self, limit: usize) -> Result<Vec<Recovery>, Failure> {
+        let inner = self.inner();
+        let mut query = inner
+            .db
+            .prepare_cached(
+                "SELECT max(at_ms), run, host, log_dir, '', '', 0, 0, '' FROM recoveries GROUP BY host, log_dir, run ORDER BY 1 DESC LIMIT ?1",
+            )
+            .map_err(index_failure)?;
+        let rows = query.query_map([limit as i64], read_recovery).map_err(index_failure)?;
+        let mut all: Vec<Recovery> = rows.collect::<Result<_, _>>().map_err(index_failure)?;
+        let mut parts = inner
+            .db
+            .prepare_cached(
+                "SELECT at_ms, run, host, log_dir, folder, state, segments, cut_bytes, why FROM recoveries \
+                 WHERE host = ?1 AND log_dir = ?2 AND run = ?3",
+            )
+            .map_err(index_failure)?;
+        for dir in &mut all {
+            let rows =
+                parts.query_map(params![dir.host, dir.log_dir, dir.run], read_recovery).map_err(index_failure)?;
+            for part in rows {
+                let part = part.map_err(index_failure)?;
+                if part.folder.is_empty() {
+                    (dir.state, dir.segments, dir.cut_bytes, dir.why) =
+                        (part.state, part.segments, part.cut_bytes, part.why);
+                } else {
+                    *dir.partitions.entry(part.state).or_default() += 1;
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+pub(super) fn read_outcomes(db: &Connection, scan: &str) -> Result<ScanOutcomes, Failure> {
+    let sql = "SELECT status, acts, bytes FROM came WHERE scan = ?1 AND acts > 0";
+    let mut query = db.prepare_cached(sql).map_err(index_failure)?;
+    let mut rows = query.query([scan]).map_err(index_failure)?;
+    let mut came = ScanOutcomes::default();
+    while let Some(row) = rows.next().map_err(index_failure)? {
+        let acts = u64::try_from(row.get::<_, i64>(1).map_err(index_failure)?).unwrap_or(0);
+        came.statuses.insert(row.get(0).map_err(index_failure)?, acts);
+        came.bytes = came.bytes.saturating_add(row.get(2).map_err(index_failure)?);
+    }
+    Ok(came)
+}
+
+pub(super) const ACTION_COLUMNS: &str =
+    "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why";
+
+pub(super) fn read_action(row: &rusqlite::Row<'_>) -> rusqlite::Result<Action> {
+    Ok(Action {
+        id: row.get(0)?,
+        begun_ms: row.get(1)?,
+        at_ms: row.get(2)?,
+        subject: row.get(3)?,
+        decision: row.get(4)?,
+        scan: row.get(5)?,
+        verdict: row.get(6)?,
+        status: row.get(7)?,
+        ledgers: u64::try_from(row.get::<_, i64>(8)?).unwrap_or(0),
+        bytes: row.get(9)?,
+        predicted: row.get(10)?,
+        trace_id: row.get(11)?,
+        executor: row.get(12)?,
+        why: row.get(13)?,
+    })
+}
+
+fn read_recovery(row: &rusqlite::Row<'_>) -> rusqlite::Result<Recovery> {
+    let number = |n: i64| u64::try_from(n).unwrap_or(0);
+    Ok(Recovery {
+        at_ms: row.get(0)?,
+        run: row.get(1)?,
+        host: row.get(2)?,
+        log_dir: row.get(3)?,
+        folder: row.get(4)?,
+        state: row.get(5)?,
+        segments: number(row.get(6)?),
+        cut_bytes: number(row.get(7)?),
+        why: row.get(8)?,
+        partitions: BTreeMap::new(),
+    })
+}

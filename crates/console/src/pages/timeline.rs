@@ -1,0 +1,74 @@
+//! The timeline of a resource, decision, scan or trace.
+
+use axum::Extension;
+use axum::extract::{Query, State};
+use maud::{Markup, html};
+
+use super::{ConsoleState, PageResult, format_time, protect_form, reasons, tag};
+use crate::access::User;
+use crate::api::TimelineQuery;
+use crate::views::Step;
+
+pub(crate) async fn timeline(
+    State(console): ConsoleState,
+    Extension(user): Extension<User>,
+    Query(query): Query<TimelineQuery>,
+) -> PageResult {
+    let story = console.timeline(&query.about).await?;
+    let body = html! {
+        h1 { (story.about) }
+        @if let Some(item) = &story.item {
+            p class="note" {
+                "In the latest plan: " (tag(&item.verdict)) " "
+                a href=(format!("/plan/item/{}", item.id)) { "See the reasons" }
+            }
+        }
+        @if !story.traces.is_empty() {
+            section class="card" {
+                h2 { "Traces" }
+                @for trace in &story.traces {
+                    p {
+                        code { (trace.id) }
+                        @if let Some(link) = &trace.link { " " a href=(link) rel="noreferrer" { "Open trace" } }
+                    }
+                }
+            }
+        }
+        @if story.cut {
+            p class="note" { "Only the latest records are shown. " code { "trimtab audit show" } " lists all." }
+        }
+        @if story.steps.is_empty() { p class="card" { "The audit log has no records for this name or ID." } }
+        ol class="story" { @for step in &story.steps { (step_item(step)) } }
+        @if story.about.contains("://") {
+            section class="card" { h2 { "Protect" } (protect_form(&console, &user, &story.about)) }
+        }
+    };
+    Ok(console.page(Some(&user), "", "Timeline", query.done.as_deref(), body))
+}
+
+/// The heading for a step. The API keeps the released values.
+fn step_label(step: &str) -> &str {
+    match step {
+        "seen" => "observed",
+        "intended" => "revalidated",
+        "called" => "executed",
+        "announced" => "marked as stale",
+        "protected" => "protection changed",
+        "noted" => "note",
+        other => other,
+    }
+}
+
+fn step_item(step: &Step) -> Markup {
+    html! {
+        li {
+            h2 { (step_label(&step.step)) }
+            p class="quiet small" { (format_time(step.at_ms)) " · " (step.record) }
+            p { (step.says) }
+            @if !step.facts.is_empty() {
+                dl class="facts" { @for fact in &step.facts { dt { (fact.name) } dd { (fact.value) } } }
+            }
+            (reasons(&step.reasons))
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The items that an approval covers, and the digest that identifies them.
+
+use rusqlite::{Connection, params};
+use sha2::{Digest, Sha256};
+use trimtab_events::{Decision, PlanItem, Proposed, Verdict};
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
+
+use super::{COLUMNS, Item, PlanIndex, index_failure, read_item};
+
+/// What a user would approve: all executable items that are not excluded, identified by a digest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Selection {
+    /// SHA-256 over the plan's id and every decision in it, hexadecimal.
+    pub(crate) digest: String,
+    pub(crate) proposed: Proposed,
+    /// The number of stale subscribers to mark. Marks do not count as actions.
+    pub(crate) marks: u64,
+    /// The number of excluded items.
+    pub(crate) left_out: u64,
+    /// The numbers of the selected items.
+    pub(crate) ids: Vec<i64>,
+}
+
+/// Items grouped by what approval does with them, largest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct SelectedItems {
+    /// Executed.
+    pub(crate) acts: Vec<Item>,
+    /// Only marked as stale.
+    pub(crate) marks: Vec<Item>,
+    /// Excluded.
+    pub(crate) left_out: Vec<Item>,
+}
+
+impl PlanIndex {
+    /// Excludes the `shown` items that are not `ticked` and includes the others. Ignores items that are not executed.
+    ///
+    /// # Errors
+    /// When the index cannot be written.
+    pub(crate) fn choose(&self, shown: &[i64], ticked: &[i64], user: &str) -> Result<(), Failure> {
+        self.with_connection(|db| {
+            let all = db.unchecked_transaction().map_err(index_failure)?;
+            for id in shown {
+                let sql = match ticked.contains(id) {
+                    true => "DELETE FROM left_out WHERE id = ?1 AND ?2 <> ''",
+                    false => "INSERT OR IGNORE INTO left_out SELECT id, ?2 FROM items WHERE id = ?1 AND acts",
+                };
+                all.execute(sql, params![id, user]).map_err(index_failure)?;
+            }
+            all.commit().map_err(index_failure)
+        })
+    }
+
+    /// The selection that an approval would cover now.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub(crate) fn selection(&self) -> Result<Selection, Failure> {
+        self.with_connection(|db| {
+            // Read from one snapshot.
+            self.select(&*db.unchecked_transaction().map_err(index_failure)?)
+        })
+    }
+
+    /// The current selection, with up to `most` of the largest items of each group.
+    ///
+    /// # Errors
+    /// When the index cannot be read.
+    pub(crate) fn selection_with_items(&self, most: usize) -> Result<(Selection, SelectedItems), Failure> {
+        self.with_connection(|db| {
+            let all = db.unchecked_transaction().map_err(index_failure)?;
+            let find = |conditions: &str| {
+                let sql = format!(
+                    "SELECT {COLUMNS} FROM items LEFT JOIN left_out ON left_out.id = items.id WHERE acts AND {conditions} \
+                     ORDER BY sink, place LIMIT ?1"
+                );
+                let mut query = all.prepare_cached(&sql).map_err(index_failure)?;
+                let rows = query.query_map([most as i64], read_item).map_err(index_failure)?;
+                rows.collect::<rusqlite::Result<Vec<Item>>>().map_err(index_failure)
+            };
+            let mark = Verdict::Mark.name();
+            let named = SelectedItems {
+                acts: find(&format!("left_out.id IS NULL AND verdict <> '{mark}'"))?,
+                marks: find(&format!("left_out.id IS NULL AND verdict = '{mark}'"))?,
+                left_out: find("left_out.id IS NOT NULL")?,
+            };
+            Ok((self.select(&all)?, named))
+        })
+    }
+
+    fn select(&self, all: &Connection) -> Result<Selection, Failure> {
+        let mut digest = Sha256::new_with_prefix(b"trimtab plan\0");
+        digest.update(self.scan.id.as_bytes());
+        let (mut proposed, mut marks, mut ids) = (Proposed::default(), 0, Vec::new());
+        let sql = "SELECT id, hash, verdict, ledgers, bytes FROM items WHERE acts AND id NOT IN (SELECT id FROM left_out) ORDER BY id";
+        let mut query = all.prepare_cached(sql).map_err(index_failure)?;
+        let mut rows = query.query([]).map_err(index_failure)?;
+        while let Some(row) = rows.next().map_err(index_failure)? {
+            let id: i64 = row.get(0).map_err(index_failure)?;
+            let hash: Vec<u8> = row.get(1).map_err(index_failure)?;
+            digest.update(id.to_be_bytes());
+            digest.update(&hash);
+            ids.push(id);
+            if row.get_ref(2).map_err(index_failure)?.as_str().map_err(index_failure)? == Verdict::Mark.name() {
+                marks += 1;
+                continue;
+            }
+            let count = |at: usize| row.get::<_, i64>(at).map(|n| u64::try_from(n).unwrap_or(0)).map_err(index_failure);
+            proposed = proposed.and(Proposed { acts: 1, ledgers: count(3)?, bytes: count(4)? });
+        }
+        let left_out: i64 =
+            all.query_row("SELECT count(*) FROM left_out", [], |row| row.get(0)).map_err(index_failure)?;
+        let left_out = u64::try_from(left_out).unwrap_or(0);
+        Ok(Selection { digest: hex::encode(digest.finalize()), proposed, marks, left_out, ids })
+    }
+
+    /// Reads one decision and verifies its hash.
+    ///
+    /// # Errors
+    /// When the item has no decision or the hash does not match.
+    pub(crate) fn decision(&self, id: i64) -> Result<Decision, Failure> {
+        let (hash, json): (Vec<u8>, String) = self.with_connection(|db| {
+            let mut query = db
+                .prepare_cached("SELECT hash, json FROM items JOIN bodies USING (id) WHERE items.id = ?1 AND acts")
+                .map_err(index_failure)?;
+            query.query_row([id], |row| Ok((row.get(0)?, row.get(1)?))).map_err(index_failure)
+        })?;
+        let item: PlanItem = serde_json::from_str(&json).map_err(index_failure)?;
+        let decision = item.decision.ok_or_else(|| index_failure("an executable item has no decision"))?;
+        match hash_decision(&decision)?.as_slice() == hash {
+            true => Ok(decision),
+            false => Err(Failure::new(
+                Class::Invalid,
+                format!("item {id} of the plan was modified after the plan was created"),
+            )),
+        }
+    }
+}
+
+pub(super) fn hash_decision(decision: &Decision) -> Result<[u8; 32], Failure> {
+    Ok(Sha256::digest(serde_json::to_vec(decision).map_err(index_failure)?).into())
+}

@@ -1,0 +1,56 @@
+//! The data that the pages and the API show. The doc comments of the serialised types are the OpenAPI descriptions.
+
+mod actions;
+mod dead_letters;
+mod overview;
+mod plan;
+mod protections;
+mod recovery;
+mod scans;
+mod timeline;
+
+use trimtab_runtime::worker::Failure;
+
+use crate::Console;
+
+pub(crate) use actions::{ActionView, ActionsView};
+pub(crate) use dead_letters::DeadLetterView;
+pub(crate) use overview::{OVERVIEW_ACTIONS, Overview, PlanningView, Status, StoreStatus};
+pub(crate) use plan::{CandidateView, CandidatesView, ItemView, PlanView, SumView};
+pub(crate) use protections::{MarkView, MarksView, ProtectionView};
+pub(crate) use recovery::{ProgressView, RecoveryView};
+pub(crate) use scans::{ApprovedView, LimitsView, MAX_SCANS, ScanView};
+pub(crate) use timeline::{Fact, Step, TimelineView};
+
+/// The number of items per page.
+pub(crate) const PAGE_SIZE: usize = 100;
+
+impl Console {
+    /// Runs blocking work with limited concurrency, so that pages cannot starve the executor of disk and CPU.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let _permit =
+            self.blocking_permits.acquire().await.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?;
+        let done = tokio::task::spawn_blocking(work).await;
+        done.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?
+    }
+
+    /// Verifies the whole audit log. The result is in the status of its files.
+    pub(crate) async fn verify_audit_log(&self) -> Result<(), Failure> {
+        let records = self.audit_index.clone();
+        self.blocking(move || {
+            records.verify();
+            Ok(())
+        })
+        .await
+    }
+
+    fn trace_link(&self, trace_id: &str) -> Option<String> {
+        let link = self.parts.trace_link.as_ref()?;
+        // Audit records hold external input: put only a well-formed trace ID into a URL.
+        let valid = trace_id.len() == 32 && trace_id.bytes().all(|b| b.is_ascii_hexdigit());
+        valid.then(|| link.replace("{trace_id}", trace_id))
+    }
+}
