@@ -192,7 +192,7 @@ pub fn routes(console: Arc<Console>) -> Router {
         .route("/plan/choose", post(commands::choose))
         .route("/plan/approve", get(pages::approve).post(approve::approve))
         .route("/story", get(pages::timeline))
-        .route("/acts", get(pages::is_mutating))
+        .route("/acts", get(pages::acts))
         .route("/limits", get(pages::limits))
         .route("/marks", get(pages::marks))
         .route("/dead", get(pages::dead))

@@ -168,7 +168,7 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             };
             all.push(step(ended_ms, "verified", says.to_owned(), shown, calls));
             if acted {
-                let bytes = |name: &str| show_bytes(body[name].as_i64().unwrap_or(0));
+                let bytes = |name: &str| terms.size(body[name].as_i64().unwrap_or(0));
                 let says = match terms.has_sizes() {
                     true => format!("{} of the predicted {}", bytes("freed_bytes"), bytes("predicted_bytes")),
                     false => bytes("freed_bytes"),
