@@ -23,7 +23,7 @@ pub(super) fn long_topic_is_trimmed(cluster: &mut Cluster) {
             assert!(explained.contains("(90000 ledgers)") && explained.len() < 10_000);
         }
         let ended = text(&cli, &if saved { ["apply", &plan] } else { ["run", "--apply"] }).exits(0);
-        assert!(ended.out.contains("3 done") && ended.out.contains("90004 ledgers are gone, 85.8 MiB"), "{ended:?}");
+        assert!(ended.out.contains("3 done") && ended.out.contains("deleted 90004 ledgers, 85.8 MiB"), "{ended:?}");
         assert!(ended.out.len() + ended.err.len() < 20_000, "a message lists every ledger");
         assert_eq!(["t/n/a", "t/n/long", "t/n/z"].map(|t| cluster.ledgers(t)), [12..13, 1_090_000..1_100_000, 22..23]);
     }

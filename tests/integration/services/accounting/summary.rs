@@ -38,7 +38,7 @@ pub(super) fn plan_and_run_divide_the_scanned_bytes(cluster: &mut Cluster) {
     for command in [&["plan"][..], &["run"], &["run", "--apply"]] {
         let out = text(&cli, &[command, &["--namespace", "t/unknown"]].concat()).exits(0).out;
         assert!(out.contains("4.9 KiB  not evaluated") && out.contains("--ask-brokers"), "{out}");
-        assert!(!out.to_lowercase().contains("nothing to reclaim") && !out.contains("nothing was to be done"), "{out}");
+        assert!(!out.to_lowercase().contains("nothing to reclaim") && !out.contains("no action was needed"), "{out}");
         assert_eq!(cli.succeed(command).json()["accounting"], plan["accounting"], "{command:?}");
     }
     assert_eq!(["t/known/partly-read", "t/unknown/orders"].map(|t| cluster.ledgers(t)), [12..16, 40..45]);

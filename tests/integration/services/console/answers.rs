@@ -194,10 +194,10 @@ async fn a_record_that_was_changed_is_said_to_be() {
     }
     ground.until("/api/v1/record", |answer| answer.json()[0]["records"] == 3).await;
     assert_eq!(ground.get("/api/v1/record").await.json()[0]["damaged"], Value::Null);
-    assert!(ground.get("/").await.body.contains("found whole at"));
+    assert!(ground.get("/").await.body.contains("verified intact at"));
     ground.forge();
     ground.until("/api/v1/record", |answer| answer.body.contains("was changed")).await;
-    assert!(ground.get("/").await.body.contains("cannot be believed"));
+    assert!(ground.get("/").await.body.contains("The audit log failed verification"));
     assert_eq!(ground.get("/api/v1/overview").await.json()["attention"]["damaged"], 1);
 }
 
@@ -221,16 +221,16 @@ async fn a_record_that_was_changed_behind_what_was_read_is_found_out() {
     let whole = check(&ground).await;
     assert_eq!((&whole["damaged"], &whole["checked_ms"]), (&Value::Null, &json!(super::ground::NOW_MS)));
     let page = ground.get("/acts?done=checked").await.body;
-    assert!(page.contains("found whole at") && page.contains("read again from its first entry on"), "{page}");
+    assert!(page.contains("verified intact at") && page.contains("The audit log was checked from its first record"), "{page}");
     ground.tamper("\"freed_bytes\":7", "\"freed_bytes\":8");
     assert!(check(&ground).await["damaged"].as_str().unwrap().contains("was changed"));
-    assert!(ground.get("/").await.body.contains("cannot be believed"));
+    assert!(ground.get("/").await.body.contains("The audit log failed verification"));
     // Others in their place, each of which fits the one before it.
     let (ground, other) = (Ground::start().await, Ground::start().await);
     three(&ground, 7).await;
     three(&other, 8).await;
     other.copy_record_to(&ground);
-    assert!(check(&ground).await["damaged"].as_str().unwrap().contains("others than those"));
+    assert!(check(&ground).await["damaged"].as_str().unwrap().contains("differ from those read earlier"));
     // And fewer of them.
     let (ground, other) = (Ground::start().await, Ground::start().await);
     three(&ground, 7).await;

@@ -59,7 +59,7 @@ async fn exactly_what_was_shown_is_handed_over_once() {
     let (ground, trusted) = signing(caps()).await;
     let plan = ground.plan().await;
     let id = plan["id"].as_str().unwrap();
-    assert!(ground.get("/plan/approve").await.body.contains("executors take nothing"), "there was no scan yet");
+    assert!(ground.get("/plan/approve").await.body.contains("executors accept no decisions"), "there was no scan yet");
     scanned(&ground).await;
     let list = ground.get("/api/v1/plan/items?acts=true").await.json();
     let items = list["items"].as_array().unwrap();
@@ -84,7 +84,7 @@ async fn exactly_what_was_shown_is_handed_over_once() {
     assert_eq!((ground.kinds().len(), ground.bus.depth(Role::Executor).await.unwrap()), (0, 0));
     let shown = ground.get("/plan/approve").await;
     // Everything that it is about is named: on the page, and in the question.
-    let (acted_on, left_out) = shown.body.split_once("<h2>Left out: 2</h2>").unwrap();
+    let (acted_on, left_out) = shown.body.split_once("<h2>Excluded: 2</h2>").unwrap();
     let question = acted_on.split("data-confirm=\"").nth(1).unwrap().split('"').next().unwrap();
     for item in items {
         let subject = item["subject"].as_str().unwrap().replace('&', "&amp;");
@@ -94,7 +94,7 @@ async fn exactly_what_was_shown_is_handed_over_once() {
     }
     let digest = shown.field("digest");
     let approve = [("plan", id), ("digest", digest.as_str())];
-    let outdated = async || ground.get("/").await.body.contains("its figures are from before that");
+    let outdated = async || ground.get("/").await.body.contains("the figures below predate its execution");
     assert!(!outdated().await);
     assert_eq!(ground.post("/plan/approve", &approve).await.header("location"), "/acts?done=approved");
     assert!(outdated().await, "the overview offers again what was approved");
@@ -113,7 +113,7 @@ async fn exactly_what_was_shown_is_handed_over_once() {
     };
     assert_eq!((subjects.len(), subjects), (handed.len(), of(ticked)));
     assert_eq!(of(out).len(), 2);
-    assert!(ground.get("/plan/approve").await.body.contains("approved this plan already"));
+    assert!(ground.get("/plan/approve").await.body.contains("already approved this plan"));
 }
 
 /// How it goes is shown of the plan that was approved; once all of it has come to its end nobody can stop it any more.
@@ -126,8 +126,8 @@ async fn a_plan_is_followed_to_its_end() {
     assert_eq!(ground.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await.status, 303);
     let handed = handed_on(&ground, &trusted).await;
     let acts = ground.get("/acts").await.body;
-    assert!(acts.contains(&format!("Plan <code>{id}</code>")) && acts.contains("It goes on."), "{acts}");
-    assert!(acts.contains(&format!("{} <span class=\"tag good\">handed on</span>", handed.len())), "{acts}");
+    assert!(acts.contains(&format!("Plan <code>{id}</code>")) && acts.contains("The plan is still running."), "{acts}");
+    assert!(acts.contains(&format!("{} <span class=\"tag good\">dispatched</span>", handed.len())), "{acts}");
     let state = async || {
         let limits = ground.get("/api/v1/limits").await.json();
         let scans = limits["scans"].as_array().unwrap();
@@ -145,14 +145,14 @@ async fn a_plan_is_followed_to_its_end() {
             Entry { kind: RecordKind::Outcome, id, subject: decision.subject.clone(), trace_id: String::new(), body };
         ground.journal.write(entry).await.unwrap();
     }
-    let page = ground.until("/acts", |page| page.body.contains("It came to its end.")).await.body;
+    let page = ground.until("/acts", |page| page.body.contains("The plan has finished.")).await.body;
     assert!(page.contains(&format!("{} <span class=\"tag good\">done</span>", handed.len())), "{page}");
     let finished = state().await;
     assert_eq!((&finished["state"], &finished["by"]), (&json!("finished"), &state().await["by"]));
     assert_eq!(finished["outcomes"], json!({"done": handed.len()}));
     assert!(!ground.get("/limits").await.body.contains("action=\"/scans/stop\""));
     let stop = ground.post("/scans/stop", &[("id", &id)]).await;
-    assert!(stop.status == 409 && stop.body.contains("came to its end already"), "{stop:?}");
+    assert!(stop.status == 409 && stop.body.contains("has already finished"), "{stop:?}");
     assert!(!ground.kinds().contains(&RecordKind::Stop));
 }
 
@@ -168,7 +168,7 @@ async fn nothing_is_approved_on_a_record_that_cannot_be_believed() {
     let digest = ground.get("/plan/approve").await.field("digest");
     ground.tamper("live/kept", "live/gone");
     let refused = ground.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await;
-    assert!(refused.status == 409 && refused.body.contains("the record cannot be believed"), "{refused:?}");
+    assert!(refused.status == 409 && refused.body.contains("the audit log failed verification"), "{refused:?}");
     assert_eq!(ground.bus.depth(Role::Executor).await.unwrap(), 0);
     assert!(!ground.get("/plan/approve").await.body.contains("name=\"digest\""));
 }
@@ -222,8 +222,8 @@ async fn a_stopped_scan_is_confirmed_for_the_reason_that_was_read() {
     for _ in 0..2 {
         assert_eq!(ground.post("/scans/stop", &[("id", &id)]).await.status, 303);
     }
-    assert!(closed().await.is_some_and(|why| why.contains("stopped it")));
+    assert!(closed().await.is_some_and(|why| why.contains("stopped by ")));
     assert_eq!(ground.kinds(), [RecordKind::Confirm, RecordKind::Stop]);
-    let both = ["confirmed what a limit had stopped", "nothing more of it begins"];
+    let both = ["confirmed the stopped scan", "no further actions start"];
     ground.until(&format!("/story?about={id}"), |page| both.iter().all(|says| page.body.contains(says))).await;
 }

@@ -87,11 +87,11 @@ async fn furnished() -> Ground {
 }
 
 const VIEWS: [(&str, &str, &str); 10] = [
-    ("overview", "/", "What would be freed"),
+    ("overview", "/", "Reclaimable storage"),
     ("plan", "/plan?acts=true", "persistent://acme/sizetime/old"),
-    ("item", "/plan/item/1", "Every rule that spoke"),
+    ("item", "/plan/item/1", "Rules and evidence"),
     ("approve", "/plan/approve", "this console only looks"),
-    ("story", "/story?about=d0", "2.0 KiB of 2.0 KiB that were predicted"),
+    ("story", "/story?about=d0", "2.0 KiB of the predicted 2.0 KiB"),
     ("acts", "/acts", "persistent://acme/week/done"),
     ("limits", "/limits", "more than max_share"),
     ("marks", "/marks", "persistent://acme/live/kept"),
@@ -137,13 +137,13 @@ async fn acts_appear_as_they_happen_and_things_can_be_left_alone() {
     let (ground, driver) = (furnished().await, Driver::start().await.unwrap());
     let session = driver.open(DESK).await.unwrap();
     session.go(&format!("{}/acts", ground.base)).await.unwrap();
-    session.says("Live: new acts appear by themselves.").await.unwrap();
+    session.says("Live: new actions appear automatically.").await.unwrap();
     session.says("2 decisions: 1 done 2.0 KiB freed.").await.unwrap();
-    session.says("3 records in 1 journal").await.unwrap();
+    session.says("3 records in 1 file").await.unwrap();
     let hostile = "persistent://acme/week/<img src=x onerror=\"window.broken=1\">";
     ground.journal.write(intent(hostile, "d1")).await.unwrap();
     session.says(hostile).await.unwrap();
-    session.says("under way").await.unwrap();
+    session.says("in progress").await.unwrap();
     ground.journal.write(outcome(hostile, "d1")).await.unwrap();
     let rows = "return [...document.querySelectorAll('tbody[data-live] tr')].map((row) => row.innerText).filter((text) => text.includes('onerror'))";
     // The row of the act is the same, further on.
@@ -153,9 +153,9 @@ async fn acts_appear_as_they_happen_and_things_can_be_left_alone() {
     assert_eq!(session.run("return window.broken ?? null").await.unwrap(), json!(null));
     // So is what is said of the plan, and of the record.
     session.says("2 decisions: 2 done 4.0 KiB freed.").await.unwrap();
-    session.says("5 records in 1 journal").await.unwrap();
+    session.says("5 records in 1 file").await.unwrap();
     session.click("form[action='/record/check'] button").await.unwrap();
-    session.says("The record was read again").await.unwrap();
+    session.says("The audit log was checked from its first record").await.unwrap();
     // Ticks go with the button that leads on; by another way they would be lost, and the browser asks.
     session.go(&format!("{}/plan?acts=true", ground.base)).await.unwrap();
     let leaves = "const leaving = new Event('beforeunload', {cancelable: true}); window.dispatchEvent(leaving); return leaving.defaultPrevented";
@@ -164,22 +164,22 @@ async fn acts_appear_as_they_happen_and_things_can_be_left_alone() {
     session.click("input[name=ticked]").await.unwrap();
     assert_eq!(session.run(leaves).await.unwrap(), json!(true));
     session.click("button[value='/plan/approve']").await.unwrap();
-    session.says("Left out: 1").await.unwrap();
+    session.says("Excluded: 1").await.unwrap();
     session.says(name.as_str().unwrap()).await.unwrap();
     // What may be in the policy's way is told by the browser.
     session.go(&format!("{}/plan/item/1", ground.base)).await.unwrap();
     session.click("form[action='/protect'] button").await.unwrap();
-    session.says("It is left alone from now on.").await.unwrap();
+    session.says("Protection added.").await.unwrap();
     assert_eq!(ground.activity.protections().await.unwrap().len(), 2);
     // A question comes before what cannot be taken back, and "no" does nothing.
     session.go(&format!("{}/limits", ground.base)).await.unwrap();
     let confirm = "form[action='/scans/confirm'] button";
     session.click(confirm).await.unwrap();
-    assert!(session.answer(false).await.unwrap().contains("although it was stopped"));
+    assert!(session.answer(false).await.unwrap().contains("of this stopped scan?"));
     assert!(!ground.kinds().contains(&RecordKind::Confirm));
     session.click(confirm).await.unwrap();
     session.answer(true).await.unwrap();
-    session.says("Confirmed: its decisions may be carried out.").await.unwrap();
+    session.says("Confirmed: the scan's decisions may now be executed.").await.unwrap();
     assert!(ground.kinds().contains(&RecordKind::Confirm));
     // By keyboard alone: the first tab leads to the content.
     session.go(&ground.base).await.unwrap();
@@ -201,7 +201,7 @@ async fn who_may_only_look_finds_no_button() {
     session.go(&format!("{}/plan", ground.base)).await.unwrap();
     session.says("Your token").await.unwrap();
     session.keys("input[name=token]", "wrong\u{e007}").await.unwrap();
-    session.says("Nobody has this token.").await.unwrap();
+    session.says("Unknown token.").await.unwrap();
     session.keys("input[name=token]", &format!("{token}\u{e007}")).await.unwrap();
     session.says("bob, viewer").await.unwrap();
     session.says("Review and approve").await.unwrap();

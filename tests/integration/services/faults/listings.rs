@@ -214,7 +214,7 @@ fn a_cluster_that_seems_to_have_shrunk_stops_the_run() {
         let decide = move |call: &Call| (call.op == Op::GetChildren2 && call.path == path).then_some(lie);
         let liar = ZkLiar::start(&ground.rig.zk(), decide).unwrap();
         let ended = scan(liar.address(), &[]).exits(3);
-        assert!(ended.err.contains("max_shrink") && ended.err.contains("stopped before the first act"), "{ended:?}");
+        assert!(ended.err.contains("max_shrink") && ended.err.contains("stopped before the first action"), "{ended:?}");
         // The true listing is compared with the last one that was believed.
         let _ = scan(&ground.rig.zk(), &[]).exits(0);
         let _ = scan(liar.address(), &["--max-shrink", "1"]).exits(0);

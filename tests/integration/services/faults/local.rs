@@ -89,7 +89,7 @@ fn a_full_disk_under_the_record_stops_every_act() {
 
     // There is room again.
     let ended = run(&state, &[&["run", "--apply"], &source[..]].concat()).exits(0);
-    assert!(ended.out.contains("ledgers are gone"), "{ended:?}");
+    assert!(ended.out.contains("; deleted "), "{ended:?}");
     let _ = run(&state, &["audit", "verify"]).exits(0);
 }
 
@@ -114,7 +114,7 @@ fn a_second_instance_on_the_same_state_is_told_so() {
     let _ = first.wait().exits(0);
     // What it held is free again.
     let third = run(&state, &[&["run", "--apply", "--max-share", "1"], &source[..]].concat()).exits(0);
-    assert!(third.out.contains("ledgers are gone"), "{third:?}");
+    assert!(third.out.contains("; deleted "), "{third:?}");
 }
 
 /// However a run ended in the middle of its scan, the next one does not wait for it.
@@ -143,7 +143,7 @@ fn a_run_that_ended_in_the_middle_of_a_scan_is_in_nobodys_way() {
         eventually!("the next run ends", second.runs(), |running| !running, within = Duration::from_secs(60));
         let second = second.wait().exits(0);
         assert_eq!(
-            second.out.contains("nothing was to be done"),
+            second.out.contains("no action was needed"),
             name == "killed",
             "what is gone stays gone: {second:?}"
         );
@@ -217,7 +217,7 @@ fn a_rule_that_matches_everything_is_stopped_by_the_cap() {
             more,
         ];
         let ended = run(&state, &args.concat()).exits(3);
-        assert!(ended.err.contains("stopped before the first act"), "{ended:?}");
+        assert!(ended.err.contains("stopped before the first action"), "{ended:?}");
         let record = std::fs::read_to_string(state.join("audit/executor.jsonl")).unwrap();
         let kinds: Vec<Value> =
             record.lines().map(|l| serde_json::from_str::<Value>(l).unwrap()["kind"].clone()).collect();
@@ -229,6 +229,6 @@ fn a_rule_that_matches_everything_is_stopped_by_the_cap() {
     let _ = run(&state, &["plan", "--metadata-rate", "0", "--from", &from, "--config", &config, "-o", &file]).exits(0);
     let args = ["apply", &file, "--metadata-rate", "0", "--from", &from, "--admin", &url, "--config", &config];
     let ended = run(&state, &args).exits(3);
-    assert!(ended.err.contains("stopped before the first act"), "{ended:?}");
+    assert!(ended.err.contains("stopped before the first action"), "{ended:?}");
     assert!(broker.requests().is_empty(), "{:?}", broker.requests());
 }

@@ -60,7 +60,7 @@ fn a_spawned_nats_server_ends_with_its_process() {
 
     // Once through, over JetStream. Nothing is left behind but its folder.
     let ended = begin(&state, &args, &env).wait().exits(0);
-    assert!(ended.out.contains("ledgers are gone") && server(&state).is_none(), "{ended:?}");
+    assert!(ended.out.contains("; deleted ") && server(&state).is_none(), "{ended:?}");
     assert!(state.join("nats/store").is_dir() && !state.join("state.db").exists());
     let conf = std::fs::read_to_string(state.join("nats/server.conf")).unwrap();
     assert!(conf.contains("sync_interval: always"), "{conf}");

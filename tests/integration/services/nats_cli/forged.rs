@@ -258,13 +258,13 @@ impl World {
         operator.publish("$SRV.COPY", bytes.clone().into()).await.expect("sent");
         eventually!(async "the copy is stored", self.messages("COPY").await, |count| *count > 0);
         let before = place(&self.admin, "$JS.API.DIRECT.GET.COPY", br#"{"seq":1}"#.to_vec()).await;
-        self.buried(before, role, "a copy by DIRECT.GET", Some(&bytes), "copy out of stream COPY").await;
+        self.buried(before, role, "a copy by DIRECT.GET", Some(&bytes), "a copy read from stream COPY").await;
         let republish = json!({ "src": "$SRV.AGAIN", "dest": subject });
         let again = json!({ "name": "AGAIN", "subjects": ["$SRV.AGAIN"], "republish": republish, "storage": "file" });
         let _ = api(&self.admin, "STREAM.CREATE.AGAIN", &again).await;
         let before = self.messages("TT_DLQ").await;
         operator.publish("$SRV.AGAIN", bytes.clone().into()).await.expect("sent");
-        self.buried(before, role, "a copy by a stream that publishes again", Some(&bytes), "copy out of stream AGAIN")
+        self.buried(before, role, "a copy by a stream that publishes again", Some(&bytes), "a copy read from stream AGAIN")
             .await;
         for stream in ["COPY", "AGAIN"] {
             let _ = api(&self.admin, &format!("STREAM.DELETE.{stream}"), &json!({})).await;

@@ -247,7 +247,7 @@ fn what_nobody_settled_is_buried() {
     eventually!(
         "the event becomes a dead letter",
         run(ground.state(), &["nats", "bury", "--nats", &url]).exits(0).out,
-        |out| out.starts_with("1 events")
+        |out| out.starts_with("1 event moved")
     );
     let letters = ground.letters();
     assert_eq!((letters.len(), &letters[0]["role"], &letters[0]["tries"]), (1, &json!("executor"), &json!(deliveries)));

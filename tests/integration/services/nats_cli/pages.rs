@@ -109,7 +109,7 @@ impl Page {
     /// No page and no action asks NATS for what it may not.
     fn never_refused(&self) {
         let log = std::fs::read_to_string(self.process.log()).expect("a log");
-        assert!(log.contains("running") && !log.contains("NATS refuses something"), "{log}");
+        assert!(log.contains("running") && !log.contains("NATS reported an error"), "{log}");
     }
 }
 
@@ -175,7 +175,7 @@ async fn the_console_shows_and_does_everything_with_its_users_rights_and_no_more
     for step in ["approved", "called", "verified", "freed"] {
         assert!(steps.contains(&step), "{step}: {steps:?}");
     }
-    assert!(story.to_string().contains("heard over the bus"), "{story}");
+    assert!(story.to_string().contains("received from the bus"), "{story}");
 
     // What an executor's user can say without an executor's key.
     let genuine = Event::from_bytes(&world.result("trimtab.res.jetstream.done").await).expect("an event");
@@ -309,5 +309,5 @@ async fn only_looks(page: &Page, subject: &str) {
         (page.json("marks").await["protections"].clone(), page.json("dead-letters").await),
         (json!([]), letters)
     );
-    assert!(page.get("/plan/approve").await.1.contains("this console has no key that executors obey"));
+    assert!(page.get("/plan/approve").await.1.contains("this console has no signing key that executors trust"));
 }

@@ -25,7 +25,7 @@ fn scan_and_decider_warn_about_different_rules() {
 
     let warning = "decider bare has other rules than scanner one";
     let scanned = eventually!("a warning and an action", text(&cli, &["scan", "--wait"]).exits(0), |ended| {
-        ended.err.contains(warning) && ended.err.contains("1 acts would free")
+        ended.err.contains(warning) && ended.err.contains("1 action would free")
     });
     // A pipe gets JSON in text mode too, as in release 0.1.0.
     assert!(scanned.json()["warnings"][0].as_str().unwrap().starts_with(warning), "{scanned:?}");

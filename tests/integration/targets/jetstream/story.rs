@@ -216,13 +216,13 @@ pub(crate) async fn a_plan_that_is_applied_skips_what_changed_since() {
     let operator = operator(&folder, &ground.rig, &rules);
     let file = folder.path().join("plan.json").display().to_string();
     let plan = || run(folder.path(), &operator.place(&["plan", "--remember", "-o", &file])).exits(0);
-    eventually!(async "a plan with 4 actions", plan(), |planned| planned.out.contains("4 acts would free"));
+    eventually!(async "a plan with 4 actions", plan(), |planned| planned.out.contains("4 actions would free"));
     // Without leave in so many words the same plan only reports.
     let told = folder.path().join("told.toml");
     std::fs::write(&told, rules.replace("allow_unguarded = true\n", "")).unwrap();
     let told = told.display().to_string();
     let reported = run(folder.path(), &["plan", "--explain", "--from", &operator.from, "--config", &told]).exits(0);
-    assert!(reported.out.contains("allow_unguarded = true") && reported.out.contains("0 acts"), "{reported:?}");
+    assert!(reported.out.contains("allow_unguarded = true") && reported.out.starts_with("Nothing can be reclaimed now"), "{reported:?}");
 
     ground.drain("TWO", "old", 1).await;
     // More comes meanwhile, which was not decided about.
@@ -270,7 +270,7 @@ pub(crate) async fn our_own_streams_are_scanned_without_harm() {
         let operator = operator(&folder, &ground.rig, &rules);
         for _ in 0..4 {
             let ended = operator.run();
-            assert!(ended.out.contains("nothing was to be done"), "{ended:?}");
+            assert!(ended.out.contains("no action was needed"), "{ended:?}");
             // Elapsed time is the input: an unprotected consumer would become stale.
             tokio::time::sleep(Duration::from_millis(600)).await;
         }

@@ -308,7 +308,7 @@ fn one_goes_and_comes_back(ground: &mut Ground, one: i64) -> String {
     assert_eq!(ground.client.run(&format!("stat {}", ledger_path(one))).unwrap(), "none");
     let undo = ["undo", decision, "--by", "test", "--from", &from];
     let undone = ground.trimtab(&undo).exits(0);
-    assert!(undone.out.contains("Taken back"), "{undone:?}");
+    assert!(undone.out.contains("Undone"), "{undone:?}");
     assert_eq!(ground.value(&ledger_path(one)), value);
     // A second one finds it there.
     assert!(ground.trimtab(&undo).exits(4).out.contains("exists"));

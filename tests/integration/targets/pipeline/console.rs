@@ -50,7 +50,7 @@ pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &st
         place = format!("&after={next}");
     }
     let page = get("/plan/approve").unwrap();
-    assert!(page.contains("by 1 act"), "{page}");
+    assert!(page.contains("by 1 action"), "{page}");
     post("/plan/approve", &["form", "plan", "digest"].map(|name| format!("{name}={}", field(&page, name))));
     let acts = eventually!("a completed action", json("/api/v1/acts"), |acts| {
         acts["acts"].as_array().unwrap().iter().any(|act| act["status"] == "done")

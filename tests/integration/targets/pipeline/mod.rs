@@ -99,7 +99,7 @@ fn a_run_in_one_process_frees_exactly_what_is_due() {
     assert_eq!(lists(&mut client), before);
     let acts = plan["totals"]["proposed"]["acts"].as_u64().unwrap();
     let looked = run(state, &["run", "--from", &from, "--topic-policies", &policies]).exits(0);
-    assert!(looked.out.contains("Only looked"), "{looked:?}");
+    assert!(looked.out.contains("Dry run: nothing was changed"), "{looked:?}");
     assert!(proxy.record().writes().is_empty(), "{:?}", proxy.record().writes());
 
     // The default limit on the share stops a run that would act on most topics, before the first act.
@@ -115,7 +115,7 @@ fn a_run_in_one_process_frees_exactly_what_is_due() {
     assert!(!lost(&before, &one, approved).is_empty());
 
     let ran = run(state, &[&args[..], &["--max-share", "1"]].concat()).exits(0);
-    assert!(ran.out.contains("ledgers are gone"), "{ran:?}");
+    assert!(ran.out.contains("; deleted "), "{ran:?}");
     let after = lists(&mut client);
     let gone = as_fated(&before, &after);
     for id in &gone {
@@ -283,10 +283,10 @@ fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
     // A role without rights frees nothing, and is told what it lacks.
     let refused = run_as("nobody").exits(1);
     assert!(refused.out.contains("check the token"), "{refused:?}");
-    assert!(refused.out.contains("; 0 ledgers are gone"), "{refused:?}");
+    assert!(refused.out.contains("; deleted 0 ledgers"), "{refused:?}");
     let ran = run_as(SUPERUSER).exits(0);
     assert!(ran.out.contains(" done; "), "{ran:?}");
-    assert!(!ran.out.contains("; 0 ledgers are gone"), "{ran:?}");
+    assert!(!ran.out.contains("; deleted 0 ledgers"), "{ran:?}");
     let secret = rig.token(SUPERUSER).unwrap();
     assert!(!ran.err.contains(&secret) && !ran.out.contains(&secret));
     for entry in std::fs::read_dir(state.join("audit")).unwrap() {

@@ -667,7 +667,7 @@ impl Processes {
 
 /// Segments that workers verified, as `recover` says.
 fn by_workers(ended: &binary::Ended) -> usize {
-    let line = ended.out.lines().find(|line| line.ends_with("segments were verified by workers"));
+    let line = ended.out.lines().find(|line| line.ends_with(" verified by workers"));
     line.and_then(|line| line.split(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("{ended:?}"))
 }
 
@@ -759,7 +759,7 @@ fn nats_dies_in_the_middle_and_everything_is_done_here() {
     ground.wait_for_work(worker.pid());
     ground.nats.kill9(0).unwrap();
     let ended = running.wait().exits(0);
-    assert!(ended.err.contains("what came of the recovery was not told to the audit"), "{ended:?}");
+    assert!(ended.err.contains("cannot send the recovery outcomes to the audit log"), "{ended:?}");
     assert_eq!(differences(&ground.twin, &ground.dir), Vec::<String>::new());
 }
 

@@ -85,19 +85,20 @@ fn what_is_cut_is_told() {
     flip(&dir, "lab-plain-0-0/00000000000000000217.log", 12_000);
     let check = recover(&dir, &["--check"]).exits(0);
     let ended = recover(&dir, &[]).exits(0);
-    let cut = "  lab-plain-0-0: segment 217 cut at byte 11591, 11.35 KiB from offset 244 on (a checksum that does not fit at byte 11591)";
-    for out in [&check.out, &ended.out] {
+    let cut = "  lab-plain-0-0: segment 217 cut at byte 11591, 11.35 KiB from offset 244 on (a checksum mismatch at byte 11591)";
+    for (out, would_be) in [(&check.out, "would be "), (&ended.out, "")] {
+        let cut = cut.replacen("217 ", &format!("217 {would_be}"), 1);
         assert!(out.lines().any(|line| line == cut), "{out}");
-        let gone = "  lab-plain-0-0: segment 268 taken out, ";
+        let gone = &format!("  lab-plain-0-0: segment 268 {would_be}removed, ");
         assert!(
-            out.lines().any(|line| line.starts_with(gone) && line.ends_with("(segment 217 before it was cut)")),
+            out.lines().any(|line| line.starts_with(gone) && line.ends_with("(an earlier segment, 217, is damaged)")),
             "{out}"
         );
     }
     assert!(check.out.starts_with("DIR: would be recovered\n"), "{}", check.out);
     assert!(check.out.ends_with("check only: recovery would succeed (TIME)"), "{}", check.out);
     assert!(!check.out.contains("trimtab-cut"), "{}", check.out);
-    assert!(ended.out.contains("\n  what was cut is in ") && ended.out.contains(".trimtab-cut/RUN\n"), "{}", ended.out);
+    assert!(ended.out.contains("\n  the removed data is saved in ") && ended.out.contains(".trimtab-cut/RUN\n"), "{}", ended.out);
 }
 
 #[test]
@@ -142,7 +143,7 @@ fn a_failure_names_every_segment_and_exits_with_1() {
     assert!(ended.out.ends_with("log recovery failed (TIME)"), "{}", ended.out);
     assert!(ended.err.starts_with("log recovery failed:\n"), "{}", ended.err);
     for folder in ["lab-plain-0-0", "lab-gzip-1-1"] {
-        assert!(ended.err.contains(&format!("  DIR/{folder}: could not look at DIR/{folder}/")), "{}", ended.err);
+        assert!(ended.err.contains(&format!("  DIR/{folder}: could not read the metadata of DIR/{folder}/")), "{}", ended.err);
     }
     assert_eq!(ended.err.lines().count(), 3, "{}", ended.err);
     assert!(!dir.join(".kafka_cleanshutdown").exists());
@@ -189,9 +190,9 @@ fn a_refusal_says_what_to_do_and_exits_with_4() {
     let (_top, dir) = fixture();
     fs::write(dir.join("recovery-point-offset-checkpoint"), [0; 20]).unwrap();
     let ended = recover(&dir, &[]).exits(4);
-    assert_eq!(ended.out, "DIR: refused, no clean-shutdown marker\nlog recovery refused a part (TIME)");
+    assert_eq!(ended.out, "DIR: refused, no clean-shutdown marker\nlog recovery refused a directory or partition (TIME)");
     assert!(
-        ended.err.starts_with("log recovery refused a part:\n  DIR: refused DIR/recovery-point-offset-checkpoint: ")
+        ended.err.starts_with("log recovery refused a directory or partition:\n  DIR: refused DIR/recovery-point-offset-checkpoint: ")
     );
     assert!(ended.err.contains("--repair-checkpoints"), "{}", ended.err);
     let ended = recover(&dir, &["--repair-checkpoints"]).exits(0);
@@ -286,7 +287,7 @@ fn a_signal_in_the_middle_exits_with_3() {
     running.stop();
     running.thaw();
     let ended = running.wait().exits(3);
-    assert!(ended.err.contains("it was asked to stop; not verified yet: segments "), "{}", ended.err);
+    assert!(ended.err.contains("the run was cancelled; segments not verified yet: "), "{}", ended.err);
     assert!(!dir.join(".kafka_cleanshutdown").exists());
     let ended = recover(&dir, &[]).exits(0);
     assert!(!ended.out.contains(" 0 verified earlier"), "{}", ended.out);
@@ -359,7 +360,7 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
         trimtab_tests::http::once("GET", &url, None, None, Duration::from_secs(20)).unwrap().ok().unwrap().body
     };
     let read = page("/recovery");
-    assert!(read.contains(&name) && read.contains("under way") && read.contains("Segments"), "{read}");
+    assert!(read.contains(&name) && read.contains("in progress") && read.contains("Segments"), "{read}");
 
     // It is killed. Who watches is told that nothing is heard of it any more.
     let mut watching = TcpStream::connect(port.address()).unwrap();
@@ -370,7 +371,7 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
     kill_process(pid, Signal::KILL).unwrap();
     assert_eq!(running.wait().code, -1);
     let (mut heard, mut some) = (String::new(), [0; 4096]);
-    while !heard.contains("No word from it") {
+    while !heard.contains("No progress report for") {
         let count = watching.read(&mut some).unwrap();
         assert!(count > 0, "{heard}");
         heard.push_str(&String::from_utf8_lossy(&some[..count]));
@@ -378,7 +379,7 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
     let shown = recoveries(&port)[0].clone();
     assert_eq!(shown["state"], "no word");
     assert!(shown["progress"]["silent_s"].as_u64().unwrap() >= 10, "{shown}");
-    assert!(page("/recovery").contains("This is how far it was then"));
+    assert!(page("/recovery").contains("This is its last reported progress"));
 
     // The next run goes on, and its end is told.
     let _ = begin().wait().exits(0);
@@ -405,7 +406,7 @@ fn what_is_refused_is_told_and_progress_that_cannot_be_written_stops_nothing() {
     for dir in told {
         assert_eq!(dir["state"], "refused", "{dir}");
         assert!(dir["failed"].as_u64().unwrap() > 0 && dir["partitions"][0] == dir["partitions"][1], "{dir}");
-        assert!(dir["errors"][0].as_str().unwrap().contains("the same partition lies in another log dir"), "{dir}");
+        assert!(dir["errors"][0].as_str().unwrap().contains("the same partition also exists in another log dir"), "{dir}");
     }
 
     // A folder that is none.

@@ -82,7 +82,7 @@ fn a_member_of_the_volume_group_can_recover() {
     as_root(|dir| {
         change("chmod", "g+w", dir);
         let ended = recover_as(OTHER, GROUP, &[dir]).exits(0);
-        assert!(ended.out.contains("what was cut is in the files"), "the parent is not writable: {}", ended.out);
+        assert!(ended.out.contains("the cut data is in the files"), "the parent is not writable: {}", ended.out);
         all_files(dir)
             .iter()
             .filter(|file| file.to_str().unwrap().contains("trimtab-cut-"))

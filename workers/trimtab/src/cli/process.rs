@@ -214,7 +214,7 @@ impl Process {
             stop: self.stop.clone(),
             tasks: self.tasks.clone(),
         };
-        Ok(Some(Console::start(parts)?))
+        Ok(Some(Console::start_for(self.config.system, parts)?))
     }
 
     pub(crate) fn once(&self) -> Once {
