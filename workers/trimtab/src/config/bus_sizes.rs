@@ -1,9 +1,10 @@
 //! `nats.profile`, `[nats.sizes]` and `nats.max_ack_pending`.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
-
-use super::ConfigError;
 use trimtab_runtime::values::field;
+
+use super::{ConfigError, schema};
 
 const MIB: u64 = 1024 * 1024;
 /// Holds two events of the largest size, or three documents.
@@ -35,28 +36,45 @@ impl TryFrom<String> for Profile {
 }
 
 /// `[nats.sizes]`, in bytes per replica. The bus has the defaults for the sizes that are not set.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Sizes {
-    #[serde(deserialize_with = "size")]
+    /// Maximum size of each work queue.
+    #[serde(deserialize_with = "deserialize_size")]
+    #[schemars(with = "schema::Size")]
     pub(crate) queue: Option<u64>,
-    #[serde(deserialize_with = "size")]
+    /// Maximum size of the stream of outcomes and reports. When it is full, the oldest are dropped.
+    #[serde(deserialize_with = "deserialize_size")]
+    #[schemars(with = "schema::Size")]
     pub(crate) results: Option<u64>,
-    #[serde(deserialize_with = "size")]
+    /// Maximum size of the dead letter stream.
+    #[serde(deserialize_with = "deserialize_size")]
+    #[schemars(with = "schema::Size")]
     pub(crate) dead_letters: Option<u64>,
-    #[serde(deserialize_with = "size")]
+    /// Maximum size of each key-value bucket. Writes to a full bucket fail.
+    #[serde(deserialize_with = "deserialize_size")]
+    #[schemars(with = "schema::Size")]
     pub(crate) bucket: Option<u64>,
 }
 
-fn size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+fn deserialize_size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     field::bytes(from).map(Some)
 }
 
 /// The configured limits, completed from the profile.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, JsonSchema)]
+#[schemars(default)]
 pub(crate) struct BusLimits {
+    /// The defaults for `[nats.sizes]` and `max_ack_pending`. `small` fits an account with 256 MiB of storage and a
+    /// `max_ack_pending` of 1,000.
+    #[schemars(rename = "nats.profile", with = "String", extend("enum" = [Profile::Standard, Profile::Small]))]
     pub(crate) profile: Profile,
+    /// Stream sizes per replica, each at least 2 MiB. `nats.profile` supplies those that are not set.
+    #[schemars(rename = "nats.sizes")]
     pub(crate) sizes: Sizes,
+    /// Upper limit on unacknowledged events per role and on queued scan requests, at least 256. `nats.profile`
+    /// supplies the default.
+    #[schemars(rename = "nats.max_ack_pending")]
     pub(crate) max_ack_pending: Option<u64>,
 }
 
@@ -81,8 +99,8 @@ impl BusLimits {
             }
         }
         match self.max_ack_pending {
-            Some(most @ ..MIN_ACK_PENDING) => {
-                Err(ConfigError(format!("nats.max_ack_pending is {most}; set at least {MIN_ACK_PENDING}")))
+            Some(limit @ ..MIN_ACK_PENDING) => {
+                Err(ConfigError(format!("nats.max_ack_pending is {limit}; set at least {MIN_ACK_PENDING}")))
             }
             _ => Ok(()),
         }

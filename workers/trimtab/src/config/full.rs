@@ -7,79 +7,102 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use config::{Map, Source, Value, ValueKind};
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use trimtab_recovery::Properties;
+use trimtab_runtime::config::redact;
 use trimtab_targets::pulsar::auth::Secret;
 
 use super::bus_sizes::BusLimits;
 use super::nats_access::{NatsFlags, NatsKeys, check_domain};
 use super::redaction::redact_parse_error;
-use super::{Config, ConfigError, OAuth2Config, explain_syntax_error, is_top_level};
-use trimtab_runtime::config::redact;
+use super::{Config, ConfigError, OAuth2Config};
+
+/// The top-level keys that have an environment variable, without the `TRIMTAB_` prefix.
+pub(super) const TOP_LEVEL_VARIABLES: [&str; 6] =
+    ["MODE", "SYSTEM", "STATE_DIR", "EVERY", "AGE_RULE", "DECISION_VALID"];
+
+/// The keys whose environment variable is a comma-separated list.
+pub(super) const LIST_VARIABLES: [&str; 9] = [
+    "pulsar.admin",
+    "pulsar.service",
+    "pulsar.allowed_hosts",
+    "pulsar.system_cursors",
+    "keys.trusted_deciders",
+    "keys.trusted_executors",
+    "console.trusted_proxies",
+    "console.operators",
+    "console.hosts",
+];
 
 /// The configuration that commands use.
-#[derive(Clone, Default)]
+///
+/// The schema describes only the additional keys, under their dotted paths.
+#[derive(Clone, Default, JsonSchema)]
 pub(crate) struct FullConfig {
+    #[schemars(skip)]
     pub(crate) released: Config,
-    /// `pulsar.configuration_metadata`
+    /// Address of the configuration store (the brokers' `configurationMetadataStoreUrl`), if it is separate from
+    /// `metadata`.
+    #[schemars(rename = "pulsar.configuration_metadata")]
     pub(crate) configuration_metadata: Option<String>,
-    /// `pulsar.bookkeeper_metadata`
+    /// Address of BookKeeper's metadata (the brokers' `bookkeeperMetadataServiceUri`), if it is separate from
+    /// `metadata`. Its path replaces `ledgers_root`.
+    #[schemars(rename = "pulsar.bookkeeper_metadata")]
     pub(crate) bookkeeper_metadata: Option<String>,
-    /// `bookkeeper.exclusive`
+    /// Declares that no other Pulsar cluster uses this BookKeeper, and disables the checks for a shared one.
+    #[schemars(rename = "bookkeeper.exclusive", default)]
     pub(crate) exclusive_bookkeeper: bool,
-    /// `pulsar.oauth2`. `--token-file` overrides it.
+    /// OAuth2 client credentials for brokers. `--token-file` overrides this section.
+    #[schemars(rename = "pulsar.oauth2")]
     pub(crate) oauth2: Option<OAuth2Config>,
     /// A token written into `client.conf`.
+    #[schemars(skip)]
     pub(crate) inline_token: Option<Secret>,
-    /// Further keys of `[nats]`.
+    #[schemars(rename = "nats")]
     pub(crate) bus_keys: NatsKeys,
-    /// `nats.domain`
+    /// The JetStream domain of the bus and the store.
+    #[schemars(rename = "nats.domain")]
     pub(crate) bus_domain: Option<String>,
+    #[schemars(flatten)]
     pub(crate) bus_limits: BusLimits,
-    /// Further keys of `[jetstream]`.
+    #[schemars(rename = "jetstream")]
     pub(crate) target_keys: NatsKeys,
+    #[schemars(skip)]
     pub(crate) nats_flags: NatsFlags,
+    /// The keys that the file or the environment sets.
+    #[schemars(skip)]
     explicit: BTreeSet<String>,
 }
 
 impl FullConfig {
-    /// Reads a file, if one is given, and the environment over it.
+    /// Loads the file, if one is given, and applies the environment variables over it.
     pub(crate) fn load(file: Option<&Path>) -> Result<FullConfig, ConfigError> {
         let mut sources = config::Config::builder();
         if let Some(file) = file {
             sources = sources.add_source(config::File::from(file).format(config::FileFormat::Toml));
         }
-        let lists = [
-            "pulsar.admin",
-            "pulsar.service",
-            "pulsar.allowed_hosts",
-            "pulsar.system_cursors",
-            "keys.trusted_deciders",
-            "keys.trusted_executors",
-            "console.trusted_proxies",
-            "console.operators",
-            "console.hosts",
-        ];
         let mut environment = config::Environment::with_prefix("TRIMTAB")
             .prefix_separator("_")
             .separator("__")
             .try_parsing(true)
             .list_separator(",");
-        for key in lists {
+        for key in LIST_VARIABLES {
             environment = environment.with_list_parse_key(key);
         }
-        // `TRIMTAB_CONFIG` names the file itself, `TRIMTAB_TEST_…` and the like are not settings.
-        let own: BTreeMap<String, String> = std::env::vars()
+        // Other variables with the prefix, such as `TRIMTAB_CONFIG` and `TRIMTAB_TEST_…`, are not keys.
+        let variables: BTreeMap<String, String> = std::env::vars()
             .filter(|(name, _)| {
-                name.strip_prefix("TRIMTAB_").is_some_and(|rest| rest.contains("__") || is_top_level(rest))
+                name.strip_prefix("TRIMTAB_")
+                    .is_some_and(|rest| rest.contains("__") || TOP_LEVEL_VARIABLES.contains(&rest))
             })
             .collect();
-        let environment = environment.source(Some(own.into_iter().collect()));
+        let environment = environment.source(Some(variables.into_iter().collect()));
         let built = sources.add_source(environment).build().map_err(|e| explain_syntax_error(&e))?;
         let mut config =
             FullConfig::from_sources(built).map_err(|e| ConfigError(redact_parse_error(&e.to_string())))?;
         let Config { keys, pulsar, .. } = &mut config.released;
-        // An empty variable is a list with nothing in it, not with one empty name.
+        // An empty variable means an empty list, not a list with one empty entry.
         for list in [&mut keys.trusted_deciders, &mut keys.trusted_executors, &mut pulsar.admin, &mut pulsar.service] {
             list.retain(|entry| !entry.is_empty());
         }
@@ -99,17 +122,17 @@ impl FullConfig {
             }
         }
         Ok(FullConfig {
-            configuration_metadata: take(&mut root, "pulsar", "configuration_metadata")?,
-            bookkeeper_metadata: take(&mut root, "pulsar", "bookkeeper_metadata")?,
-            exclusive_bookkeeper: take(&mut root, "bookkeeper", "exclusive")?.unwrap_or(false),
-            oauth2: take(&mut root, "pulsar", "oauth2")?,
+            configuration_metadata: take_key(&mut root, "pulsar", "configuration_metadata")?,
+            bookkeeper_metadata: take_key(&mut root, "pulsar", "bookkeeper_metadata")?,
+            exclusive_bookkeeper: take_key(&mut root, "bookkeeper", "exclusive")?.unwrap_or(false),
+            oauth2: take_key(&mut root, "pulsar", "oauth2")?,
             inline_token: None,
             bus_keys: take_nats_keys(&mut root, "nats")?,
-            bus_domain: take(&mut root, "nats", "domain")?,
+            bus_domain: take_key(&mut root, "nats", "domain")?,
             bus_limits: BusLimits::new(
-                take(&mut root, "nats", "profile")?.unwrap_or_default(),
-                take(&mut root, "nats", "sizes")?.unwrap_or_default(),
-                take(&mut root, "nats", "max_ack_pending")?,
+                take_key(&mut root, "nats", "profile")?.unwrap_or_default(),
+                take_key(&mut root, "nats", "sizes")?.unwrap_or_default(),
+                take_key(&mut root, "nats", "max_ack_pending")?,
             ),
             target_keys: take_nats_keys(&mut root, "jetstream")?,
             nats_flags: NatsFlags::default(),
@@ -173,11 +196,20 @@ impl std::fmt::Debug for FullConfig {
     }
 }
 
+/// The TOML parser quotes the offending line, where a no-break space pasted from a web page is invisible.
+fn explain_syntax_error(error: &config::ConfigError) -> ConfigError {
+    let mut message = redact_parse_error(&error.to_string());
+    if error.to_string().contains('\u{a0}') {
+        message.push_str("; the line contains a no-break space (U+00A0), replace it with a plain space");
+    }
+    ConfigError(message)
+}
+
 fn take_nats_keys(root: &mut Map<String, Value>, section: &str) -> Result<NatsKeys, config::ConfigError> {
     Ok(NatsKeys {
-        token_file: take(root, section, "token_file")?,
-        tls_first: take(root, section, "tls_first")?.unwrap_or(false),
-        context_name: take(root, section, "context")?,
+        token_file: take_key(root, section, "token_file")?,
+        tls_first: take_key(root, section, "tls_first")?.unwrap_or(false),
+        context_name: take_key(root, section, "context")?,
         context: None,
     })
 }
@@ -193,7 +225,7 @@ pub(crate) fn read_properties(path: &Path) -> Result<Properties, ConfigError> {
 }
 
 /// Removes a key, which [`Config`] would reject as unknown.
-fn take<T: DeserializeOwned>(
+fn take_key<T: DeserializeOwned>(
     root: &mut Map<String, Value>,
     section: &str,
     key: &str,

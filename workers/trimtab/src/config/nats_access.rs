@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use trimtab_events::secret::{Secret, SecretUrl};
 
 use super::ConfigError;
@@ -69,12 +70,19 @@ impl Access {
 }
 
 /// The keys of `[nats]` and `[jetstream]` that the released sections have no field for.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, JsonSchema)]
+#[schemars(default)]
 pub(crate) struct NatsKeys {
+    /// File with an authentication token.
     pub(crate) token_file: Option<PathBuf>,
+    /// Start the TLS handshake before the server's greeting, for servers with `handshake_first`.
     pub(crate) tls_first: bool,
+    /// A context of the `nats` CLI, by name or as the path of its `.json` file. It supplies the address, login and
+    /// TLS settings that this section does not set.
+    #[schemars(rename = "context")]
     pub(crate) context_name: Option<String>,
     /// The context of that name, once it is loaded.
+    #[schemars(skip)]
     pub(crate) context: Option<Access>,
 }
 

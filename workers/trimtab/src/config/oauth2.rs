@@ -2,20 +2,25 @@
 
 use std::path::PathBuf;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use trimtab_targets::pulsar::auth::Secret;
 
 /// The OAuth2 client credentials flow.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct OAuth2Config {
-    /// Pulsar's JSON key file. A path, a `file:` URL or a `data:` URL.
-    #[serde(rename = "credentials_file", serialize_with = "show_key", deserialize_with = "key_file")]
+    /// Pulsar's JSON key file with `client_id` and `client_secret`: a path, a `file:` URL or a `data:` URL.
+    #[serde(rename = "credentials_file", serialize_with = "serialize_key", deserialize_with = "deserialize_key")]
+    #[schemars(with = "Option<String>")]
     pub(crate) key: Option<Secret>,
+    /// URL of the issuer. Defaults to `issuer_url` in the key file.
     pub(crate) issuer_url: Option<String>,
+    /// The audience to request a token for.
     pub(crate) audience: Option<String>,
+    /// The scopes to request, separated by spaces.
     pub(crate) scope: Option<String>,
-    /// Certificate authorities of the issuer. Defaults to `pulsar.ca_file`.
+    /// PEM file with the certificate authorities for the issuer. Defaults to `pulsar.ca_file`.
     pub(crate) ca_file: Option<PathBuf>,
 }
 
@@ -31,10 +36,10 @@ impl OAuth2Config {
     }
 }
 
-fn show_key<S: Serializer>(key: &Option<Secret>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_key<S: Serializer>(key: &Option<Secret>, serializer: S) -> Result<S::Ok, S::Error> {
     key.as_ref().map(Secret::to_string).serialize(serializer)
 }
 
-fn key_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Secret>, D::Error> {
+fn deserialize_key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Secret>, D::Error> {
     super::auth_params::parse_key(&String::deserialize(deserializer)?).map(Some).map_err(serde::de::Error::custom)
 }

@@ -6,7 +6,6 @@
 use std::fmt;
 
 use trimtab_events::secret::SecretUrl;
-
 use trimtab_runtime::config::redact;
 
 use super::{HedwigConfig, JetStreamConfig, NatsConfig, NotifyConfig, PulsarConfig};

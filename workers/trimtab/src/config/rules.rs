@@ -1,0 +1,153 @@
+//! The `[[rules]]` entries, and their compilation into a policy.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use trimtab_policy::{Action, OrphanRules, Policy, PolicyConfig, Protect, Rule, Trust};
+use trimtab_runtime::values::field;
+
+use super::{Config, ConfigError, System, parse_bytes, schema};
+
+/// One entry of `[[rules]]`, before it is compiled.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RuleText {
+    /// Name of the rule in reasons. Defaults to its position, such as `rules[0]`.
+    pub name: String,
+    /// Globs over `tenant/namespace/topic`. `*` matches within one part and `**` across parts. An empty list matches
+    /// every topic.
+    #[serde(rename = "match")]
+    pub topics: Vec<String>,
+    /// Apply the rule only to the target with this name.
+    pub target: Option<String>,
+    /// `reclaim` (or `consume`) trims topics and acknowledges the backlog of stale subscribers. `delete` trims topics
+    /// and deletes stale subscribers. `report` lists what could be reclaimed without executing anything. `keep` keeps
+    /// everything.
+    #[schemars(with = "schema::Choice<Action>")]
+    pub action: Action,
+    /// Protects everything that the rule matches.
+    pub protect: Option<ProtectText>,
+    /// Keep each ledger for at least this long after it was closed, regardless of the target's retention.
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub retention: Option<Duration>,
+    /// Keep at least this much data per topic, regardless of the target's retention.
+    #[schemars(with = "schema::Size")]
+    pub size: Option<String>,
+    /// Expire messages older than this. Requires `override` if the target has a longer TTL or none.
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub ttl: Option<Duration>,
+    /// Allow `ttl` and `stale_after` to discard data that the target's own policies would keep.
+    #[serde(rename = "override")]
+    pub overrides: bool,
+    /// Skip topics and subscribers that would free less than this.
+    #[schemars(with = "schema::Size")]
+    pub min_reclaim: Option<String>,
+    /// Globs over subscription names. If set, the rule applies to these subscribers of the matched topics instead of to
+    /// the topics.
+    pub subscription: Vec<String>,
+    /// A subscriber with no activity for longer than this is stale. If neither this key nor the target's own policies
+    /// set an expiration, no subscriber is stale.
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub stale_after: Option<Duration>,
+    /// Number of scans that must observe a subscriber unchanged before it is stale.
+    pub sightings: Option<u32>,
+    /// How inactivity is measured. `history` uses the observations of trimtab's own scans. `field` uses the timestamps
+    /// that the system stores, which can be wrong in both directions.
+    #[schemars(with = "schema::Choice<Trust>")]
+    pub trust: Trust,
+    /// Grace period between the notice about a stale subscriber and the action. `0s` executes the action without a
+    /// notice.
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub grace: Option<Duration>,
+    /// Allow actions that the server executes even if the subscriber has just reconnected; otherwise they are only
+    /// reported. This applies to all actions on JetStream consumers.
+    pub allow_unguarded: bool,
+}
+
+/// The `protect` table of a rule.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProtectText {
+    /// The person or team that requested the protection.
+    pub by: String,
+    /// When the protection ends. If unset, it does not expire.
+    #[serde(default, deserialize_with = "field::until")]
+    #[schemars(with = "schema::Time")]
+    pub until: Option<jiff::Timestamp>,
+}
+
+impl RuleText {
+    pub(super) fn compile(&self, index: usize) -> Result<Rule, ConfigError> {
+        let seconds = |d: Option<Duration>| d.map(whole_seconds);
+        let name = if self.name.is_empty() { format!("rules[{index}]") } else { self.name.clone() };
+        let bytes = |field: &str, text: &Option<String>| {
+            let parse =
+                |text: &String| parse_bytes(text).map_err(|why| ConfigError(format!("rule {name}: {field}: {why}")));
+            text.as_ref().map(parse).transpose()
+        };
+        Ok(Rule {
+            topics: self.topics.clone(),
+            target: self.target.clone(),
+            action: self.action,
+            protect: self.protect.as_ref().map(|protect| Protect {
+                by: protect.by.clone(),
+                until_ms: protect.until.map(|until| until.as_millisecond()),
+            }),
+            retention_s: seconds(self.retention),
+            retention_bytes: bytes("size", &self.size)?,
+            ttl_s: seconds(self.ttl),
+            overrides: self.overrides,
+            min_reclaim_bytes: bytes("min_reclaim", &self.min_reclaim)?.unwrap_or(0),
+            subscriptions: self.subscription.clone(),
+            stale_after_s: seconds(self.stale_after),
+            sightings: self.sightings,
+            trust: self.trust,
+            grace_s: seconds(self.grace),
+            allow_unguarded: self.allow_unguarded,
+            name,
+        })
+    }
+}
+
+impl Config {
+    /// Compiles the policy. Its hash is that of the serialised [`PolicyConfig`].
+    ///
+    /// # Errors
+    /// If a rule is invalid.
+    pub fn policy(&self) -> Result<Policy, ConfigError> {
+        let mut rules =
+            self.rules.iter().enumerate().map(|(index, rule)| rule.compile(index)).collect::<Result<Vec<_>, _>>()?;
+        if self.system == System::Bookkeeper {
+            // Rules for the cluster's topics also apply to their ledgers.
+            for rule in rules.iter_mut().filter(|rule| rule.target.as_ref() == Some(&self.pulsar.name)) {
+                rule.target = Some(self.bookkeeper.name.clone());
+            }
+        }
+        let default = PolicyConfig::default();
+        let config = PolicyConfig {
+            rules,
+            age_rule: self.age_rule,
+            protect: self.protect.clone().unwrap_or(default.protect),
+            valid_s: self.decision_valid.map_or(default.valid_s, whole_seconds),
+            orphans: OrphanRules {
+                min_age_s: whole_seconds(self.bookkeeper.min_age),
+                sightings: self.bookkeeper.sightings,
+                grace_s: whole_seconds(self.bookkeeper.grace),
+                absent_topics: self.bookkeeper.absent_topics,
+                gc_wait_s: whole_seconds(self.bookkeeper.gc_wait),
+            },
+        };
+        let text = serde_json::to_string(&config).map_err(|e| ConfigError(e.to_string()))?;
+        let hash = trimtab_events::key_of("policy", &text);
+        Policy::new(config, hash).map_err(|e| ConfigError(e.to_string()))
+    }
+}
+
+fn whole_seconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,103 @@
+//! Schema types for the configuration reference. They are only named in `#[schemars(with)]` and never constructed.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::PathBuf;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::value::StrDeserializer;
+use serde::de::{self, DeserializeOwned};
+
+/// A duration, such as `30d`.
+#[derive(JsonSchema)]
+#[schemars(extend("x-type" = "duration"))]
+pub(super) struct Duration;
+
+/// A size, such as `10GiB`.
+#[derive(JsonSchema)]
+#[schemars(extend("x-type" = "size"))]
+pub(super) struct Size;
+
+/// A date, or a time with a UTC offset.
+#[derive(JsonSchema)]
+#[schemars(extend("x-type" = "date or time"))]
+pub(super) struct Time;
+
+/// The values that the enum `T` deserialises from.
+pub(super) struct Choice<T>(PhantomData<T>);
+
+impl<T: DeserializeOwned> JsonSchema for Choice<T> {
+    fn schema_name() -> Cow<'static, str> {
+        std::any::type_name::<T>().into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        // Serde lists the variants only in the error about an unknown one.
+        let Variants(variants) = T::deserialize(StrDeserializer::<Variants>::new("")).err().unwrap_or_default();
+        json_schema!({ "type": "string", "enum": variants })
+    }
+}
+
+#[derive(Debug, Default, thiserror::Error)]
+#[error("expected one of {0:?}")]
+struct Variants(&'static [&'static str]);
+
+impl de::Error for Variants {
+    fn custom<M: fmt::Display>(_: M) -> Variants {
+        Variants::default()
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Variants {
+        Variants(expected)
+    }
+}
+
+// The following sections are defined in other crates. A test in `reference` fails if their keys differ from these.
+
+/// Describes [`super::Caps`].
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only the schema is used")]
+pub(super) struct Caps {
+    /// Maximum number of actions in one scan.
+    max_acts: u64,
+    /// Maximum bytes that one scan may free, counting one replica.
+    max_bytes: Size,
+    /// Maximum fraction of the scanned topics, and of the scanned bytes, that one scan may affect, from 0 to 1. Does
+    /// not apply to a scan of a single topic.
+    max_share: f64,
+    /// Maximum fraction by which the number of topics may drop since the previous scan of the same scope, from 0 to 1.
+    /// A larger drop suggests an incomplete listing.
+    max_shrink: f64,
+    /// Maximum difference between the target's clock and this host's, estimated from the timestamps of metadata nodes.
+    max_clock_skew: Duration,
+}
+
+/// Describes [`super::ConsoleConfig`].
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only the schema is used")]
+pub(super) struct Console {
+    /// File with one user per line, as `trimtab console token` prints it: the name, the role (`viewer` or `operator`)
+    /// and `sha256:` followed by the hash of the user's token.
+    tokens_file: Option<PathBuf>,
+    /// HTTP header in which a reverse proxy passes the user's name. Accepted only from `trusted_proxies`.
+    identity_header: Option<String>,
+    /// Addresses or networks (`10.0.0.7`, `10.0.0.0/24`) of the proxies that may send `identity_header`.
+    trusted_proxies: Vec<String>,
+    /// Users named in `identity_header` who have the operator role. All others are viewers.
+    operators: Vec<String>,
+    /// Host names under which the console may be reached, in addition to IP addresses and `localhost`.
+    hosts: Vec<String>,
+    /// Set this if a proxy serves the console over HTTPS. Cookies are then sent only over HTTPS.
+    behind_tls: bool,
+}
+
+/// Describes [`super::TelemetryConfig`].
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only the schema is used")]
+pub(super) struct Telemetry {
+    /// Base URL of an OTLP/HTTP receiver, such as `http://host:4318`. `OTEL_EXPORTER_OTLP_ENDPOINT` also works.
+    otlp_endpoint: Option<String>,
+    /// URL template for the console's links to traces. `{trace_id}` is replaced with the trace's id.
+    trace_link: Option<String>,
+}
