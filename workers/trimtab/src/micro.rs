@@ -1,7 +1,8 @@
-//! Each process as a NATS micro service: `nats micro ls`, `info` and `stats` show it, and one endpoint says how it is.
+//! Registers the process as a NATS micro service, so that `nats micro ls`, `info` and `stats` show it. Its only
+//! endpoint reports the process's status.
 //!
-//! It only tells. Pausing is left to the servers, where it is recorded and holds for every process of a role, also for those that start
-//! later: `nats consumer pause TT_DEC executor 1h`.
+//! The service has no pause endpoint. Pause the role's consumer instead, which the servers record and which also
+//! applies to processes that start later: `nats consumer pause TT_DEC executor 1h`.
 
 use std::collections::HashMap;
 
@@ -13,24 +14,25 @@ use tracing::warn;
 
 use crate::http::{Check, judge};
 
-/// What is told.
+/// The data for the status endpoint.
 pub struct Status {
-    /// The role.
+    /// The process's role, such as `scanner`.
     pub role: &'static str,
-    /// The process's name in records.
+    /// The process's name in the audit log.
     pub instance: String,
-    /// The target.
+    /// The name of the target.
     pub target: String,
-    /// Checks of readiness.
+    /// The readiness checks, which run for each request.
     pub checks: Vec<Check>,
 }
 
-/// Subject that all processes of a role answer, each for itself.
+/// The status subject of a role. Every process of the role replies.
 pub fn subject(role: &str) -> String {
     format!("trimtab.status.{role}")
 }
 
-/// Answers until `ended`. A process that cannot be asked works all the same.
+/// Serves status requests until `ended` is cancelled. A failure is only logged, because the process works without the
+/// service.
 pub async fn serve(client: async_nats::Client, status: Status, ended: CancellationToken) {
     serve_with_policy(client, status, None, ended).await;
 }
@@ -42,13 +44,17 @@ pub(crate) async fn serve_with_policy(
     policy: Option<String>,
     ended: CancellationToken,
 ) {
-    let answering = ended.run_until_cancelled(answer(client, &status, policy)).await;
-    if let Some(Err(e)) = answering {
-        warn!(role = status.role, error = %e, "this process is not shown as a NATS micro service");
+    let result = ended.run_until_cancelled(run_service(client, &status, policy)).await;
+    if let Some(Err(e)) = result {
+        warn!(role = status.role, error = %e, "the NATS micro service failed; the process continues without it");
     }
 }
 
-async fn answer(client: async_nats::Client, status: &Status, policy: Option<String>) -> Result<(), async_nats::Error> {
+async fn run_service(
+    client: async_nats::Client,
+    status: &Status,
+    policy: Option<String>,
+) -> Result<(), async_nats::Error> {
     let metadata = [("role", status.role), ("instance", &status.instance), ("target", &status.target)];
     let mut metadata: HashMap<String, String> =
         metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -57,23 +63,24 @@ async fn answer(client: async_nats::Client, status: &Status, policy: Option<Stri
         .service_builder()
         .description(format!("trimtab {}", status.role))
         .metadata(metadata)
-        // One of its own for each process, so that each answers: who asks wants to know of all.
+        // A unique queue group makes every process reply, not just one per role.
         .queue_group(uuid::Uuid::now_v7().simple())
         .start(format!("trimtab-{}", status.role), env!("CARGO_PKG_VERSION"))
         .await?;
     let mut endpoint = service.endpoint_builder().name("status").add(subject(status.role)).await?;
     while let Some(request) = endpoint.next().await {
         let checks = judge(&status.checks).await;
-        let ready = checks.iter().all(|(_, found)| found.is_ok());
+        let ready = checks.iter().all(|(_, result)| result.is_ok());
         let checks: serde_json::Map<_, _> = checks
             .into_iter()
-            .map(|(name, found)| (name.to_owned(), found.err().map_or_else(|| json!("ok"), |why| json!(why))))
+            .map(|(name, result)| (name.to_owned(), result.err().map_or_else(|| json!("ok"), |why| json!(why))))
             .collect();
-        let told = json!({
-            "role": status.role, "instance": status.instance, "target": status.target, "version": env!("CARGO_PKG_VERSION"),
+        let reply = json!({
+            "role": status.role, "instance": status.instance, "target": status.target,
+            "version": env!("CARGO_PKG_VERSION"),
             "ready": ready, "checks": checks,
         });
-        request.respond(Ok(told.to_string().into())).await?;
+        request.respond(Ok(reply.to_string().into())).await?;
     }
     Ok(())
 }

@@ -1,32 +1,34 @@
-//! Tells systemd how this process is, where that started it with `Type=notify`: it runs, it is alive (`WatchdogSec=`), it is ending.
-//! Elsewhere, nothing. Source: sd_notify(3).
+//! Sends readiness, watchdog (`WatchdogSec=`) and shutdown notifications to systemd. Does nothing unless the process
+//! runs as a `Type=notify` service. See sd_notify(3).
 
 use sd_notify::NotifyState;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-fn say(state: NotifyState<'_>) {
+fn notify(state: NotifyState<'_>) {
     if let Err(e) = sd_notify::notify(&[state]) {
-        warn!(error = %e, "systemd was not told how this process is");
+        warn!(error = %e, "cannot notify systemd");
     }
 }
 
-/// Says that this process runs, and that it is alive until `ended`; from `stop` on, that it is ending. What it says of being alive is that its
-/// tasks still take turns: whether it can work, `/readyz` tells, and a restart would not mend it.
-pub(crate) async fn tell(stop: CancellationToken, ended: CancellationToken) {
-    say(NotifyState::Ready);
-    let alive = async {
-        let Some(within) = sd_notify::watchdog_enabled() else { return futures::future::pending().await };
-        let mut ticks = tokio::time::interval(within / 2);
+/// Reports readiness, sends watchdog heartbeats until `ended`, and reports the shutdown at `stop`.
+///
+/// A heartbeat only shows that the runtime still schedules tasks. It ignores the readiness checks of `/readyz`, because
+/// a restart would not fix a failing one.
+pub(crate) async fn report_status(stop: CancellationToken, ended: CancellationToken) {
+    notify(NotifyState::Ready);
+    let heartbeats = async {
+        let Some(timeout) = sd_notify::watchdog_enabled() else { return futures::future::pending().await };
+        let mut ticks = tokio::time::interval(timeout / 2);
         loop {
             ticks.tick().await;
-            say(NotifyState::Watchdog);
+            notify(NotifyState::Watchdog);
         }
     };
-    let ending = async {
+    let shutdown = async {
         stop.cancelled().await;
-        say(NotifyState::Stopping);
+        notify(NotifyState::Stopping);
         ended.cancelled().await;
     };
-    tokio::select! { () = alive => {}, () = ending => {} }
+    tokio::select! { () = heartbeats => {}, () = shutdown => {} }
 }

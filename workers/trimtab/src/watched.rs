@@ -1,43 +1,40 @@
-//! What a process shows of itself besides what it counts: how its queues are, whether its checks pass, whether a limit has stopped the
-//! last scan. Looked at every now and then, with the same rights as the checks of readiness.
+//! Polls the gauges that no event updates: queue depths, readiness checks, and whether a safety limit stopped the last
+//! scan. Needs no permissions beyond those of the readiness checks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 use trimtab_bus::{Bus, Role};
-
-use crate::http::{Check, judge};
 use trimtab_runtime::metrics;
 use trimtab_state::scans::Scans;
 
-/// How often it is looked at.
-const EVERY: Duration = Duration::from_secs(15);
+use crate::http::{Check, judge};
 
-/// What is looked at.
-pub(crate) struct Watched {
-    /// Where the queues are.
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The sources of the polled gauges.
+pub(crate) struct GaugePoller {
     pub(crate) bus: Arc<dyn Bus>,
-    /// Queues that this process may look at.
+    /// The queues that this process is permitted to inspect.
     pub(crate) queues: Vec<Role>,
-    /// Where scans and limits are, of which target, where this process may look at it.
+    /// The scan state and the target's name, if this process may read the store.
     pub(crate) scans: Option<(Scans, String)>,
-    /// Whether it follows changes.
+    /// Whether `follow.enabled` is in effect.
     pub(crate) follows: bool,
-    /// Checks of readiness.
     pub(crate) checks: Vec<Check>,
 }
 
-impl Watched {
-    /// Looks, again and again. What cannot be seen keeps its last value; that it cannot is what the checks show.
-    pub(crate) async fn keep(self) {
+impl GaugePoller {
+    /// Updates the gauges forever. A gauge that cannot be read keeps its last value; the checks show the failure.
+    pub(crate) async fn run(self) {
         let (depth, check, stopped) = (metrics::QUEUE.level(), metrics::CHECK.level(), metrics::SCAN_STOPPED.level());
-        let mut ticks = tokio::time::interval(EVERY);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            for (name, found) in judge(&self.checks).await {
-                check.set(f64::from(u8::from(found.is_ok())), &[name]);
+            for (name, result) in judge(&self.checks).await {
+                check.set(f64::from(u8::from(result.is_ok())), &[name]);
             }
             for role in &self.queues {
                 if let Ok(events) = self.bus.depth(*role).await {
@@ -45,9 +42,9 @@ impl Watched {
                 }
             }
             if let Some((scans, target)) = &self.scans
-                && let Ok(closed) = scans.stopped(target, self.follows).await
+                && let Ok(is_stopped) = scans.stopped(target, self.follows).await
             {
-                stopped.set(f64::from(u8::from(closed)), &[]);
+                stopped.set(f64::from(u8::from(is_stopped)), &[]);
             }
         }
     }

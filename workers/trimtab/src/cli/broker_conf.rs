@@ -1,4 +1,4 @@
-//! A broker's own configuration file (`broker.conf`), as far as it says something about us. With PIP-219's two names.
+//! Takes defaults from Pulsar's `broker.conf`, including the two settings that PIP-219 proposes.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -31,7 +31,7 @@ const KEYS: [(&str, &[&str]); 12] = [
 /// Applies the file's settings to the keys that neither the configuration file nor the environment sets.
 ///
 /// # Errors
-/// When it cannot be read, or a value is not what its name asks for.
+/// If the file cannot be read or a value is invalid.
 pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigError> {
     let properties = read_properties(path)?;
     // The last assignment of a name counts, even if it is empty.
@@ -61,8 +61,8 @@ pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigEr
 
 fn would_change(config: &FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> bool {
     // One store has many spellings.
-    if let ("pulsar.metadata", Some(local), Some(ours)) = (key, local, &config.pulsar.metadata) {
-        return !StoreAddress::parse(ours).is_ok_and(|ours| ours.is_same_store(local));
+    if let ("pulsar.metadata", Some(local), Some(configured)) = (key, local, &config.pulsar.metadata) {
+        return !StoreAddress::parse(configured).is_ok_and(|configured| configured.is_same_store(local));
     }
     let mut changed = config.clone();
     set_key(&mut changed, key, value, local).is_err() || changed.to_json().ok() != config.to_json().ok()
@@ -81,7 +81,8 @@ fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&Store
     let pulsar = &mut config.released.pulsar;
     match key {
         "every" => {
-            let seconds = u64::try_from(number()?).map_err(|_| "it is negative".to_owned())?;
+            let seconds = u64::try_from(number()?)
+                .map_err(|_| format!("{value:?} is negative; write a number of seconds, or 0"))?;
             config.every = (seconds > 0).then(|| Duration::from_secs(seconds));
         }
         "limits.metadata_rate" => {
@@ -118,8 +119,8 @@ mod tests {
 
     #[test]
     fn current_names_and_explicit_keys_take_precedence() {
-        let folder = tempfile::tempdir().unwrap();
-        let (broker, own) = (folder.path().join("broker.conf"), folder.path().join("trimtab.toml"));
+        let directory = tempfile::tempdir().unwrap();
+        let (broker, own) = (directory.path().join("broker.conf"), directory.path().join("trimtab.toml"));
         let text = "metadataStoreUrl=a:1\nzookeeperServers=old:1\nconfigurationMetadataStoreUrl=zk:a:1\n\
             bookkeeperMetadataServiceUri=zk+null://a:1/books\nttlDurationDefaultInSeconds=7\n";
         std::fs::write(&broker, text).unwrap();
@@ -133,8 +134,8 @@ mod tests {
 
     #[test]
     fn ledgers_root_that_reaches_the_brokers_ledgers_needs_no_separate_store() {
-        let folder = tempfile::tempdir().unwrap();
-        let (broker, own) = (folder.path().join("broker.conf"), folder.path().join("trimtab.toml"));
+        let directory = tempfile::tempdir().unwrap();
+        let (broker, own) = (directory.path().join("broker.conf"), directory.path().join("trimtab.toml"));
         std::fs::write(&broker, "metadataStoreUrl=a:1\nbookkeeperMetadataServiceUri=zk+null://a:1/bk/ledgers").unwrap();
         for (root, separate) in [("/bk/ledgers", false), ("/other/ledgers", true)] {
             std::fs::write(&own, format!("[pulsar]\nledgers_root = {root:?}\n")).unwrap();
@@ -146,8 +147,8 @@ mod tests {
 
     #[test]
     fn pip_219_names_and_defaults_are_understood() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("broker.conf");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("broker.conf");
         let text = "# c\nfullScanTrimLedgerInterval=3600\nfullScanMaximumMetadataConcurrencyPerSecond = 50\n\
             metadataStoreUrl=zk:a:2181/x\nttlDurationDefaultInSeconds=7\nadditionalSystemCursorNames=a, b\nother=1\n";
         std::fs::write(&path, text).unwrap();

@@ -5,6 +5,7 @@ use std::path::Path;
 use trimtab_targets::snapshot::Contents;
 
 use super::Usage;
+use super::runtime::targets::target_for;
 use crate::config::{FullConfig, HedwigConfig, System};
 
 /// Sets `system` and `hedwig.region` from the snapshot, if they have their default values and the file does not contain
@@ -13,11 +14,8 @@ use crate::config::{FullConfig, HedwigConfig, System};
 /// # Errors
 /// When the file cannot be read, contradicts the configuration, or has several regions and none is selected.
 pub(crate) fn detect_snapshot(config: &mut FullConfig, file: &Path) -> anyhow::Result<()> {
-    let has_configured = |found: &Contents| match config.system {
-        System::Pulsar | System::Bookkeeper => found.pulsar,
-        System::Hedwig => found.hedwig_regions.contains(&config.hedwig.region),
-        System::JetStream => false,
-    };
+    let target = target_for(config.system);
+    let has_configured = |found: &Contents| target.is_in_snapshot(config, found);
     let found = Contents::read(file, &config.hedwig.prefix, has_configured)?;
     let regions: Vec<&str> = found.hedwig_regions.iter().map(String::as_str).collect();
     // If nothing is recognised, the configured system's reader reports what is missing.
@@ -25,17 +23,9 @@ pub(crate) fn detect_snapshot(config: &mut FullConfig, file: &Path) -> anyhow::R
         return Ok(());
     }
     let refuse = |why: String| Err(Usage(format!("snapshot {} {why}", file.display())).into());
-    let system = if regions.is_empty() { "pulsar" } else { "hedwig" };
-    let conflict = |why: &str| {
-        refuse(format!("contains {system} metadata, but {why}; use another file, or set system = {system:?}"))
-    };
-    match config.system {
-        System::JetStream => return conflict("system is \"jetstream\""),
-        System::Bookkeeper => return conflict("orphan ledgers (--kind orphan) can be found only for Pulsar"),
-        System::Hedwig if regions.is_empty() => {
-            return conflict(&format!("no Hedwig region below hedwig.prefix {:?}", config.hedwig.prefix));
-        }
-        System::Pulsar | System::Hedwig => {}
+    if let Some(why) = target.snapshot_conflict(config, &found) {
+        let system = if regions.is_empty() { "pulsar" } else { "hedwig" };
+        return refuse(format!("contains {system} metadata, but {why}; use another file, or set system = {system:?}"));
     }
     let region = &mut config.hedwig.region;
     if !regions.contains(&region.as_str()) {

@@ -1,52 +1,53 @@
-//! `doctor`: whether everything that is configured is there, lets us in, and keeps our time, and what to do if not. Reads, and changes
-//! nothing but that the state folder is made: the one file that it writes there it takes away again.
+//! `trimtab doctor`: checks connectivity, permissions and clocks for everything that is configured, and suggests fixes.
+//!
+//! It changes nothing, except that it creates the state directory and briefly writes a temporary file there.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use trimtab_bus::BusError;
 use trimtab_events::secret::SecretUrl;
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::{journal, terminal};
 use trimtab_targets::pulsar::auth::Secret;
 use trimtab_targets::{Finding, Grade};
 
 use super::args::DoctorArgs;
-use super::{Context, Exit, runtime};
+use super::runtime::targets::{SYSTEMS, target_for};
+use super::{Context, Exit};
 use crate::config::{Config, FullConfig, RunMode, System, show_bytes};
-use trimtab_runtime::journal;
-use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::terminal;
 
-/// Less room than this is soon full.
-const LITTLE_ROOM: u64 = 1 << 30;
+/// Less free space than this in the state directory causes a warning.
+const LOW_SPACE_BYTES: u64 = 1 << 30;
 
-/// What was looked at belongs to one of these.
+/// The findings about this host, one target or the bus.
 struct Section {
     name: String,
     found: Vec<Finding>,
 }
 
-/// `doctor`
+/// Runs all checks and prints the findings. Fails if any is [`Grade::Bad`].
 pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
     args.bus.apply(&mut config);
-    let mut sections = vec![Section { name: "this host".to_owned(), found: here(&config) }];
-    for system in configured(&config) {
+    let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(&config) }];
+    for &system in SYSTEMS.iter().filter(|&&system| target_for(system).is_configured(&config)) {
         let name = Config { system, ..config.released.clone() }.target().to_owned();
-        sections.push(Section { name, found: target(&config, system).await });
+        sections.push(Section { name, found: check_target(&config, system).await });
     }
     if sections.len() == 1 {
         let found = Finding::bad(
             "configuration",
-            "it names no system to work on",
-            "give --from zk://host:port (or hedwig+zk://…, nats://…), or write a configuration with `trimtab config init FILE`",
+            "no target is configured",
+            "give --from zk://host:port (or hedwig+zk://…, nats://…), or write a configuration with `trimtab \
+                 config init FILE`",
         );
         sections.push(Section { name: "targets".to_owned(), found: vec![found] });
     }
     if let Some(url) = config.nats.url.as_deref().filter(|url| *url != "spawn") {
-        sections.push(Section { name: format!("bus at {}", SecretUrl::new(url)), found: bus(&config).await });
+        sections.push(Section { name: format!("bus at {}", SecretUrl::new(url)), found: check_bus(&config).await });
     }
     let worst = sections.iter().flat_map(|section| &section.found).map(|found| found.grade).max();
     let mut report = String::new();
@@ -55,18 +56,6 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
     }
     std::io::stdout().write_all(terminal::sanitize(&report).as_bytes())?;
     Ok(if worst == Some(Grade::Bad) { Exit::Failed } else { Exit::Done })
-}
-
-/// The systems that the configuration says something about: the one to work on, and others whose address it has.
-fn configured(config: &FullConfig) -> Vec<System> {
-    // Both are read from the same address: it is that of the one to work on.
-    let of_the_cluster = if config.system == System::Bookkeeper { System::Bookkeeper } else { System::Pulsar };
-    let addresses = [
-        (of_the_cluster, &config.pulsar.metadata),
-        (System::Hedwig, &config.hedwig.metadata),
-        (System::JetStream, &config.jetstream.url),
-    ];
-    addresses.into_iter().filter(|(_, address)| address.is_some()).map(|(system, _)| system).collect()
 }
 
 fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Result<()> {
@@ -80,12 +69,12 @@ fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Res
     }
     writeln!(out, "{}", section.name)?;
     for found in &section.found {
-        let sign = match found.grade {
+        let label = match found.grade {
             Grade::Good => "[ok]",
-            Grade::Doubtful => "[look]",
+            Grade::Doubtful => "[warn]",
             Grade::Bad => "[BAD]",
         };
-        writeln!(out, "  {sign:<6} {}: {}", found.what, found.says)?;
+        writeln!(out, "  {label:<6} {}: {}", found.what, found.says)?;
         if let Some(advice) = &found.advice {
             writeln!(out, "         -> {advice}")?;
         }
@@ -93,45 +82,44 @@ fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Res
     Ok(())
 }
 
-/// A target: can it be read, and can its owners be called.
-async fn target(config: &FullConfig, system: System) -> Vec<Finding> {
-    // Nothing is asked of brokers about topics here, so no evidence need be kept.
+/// Checks that a target's metadata can be read and that its servers can be called.
+async fn check_target(config: &FullConfig, system: System) -> Vec<Finding> {
+    // No topic is requested from a broker here, so no audit log is needed for evidence.
     let mut config = config.clone();
     config.system = system;
     config.pulsar.ask_brokers = false;
-    let live = match runtime::live(&config, None).await {
+    let target = target_for(system);
+    let live = match target.connect(&config, None).await {
         Ok(live) => live,
         Err(e) => {
-            let advice = "nothing can be planned before this works: check the address, the network and the credentials";
-            let upgrade = "upgrade the servers: plans need nats-server 2.10 or newer, and actions need 2.11";
-            let advice = if is_server_too_old(&e) { upgrade } else { advice };
+            let advice = target.connection_advice(&e).unwrap_or("check the address, the network and the credentials");
             return vec![Finding::bad("connection", format!("{e:#}"), advice)];
         }
     };
     let mut found = vec![match live.inventory.identity().await {
         Ok(identity) => Finding::good("identity", identity),
-        Err(e) => {
-            Finding::bad("identity", e.to_string(), "plans name the cluster that they are for; without it none is made")
-        }
+        Err(e) => Finding::bad(
+            "identity",
+            e.to_string(),
+            "check access to the metadata: a plan cannot be created without the cluster's identity",
+        ),
     }];
     found.extend(live.inventory.examine().await);
     found.extend(live.act.examine().await);
     found
 }
 
-fn is_server_too_old(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<BusError>().is_some_and(BusError::is_server_too_old)
-}
-
 #[cfg(feature = "nats")]
-async fn bus(config: &FullConfig) -> Vec<Finding> {
+async fn check_bus(config: &FullConfig) -> Vec<Finding> {
+    use super::runtime::{self, is_server_too_old};
+
     let mut config = config.clone();
     config.nats.create = false;
     let wires = match runtime::wires(&config, &runtime::instance()).await {
         Ok(wires) => wires,
         Err(e) => {
             let advice =
-                "see whether the server is up, the address is right and the credentials are those of this role";
+                "check that the server is running, and that the address and this role's credentials are correct";
             let upgrade = "upgrade to nats-server 2.11 or newer, or remove --nats and nats.url to run without a bus";
             let advice = if is_server_too_old(&e) { upgrade } else { advice };
             return vec![Finding::bad("connection", format!("{e:#}"), advice)];
@@ -139,12 +127,12 @@ async fn bus(config: &FullConfig) -> Vec<Finding> {
     };
     let Some(nats) = wires.nats else { return Vec::new() };
     let mut found = vec![match nats.verify().await {
-        Ok(()) => Finding::good("streams and consumers", "as they must be"),
+        Ok(()) => Finding::good("streams and consumers", "configured correctly"),
         Err(e) => Finding::bad(
             "streams and consumers",
             e.to_string(),
-            "make what is missing with `trimtab nats setup` as a user who may; what differs must be mended by hand. A role's own user may \
-             not be let look at all of them: then ask as another",
+            "run `trimtab nats setup` as an administrator to create what is missing, and correct differing \
+             settings manually; if this user may not inspect all streams, repeat the check as one who may",
         ),
     }];
     match nats.glance().await {
@@ -153,39 +141,51 @@ async fn bus(config: &FullConfig) -> Vec<Finding> {
                 0 => Finding::good("dead letters", "none"),
                 dead => Finding::doubtful(
                     "dead letters",
-                    format!("{dead} events were given up"),
-                    "see why with `trimtab dead list`, then `dead retry` or `dead drop`",
+                    if dead == 1 {
+                        "1 event was dead-lettered".to_owned()
+                    } else {
+                        format!("{dead} events were dead-lettered")
+                    },
+                    "inspect them with `trimtab dead list`, then use `dead retry` or `dead drop`",
                 ),
             });
-            found.extend(glance.clock.map(|there| trimtab_targets::clock("clock of the server", there)));
+            found.extend(glance.clock.map(|server_time| trimtab_targets::clock("clock of the server", server_time)));
         }
-        Err(e) => found.push(Finding::doubtful("dead letters", e.to_string(), "this user may not be let look at them")),
+        Err(e) => found.push(Finding::doubtful(
+            "dead letters",
+            e.to_string(),
+            "check that this user is permitted to inspect the dead letter stream",
+        )),
     }
     found
 }
 
 #[cfg(not(feature = "nats"))]
-async fn bus(_config: &FullConfig) -> Vec<Finding> {
-    vec![Finding::bad("connection", "this build cannot reach NATS", "build it with the feature nats")]
+async fn check_bus(_config: &FullConfig) -> Vec<Finding> {
+    vec![Finding::bad("connection", "this build has no NATS support", "rebuild with the feature nats")]
 }
 
-/// What is on this host: the state folder, the records in it, keys and other secrets.
-fn here(config: &FullConfig) -> Vec<Finding> {
+/// Checks the state directory, its audit logs, the keys and the other secret files.
+fn check_host(config: &FullConfig) -> Vec<Finding> {
     let mut found = vec![match config.mode {
         RunMode::DryRun => Finding::good("mode", "dry-run: nothing is changed"),
-        RunMode::Apply => Finding::good("mode", "apply: acts are carried out, within the limits"),
+        RunMode::Apply => Finding::good("mode", "apply: actions are executed, within the safety limits"),
     }];
     match config.state_dir() {
-        Ok(folder) => found.extend(state(&folder)),
-        Err(e) => found.push(Finding::bad("state folder", e.to_string(), "the record and the limits are kept there")),
+        Ok(directory) => found.extend(check_state_directory(&directory)),
+        Err(e) => found.push(Finding::bad(
+            "state directory",
+            e.to_string(),
+            "set a directory for the audit log and the store",
+        )),
     }
-    for (name, file) in secrets(config) {
-        found.push(secret_file(name, file));
+    for (name, file) in secret_files(config) {
+        found.push(check_secret_file(name, file));
     }
     if let Some(file) = &config.keys.seed_file {
         found.push(match Signer::from_file(file) {
             Ok(signer) => Finding::good("signing key", signer.public_key()),
-            Err(e) => Finding::bad("signing key", e.to_string(), "make one with `trimtab keys new FILE`"),
+            Err(e) => Finding::bad("signing key", e.to_string(), "create a key with `trimtab keys new FILE`"),
         });
     }
     for (name, keys) in [
@@ -199,47 +199,50 @@ fn here(config: &FullConfig) -> Vec<Finding> {
     found
 }
 
-fn state(folder: &Path) -> Vec<Finding> {
-    let name = format!("state folder {}", folder.display());
-    let writable = std::fs::create_dir_all(folder).and_then(|()| tempfile::tempfile_in(folder)).map(drop);
+fn check_state_directory(directory: &Path) -> Vec<Finding> {
+    let name = format!("state directory {}", directory.display());
+    let writable = std::fs::create_dir_all(directory).and_then(|()| tempfile::tempfile_in(directory)).map(drop);
     if let Err(e) = writable {
-        let advice = "give this user the right to write there, or another folder (state_dir): nothing is called without a record";
+        let advice = "give this user write access, or set another state_dir; no action runs without an audit log";
         return vec![Finding::bad(name, e.to_string(), advice)];
     }
-    let mut found = vec![match rustix::fs::statvfs(folder) {
-        Ok(room) => {
-            let free = room.f_bavail.saturating_mul(room.f_frsize);
+    let mut found = vec![match rustix::fs::statvfs(directory) {
+        Ok(stats) => {
+            let free = stats.f_bavail.saturating_mul(stats.f_frsize);
             let says = format!("{} free", show_bytes(i64::try_from(free).unwrap_or(i64::MAX)));
             match free {
-                ..LITTLE_ROOM => Finding::doubtful(
+                ..LOW_SPACE_BYTES => Finding::doubtful(
                     name,
                     says,
-                    "make room: where the record cannot be written nothing is carried out",
+                    "free some disk space; no action runs if the audit log cannot be written",
                 ),
                 _ => Finding::good(name, says),
             }
         }
-        Err(e) => Finding::doubtful(name, e.to_string(), "how much room there is is not known"),
+        Err(e) => Finding::doubtful(name, e.to_string(), "check the free disk space manually"),
     }];
-    let records = std::fs::read_dir(folder.join("audit")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let records = std::fs::read_dir(directory.join("audit")).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut records: Vec<_> = records.filter(|path| path.extension().is_some_and(|e| e == "jsonl")).collect();
     records.sort();
     for path in records {
-        let name = format!("record {}", path.display());
+        let name = format!("audit log {}", path.display());
         found.push(match journal::verify(&path, None) {
-            Ok(chain) => Finding::good(name, format!("{} entries, the chain is whole", chain.records)),
+            Ok(chain) => {
+                let noun = if chain.records == 1 { "entry" } else { "entries" };
+                Finding::good(name, format!("{} {noun}, hash chain intact", chain.records))
+            }
             Err(e) => Finding::bad(
                 name,
                 e.to_string(),
-                "somebody changed it, or the disk did: keep a copy, and see what `trimtab audit verify` says of it",
+                "the file was modified or damaged; keep a copy, and run `trimtab audit verify` on it",
             ),
         });
     }
     found
 }
 
-/// Files with secrets, by where the configuration names them.
-fn secrets(config: &FullConfig) -> Vec<(&'static str, &Path)> {
+/// The configured files that contain secrets, each with the key or flag that names it.
+fn secret_files(config: &FullConfig) -> Vec<(&'static str, &Path)> {
     let named = [
         ("pulsar.token_file", &config.pulsar.token_file),
         ("pulsar.key_file", &config.pulsar.key_file),
@@ -277,15 +280,15 @@ fn secrets(config: &FullConfig) -> Vec<(&'static str, &Path)> {
     named.into_iter().chain(accounts).filter_map(|(name, file)| Some((name, file.as_deref()?))).chain(oauth2).collect()
 }
 
-fn secret_file(name: &str, file: &Path) -> Finding {
+fn check_secret_file(name: &str, file: &Path) -> Finding {
     let what = format!("{name} {}", file.display());
     let opened = std::fs::File::open(file).and_then(|file| file.metadata());
     match opened {
-        Ok(of) if of.mode() & 0o004 != 0 => {
-            Finding::doubtful(what, "everybody on this host can read it", format!("chmod 600 {}", file.display()))
+        Ok(metadata) if metadata.mode() & 0o004 != 0 => {
+            Finding::doubtful(what, "readable by every user on this host", format!("chmod 600 {}", file.display()))
         }
-        Ok(of) if of.len() == 0 => Finding::bad(what, "it is empty", "put the secret into it"),
-        Ok(_) => Finding::good(what, "can be read"),
+        Ok(metadata) if metadata.len() == 0 => Finding::bad(what, "the file is empty", "write the secret into it"),
+        Ok(_) => Finding::good(what, "readable"),
         Err(e) => Finding::bad(what, e.to_string(), "check the path, and that this user may read the file"),
     }
 }
@@ -301,41 +304,41 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_was_changed_and_a_folder_that_is_none_are_told() {
-        let folder = tempfile::tempdir().unwrap();
-        let records = folder.path().join("audit");
+    fn damaged_audit_log_and_unusable_state_directory_are_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = directory.path().join("audit");
         std::fs::create_dir(&records).unwrap();
-        assert_eq!(state(folder.path()).len(), 1);
+        assert_eq!(check_state_directory(directory.path()).len(), 1);
         std::fs::write(records.join("other.jsonl"), "{\"seq\":1}\n").unwrap();
-        let found = state(folder.path());
+        let found = check_state_directory(directory.path());
         assert_eq!(found[1].grade, Grade::Bad, "{found:?}");
-        let file = folder.path().join("file");
+        let file = directory.path().join("file");
         std::fs::write(&file, "").unwrap();
-        assert_eq!(grades(&state(&file)), [Grade::Bad]);
+        assert_eq!(grades(&check_state_directory(&file)), [Grade::Bad]);
     }
 
     #[test]
-    fn secrets_that_others_can_read_that_are_empty_or_missing_are_told() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token");
-        assert_eq!(secret_file("http.token_file", &file).grade, Grade::Bad);
+    fn world_readable_empty_and_missing_secrets_are_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token");
+        assert_eq!(check_secret_file("http.token_file", &file).grade, Grade::Bad);
         std::fs::write(&file, "").unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-        assert_eq!(secret_file("http.token_file", &file).grade, Grade::Bad);
+        assert_eq!(check_secret_file("http.token_file", &file).grade, Grade::Bad);
         std::fs::write(&file, "secret").unwrap();
-        assert_eq!(secret_file("http.token_file", &file).grade, Grade::Good);
+        assert_eq!(check_secret_file("http.token_file", &file).grade, Grade::Good);
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-        let found = secret_file("http.token_file", &file);
+        let found = check_secret_file("http.token_file", &file);
         assert_eq!(found.grade, Grade::Doubtful);
         assert!(!found.says.contains("secret"));
     }
 
     #[test]
-    fn every_file_with_a_secret_is_looked_at() {
-        // Whoever adds such a key adds it to the list.
+    fn every_secret_file_key_is_checked() {
+        // A new key for a secret file must be added to `secret_files`.
         let text = FullConfig::default().to_json().unwrap().to_string();
         let named = |word: &str| text.matches(&format!("{word}\":")).count();
-        // `key_file` is in `nkey_file`, too.
+        // `key_file` also matches `nkey_file`.
         let keys = ["token_file", "password_file", "key_file", "creds_file", "seed_file", "digest_file", "sasl_file"];
         let configured: usize = keys.iter().map(|word| named(word)).sum();
         let mut config = FullConfig::default();
@@ -348,8 +351,8 @@ mod tests {
         (config.jetstream.key_file, config.keys.seed_file) = (some(), some());
         (config.http.token_file, config.notify.token_file) = (some(), some());
         (config.bus_keys.token_file, config.target_keys.token_file) = (some(), some());
-        assert_eq!(secrets(&config).len(), configured);
+        assert_eq!(secret_files(&config).len(), configured);
         config.oauth2.get_or_insert_default().key = Some(Secret::File("/oauth2.json".into()));
-        assert!(secrets(&config).contains(&("pulsar.oauth2.credentials_file", Path::new("/oauth2.json"))));
+        assert!(secret_files(&config).contains(&("pulsar.oauth2.credentials_file", Path::new("/oauth2.json"))));
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use trimtab_scanner::plan::Planner;
 use trimtab_targets::Inventory;
 
 use super::process::Process;
 use super::runtime::{Live, StoreAccess};
 use crate::config::FullConfig;
-use trimtab_scanner::plan::Planner;
 
 /// A planner and the process that keeps its store and rate limits open.
 pub(super) struct PlanSession {
@@ -24,13 +24,14 @@ impl PlanSession {
         live: Option<&Live>,
         remember: bool,
     ) -> anyhow::Result<PlanSession> {
-        let (mut process, records) = open_store(config, remember).await.context("cannot read the protections")?;
+        let (mut process, writes_history) =
+            open_store(config, remember).await.context("cannot read the protections")?;
         // The quota comes first: a repeated dry run returned it after the previous scan, and cannot read without it.
         if let Some(live) = live.filter(|_| config.has_shared_store()) {
             process.share(live, "plan", config.pulsar.ask_brokers).await?;
         }
-        process.select_cluster(inventory.as_ref(), records).await?;
-        let mut planner = process.planner(inventory, records)?;
+        process.select_cluster(inventory.as_ref(), writes_history).await?;
+        let mut planner = process.planner(inventory, writes_history)?;
         if live.is_none() && !remember {
             // A snapshot may be older than the history, so only the protections apply.
             planner.policy = planner.policy.with_stored(process.activity().load_protections().await?);

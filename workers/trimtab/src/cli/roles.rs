@@ -1,4 +1,4 @@
-//! One role as a process of its own, over NATS.
+//! Runs one worker role as a separate process on the NATS bus.
 
 use trimtab_bus::Role;
 
@@ -8,40 +8,44 @@ use super::{Context, Exit, Usage, runtime};
 use crate::config::{FullConfig, RunMode};
 use trimtab_runtime::sign::{Signer, Trusted};
 
+/// Loads the signing key of a process whose events are verified by other processes.
 pub(super) fn signer(config: &FullConfig, role: &str) -> anyhow::Result<Signer> {
     let file = config.keys.seed_file.as_deref().ok_or_else(|| {
         Usage(format!(
-            "a {role} signs what it emits: make a key with `trimtab keys new FILE` and give --seed-file FILE. The others trust it \
-             by its public key"
+            "the {role} needs a signing key; create one with `trimtab keys new FILE`, give --seed-file FILE, \
+             and give its public key to the other workers"
         ))
     })?;
     Ok(Signer::from_file(file).map_err(|e| Usage(e.to_string()))?)
 }
 
-pub(super) fn trusted(keys: &[String], role: &str, whom: &str) -> anyhow::Result<Trusted> {
+/// Parses the public keys of the `signers` (a plural role name) whose events `role` accepts.
+fn trusted_keys(keys: &[String], role: &str, signers: &str) -> anyhow::Result<Trusted> {
     if keys.is_empty() {
-        let flag = whom.trim_end_matches('s');
-        anyhow::bail!(Usage(format!("this {role} must know which {whom} to believe: give --trust-{flag} PUBLIC_KEY")));
+        let flag = signers.trim_end_matches('s');
+        anyhow::bail!(Usage(format!("the {role} role has no trusted {signers}; give --trust-{flag} PUBLIC_KEY")));
     }
     Ok(Trusted::new(keys.iter().cloned()).map_err(|e| Usage(e.to_string()))?)
 }
 
-/// Runs a role until it is told to stop.
+/// Runs a role until it receives a stop signal.
 pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow::Result<Exit> {
     let config = args.config(&context.global)?;
     if !config.has_shared_store() {
         let why = format!(
-            "`{}` works with other processes over NATS: give --nats URL. In one process, use `run`",
+            "`{}` needs a NATS bus to reach the other workers; give --nats URL, or use `run` for a single process",
             role.name()
         );
         anyhow::bail!(Usage(why));
     }
     if role == Role::Executor && config.mode != RunMode::Apply {
-        let why = "an executor that only looks would take decisions away from those that act: start it with --apply, or use `plan`";
+        let why = "an executor requires --apply, because in a dry run it would consume the decisions of other \
+                   executors; use `plan` for a dry run";
         anyhow::bail!(Usage(why.to_owned()));
     }
     if role == Role::Scanner && config.follow.enabled && args.exit_when_idle.is_some() {
-        let why = "whoever follows changes is never idle: leave out --exit-when-idle, or --follow";
+        let why = "--exit-when-idle cannot be combined with --follow, because a scanner that follows changes is never \
+             idle";
         anyhow::bail!(Usage(why.to_owned()));
     }
     let instance = args.name.clone().unwrap_or_else(runtime::instance);
@@ -49,20 +53,20 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
     process.exit_when_idle = args.exit_when_idle;
     stop_on_signals(&process.stop);
     let config = &process.config.clone();
-    // Who may make streams has looked at them already.
+    // With `nats.create`, connecting has already verified the streams.
     #[cfg(feature = "nats")]
     if let Some(nats) = process.wires.nats.as_ref().filter(|_| !config.nats.create) {
         nats.verify_role(role).await?;
     }
     let clock = process.clock.clone();
     let file = format!("{}-{}", role.name(), args.name.as_deref().unwrap_or("main"));
-    let (mut triggers, mut record, mut target, mut follow) = (None, None, None, None);
+    let (mut triggers, mut audit_log, mut target, mut follow) = (None, None, None, None);
     match role {
         Role::Scanner => {
             let journal = config.pulsar.ask_brokers.then(|| runtime::journal(config, &file, clock)).transpose()?;
             let live = runtime::live(config, journal).await?;
             process.select_cluster(live.inventory.as_ref(), true).await?;
-            // Asking brokers is calling them.
+            // With `ask_brokers`, the scanner also needs a quota for broker calls.
             process.share(&live, role.name(), config.pulsar.ask_brokers).await?;
             process.start_scanner(&live)?;
             follow = process.start_follower(&live);
@@ -83,9 +87,9 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
         Role::Decider => process.start_decider(signer(config, "decider")?)?,
         Role::Executor => {
             let signer = signer(config, "executor")?;
-            let trusted = trusted(&config.keys.trusted_deciders, "executor", "deciders")?;
+            let trusted = trusted_keys(&config.keys.trusted_deciders, "executor", "deciders")?;
             let journal = runtime::journal(config, &file, clock)?;
-            record = Some(journal.clone());
+            audit_log = Some(journal.clone());
             let live = runtime::live(config, Some(journal.clone())).await?;
             process.select_cluster(live.inventory.as_ref(), true).await?;
             process.share(&live, role.name(), true).await?;
@@ -93,17 +97,19 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
             target = Some(live);
         }
         Role::Recovery | Role::Finisher => {
-            anyhow::bail!(Usage("`recovery` and `recover` have commands of their own".to_owned()));
+            anyhow::bail!(Usage(
+                "recovery roles cannot be started here; use `trimtab recovery` or `trimtab recover`".to_owned()
+            ));
         }
         Role::Audit => {
-            let trusted = trusted(&config.keys.trusted_executors, "audit", "executors")?;
+            let trusted = trusted_keys(&config.keys.trusted_executors, "audit", "executors")?;
             let journal = runtime::journal(config, &file, clock)?;
-            record = Some(journal.clone());
+            audit_log = Some(journal.clone());
             process.start_audit(journal, true, trusted)?;
         }
     }
-    let told = Told { name: role.name(), queue: role, store: role != Role::Decider, live: target.as_ref(), follow };
-    process.tell(context.registry.clone(), told, triggers, record, None).await?;
+    let status = Told { name: role.name(), queue: role, store: role != Role::Decider, live: target.as_ref(), follow };
+    process.tell(context.registry.clone(), status, triggers, audit_log, None).await?;
     tracing::info!(role = role.name(), instance = process.instance, "running");
     process.stop.cancelled().await;
     process.finish().await;

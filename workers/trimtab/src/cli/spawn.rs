@@ -1,29 +1,29 @@
-//! A nats-server for one process of trimtab alone (`--nats spawn`): on a free port of loopback, writing through to the disk, and gone
-//! when its process is gone, however that ends.
+//! Runs a private `nats-server` for `--nats spawn`. It listens on a free loopback port, syncs every write to disk, and
+//! stops when this process exits for any reason.
 //!
-//! A shell stands in between, with a pipe from us as its standard input. The pipe closes when we end, by SIGKILL too, and then the
-//! shell ends the server. All of them share a lock on the folder as their standard output, so that no second server is started on a
-//! store that somebody still writes.
+//! The server runs under a shell whose standard input is a pipe from this process. The pipe closes on exit, even after
+//! SIGKILL, and the shell then stops the server. The shell and the server inherit the directory's lock file as their
+//! standard output, so a second server cannot start while the first still writes to the store.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// How long it may take to start, and one before it to end.
-const START: Duration = Duration::from_secs(10);
-/// How long it may take to stop.
-const STOP: Duration = Duration::from_secs(10);
-/// What a shell answers for a program that it does not find.
+/// How long to wait for the server to start, and for a previous server to release the lock.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the server to stop before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shell's exit code for a command that it cannot find.
 const NOT_FOUND: i32 = 127;
 
-/// Runs the server until it ends or the other end of standard input is closed. What runs behind an `&` has no standard input unless
-/// it is given one.
-const WATCH: &str = r#"
+/// Runs the server until it exits or standard input closes. A background job has no standard input unless one is
+/// redirected to it, hence descriptor 3.
+const SUPERVISOR_SCRIPT: &str = r#"
 nats-server -c "$1" </dev/null &
 server=$!
 exec 3<&0
@@ -32,105 +32,107 @@ exec 3<&- </dev/null
 wait "$server"
 "#;
 
-/// A server for this process alone.
+/// A private server, which stops when this is dropped.
 pub(super) struct Spawned {
     shell: Child,
-    /// As long as this is open, the server runs.
-    leash: Option<ChildStdin>,
+    /// The server runs as long as this pipe is open.
+    pipe: Option<ChildStdin>,
     url: String,
 }
 
 impl Spawned {
-    /// Starts it, with its store below this folder.
+    /// Starts a server with its store in `directory`.
     ///
     /// # Errors
-    /// When there is no nats-server, another one uses the folder, or it does not start.
-    pub(super) async fn start(folder: &Path) -> anyhow::Result<Spawned> {
-        let ports = folder.join("ports");
-        std::fs::create_dir_all(&ports).with_context(|| format!("making {}", ports.display()))?;
-        let lock = locked(folder).await?;
+    /// If `nats-server` is not installed, another process uses the directory, or the server does not start.
+    pub(super) async fn start(directory: &Path) -> anyhow::Result<Spawned> {
+        let ports = directory.join("ports");
+        std::fs::create_dir_all(&ports).with_context(|| format!("cannot create {}", ports.display()))?;
+        let lock = lock_directory(directory).await?;
         for old in std::fs::read_dir(&ports)?.flatten() {
             let _ = std::fs::remove_file(old.path());
         }
-        let log = folder.join("server.log");
+        let log = directory.join("server.log");
         let text = format!(
             "listen: \"127.0.0.1:-1\"\nports_file_dir: {ports:?}\nlog_file: {log:?}\n\
              jetstream {{ store_dir: {:?}, sync_interval: always }}\n",
-            folder.join("store"),
+            directory.join("store"),
         );
-        let conf = folder.join("server.conf");
-        std::fs::write(&conf, text).with_context(|| format!("writing {}", conf.display()))?;
-        let errors = File::create(folder.join("server.err")).context("making the file of the server's errors")?;
+        let conf = directory.join("server.conf");
+        std::fs::write(&conf, text).with_context(|| format!("cannot write {}", conf.display()))?;
+        let errors = directory.join("server.err");
+        let errors = File::create(&errors).with_context(|| format!("cannot create {}", errors.display()))?;
         let mut shell = Command::new("sh")
-            .args(["-c", WATCH, "trimtab-nats"])
+            .args(["-c", SUPERVISOR_SCRIPT, "trimtab-nats"])
             .arg(&conf)
             .stdin(Stdio::piped())
             .stdout(lock)
             .stderr(errors)
-            // Ctrl-C is for us: we finish what was begun, and need the server for that.
+            // Keep Ctrl-C from the server: this process needs it to finish the work in flight.
             .process_group(0)
             .spawn()
-            .context("starting a shell for nats-server")?;
-        let leash = shell.stdin.take();
-        let mut spawned = Spawned { shell, leash, url: String::new() };
+            .context("cannot start a shell for nats-server")?;
+        let pipe = shell.stdin.take();
+        let mut spawned = Spawned { shell, pipe, url: String::new() };
         let started = tokio::time::Instant::now();
-        while started.elapsed() < START {
+        while started.elapsed() < START_TIMEOUT {
             if let Some(status) = spawned.shell.try_wait()? {
                 anyhow::ensure!(
                     status.code() != Some(NOT_FOUND),
-                    "--nats spawn needs a nats-server on the PATH, and there is none: install one, or give the address of one that runs"
+                    "--nats spawn needs a nats-server on the PATH; install it, or give the address of a running server"
                 );
-                let tail = tail_of(&log).or_else(|| tail_of(&folder.join("server.err"))).unwrap_or_default();
-                anyhow::bail!("nats-server ended at once ({status}): {tail}; {} has the rest", log.display());
+                let tail =
+                    read_last_line(&log).or_else(|| read_last_line(&directory.join("server.err"))).unwrap_or_default();
+                anyhow::bail!("nats-server exited during startup ({status}): {tail}; see {}", log.display());
             }
-            if let Some(url) = port_file(&ports) {
+            if let Some(url) = read_url(&ports) {
                 spawned.url = url;
                 return Ok(spawned);
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        anyhow::bail!("nats-server did not say its port within {} s; see {}", START.as_secs(), log.display())
+        anyhow::bail!("nats-server did not report its port within {} s; see {}", START_TIMEOUT.as_secs(), log.display())
     }
 
-    /// Its address.
+    /// The server's client address.
     pub(super) fn url(&self) -> &str {
         &self.url
     }
 }
 
 /// The address of the server that another process runs in this directory, if any.
-pub(super) fn running_url(folder: &Path) -> Option<String> {
-    File::open(folder.join("lock")).ok()?.try_lock().err()?;
-    port_file(&folder.join("ports"))
+pub(super) fn running_url(directory: &Path) -> Option<String> {
+    File::open(directory.join("lock")).ok()?.try_lock().err()?;
+    read_url(&directory.join("ports"))
 }
 
-/// The lock of a folder: this process, the shell and the server hold it together.
-async fn locked(folder: &Path) -> anyhow::Result<File> {
-    let path = folder.join("lock");
+/// Locks the directory. The shell and the server inherit the lock.
+async fn lock_directory(directory: &Path) -> anyhow::Result<File> {
+    let path = directory.join("lock");
     let open = OpenOptions::new().create(true).append(true).open(&path);
-    let file = open.with_context(|| format!("opening {}", path.display()))?;
+    let file = open.with_context(|| format!("cannot open {}", path.display()))?;
     let started = tokio::time::Instant::now();
-    // The server of a process that was killed needs a moment to end.
+    // The server of a killed process takes a moment to exit.
     while let Err(e) = file.try_lock() {
         anyhow::ensure!(
-            started.elapsed() < START,
-            "the NATS server in {} is in use ({e}): another trimtab uses this state folder; stop that one, or give this one another \
-             --state-dir",
-            folder.display()
+            started.elapsed() < START_TIMEOUT,
+            "the NATS server in {} is in use ({e}): another trimtab uses this state directory; stop it, or give \
+             a different --state-dir",
+            directory.display()
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     Ok(file)
 }
 
-fn port_file(folder: &PathBuf) -> Option<String> {
-    let file = std::fs::read_dir(folder).ok()?.flatten().next()?;
+fn read_url(directory: &Path) -> Option<String> {
+    let file = std::fs::read_dir(directory).ok()?.flatten().next()?;
     let value: serde_json::Value = serde_json::from_slice(&std::fs::read(file.path()).ok()?).ok()?;
     value["nats"][0].as_str().map(str::to_owned)
 }
 
-/// The last line of a file that says something.
-fn tail_of(path: &Path) -> Option<String> {
+/// The last non-empty line of a file.
+fn read_last_line(path: &Path) -> Option<String> {
     let text = std::fs::read(path).ok()?;
     let text = String::from_utf8_lossy(&text).into_owned();
     text.lines().rev().find(|line| !line.trim().is_empty()).map(str::to_owned)
@@ -138,9 +140,9 @@ fn tail_of(path: &Path) -> Option<String> {
 
 impl Drop for Spawned {
     fn drop(&mut self) {
-        drop(self.leash.take());
+        drop(self.pipe.take());
         let started = std::time::Instant::now();
-        while started.elapsed() < STOP {
+        while started.elapsed() < STOP_TIMEOUT {
             if !matches!(self.shell.try_wait(), Ok(None)) {
                 return;
             }

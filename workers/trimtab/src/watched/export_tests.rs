@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use opentelemetry::global;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
-use trimtab_bus::Role;
-use trimtab_bus::{BusOptions, InProcess, SqliteStore};
+use trimtab_bus::{BusOptions, InProcess, Role, SqliteStore};
 use trimtab_events::{ScanRef, ScanReport, Scope};
 use trimtab_recovery::DirProgress;
-
-use crate::http::Check;
-use crate::watched::Watched;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::metrics::*;
 use trimtab_state::scans::Scans;
+
+use super::GaugePoller;
+use crate::http::Check;
 
 /// Creates the instruments through the code that owns them, and gives each a value.
 async fn use_every_instrument() {
@@ -48,7 +47,7 @@ async fn use_every_instrument() {
     let directory = tempfile::tempdir().unwrap();
     Journal::open(&directory.path().join("audit.jsonl"), Clock::fixed(0)).unwrap();
     let store = SqliteStore::open(directory.path().join("state.db")).unwrap();
-    let watched = Watched {
+    let poller = GaugePoller {
         bus: Arc::new(InProcess::new(BusOptions::default())),
         queues: vec![Role::Scanner],
         scans: Some((Scans::new(Arc::new(store)), "test".to_owned())),
@@ -56,7 +55,7 @@ async fn use_every_instrument() {
         checks: vec![Check { name: "bus", find: Arc::new(|| Box::pin(async { Ok(()) })) }],
     };
     // The paused clock advances only after the first round has finished.
-    tokio::time::timeout(Duration::from_secs(1), watched.keep()).await.unwrap_err();
+    tokio::time::timeout(Duration::from_secs(1), poller.run()).await.unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]

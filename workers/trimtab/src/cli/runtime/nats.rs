@@ -1,4 +1,4 @@
-//! The bus over NATS.
+//! Opens the bus and the store on NATS.
 
 use std::sync::Arc;
 
@@ -9,17 +9,21 @@ use crate::cli::spawn::{Spawned, running_url};
 use crate::config::FullConfig;
 
 /// The address to connect to, and the server if this process had to start one.
-async fn resolve(config: &FullConfig, url: &str, access: StoreAccess) -> anyhow::Result<(String, Option<Spawned>)> {
+async fn resolve_server(
+    config: &FullConfig,
+    url: &str,
+    access: StoreAccess,
+) -> anyhow::Result<(String, Option<Spawned>)> {
     if url != "spawn" {
         return Ok((url.to_owned(), None));
     }
-    let folder = config.state_dir()?.join("nats");
+    let directory = config.state_dir()?.join("nats");
     if access != StoreAccess::Exclusive
-        && let Some(url) = running_url(&folder)
+        && let Some(url) = running_url(&directory)
     {
         return Ok((url, None));
     }
-    let server = Spawned::start(&folder).await?;
+    let server = Spawned::start(&directory).await?;
     Ok((server.url().to_owned(), Some(server)))
 }
 
@@ -29,13 +33,13 @@ pub(super) async fn store_only(
     instance: &str,
     access: StoreAccess,
 ) -> anyhow::Result<Wires> {
-    let (url, server) = resolve(config, url, access).await?;
+    let (url, server) = resolve_server(config, url, access).await?;
     let store = Arc::new(KvStore::connect_with(&settings(config, &url, instance)?).await?);
     Ok(Wires { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
 }
 
 pub(super) async fn wires(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Wires> {
-    let (url, server) = resolve(config, url, StoreAccess::Exclusive).await?;
+    let (url, server) = resolve_server(config, url, StoreAccess::Exclusive).await?;
     let nats = Arc::new(JetStream::connect_with(settings(config, &url, instance)?).await?);
     Ok(Wires { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
 }

@@ -10,11 +10,7 @@ use crate::config::nats_access::{Access, Login, NatsKeys, check_domain};
 use crate::config::{FullConfig, JetStreamAccount, System, secret};
 
 /// The connection to one account of the target.
-pub(in crate::cli) fn target(
-    config: &FullConfig,
-    url: &str,
-    account: &JetStreamAccount,
-) -> anyhow::Result<NatsSettings> {
+pub(super) fn target(config: &FullConfig, url: &str, account: &JetStreamAccount) -> anyhow::Result<NatsSettings> {
     let (section, keys) = (&config.jetstream, &config.target_keys);
     let configured = Access {
         choices: "jetstream.accounts.user with jetstream.accounts.password_file, jetstream.accounts.nkey_file, \
@@ -50,8 +46,8 @@ pub(in crate::cli) fn target(
 
 /// The connection to the bus.
 ///
-/// The account and the domain select the store of protections. `protect` and `apply` must find the same one, so flags that
-/// may be meant for the target never override `[nats]`.
+/// The account and the domain select the store of protections. `protect` and `apply` must find the same one, so flags
+/// that may be meant for the target never override `[nats]`.
 pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings> {
     let configured =
         Access { tls_first: config.bus_keys.tls_first, domain: config.bus_domain.clone(), ..bus_section(config) };
@@ -66,8 +62,9 @@ pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings
     let has_domain = |sources: &[Access]| sources.iter().any(|source| source.domain.is_some());
     let jetstream = config.system == System::JetStream;
     if jetstream && has_domain(&flags) && !has_domain(&stored) {
-        let why = "the JetStream domain of --js-domain or --context could be the target's or the bus's, and the bus stores the \
-                   protections; set nats.domain to the bus's domain, or use jetstream.domain instead of the flag";
+        let why = "the JetStream domain of --js-domain or --context could be the target's or the bus's, and the bus \
+             stores the protections; set nats.domain to the bus's domain, or use jetstream.domain instead of the \
+             flag";
         anyhow::bail!(Usage(why.to_owned()));
     }
     if jetstream && given.has_target && !config.jetstream.url.as_deref().is_some_and(is_bus) {
@@ -159,7 +156,8 @@ fn refuse_inline_secrets(source: &Access) -> anyhow::Result<()> {
         |text: &str| is_seed(text) || text.contains('\n') || text.contains("-----BEGIN") || text.starts_with("eyJ");
     let mut paths = [nkey_file, creds_file, token_file, &source.key_file].into_iter().flatten();
     if paths.any(|path| is_secret(&path.to_string_lossy()) && !path.exists()) {
-        let why = "a NATS seed, key or credential was given in place of a file name; save it in a file and give that file's path";
+        let why = "a NATS seed, key or credential was given in place of a file name; save it in a file and give that \
+             file's path";
         anyhow::bail!(Usage(why.to_owned()));
     }
     Ok(())

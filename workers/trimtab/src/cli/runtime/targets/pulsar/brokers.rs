@@ -12,7 +12,7 @@ use crate::cli::Usage;
 use crate::config::{FullConfig, secret};
 
 /// The clients for the admin API and the binary protocol. Neither connects yet.
-pub(super) fn clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {
+pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {
     let pulsar = &config.pulsar;
     let certificates = certificates(config)?;
     let https = has_scheme(&pulsar.admin, "https");
@@ -66,7 +66,7 @@ fn credentials(config: &FullConfig) -> anyhow::Result<Credentials> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    std::fs::read(path).with_context(|| format!("reading {}", path.display()))
+    std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 fn authorities(file: Option<&Path>) -> anyhow::Result<TlsOptions> {

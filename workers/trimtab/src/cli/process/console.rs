@@ -1,0 +1,69 @@
+//! Starts the web console of a process.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use trimtab_console::{Access, Console, ConsoleParts, Hands};
+use trimtab_events::Scope;
+use trimtab_recovery_worker::{FOLDER, Place};
+use trimtab_runtime::journal::Journal;
+use trimtab_scanner::plan::Planner;
+
+use super::Process;
+use crate::cli::Usage;
+
+/// The source of a console's plans.
+pub(crate) struct Source {
+    /// Creates the plans.
+    pub(crate) planner: Option<Planner>,
+    /// The time from which ages are counted, if it is not the present.
+    pub(crate) now_ms: Option<i64>,
+    /// The interval between plans.
+    pub(crate) every: Option<Duration>,
+}
+
+impl Process {
+    /// Starts the console, if the process has an HTTP server.
+    pub(crate) fn console(
+        &self,
+        source: Source,
+        scope: Scope,
+        journal: Arc<Journal>,
+        hands: Hands,
+    ) -> anyhow::Result<Option<Arc<Console>>> {
+        let Some(listen) = self.config.http.listen else { return Ok(None) };
+        if self.config.http.token_file.is_some() && !self.config.console.asks_who() {
+            // An operator who requires a token for webhooks does not intend every local user to approve plans.
+            let why = "http.token_file is set, but the console has no authentication; also set console.tokens_file \
+                 (create an entry with `trimtab console token`)";
+            anyhow::bail!(Usage(why.to_owned()));
+        }
+        let access = Access::new(&self.config.console, listen, self.clock.clone()).map_err(Usage)?;
+        let state = self.config.state_dir()?;
+        let parts = ConsoleParts {
+            target: self.config.target().to_owned(),
+            planner: source.planner,
+            scope,
+            now_ms: source.now_ms,
+            every: source.every,
+            folder: state.join("console"),
+            audit: state.join("audit"),
+            scans: self.scans.clone(),
+            activity: self.activity(),
+            recoveries: match self.config.nats.url {
+                Some(_) => Place::Store(self.wires.store.clone()),
+                None => Place::Folder(state.join(FOLDER)),
+            },
+            bus: self.wires.bus.clone(),
+            journal,
+            hands,
+            caps: self.config.caps,
+            trace_link: self.config.telemetry.trace_link.clone(),
+            access,
+            clock: self.clock.clone(),
+            stop: self.stop.clone(),
+            tasks: self.tasks.clone(),
+        };
+        Ok(Some(Console::start(parts)?))
+    }
+}

@@ -1,0 +1,69 @@
+//! Stops a process gracefully.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::Process;
+
+/// The longest time from the stop signal to exit. Workers get 25 s to finish the events in flight, and the remainder is
+/// for returning unstarted events to the bus. docs/operating.md, `--help` and the manifests in deploy/kubernetes state
+/// this value.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Process {
+    /// Stops all workers and waits up to [`DRAIN_TIMEOUT`] for the work in flight.
+    pub(crate) async fn finish(self) {
+        self.stop.cancel();
+        let drained = tokio::time::timeout(DRAIN_TIMEOUT, async {
+            self.tasks.close();
+            self.tasks.wait().await;
+            // The work in flight needed the quotas until now.
+            self.stop_quotas.cancel();
+            self.quota_tasks.close();
+            self.quota_tasks.wait().await;
+            // Makes the fetched but unstarted events available to other processes immediately.
+            self.wires.bus.close().await;
+            #[cfg(feature = "nats")]
+            if let Some(nats) = &self.wires.nats
+                && let Err(e) = nats.flush().await
+            {
+                warn!(
+                    error = %e,
+                    "some acknowledgements did not reach NATS; those events will be redelivered and recognised \
+                     as duplicates"
+                );
+            }
+            self.ended.cancel();
+            self.tellers.close();
+            // Do not wait long for a client that keeps its connection open.
+            let _ = tokio::time::timeout(Duration::from_secs(2), self.tellers.wait()).await;
+        });
+        if drained.await.is_err() {
+            warn!(within_s = DRAIN_TIMEOUT.as_secs(), "shutdown timed out; the interrupted events will be redelivered");
+        }
+    }
+}
+
+/// Cancels `stop` on SIGINT or SIGTERM. A second signal exits immediately.
+pub(crate) fn stop_on_signals(stop: &CancellationToken) {
+    let stop = stop.clone();
+    tokio::spawn(async move {
+        wait_for_signal().await;
+        info!("stopping: finishing the work in flight; send the signal again to exit immediately");
+        stop.cancel();
+        wait_for_signal().await;
+        std::process::exit(130);
+    });
+}
+
+async fn wait_for_signal() {
+    use tokio::signal::unix::{SignalKind, signal};
+    match signal(SignalKind::terminate()) {
+        Ok(mut terminate) => tokio::select! { _ = tokio::signal::ctrl_c() => {}, _ = terminate.recv() => {} },
+        Err(_) => {
+            let _ = tokio::signal::ctrl_c().await;
+        }
+    }
+}

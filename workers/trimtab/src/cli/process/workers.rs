@@ -1,0 +1,185 @@
+//! Builds and starts the scanner, decider, executor and audit worker.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tracing::warn;
+use trimtab_audit::Audit;
+use trimtab_audit::notify::Notify;
+use trimtab_bus::{Bus, SqliteStore};
+use trimtab_decider::Decider;
+use trimtab_events::Protection;
+use trimtab_executor::{Executor, ExecutorParts};
+use trimtab_runtime::journal::Journal;
+use trimtab_runtime::sign::{Signer, Trusted};
+use trimtab_runtime::worker::{self, LoopOptions, Out};
+use trimtab_scanner::follow::{FollowState, Follower, FollowerParts};
+use trimtab_scanner::{Scanner, ScannerParts};
+use trimtab_state::activity::Activity;
+use trimtab_state::quota::Sharing;
+
+use super::Process;
+use crate::cli::Usage;
+use crate::cli::runtime::{self, Live};
+use crate::config::{ConfigError, secret};
+
+/// The number of pages that a decider handles concurrently. It mostly waits for the bus.
+const DECIDER_CONCURRENCY: usize = 16;
+
+/// The number of shards and scan requests that a scanner handles concurrently. They share its metadata quota.
+const SCANNER_CONCURRENCY: usize = 4;
+
+const AUDIT_CONCURRENCY: usize = 16;
+
+impl Process {
+    pub(crate) fn start(&self, worker: Arc<dyn worker::Worker>, at_once: usize) {
+        let options = LoopOptions { at_once, exit_when_idle: self.exit_when_idle, ..LoopOptions::default() };
+        let bus: Arc<dyn Bus> = self.wires.bus.clone();
+        self.tasks.spawn(worker::run(worker, bus, options, self.metrics.clone(), self.stop.clone()));
+    }
+
+    pub(crate) fn start_scanner(&self, live: &Live) -> anyhow::Result<()> {
+        let name = self.config.target();
+        let cluster = self.config.cluster();
+        let parts = ScannerParts {
+            target: name.to_owned(),
+            cluster: cluster.to_owned(),
+            inventory: live.inventory.clone(),
+            policy: self.config.policy()?,
+            caps: self.config.caps,
+            follow: self.config.follow.enabled.then(|| self.config.follow_every()),
+            store: self.wires.store.clone(),
+            clock: self.clock.clone(),
+            instance: self.instance.clone(),
+            metrics: self.metrics.clone(),
+        };
+        let every = if self.config.follow.enabled { Some(self.config.follow_every()) } else { self.config.every };
+        self.metrics.scans_every(every);
+        self.start(Arc::new(Scanner::new(parts)), SCANNER_CONCURRENCY);
+        Ok(())
+    }
+
+    /// Starts the change follower, if `follow.enabled` is set.
+    pub(crate) fn start_follower(&self, live: &Live) -> Option<FollowState> {
+        if !self.config.follow.enabled {
+            return None;
+        }
+        let follower = Follower::new(FollowerParts {
+            target: self.config.target().to_owned(),
+            inventory: live.inventory.clone(),
+            triggers: self.triggers(),
+            store: self.wires.store.clone(),
+            clock: self.clock.clone(),
+            instance: self.instance.clone(),
+            interval: self.config.follow.interval,
+            every: self.config.follow_every(),
+        });
+        let state = follower.state();
+        self.tasks.spawn(follower.run(self.stop.clone()));
+        Some(state)
+    }
+
+    /// The interval of the full scan timer. `None` with `follow.enabled`, because the follower requests full scans
+    /// itself.
+    pub(crate) fn timer_every(&self) -> Option<Duration> {
+        self.config.every.filter(|_| !self.config.follow.enabled)
+    }
+
+    pub(crate) fn start_decider(&self, signer: Signer) -> anyhow::Result<()> {
+        let policy = self.config.policy()?;
+        let decider = Decider::new(policy, signer, self.clock.clone(), &self.instance, self.metrics.clone());
+        self.start(Arc::new(decider), DECIDER_CONCURRENCY);
+        Ok(())
+    }
+
+    /// Refuses to act if a state directory has an unexpired protection that this process's store lacks. That happens
+    /// when `protect` and the acting command were given different stores.
+    pub(crate) async fn require_protections_of(&self, directory: &Path) -> anyhow::Result<()> {
+        let file = directory.join(runtime::STORE_FILE);
+        if !file.exists() {
+            return Ok(());
+        }
+        let other = Activity::new(Arc::new(SqliteStore::open_shared(&file)?), self.config.cluster());
+        let (stored, own) = (other.protections().await?, self.activity().protections().await?);
+        let active = |protection: &&Protection| protection.until_ms.is_none_or(|until| self.clock.now_ms() < until);
+        let own: HashSet<&String> = own.iter().filter(active).map(|protection| &protection.subject).collect();
+        let missing = stored.iter().filter(active).find(|protection| !own.contains(&protection.subject));
+        let Some(missing) = missing else { return Ok(()) };
+        anyhow::bail!(Usage(format!(
+            "{:?} is protected in {}, but this command uses {}; use the same store, or move the protection with \
+                 `trimtab protect`",
+            missing.subject,
+            file.display(),
+            runtime::describe_store(&self.config)?
+        )))
+    }
+
+    /// Builds the executor of any command, and verifies the actions that a crash left open.
+    pub(crate) async fn executor(
+        &self,
+        live: &Live,
+        journal: Arc<Journal>,
+        trusted: Trusted,
+        signer: Signer,
+        out: &Out,
+    ) -> anyhow::Result<Arc<Executor>> {
+        self.activity().protections().await.context("cannot read the protections, so no action runs")?;
+        if self.config.nats.url.is_some() {
+            self.require_protections_of(&self.config.state_dir()?).await?;
+        }
+        let parts = ExecutorParts {
+            target: self.config.target().to_owned(),
+            inventory: live.inventory.clone(),
+            act: live.act.clone(),
+            policy: self.config.policy()?.with_exclusions(&self.exclusions)?,
+            caps: self.config.caps,
+            mode: self.config.mode.into(),
+            scans: self.scans.clone(),
+            activity: self.activity(),
+            journal,
+            trusted,
+            signer,
+            clock: self.clock.clone(),
+            instance: self.instance.clone(),
+        };
+        let executor = Executor::for_cluster(parts, runtime::unique_identity(&self.config, &self.fingerprint))?;
+        let closed = executor.close_open_intents(out).await?;
+        if closed > 0 {
+            warn!(acts = closed, "verified the actions that were in flight when the previous executor stopped");
+        }
+        Ok(Arc::new(executor))
+    }
+
+    /// Starts an executor that takes decisions from the bus.
+    pub(crate) async fn start_executor(
+        &self,
+        live: &Live,
+        journal: Arc<Journal>,
+        trusted: Trusted,
+        signer: Signer,
+    ) -> anyhow::Result<Arc<Executor>> {
+        let executor = self.executor(live, journal, trusted, signer, &self.out()).await?;
+        let worker = Arc::new(Sharing { worker: executor.clone(), shares: self.quotas.clone() });
+        self.start(worker, self.config.limits.acts_at_once.max(1));
+        Ok(executor)
+    }
+
+    pub(crate) fn start_audit(&self, journal: Arc<Journal>, outcomes: bool, trusted: Trusted) -> anyhow::Result<()> {
+        self.start(Arc::new(self.audit(journal, outcomes, trusted)?), AUDIT_CONCURRENCY);
+        Ok(())
+    }
+
+    /// Builds the worker that records notices and sends them to the configured webhook.
+    pub(crate) fn audit(&self, journal: Arc<Journal>, outcomes: bool, trusted: Trusted) -> anyhow::Result<Audit> {
+        let notify = self.config.notify.webhook.as_deref().map(|webhook| {
+            let token = self.config.notify.token_file.as_deref().map(secret).transpose()?;
+            Notify::new(webhook, token).map_err(ConfigError)
+        });
+        let audit =
+            Audit::new(journal, outcomes, trusted, self.scans.clone(), self.metrics.clone(), notify.transpose()?)?;
+        Ok(audit)
+    }
+}

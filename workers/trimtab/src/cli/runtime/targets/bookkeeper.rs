@@ -1,0 +1,76 @@
+//! The orphan ledgers of a Pulsar cluster as a target.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, FutureExt};
+use trimtab_runtime::journal::Journal;
+use trimtab_scanner::triggers::ScopeCheck;
+use trimtab_targets::Pace;
+use trimtab_targets::bookkeeper::{LedgerAct, LedgerInventory, LedgerOptions, Others};
+use trimtab_targets::snapshot::Contents;
+
+use super::pulsar::PulsarTarget;
+use super::{Live, Target};
+use crate::cli::runtime::metadata::{bookkeeper_location, rate_limiter, stores};
+use crate::cli::runtime::prompt::Prompter;
+use crate::config::{FullConfig, System};
+
+/// Uses the address, the names and the `[pulsar]` section of the Pulsar cluster.
+pub(super) struct BookkeeperTarget;
+
+impl Target for BookkeeperTarget {
+    fn connect<'a>(&self, config: &'a FullConfig, _: Option<Arc<Journal>>) -> BoxFuture<'a, anyhow::Result<Live>> {
+        async move {
+            let (inventory, pace) = ledger_inventory(config).await?;
+            let act = Arc::new(LedgerAct::new(inventory.clone()));
+            Ok(Live { inventory, act, pace, calls: Vec::new() })
+        }
+        .boxed()
+    }
+
+    fn scope_check(&self, config: &FullConfig) -> ScopeCheck {
+        PulsarTarget.scope_check(config)
+    }
+
+    fn is_configured(&self, config: &FullConfig) -> bool {
+        config.pulsar.metadata.is_some() && config.system == System::Bookkeeper
+    }
+
+    fn is_in_snapshot(&self, config: &FullConfig, contents: &Contents) -> bool {
+        PulsarTarget.is_in_snapshot(config, contents)
+    }
+
+    fn snapshot_conflict(&self, _: &FullConfig, _: &Contents) -> Option<String> {
+        Some("orphan ledgers (--kind orphan) can be found only for Pulsar".to_owned())
+    }
+
+    fn write_config_section(
+        &self,
+        prompter: &mut Prompter<'_>,
+        broker_conf: Option<&Path>,
+        out: &mut String,
+    ) -> anyhow::Result<()> {
+        PulsarTarget.write_config_section(prompter, broker_conf, out)
+    }
+
+    fn stale_rule_keys(&self) -> Option<&'static str> {
+        None
+    }
+}
+
+/// Connects to the metadata of the configured Pulsar cluster's ledgers.
+pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc<LedgerInventory>, Arc<Pace>)> {
+    let pace = rate_limiter(config)?;
+    // Revalidation uses its own sessions, under the same rate limit.
+    let (scan, revalidation) = (stores(config, &pace).await?, stores(config, &pace).await?);
+    let inventory = LedgerInventory::with_stores(scan, revalidation, ledger_options(config)?);
+    Ok((Arc::new(inventory.exclusive(config.exclusive_bookkeeper)), pace))
+}
+
+/// The root of the ledgers, and the other systems that may reference them.
+pub(crate) fn ledger_options(config: &FullConfig) -> anyhow::Result<LedgerOptions> {
+    let bookkeeper = &config.bookkeeper;
+    let others = Others { distributed_logs: bookkeeper.distributed_logs.clone(), hedwig: bookkeeper.hedwig.clone() };
+    Ok(LedgerOptions { root: bookkeeper_location(config)?.1, others })
+}

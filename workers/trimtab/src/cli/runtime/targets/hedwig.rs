@@ -1,0 +1,114 @@
+//! A Hedwig region as a target.
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use futures::future::{BoxFuture, FutureExt};
+use trimtab_runtime::journal::Journal;
+use trimtab_scanner::triggers::ScopeCheck;
+use trimtab_state::quota::{Limited, Paced};
+use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubOptions, Hubs, Trust};
+use trimtab_targets::snapshot::Contents;
+
+use super::{Live, Target};
+use crate::cli::Usage;
+use crate::cli::runtime::metadata;
+use crate::cli::runtime::prompt::{Prompter, check_readable, check_zk_address, quote_toml, write_optional_key};
+use crate::config::FullConfig;
+
+pub(super) struct HedwigTarget;
+
+impl Target for HedwigTarget {
+    fn connect<'a>(&self, config: &'a FullConfig, _: Option<Arc<Journal>>) -> BoxFuture<'a, anyhow::Result<Live>> {
+        connect_region(config).boxed()
+    }
+
+    fn scope_check(&self, config: &FullConfig) -> ScopeCheck {
+        let settings = hedwig_settings(config);
+        Arc::new(move |scope| hedwig::check_scope(scope, &settings))
+    }
+
+    fn is_configured(&self, config: &FullConfig) -> bool {
+        config.hedwig.metadata.is_some()
+    }
+
+    fn is_in_snapshot(&self, config: &FullConfig, contents: &Contents) -> bool {
+        contents.hedwig_regions.contains(&config.hedwig.region)
+    }
+
+    fn snapshot_conflict(&self, config: &FullConfig, contents: &Contents) -> Option<String> {
+        let prefix = &config.hedwig.prefix;
+        contents.hedwig_regions.is_empty().then(|| format!("no Hedwig region below hedwig.prefix {prefix:?}"))
+    }
+
+    fn write_config_section(
+        &self,
+        prompter: &mut Prompter<'_>,
+        _: Option<&Path>,
+        out: &mut String,
+    ) -> anyhow::Result<()> {
+        let metadata = prompter.ask("Metadata address (zk://host:port,host:port)?", "zk://127.0.0.1:2181", |text| {
+            let text = text.strip_prefix("hedwig+").unwrap_or(text);
+            check_zk_address(text).map(|()| text.to_owned())
+        })?;
+        let prefix = prompter.ask("The hubs' zk_prefix?", "/hedwig", |text| Ok(text.to_owned()))?;
+        let region = prompter.ask("The hubs' region?", "standalone", |text| Ok(text.to_owned()))?;
+        let digest =
+            prompter.ask_optional("File with user:password for ZooKeeper digest authentication?", check_readable)?;
+        writeln!(out, "[hedwig]\n# The hubs' ZooKeeper. trimtab only reads it.\nmetadata = {}", quote_toml(&metadata))?;
+        writeln!(out, "# Must equal the hubs' zk_prefix, region and consume_interval.")?;
+        writeln!(out, "prefix = {}\nregion = {}\nconsume_interval = 50", quote_toml(&prefix), quote_toml(&region))?;
+        write_optional_key(
+            out,
+            "zk_digest_file",
+            digest.as_deref(),
+            "`user:password` for ZooKeeper",
+            "/etc/trimtab/zk",
+        )?;
+        writeln!(out, "# Replacements for announced hub addresses that are unreachable from this host.")?;
+        writeln!(out, "# addresses = {{ \"10.0.0.7\" = \"hub-7.example\" }}\n")?;
+        Ok(())
+    }
+}
+
+async fn connect_region(config: &FullConfig) -> anyhow::Result<Live> {
+    let region = &config.hedwig;
+    let (zk, pace) = metadata::connect_single(config, region.metadata.as_deref(), region.zk(), "hedwig").await?;
+    let inventory = Arc::new(HedwigInventory::new(zk, hedwig_settings(config)));
+    let tls = match (&region.ca_file, region.trust_anyone) {
+        (Some(_), true) => {
+            anyhow::bail!(Usage("hedwig.ca_file and hedwig.trust_anyone are both set; remove one".to_owned()))
+        }
+        (Some(file), false) => {
+            Some(Trust::Certificates(std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?))
+        }
+        (None, true) => Some(Trust::Anything),
+        (None, false) => None,
+    };
+    let hubs = Hubs::new(HubOptions { addresses: region.addresses.clone(), tls, ..HubOptions::default() })?;
+    let options = hedwig::ActOptions {
+        settle: region.settle,
+        attach_rate: region.attach_rate,
+        shown_within: config.limits.settle,
+        ..hedwig::ActOptions::default()
+    };
+    let limit = options.acquire_rate;
+    let act = Arc::new(HedwigAct::new(hubs, inventory.clone(), options)?);
+    let (attaches, acquires) = act.limits();
+    let acquires = Arc::new(Paced { pace: acquires.clone(), limit });
+    let calls: Vec<(_, Arc<dyn Limited>)> = vec![("attaches", attaches.clone()), ("acquires", acquires)];
+    Ok(Live { inventory, act, pace, calls })
+}
+
+/// The region's location in ZooKeeper and the settings of its hubs.
+pub(crate) fn hedwig_settings(config: &FullConfig) -> hedwig::Settings {
+    let region = &config.hedwig;
+    hedwig::Settings {
+        prefix: region.prefix.clone(),
+        region: region.region.clone(),
+        consume_interval: region.consume_interval,
+        gone_regions: region.gone_regions.iter().cloned().collect(),
+    }
+}

@@ -1,0 +1,198 @@
+//! Pulsar topics and subscriptions as a target.
+
+mod broker_queries;
+mod brokers;
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use futures::future::{BoxFuture, FutureExt};
+use tracing::warn;
+use trimtab_events::Retention;
+use trimtab_runtime::journal::Journal;
+use trimtab_scanner::triggers::ScopeCheck;
+use trimtab_state::quota::Limited;
+use trimtab_targets::Pace;
+use trimtab_targets::pulsar::{
+    ActOptions, Admin, AskBrokers, Binary, PulsarAct, PulsarInventory, Settings, check_scope, topic_policies_file,
+};
+use trimtab_targets::snapshot::Contents;
+
+use self::broker_queries::BrokerQueries;
+use super::{Live, Target};
+use crate::cli::runtime::metadata;
+use crate::cli::runtime::prompt::{
+    Prompter, check_http_url, check_readable, check_zk_address, quote_toml, write_optional_key,
+};
+use crate::cli::{Usage, broker_conf};
+use crate::config::{FullConfig, System};
+
+pub(super) struct PulsarTarget;
+
+impl Target for PulsarTarget {
+    fn connect<'a>(
+        &self,
+        config: &'a FullConfig,
+        journal: Option<Arc<Journal>>,
+    ) -> BoxFuture<'a, anyhow::Result<Live>> {
+        async move {
+            let PulsarClients { inventory, admin, binary, pace } = pulsar(config, journal).await?;
+            let options = ActOptions { settle: config.limits.settle, ..ActOptions::default() };
+            let calls: Vec<(_, Arc<dyn Limited>)> = vec![("calls", admin.calls().clone())];
+            let act = Arc::new(PulsarAct::new(admin, binary, inventory.clone(), options));
+            Ok(Live { inventory, act, pace, calls })
+        }
+        .boxed()
+    }
+
+    fn scope_check(&self, _: &FullConfig) -> ScopeCheck {
+        Arc::new(check_scope)
+    }
+
+    /// BookKeeper has the same address, which belongs to whichever of the two is selected.
+    fn is_configured(&self, config: &FullConfig) -> bool {
+        config.pulsar.metadata.is_some() && config.system != System::Bookkeeper
+    }
+
+    fn is_in_snapshot(&self, _: &FullConfig, contents: &Contents) -> bool {
+        contents.pulsar
+    }
+
+    /// Pulsar is the default system, so it may not have been chosen deliberately.
+    fn snapshot_conflict(&self, _: &FullConfig, _: &Contents) -> Option<String> {
+        None
+    }
+
+    fn write_config_section(
+        &self,
+        prompter: &mut Prompter<'_>,
+        broker_conf: Option<&Path>,
+        out: &mut String,
+    ) -> anyhow::Result<()> {
+        let broker_conf = broker_conf.map(Path::to_string_lossy).unwrap_or_default();
+        let known = prompter.ask("Path of a broker.conf to take defaults from?", &broker_conf, |path| {
+            let mut known = FullConfig::default();
+            if !path.is_empty() {
+                broker_conf::apply(&mut known, Path::new(path)).map_err(|e| e.to_string())?;
+            }
+            Ok(known)
+        })?;
+        let proposed = known.pulsar.metadata.clone().unwrap_or_else(|| "zk://127.0.0.1:2181".to_owned());
+        let metadata = prompter.ask("Metadata address (zk://host:port,host:port/chroot)?", &proposed, |text| {
+            check_zk_address(text).map(|()| text.to_owned())
+        })?;
+        let digest =
+            prompter.ask_optional("File with user:password for ZooKeeper digest authentication?", check_readable)?;
+        let admin = prompter.ask_optional(
+            "Admin URL of a broker? With none, the brokers registered in the metadata are used",
+            check_http_url,
+        )?;
+        let token = prompter.ask_optional("File with the authentication token for brokers?", check_readable)?;
+        writeln!(out, "[pulsar]\n# The brokers' metadataStoreUrl, including any chroot.")?;
+        writeln!(out, "metadata = {}", quote_toml(&metadata))?;
+        for (key, address) in
+            [("configuration", &known.configuration_metadata), ("bookkeeper", &known.bookkeeper_metadata)]
+        {
+            if let Some(address) = address {
+                writeln!(out, "{key}_metadata = {}", quote_toml(address))?;
+            }
+        }
+        write_optional_key(
+            out,
+            "zk_digest_file",
+            digest.as_deref(),
+            "`user:password` for ZooKeeper",
+            "/etc/trimtab/zk",
+        )?;
+        writeln!(out, "# Admin URLs of brokers. If unset, the brokers registered in the metadata are used.")?;
+        match admin {
+            Some(admin) => writeln!(out, "admin = [{}]", quote_toml(&admin))?,
+            None => writeln!(out, "# admin = [\"https://broker:8443\"]")?,
+        }
+        write_optional_key(
+            out,
+            "token_file",
+            token.as_deref(),
+            "The token of a tenant admin or a superuser",
+            "/etc/trimtab/token",
+        )?;
+        writeln!(
+            out,
+            "# The brokers' defaults, which `trimtab doctor` verifies. A key that is set here overrides --broker-conf."
+        )?;
+        let (known, stock) = (known.to_json()?, FullConfig::default().to_json()?);
+        for key in [
+            "default_retention_minutes",
+            "default_retention_mib",
+            "default_ttl_s",
+            "default_offload_deletion_lag_ms",
+            "default_subscription_expiration_minutes",
+            "replicator_prefix",
+            "system_cursors",
+            "ledgers_root",
+        ] {
+            let value = &known["pulsar"][key];
+            writeln!(out, "{}{key} = {value}", if *value == stock["pulsar"][key] { "# " } else { "" })?;
+        }
+        writeln!(out)?;
+        Ok(())
+    }
+}
+
+/// The inventory and the broker clients of a Pulsar cluster.
+pub(crate) struct PulsarClients {
+    pub(crate) inventory: Arc<PulsarInventory>,
+    admin: Arc<Admin>,
+    binary: Arc<Binary>,
+    pace: Arc<Pace>,
+}
+
+/// Connects to the configured Pulsar cluster.
+pub(crate) async fn pulsar(config: &FullConfig, journal: Option<Arc<Journal>>) -> anyhow::Result<PulsarClients> {
+    let pace = metadata::rate_limiter(config)?;
+    let stores = metadata::stores(config, &pace).await?;
+    let (admin, binary) = brokers::build_clients(config)?;
+    let ask = match (config.pulsar.ask_brokers, journal) {
+        (true, Some(journal)) => Some(Arc::new(BrokerQueries { admin: admin.clone(), journal }) as Arc<dyn AskBrokers>),
+        (true, None) => anyhow::bail!(Usage(
+            "--ask-brokers needs an audit log, which this command does not write; remove the option".to_owned()
+        )),
+        (false, _) => None,
+    };
+    let mut inventory = PulsarInventory::with_stores(stores, settings(config)?, ask);
+    if config.pulsar.ask_brokers {
+        match inventory.adopt_broker_settings(&admin).await {
+            Ok(differences) => {
+                differences.iter().for_each(|difference| warn!("{difference}; using the broker's value"))
+            }
+            Err(error) => warn!(%error, "cannot read the broker's defaults; using the configured ones"),
+        }
+    }
+    let inventory = Arc::new(inventory);
+    Ok(PulsarClients { inventory, admin, binary, pace })
+}
+
+/// The configured broker settings, which cannot be read from the metadata.
+pub(crate) fn settings(config: &FullConfig) -> anyhow::Result<Settings> {
+    let pulsar = &config.pulsar;
+    let topic_policies = match &pulsar.topic_policies_file {
+        Some(file) => {
+            let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+            let known = topic_policies_file(&text).map_err(|why| Usage(format!("{}: {why}", file.display())))?;
+            Some(Arc::new(known))
+        }
+        None => None,
+    };
+    Ok(Settings {
+        default_retention: Retention { minutes: pulsar.default_retention_minutes, mib: pulsar.default_retention_mib },
+        default_ttl_s: pulsar.default_ttl_s,
+        default_offload_deletion_lag_ms: pulsar.default_offload_deletion_lag_ms,
+        default_subscription_expiration_minutes: pulsar.default_subscription_expiration_minutes,
+        replicator_prefix: pulsar.replicator_prefix.clone(),
+        system_cursors: pulsar.system_cursors.clone(),
+        ledgers_root: metadata::bookkeeper_location(config)?.1,
+        topic_policies,
+    })
+}
