@@ -23,7 +23,7 @@ pub struct BookkeeperConfig {
     pub min_age: Duration,
     /// Number of scans that must observe a ledger unreferenced and unchanged before it is deleted, from 2 to 8.
     pub sightings: u32,
-    /// Minimum time between the first of these observations and the deletion.
+    /// Minimum time between the first observation of an unreferenced ledger and its deletion.
     #[serde(with = "field::duration")]
     #[schemars(with = "schema::Duration")]
     pub grace: Duration,

@@ -187,7 +187,6 @@ mod tests {
     #[test]
     fn page_shows_types_choices_and_defaults() {
         let page = reference();
-        println!("{page}");
         for expected in [
             "## `[[jetstream.accounts]]`",
             "| `mode` | `dry-run`, `apply` | `\"dry-run\"` |",
