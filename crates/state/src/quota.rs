@@ -24,7 +24,7 @@ use trimtab_bus::{BusError, Expect, Store};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::timers;
 use trimtab_runtime::worker::Failure;
-use trimtab_target_api::{Class, PaceError};
+use trimtab_target_api::{Class, RateLimitError};
 
 use self::allocation::{Allocation, Demand, Grant, IDLE_SHARE, Member};
 pub use self::limited::{Limited, Paced};
@@ -83,7 +83,7 @@ impl Quota {
         member: &str,
         limited: Arc<dyn Limited>,
         clock: Clock,
-    ) -> Result<Quota, PaceError> {
+    ) -> Result<Quota, RateLimitError> {
         let (now, grant) = (Instant::now(), Grant { share: 0.0, at_once: 0 });
         limited.lend(grant.share, grant.at_once, now)?;
         let state = State { grant, until: now, made: limited.made(), heartbeat_at: now, heartbeats: HashMap::new() };

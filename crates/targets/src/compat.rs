@@ -1,5 +1,10 @@
 //! Released names of items that have been renamed.
 
+pub(crate) mod bookkeeper;
+pub(crate) mod hedwig;
+#[cfg(feature = "nats")]
+pub(crate) mod jetstream;
+
 use std::collections::HashMap;
 
 use trimtab_target_api::Result;

@@ -17,6 +17,9 @@ mod zk_writes;
 
 pub use trimtab_target_api::{
     Act, Calls, CallsTo, Change, Changes, Class, Confirmation, Effect, Finding, Grade, Inventory, Item, LoadGuard,
-    Mode, Pace, PaceError, Permit, Reads, ReadsOf, Record, Shard, Skipped, Slot, TargetError, Undecodable, Undo, clock,
+    Mode, Permit, RateLimitError, RateLimiter, Reads, ReadsOf, Record, Shard, Skipped, Slot, TargetError, Undecodable,
+    Undo, clock,
 };
+#[allow(deprecated, reason = "released names")]
+pub use trimtab_target_api::{Pace, PaceError};
 pub use zk::{Connection, Stat, Tls, Zk, ZkOptions};

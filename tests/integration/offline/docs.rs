@@ -105,6 +105,16 @@ fn every_configuration_loads() {
 }
 
 #[test]
+fn configuration_reference_is_current() {
+    let generated = trimtab::config::reference();
+    if std::env::var_os("TRIMTAB_UPDATE_SCHEMAS").is_some() {
+        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md"), &generated).unwrap();
+    }
+    let how = "run TRIMTAB_UPDATE_SCHEMAS=1 tests/run --debug configuration_reference";
+    assert!(read("docs/configuration.md") == generated, "docs/configuration.md is out of date; {how}");
+}
+
+#[test]
 fn every_link_leads_to_a_file() {
     for file in files() {
         let text = read(&file);

@@ -1,8 +1,9 @@
 //! The `demo` command, with and without a nats-server.
 
 use std::net::TcpListener;
+use std::process::Command;
 
-use trimtab_tests::trimtab::{Ended, begin, run};
+use trimtab_tests::trimtab::{Ended, begin, binary, run};
 use trimtab_tests::{book, cache};
 
 /// Runs the demo for a user whose environment names their own bus, and checks that the demo leaves it alone.
@@ -43,10 +44,18 @@ fn dry_run_needs_no_other_program_and_agrees_with_the_plan() {
 }
 
 #[test]
+fn closed_standard_output_does_not_fail_the_command() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let output = Command::new(binary()).arg("demo").env("PATH", "").stdout(writer).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
 #[ignore = "needs nats-server"]
 fn live_part_frees_the_stream_and_keeps_the_consumer() {
     let ended = run_demo(&cache::path_with_nats_server().unwrap());
-    let steps = ["1980 messages", "1 acts would free", "1 done, 0 pending", "and holds 0 messages", "consume"];
+    let steps = ["1980 messages", "1 action would free", "1 done, 0 pending", "and holds 0 messages", "consume"];
     assert_prints(&ended, &steps);
     assert_prints(&ended, &["Part 1: a dry run", "receives 3 of 3 new messages"]);
 }

@@ -1,5 +1,7 @@
 //! The public paths of release 0.1.0. Each item lives in the crate that its re-export names.
 
+#![allow(deprecated, reason = "released names")]
+
 #[doc(hidden)]
 pub mod activity {
     pub use trimtab_state::activity::{Activity, Cleared, Room, ShardWatch, Watch};

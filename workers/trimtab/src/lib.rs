@@ -9,12 +9,12 @@ mod terminal;
 pub mod cli;
 mod compat;
 pub mod config;
+mod gauges;
 pub mod http;
 #[cfg(feature = "nats")]
 pub mod micro;
 #[cfg(feature = "nats")]
 mod scan_requests;
 mod systemd;
-mod watched;
 
 pub use compat::*;

@@ -34,7 +34,7 @@ pub(crate) fn recovery_cards(dirs: &[RecoveryView]) -> Markup {
             h2 { "Latest runs by log directory" }
             @if ended.is_empty() {
                 p class="quiet" {
-                    "No finished recovery is known to this console. See docs/recovery.md for where "
+                    "No finished recovery is known to this console. See docs/kafka.md for where "
                     code { "trimtab recover" } " reports its results."
                 }
             } @else {

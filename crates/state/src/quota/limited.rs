@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use trimtab_target_api::{Calls, Pace, PaceError};
+use trimtab_target_api::{Calls, Pace, RateLimitError};
 
 /// A local limiter that can be restricted to a leased part of a shared limit.
 pub trait Limited: Send + Sync + 'static {
@@ -25,7 +25,7 @@ pub trait Limited: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the rate is invalid.
-    fn lend(&self, rate: f64, at_once: usize, until: Instant) -> Result<(), PaceError>;
+    fn lend(&self, rate: f64, at_once: usize, until: Instant) -> Result<(), RateLimitError>;
 }
 
 /// A local rate limiter and the shared limit that it gets a part of.
@@ -49,7 +49,7 @@ impl Limited for Paced {
         self.pace.awaited()
     }
 
-    fn lend(&self, rate: f64, _at_once: usize, until: Instant) -> Result<(), PaceError> {
+    fn lend(&self, rate: f64, _at_once: usize, until: Instant) -> Result<(), RateLimitError> {
         self.pace.lend(self.limit * rate, until)
     }
 }
@@ -75,7 +75,7 @@ impl Limited for Calls {
         Calls::under_way(self)
     }
 
-    fn lend(&self, rate: f64, at_once: usize, until: Instant) -> Result<(), PaceError> {
+    fn lend(&self, rate: f64, at_once: usize, until: Instant) -> Result<(), RateLimitError> {
         Calls::lend(self, rate, at_once, until)
     }
 }

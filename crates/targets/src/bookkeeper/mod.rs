@@ -4,7 +4,6 @@
 //! difference (`survey`). A candidate is read again (`revalidate`) just before its deletion (`act`).
 
 mod act;
-mod compat;
 mod dump;
 mod guards;
 mod inventory;
@@ -22,9 +21,9 @@ mod timeline;
 mod topology;
 mod tree;
 
-pub use act::LedgerAct;
 #[allow(deprecated, reason = "released name")]
-pub use compat::{Named, Others, Owned, look, look_with, owned, write};
+pub use crate::compat::bookkeeper::{Named, Others, Owned, look, look_with, owned, write};
+pub use act::LedgerAct;
 pub use dump::write_snapshot;
 pub use inventory::{ALL_LEDGERS, LedgerInventory, LedgerOptions, LedgerSnapshot};
 pub(crate) use ledgers::{Layout, layout_of};

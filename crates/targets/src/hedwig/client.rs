@@ -18,11 +18,11 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 
-#[allow(deprecated, reason = "released name")]
-pub use super::compat::{Ending, First, Hubs};
 use super::tls::{self, Trust};
 use super::wire::{self, Event, FrameError, Incoming, MAX_FRAME, RequestContext, Status};
 use super::znodes::{HubAddress, MessageId};
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::hedwig::{Ending, First, Hubs};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// One redirect is normal, and two occur while a topic moves.

@@ -5,7 +5,6 @@
 
 mod act;
 pub mod client;
-mod compat;
 mod effect;
 mod inventory;
 pub mod proto;
@@ -17,10 +16,10 @@ mod walk;
 pub mod wire;
 pub mod znodes;
 
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::hedwig::{Ending, First, Hubs};
 pub use act::{ActOptions, Collection, HedwigAct, Move, Outcome, Visit, collection};
 pub use client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClient, HubOptions};
-#[allow(deprecated, reason = "released name")]
-pub use compat::{Ending, First, Hubs};
 pub use inventory::{HedwigInventory, Release};
 pub use scope::check_scope;
 pub use snapshot::HedwigSnapshot;

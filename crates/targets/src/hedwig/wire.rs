@@ -9,10 +9,10 @@ use std::fmt;
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 
-#[allow(deprecated, reason = "released name")]
-pub use super::compat::{About, Garbled};
 use super::proto::{self, PubSubRequest, PubSubResponse, SubscriptionPreferences};
 use super::znodes::{HubAddress, MessageId, local};
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::hedwig::{About, Garbled};
 
 /// The only protocol version.
 pub const VERSION: i32 = 1;

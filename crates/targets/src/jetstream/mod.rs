@@ -8,7 +8,6 @@ mod account;
 mod act;
 mod admin;
 mod api;
-mod compat;
 mod copies;
 mod fingerprint;
 mod inventory;
@@ -20,11 +19,11 @@ mod responses;
 mod scope;
 mod undo;
 
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::jetstream::{AgesOut, Dial, Moment, Refusal, Times, Watch, Wire, stream_of_answers};
 pub use account::Account;
 pub use act::{ActionPhase, ActionTimings, JetStreamAct, PhaseHook};
 pub use api::{Connector, NatsConnection, RefusalLookup};
-#[allow(deprecated, reason = "released name")]
-pub use compat::{AgesOut, Dial, Moment, Refusal, Times, Watch, Wire, stream_of_answers};
 pub use inventory::{JetStreamInventory, MaxAgeLookup, parse_stream_responses};
 pub use names::StreamName;
 pub use scope::check_scope;

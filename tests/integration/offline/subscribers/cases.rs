@@ -73,7 +73,11 @@ fn stored_times_decide_only_when_a_rule_trusts_them_and_the_reason_says_so() {
     assert_eq!(verdicts(&log, vec![rule()])[1], "keep");
     let field = Rule { trust: Trust::Field, ..rule() };
     assert_eq!(verdicts(&log, vec![field.clone()])[1], "consume");
-    assert!(says(&log, vec![field.clone()], 1).contains("by stored timestamps only"), "{}", says(&log, vec![field.clone()], 1));
+    assert!(
+        says(&log, vec![field.clone()], 1).contains("by stored timestamps only"),
+        "{}",
+        says(&log, vec![field.clone()], 1)
+    );
     log.subscribers[1].stored_ms = NOW - DAY;
     assert_eq!(verdicts(&log, vec![field])[1], "keep");
 }

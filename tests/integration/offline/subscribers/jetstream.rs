@@ -89,7 +89,9 @@ fn each_kind_of_consumer_that_is_left_alone_has_its_reason() {
         ("skip", "work-queue", "until a consumer acknowledges it", |log| {
             inner(log).retention = StreamRetention::WorkQueue
         }),
-        ("skip", "unknown", "retention policy that this trimtab release does not know", |log| inner(log).retention = StreamRetention::Unknown),
+        ("skip", "unknown", "retention policy that this trimtab release does not know", |log| {
+            inner(log).retention = StreamRetention::Unknown
+        }),
         ("nothing", "limits", "holds no data", |log| inner(log).retention = StreamRetention::Limits),
         ("nothing", "sealed", "no message can be removed", |log| inner(log).sealed = true),
         ("nothing", "caught-up", "has acknowledged all its messages", |log| state(log, 1).pending = 0),

@@ -221,7 +221,10 @@ async fn a_record_that_was_changed_behind_what_was_read_is_found_out() {
     let whole = check(&ground).await;
     assert_eq!((&whole["damaged"], &whole["checked_ms"]), (&Value::Null, &json!(super::ground::NOW_MS)));
     let page = ground.get("/acts?done=checked").await.body;
-    assert!(page.contains("verified intact at") && page.contains("The audit log was checked from its first record"), "{page}");
+    assert!(
+        page.contains("verified intact at") && page.contains("The audit log was checked from its first record"),
+        "{page}"
+    );
     ground.tamper("\"freed_bytes\":7", "\"freed_bytes\":8");
     assert!(check(&ground).await["damaged"].as_str().unwrap().contains("was changed"));
     assert!(ground.get("/").await.body.contains("The audit log failed verification"));

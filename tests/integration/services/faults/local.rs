@@ -76,7 +76,8 @@ fn a_full_disk_under_the_record_stops_every_act() {
 
     // A run waits for room, since it may come; told to stop, it says that not everything was done.
     let child = begin_limited(KIB, &state, &[&["run", "--apply"], &source[..]].concat());
-    eventually!("the run reports the full disk", stderr(&state), |log| log.contains("until the audit log can be written"));
+    eventually!("the run reports the full disk", stderr(&state), |log| log
+        .contains("until the audit log can be written"));
     let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
     let (code, err) = ended(&state, child);

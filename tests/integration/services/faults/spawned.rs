@@ -93,7 +93,7 @@ fn a_spawned_nats_server_ends_with_its_process() {
     eventually!("a server runs", server(&state), |pid| pid.is_some());
     let pid = server(&state);
     let second = begin(&state, &args, &env).wait().exits(1);
-    assert!(second.err.contains("another trimtab uses this state folder"), "{second:?}");
+    assert!(second.err.contains("another trimtab uses this state directory"), "{second:?}");
     assert!(running.runs() && server(&state) == pid);
     let group = rustix::process::getpgid(Pid::from_raw(i32::try_from(pid.unwrap()).unwrap())).unwrap();
     assert_ne!(group, rustix::process::getpgid(Pid::from_raw(i32::try_from(running.pid()).unwrap())).unwrap());

@@ -264,8 +264,14 @@ impl World {
         let _ = api(&self.admin, "STREAM.CREATE.AGAIN", &again).await;
         let before = self.messages("TT_DLQ").await;
         operator.publish("$SRV.AGAIN", bytes.clone().into()).await.expect("sent");
-        self.buried(before, role, "a copy by a stream that publishes again", Some(&bytes), "a copy read from stream AGAIN")
-            .await;
+        self.buried(
+            before,
+            role,
+            "a copy by a stream that publishes again",
+            Some(&bytes),
+            "a copy read from stream AGAIN",
+        )
+        .await;
         for stream in ["COPY", "AGAIN"] {
             let _ = api(&self.admin, &format!("STREAM.DELETE.{stream}"), &json!({})).await;
         }

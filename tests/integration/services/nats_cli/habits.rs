@@ -231,7 +231,7 @@ async fn ends_in_order(pipeline: &mut Pipeline) {
     };
     eventually!(async "the executor exits", probe(), |log| log.is_none());
     let (status, body) = said.expect("it is still there while it works");
-    assert!(status == 503 && body.contains("it is ending"), "the last that it says: {body}");
+    assert!(status == 503 && body.contains("the process is shutting down"), "the last that it says: {body}");
     let status = ending.stop().expect("ended by itself");
     assert!(told.elapsed() < Duration::from_secs(30), "{:?}", told.elapsed());
     assert_eq!(status.code(), Some(0));

@@ -23,7 +23,11 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
         assert!(out.contains("trimtab protect"), "{out}");
         assert_lacks(out, &["topic", "ledger", "cursor", "subscriber", "namespace"]);
     }
-    assert!(outputs[0].starts_with("2 actions would free") && outputs[0].contains("2 streams: 2 purge\n"), "{}", outputs[0]);
+    assert!(
+        outputs[0].starts_with("2 actions would free") && outputs[0].contains("2 streams: 2 purge\n"),
+        "{}",
+        outputs[0]
+    );
     assert!(outputs[3].find("leaf nodes") < outputs[3].find("done"), "{}", outputs[3]);
     assert_lacks(&text(&cli, &["run", "--apply"]).exits(0).out, &["topic", "ledger", "cursor", "leaf nodes"]);
 }

@@ -223,7 +223,10 @@ pub(crate) fn doubt_keeps(rig: &HedwigRig) {
         let scanned = scan(&*ours.inventory).await;
         let log = scanned.iter().find(|log| log.subject.ends_with("/broken")).unwrap();
         assert_eq!(log.subscribers.iter().map(|s| s.name.as_str()).collect::<Vec<_>>(), ["idle", "x"]);
-        assert_eq!(ours.consume("broken", "x", None).await.0, unreadable("cannot decode the subscriber's node: the value is empty"));
+        assert_eq!(
+            ours.consume("broken", "x", None).await.0,
+            unreadable("cannot decode the subscriber's node: the value is empty")
+        );
         hands.run(&format!("put {TOPICS}/broken/ledgers AAEC")).unwrap();
         let (outcome, _) = ours.consume("broken", "idle", Some(100)).await;
         assert!(matches!(&outcome, Outcome::Unreadable(why) if why.contains("ledgers node")), "{outcome:?}");

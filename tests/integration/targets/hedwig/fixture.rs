@@ -183,7 +183,10 @@ async fn what_is_missing_is_said_and_frees_nothing() {
     let path = without(&|path| path == format!("{topics}/t06-pinned/subscribers/slow"));
     let (found, problems) = read(&path).await.unwrap();
     assert!(!found.iter().any(|subject| subject.ends_with("t06-pinned")));
-    assert!(problems.len() == 1 && problems[0].contains("subscriber count mismatch for t06-pinned: the snapshot has 1,"), "{problems:?}");
+    assert!(
+        problems.len() == 1 && problems[0].contains("subscriber count mismatch for t06-pinned: the snapshot has 1,"),
+        "{problems:?}"
+    );
     // The node that says how many there are.
     let path = without(&|path| path == format!("{topics}/t06-pinned/subscribers"));
     let (found, problems) = read(&path).await.unwrap();
@@ -191,7 +194,11 @@ async fn what_is_missing_is_said_and_frees_nothing() {
     // A whole topic.
     let path = without(&|path| path.starts_with(&format!("{topics}/t06-pinned")));
     let (_, problems) = read(&path).await.unwrap();
-    assert!(problems.len() == 1 && problems[0].contains("child count mismatch for /hedwig/local/topics: the snapshot has 21,"), "{problems:?}");
+    assert!(
+        problems.len() == 1
+            && problems[0].contains("child count mismatch for /hedwig/local/topics: the snapshot has 21,"),
+        "{problems:?}"
+    );
     // The hosts: nobody knows which hub lives.
     let path = without(&|path| path.starts_with("/hedwig/local/hosts"));
     let logs = logs(&path, settings()).await;

@@ -108,7 +108,10 @@ async fn hubs_that_freeze_die_and_give_topics_up() {
         Fate::Close
     });
     let (outcome, _) = ours.consume(&dying, "idle", None).await;
-    assert!(matches!(&outcome, Outcome::Uncertain(why) if why.contains("the subscriber's node has not changed")), "{outcome:?}");
+    assert!(
+        matches!(&outcome, Outcome::Uncertain(why) if why.contains("the subscriber's node has not changed")),
+        "{outcome:?}"
+    );
     assert_eq!(hands.show(&dying).unwrap().subscribers["idle"].1, 0);
     watched.unset();
     // D4: whoever was online there comes back, by himself, before anything is done: with what clients wait for in this rig, 2 s, and the

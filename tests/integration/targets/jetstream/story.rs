@@ -222,7 +222,10 @@ pub(crate) async fn a_plan_that_is_applied_skips_what_changed_since() {
     std::fs::write(&told, rules.replace("allow_unguarded = true\n", "")).unwrap();
     let told = told.display().to_string();
     let reported = run(folder.path(), &["plan", "--explain", "--from", &operator.from, "--config", &told]).exits(0);
-    assert!(reported.out.contains("allow_unguarded = true") && reported.out.starts_with("Nothing can be reclaimed now"), "{reported:?}");
+    assert!(
+        reported.out.contains("allow_unguarded = true") && reported.out.starts_with("Nothing can be reclaimed now"),
+        "{reported:?}"
+    );
 
     ground.drain("TWO", "old", 1).await;
     // More comes meanwhile, which was not decided about.

@@ -270,7 +270,7 @@ fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
         assert!(healthy.out.contains(says), "{says}: {healthy:?}");
     }
     // These brokers have TLS for the web only.
-    assert!(healthy.out.contains("[look] binary protocol: no broker is registered"), "{healthy:?}");
+    assert!(healthy.out.contains("[warn] binary protocol: no broker is registered"), "{healthy:?}");
     assert!(!healthy.out.contains("broker http://"), "a token goes to TLS alone: {healthy:?}");
     let refused = doctor("nobody", &[]).exits(1);
     assert!(refused.out.contains("give a token of a superuser"), "{refused:?}");

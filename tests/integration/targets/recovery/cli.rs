@@ -98,7 +98,11 @@ fn what_is_cut_is_told() {
     assert!(check.out.starts_with("DIR: would be recovered\n"), "{}", check.out);
     assert!(check.out.ends_with("check only: recovery would succeed (TIME)"), "{}", check.out);
     assert!(!check.out.contains("trimtab-cut"), "{}", check.out);
-    assert!(ended.out.contains("\n  the removed data is saved in ") && ended.out.contains(".trimtab-cut/RUN\n"), "{}", ended.out);
+    assert!(
+        ended.out.contains("\n  the removed data is saved in ") && ended.out.contains(".trimtab-cut/RUN\n"),
+        "{}",
+        ended.out
+    );
 }
 
 #[test]
@@ -143,7 +147,11 @@ fn a_failure_names_every_segment_and_exits_with_1() {
     assert!(ended.out.ends_with("log recovery failed (TIME)"), "{}", ended.out);
     assert!(ended.err.starts_with("log recovery failed:\n"), "{}", ended.err);
     for folder in ["lab-plain-0-0", "lab-gzip-1-1"] {
-        assert!(ended.err.contains(&format!("  DIR/{folder}: could not read the metadata of DIR/{folder}/")), "{}", ended.err);
+        assert!(
+            ended.err.contains(&format!("  DIR/{folder}: could not read the metadata of DIR/{folder}/")),
+            "{}",
+            ended.err
+        );
     }
     assert_eq!(ended.err.lines().count(), 3, "{}", ended.err);
     assert!(!dir.join(".kafka_cleanshutdown").exists());
@@ -173,7 +181,7 @@ fn wrong_usage_exits_with_2_and_touches_nothing() {
         (&[&name, "--cut-dir", "/tmp", "--discard"], "--discard"),
         (&[&name, "--nats", "nats://127.0.0.1:1"], "--trust-worker"),
         (&[&name, "--trust-worker", "UA"], "--nats"),
-        (&[&name, "--nats", "nats://127.0.0.1:1", "--trust-worker", "UA"], "a finisher signs what it emits"),
+        (&[&name, "--nats", "nats://127.0.0.1:1", "--trust-worker", "UA"], "the finisher needs a signing key"),
         (&["/no/such/dir"], "/no/such/dir"),
     ];
     let state = tempfile::tempdir().unwrap();
@@ -190,10 +198,13 @@ fn a_refusal_says_what_to_do_and_exits_with_4() {
     let (_top, dir) = fixture();
     fs::write(dir.join("recovery-point-offset-checkpoint"), [0; 20]).unwrap();
     let ended = recover(&dir, &[]).exits(4);
-    assert_eq!(ended.out, "DIR: refused, no clean-shutdown marker\nlog recovery refused a directory or partition (TIME)");
-    assert!(
-        ended.err.starts_with("log recovery refused a directory or partition:\n  DIR: refused DIR/recovery-point-offset-checkpoint: ")
+    assert_eq!(
+        ended.out,
+        "DIR: refused, no clean-shutdown marker\nlog recovery refused a directory or partition (TIME)"
     );
+    assert!(ended.err.starts_with(
+        "log recovery refused a directory or partition:\n  DIR: refused DIR/recovery-point-offset-checkpoint: "
+    ));
     assert!(ended.err.contains("--repair-checkpoints"), "{}", ended.err);
     let ended = recover(&dir, &["--repair-checkpoints"]).exits(0);
     assert!(ended.out.contains("  recovery-point-offset-checkpoint is unreadable ("), "{}", ended.out);
@@ -406,7 +417,10 @@ fn what_is_refused_is_told_and_progress_that_cannot_be_written_stops_nothing() {
     for dir in told {
         assert_eq!(dir["state"], "refused", "{dir}");
         assert!(dir["failed"].as_u64().unwrap() > 0 && dir["partitions"][0] == dir["partitions"][1], "{dir}");
-        assert!(dir["errors"][0].as_str().unwrap().contains("the same partition also exists in another log dir"), "{dir}");
+        assert!(
+            dir["errors"][0].as_str().unwrap().contains("the same partition also exists in another log dir"),
+            "{dir}"
+        );
     }
 
     // A folder that is none.

@@ -69,8 +69,8 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         let why = "was made with the protections stored on NATS; give the same --nats or --config as to `trimtab plan`";
         anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));
     }
-    let journal = runtime::journal(&config, "executor", clock.clone())?;
-    let live = runtime::live(&config, Some(journal.clone())).await?;
+    let journal = runtime::open_audit_log(&config, "executor", clock.clone())?;
+    let live = runtime::connect_target(&config, Some(journal.clone())).await?;
     let identity = live.inventory.identity().await?;
     if plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster) != identity {
         anyhow::bail!(Usage(format!(
@@ -100,15 +100,19 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         }
         process.select_cluster(live.inventory.as_ref(), true).await?;
         if process.config.has_shared_store() {
-            process.share(&live, "apply", true).await?;
+            process.lease_quotas(&live, "apply", true).await?;
         }
-        let out = process.out().delivering_to(Arc::new(process.audit(journal.clone(), false, Trusted::default())?));
-        let executor = process.executor(&live, journal, Trusted::default(), Signer::ephemeral(), &out).await?;
+        let out = process.publisher().delivering_to(Arc::new(process.build_audit(
+            journal.clone(),
+            false,
+            Trusted::default(),
+        )?));
+        let executor = process.build_executor(&live, journal, Trusted::default(), Signer::ephemeral(), &out).await?;
         executor.reopen_unfinished(scan.id).await?;
         process.while_store_answers(execute(context, &process.config, &executor, &out, &decisions)).await?
     }
     .await;
-    process.finish().await;
+    process.shut_down().await;
     exit
 }
 

@@ -10,8 +10,8 @@ use super::{Context, Exit, runtime};
 pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
     args.bus.apply(&mut config);
-    let process = Process::open(config, runtime::instance()).await?;
-    let journal = runtime::journal(&process.config, "confirm", process.clock.clone())?;
+    let process = Process::open(config, runtime::instance_name()).await?;
+    let journal = runtime::open_audit_log(&process.config, "confirm", process.clock.clone())?;
     let Some(stopped) = process.scans.gate(args.scan).await? else {
         anyhow::bail!(
             "cannot confirm scan {}: the store has no finished scan with this ID; check the ID and --nats",
@@ -29,6 +29,6 @@ pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Res
     journal.write(entry).await?;
     let gate = process.scans.confirm(&stopped, &args.by).await?;
     println!("Confirmed: {} of scan {} may be executed.", count(gate.proposed.acts, "action"), args.scan);
-    process.finish().await;
+    process.shut_down().await;
     Ok(Exit::Done)
 }

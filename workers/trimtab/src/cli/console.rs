@@ -10,7 +10,7 @@ use trimtab_events::Scope;
 use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::{ConsoleArgs, ConsoleCommand};
-use super::process::{Process, Source, Told, stop_on_signals};
+use super::process::{PlanSource, Process, ProcessStatus, stop_on_signals};
 use super::{Context, Exit, Usage, roles, runtime, snapshot};
 use crate::config::{FullConfig, RunMode};
 
@@ -39,16 +39,16 @@ pub(crate) async fn serve(
     scope: Scope,
     snapshot: Option<PathBuf>,
 ) -> anyhow::Result<Exit> {
-    let mut process = Process::open(config, runtime::instance()).await?;
+    let mut process = Process::open(config, runtime::instance_name()).await?;
     stop_on_signals(&process.stop);
     let config = process.config.clone();
     let standalone = !config.has_shared_store();
-    let journal = runtime::journal(&config, "console", process.clock.clone())?;
+    let journal = runtime::open_audit_log(&config, "console", process.clock.clone())?;
     let (source, hands, live) = match snapshot.as_deref() {
         Some(file) => {
             let (inventory, now_ms) = snapshot::open_snapshot(&config, file, None)?;
             process.select_cluster(inventory.as_ref(), false).await?;
-            let source = Source { planner: Some(process.planner(inventory, false)?), now_ms, every: None };
+            let source = PlanSource { planner: Some(process.planner(inventory, false)?), now_ms, every: None };
             (
                 source,
                 Hands::None("a plan from a snapshot cannot be approved; start the console with --from".to_owned()),
@@ -59,44 +59,45 @@ pub(crate) async fn serve(
             let executes = config.mode == RunMode::Apply && standalone;
             // The executor in this process writes to the same audit log as that of `run` and `apply`.
             let executor_log =
-                executes.then(|| runtime::journal(&config, "executor", process.clock.clone())).transpose()?;
-            let live = runtime::live(&config, Some(executor_log.clone().unwrap_or_else(|| journal.clone()))).await?;
+                executes.then(|| runtime::open_audit_log(&config, "executor", process.clock.clone())).transpose()?;
+            let live =
+                runtime::connect_target(&config, Some(executor_log.clone().unwrap_or_else(|| journal.clone()))).await?;
             process.exclusions.clone_from(&scope.exclude);
             process.select_cluster(live.inventory.as_ref(), standalone).await?;
-            process.share(&live, "console", executes).await?;
+            process.lease_quotas(&live, "console", executes).await?;
             let hands = match executor_log {
                 Some(log) => start_local_executor(&process, &live, log).await?,
                 None => connect_remote_executors(&process, standalone)?,
             };
             let planner = process.planner(live.inventory.clone(), standalone)?;
-            (Source { planner: Some(planner), now_ms: None, every: config.every }, hands, Some(live))
+            (PlanSource { planner: Some(planner), now_ms: None, every: config.every }, hands, Some(live))
         }
     };
-    let console = process.console(source, scope, journal.clone(), hands)?;
+    let console = process.start_console(source, scope, journal.clone(), hands)?;
     #[cfg(feature = "nats")]
-    if let (Some(nats), Some(console)) = (&process.wires.nats, &console) {
+    if let (Some(nats), Some(console)) = (&process.backends.nats, &console) {
         subscribe_to_outcomes(&process, nats, console)?;
     }
-    let told = Told { name: "console", queue: Role::Audit, store: true, live: live.as_ref(), follow: None };
-    process.tell(context.registry.clone(), told, None, None, console).await?;
+    let status = ProcessStatus { name: "console", queue: Role::Audit, store: true, live: live.as_ref(), follow: None };
+    process.start_status_reporting(context.registry.clone(), status, None, None, console).await?;
     tracing::info!(role = "console", instance = process.instance, "running");
     process.stop.cancelled().await;
-    process.finish().await;
+    process.shut_down().await;
     Ok(Exit::Done)
 }
 
 /// Executes approved plans in this process, with the same executor as `trimtab apply`.
 async fn start_local_executor(
     process: &Process,
-    live: &runtime::Live,
+    live: &runtime::ConnectedTarget,
     journal: Arc<trimtab_runtime::journal::Journal>,
 ) -> anyhow::Result<Hands> {
     let config = &process.config;
     let signer = Signer::ephemeral();
     // The audit worker consumes and counts the outcomes, and notifies owners of announced actions.
     process.start_audit(journal.clone(), false, Trusted::new([signer.public_key()])?)?;
-    let out = process.out();
-    let executor = process.executor(live, journal, Trusted::default(), signer, &out).await?;
+    let out = process.publisher();
+    let executor = process.build_executor(live, journal, Trusted::default(), signer, &out).await?;
     Ok(Hands::Executor { executor, out, at_once: config.limits.acts_at_once })
 }
 
@@ -116,7 +117,7 @@ fn connect_remote_executors(process: &Process, standalone: bool) -> anyhow::Resu
         return Ok(Hands::None(why.to_owned()));
     }
     let signer = Box::new(roles::signer(config, "console")?);
-    Ok(Hands::Signed { signer, out: process.out(), instance: process.instance.clone() })
+    Ok(Hands::Signed { signer, out: process.publisher(), instance: process.instance.clone() })
 }
 
 /// Feeds the console with the outcomes on NATS that a trusted executor signed.
@@ -133,6 +134,6 @@ fn subscribe_to_outcomes(
     }
     let trusted = Trusted::new(keys.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
     let (stop, feed) = (process.stop.clone(), console.clone().hear(nats.clone(), trusted));
-    process.tellers.spawn(async move { stop.run_until_cancelled(feed).await });
+    process.status_tasks.spawn(async move { stop.run_until_cancelled(feed).await });
     Ok(())
 }

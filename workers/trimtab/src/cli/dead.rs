@@ -16,7 +16,7 @@ pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exi
         anyhow::bail!(Usage(why.to_owned()));
     }
     config.nats.create = false;
-    let bus = runtime::wires(&config, &runtime::instance()).await?.bus;
+    let bus = runtime::open_backends(&config, &runtime::instance_name()).await?.bus;
     match args.command {
         DeadCommand::List { limit } => {
             let letters = bus.dead(limit).await?;

@@ -115,8 +115,8 @@ async fn check_bus(config: &FullConfig) -> Vec<Finding> {
 
     let mut config = config.clone();
     config.nats.create = false;
-    let wires = match runtime::wires(&config, &runtime::instance()).await {
-        Ok(wires) => wires,
+    let backends = match runtime::open_backends(&config, &runtime::instance_name()).await {
+        Ok(backends) => backends,
         Err(e) => {
             let advice =
                 "check that the server is running, and that the address and this role's credentials are correct";
@@ -125,7 +125,7 @@ async fn check_bus(config: &FullConfig) -> Vec<Finding> {
             return vec![Finding::bad("connection", format!("{e:#}"), advice)];
         }
     };
-    let Some(nats) = wires.nats else { return Vec::new() };
+    let Some(nats) = backends.nats else { return Vec::new() };
     let mut found = vec![match nats.verify().await {
         Ok(()) => Finding::good("streams and consumers", "configured correctly"),
         Err(e) => Finding::bad(

@@ -15,8 +15,6 @@ mod doctor;
 mod generate;
 mod health;
 mod init;
-#[cfg(feature = "nats")]
-mod jetstream;
 mod keys;
 mod nats;
 mod parse;

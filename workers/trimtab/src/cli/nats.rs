@@ -44,9 +44,9 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
         ));
     }
     config.nats.create = false;
-    let wires = runtime::wires(&config, &runtime::instance()).await?;
+    let backends = runtime::open_backends(&config, &runtime::instance_name()).await?;
     #[cfg(feature = "nats")]
-    if let Some(nats) = &wires.nats {
+    if let Some(nats) = &backends.nats {
         match args.command {
             NatsCommand::Setup { .. } => {
                 println!("The bus needs {}.", nats.requirements(&BUCKETS));
@@ -75,7 +75,7 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
         }
     }
     #[cfg(not(feature = "nats"))]
-    drop(wires);
+    drop(backends);
     Ok(Exit::Done)
 }
 

@@ -38,9 +38,12 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     let (inventory, taken_ms): (Arc<dyn Inventory>, Option<i64>) = match &args.snapshot {
         Some(file) => open_snapshot(&config, file, args.now.map(|now| now.0))?,
         None => {
-            let journal =
-                config.pulsar.ask_brokers.then(|| runtime::journal(&config, "plan", clock.clone())).transpose()?;
-            (live.insert(runtime::live(&config, journal).await?).inventory.clone(), None)
+            let journal = config
+                .pulsar
+                .ask_brokers
+                .then(|| runtime::open_audit_log(&config, "plan", clock.clone()))
+                .transpose()?;
+            (live.insert(runtime::connect_target(&config, journal).await?).inventory.clone(), None)
         }
     };
     let now_ms = args.now.map(|now| now.0).or(taken_ms).unwrap_or_else(|| clock.now_ms());
@@ -58,7 +61,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     let planning = planner.plan_with_notes(scan, &scope, now_ms, args.explain.is_some(), &mut each);
     let result = progress.show_during(process.while_store_answers(planning)).await;
     let fingerprint = process.fingerprint.clone();
-    process.finish().await;
+    process.shut_down().await;
     let (planned, mut notes, backlogs) = result??;
     notes.nats_store = config.nats.url.is_some();
     if let Some(directory) = config.state_dir().ok().filter(|_| args.out.is_some() && !notes.nats_store) {

@@ -7,7 +7,7 @@ use trimtab_scanner::plan::Planner;
 use trimtab_targets::Inventory;
 
 use super::process::Process;
-use super::runtime::{Live, StoreAccess};
+use super::runtime::{ConnectedTarget, StoreAccess};
 use crate::config::FullConfig;
 
 /// A planner and the process that keeps its store and rate limits open.
@@ -21,14 +21,14 @@ impl PlanSession {
     pub(super) async fn open(
         config: &FullConfig,
         inventory: Arc<dyn Inventory>,
-        live: Option<&Live>,
+        live: Option<&ConnectedTarget>,
         remember: bool,
     ) -> anyhow::Result<PlanSession> {
         let (mut process, writes_history) =
             open_store(config, remember).await.context("cannot read the protections")?;
         // The quota comes first: a repeated dry run returned it after the previous scan, and cannot read without it.
         if let Some(live) = live.filter(|_| config.has_shared_store()) {
-            process.share(live, "plan", config.pulsar.ask_brokers).await?;
+            process.lease_quotas(live, "plan", config.pulsar.ask_brokers).await?;
         }
         process.select_cluster(inventory.as_ref(), writes_history).await?;
         let mut planner = process.planner(inventory, writes_history)?;

@@ -23,10 +23,10 @@ use trimtab_state::quota::Share;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
 
-pub(crate) use self::console::Source;
+pub(crate) use self::console::PlanSource;
 pub(crate) use self::shutdown::stop_on_signals;
-pub(crate) use self::status::Told;
-use super::runtime::{self, StoreAccess, Wires};
+pub(crate) use self::status::ProcessStatus;
+use super::runtime::{self, Backends, StoreAccess};
 use crate::config::{FullConfig, System};
 
 /// The resources and tasks of one process.
@@ -35,14 +35,14 @@ pub(crate) struct Process {
     pub(crate) instance: String,
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) wires: Wires,
+    pub(crate) backends: Backends,
     pub(crate) scans: Scans,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the work in flight has finished. Status reporting continues until then.
     pub(crate) ended: CancellationToken,
     /// The status tasks, which run until `ended`.
-    pub(crate) tellers: TaskTracker,
+    pub(crate) status_tasks: TaskTracker,
     quotas: Vec<Arc<Share>>,
     /// The tasks that renew `quotas`, and the token that stops them.
     quota_tasks: TaskTracker,
@@ -57,30 +57,30 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) async fn open(config: FullConfig, instance: String) -> anyhow::Result<Process> {
-        let wires = runtime::wires(&config, &instance).await?;
-        Ok(Process::new(config, instance, wires))
+        let backends = runtime::open_backends(&config, &instance).await?;
+        Ok(Process::new(config, instance, backends))
     }
 
     /// A process that uses the configured store and publishes no events.
     pub(crate) async fn open_store(config: FullConfig, access: StoreAccess) -> anyhow::Result<Process> {
-        let instance = runtime::instance();
-        let wires = runtime::store_only(&config, &instance, access).await?;
-        Ok(Process::new(config, instance, wires))
+        let instance = runtime::instance_name();
+        let backends = runtime::open_store_only(&config, &instance, access).await?;
+        Ok(Process::new(config, instance, backends))
     }
 
-    fn new(config: FullConfig, instance: String, wires: Wires) -> Process {
-        let scans = Scans::new(wires.store.clone());
+    fn new(config: FullConfig, instance: String, backends: Backends) -> Process {
+        let scans = Scans::new(backends.store.clone());
         Process {
             config,
             instance,
             clock: Clock::system(),
             metrics: Arc::new(Metrics::new()),
-            wires,
+            backends,
             scans,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             ended: CancellationToken::new(),
-            tellers: TaskTracker::new(),
+            status_tasks: TaskTracker::new(),
             quotas: Vec::new(),
             quota_tasks: TaskTracker::new(),
             stop_quotas: CancellationToken::new(),
@@ -91,12 +91,12 @@ impl Process {
     }
 
     pub(crate) fn triggers(&self) -> Triggers {
-        Triggers::new(self.wires.bus.clone(), self.config.target(), self.clock.clone(), &self.instance)
+        Triggers::new(self.backends.bus.clone(), self.config.target(), self.clock.clone(), &self.instance)
             .with_scope_check(runtime::scope_check(&self.config))
     }
 
     pub(crate) fn activity(&self) -> Activity {
-        Activity::new(self.wires.store.clone(), self.config.cluster())
+        Activity::new(self.backends.store.clone(), self.config.cluster())
     }
 
     /// Builds a planner for the configured target. With `remember`, its scans are added to the history; set it only if
@@ -110,32 +110,33 @@ impl Process {
             target: config.target().to_owned(),
             cluster: config.cluster().to_owned(),
             orphans,
-            store: Some(self.wires.store.clone()),
+            store: Some(self.backends.store.clone()),
             remember,
             valid: config.decision_valid,
         })
     }
 
-    pub(crate) fn once(&self) -> Once {
+    pub(crate) fn single_scan(&self) -> Once {
         Once {
-            bus: self.wires.bus.clone(),
+            bus: self.backends.bus.clone(),
             scans: self.scans.clone(),
             triggers: self.triggers(),
             stop: self.stop.clone(),
         }
     }
 
-    pub(crate) fn out(&self) -> Out {
-        Out::new(self.wires.bus.clone())
+    pub(crate) fn publisher(&self) -> Out {
+        Out::new(self.backends.bus.clone())
     }
 
     /// Selects the history of the cluster behind `inventory`. Call it once, before any worker starts. A process that
     /// writes history or marks must `register` the cluster.
     pub(crate) async fn select_cluster(&mut self, inventory: &dyn Inventory, register: bool) -> anyhow::Result<()> {
         let fingerprint = cluster::read_fingerprint(inventory).await?;
-        let store = self.wires.store.clone();
-        self.wires.store = cluster::store_of(store, self.config.cluster(), inventory, &fingerprint, register).await?;
-        self.scans = Scans::new(self.wires.store.clone());
+        let store = self.backends.store.clone();
+        self.backends.store =
+            cluster::store_of(store, self.config.cluster(), inventory, &fingerprint, register).await?;
+        self.scans = Scans::new(self.backends.store.clone());
         self.fingerprint = fingerprint;
         Ok(())
     }

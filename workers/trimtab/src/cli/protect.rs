@@ -27,12 +27,12 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
         }
         _ => list_protections(context, &process).await?,
     }
-    process.finish().await;
+    process.shut_down().await;
     Ok(Exit::Done)
 }
 
 async fn change_protection(process: &Process, protection: &Protection, remove: bool) -> anyhow::Result<()> {
-    let journal = runtime::journal(&process.config, "protect", process.clock.clone())?;
+    let journal = runtime::open_audit_log(&process.config, "protect", process.clock.clone())?;
     Wishes::new(process.activity(), journal).note(protection, remove).await?;
     let (subject, now_ms) = (printable(&protection.subject), process.clock.now_ms());
     match protection.until_ms {

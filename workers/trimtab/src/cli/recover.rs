@@ -69,13 +69,13 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     let listening = tokio::spawn(segments.clone().listen(ended.clone()));
     let run = Run {
         id: uuid::Uuid::now_v7(),
-        host: runtime::host(),
+        host: runtime::host_name(),
         finisher: workers.as_ref().map_or_else(runtime::instance, |workers| workers.instance.clone()),
         check: args.check,
         started_ms: Clock::system().now_ms(),
     };
     let place = match &workers {
-        Some(workers) => Some(Place::Store(workers.wires.store.clone())),
+        Some(workers) => Some(Place::Store(workers.backends.store.clone())),
         None => progress_directory(context),
     };
     let lanes = workers.as_ref().map_or_else(Vec::new, |workers| workers.lanes.clone());

@@ -10,7 +10,7 @@ use trimtab_recovery_worker::{RecoveryParts, RecoveryWorker};
 use trimtab_runtime::metrics::RecoveryMetrics;
 
 use super::args::RecoveryArgs;
-use super::process::{Process, Told, stop_on_signals};
+use super::process::{Process, ProcessStatus, stop_on_signals};
 use super::text::describe_error;
 use super::{Context, Exit, Usage, roles, runtime};
 
@@ -58,10 +58,10 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
         tracing::info!(dir = %lane.dir.display(), lane = lane.lane, "verifying segments of this log directory");
         process.start(Arc::new(RecoveryWorker::new(lane, parts.clone())), threads);
     }
-    let told = Told { name: "recovery", queue: Role::Recovery, store: false, live: None, follow: None };
-    process.tell(context.registry.clone(), told, None, None, None).await?;
+    let status = ProcessStatus { name: "recovery", queue: Role::Recovery, store: false, live: None, follow: None };
+    process.start_status_reporting(context.registry.clone(), status, None, None, None).await?;
     tracing::info!(role = "recovery", instance = process.instance, threads, "running");
     process.stop.cancelled().await;
-    process.finish().await;
+    process.shut_down().await;
     Ok(Exit::Done)
 }

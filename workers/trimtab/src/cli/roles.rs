@@ -3,7 +3,7 @@
 use trimtab_bus::Role;
 
 use super::args::RoleArgs;
-use super::process::{Process, Told, stop_on_signals};
+use super::process::{Process, ProcessStatus, stop_on_signals};
 use super::{Context, Exit, Usage, runtime};
 use crate::config::{FullConfig, RunMode};
 use trimtab_runtime::sign::{Signer, Trusted};
@@ -55,7 +55,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
     let config = &process.config.clone();
     // With `nats.create`, connecting has already verified the streams.
     #[cfg(feature = "nats")]
-    if let Some(nats) = process.wires.nats.as_ref().filter(|_| !config.nats.create) {
+    if let Some(nats) = process.backends.nats.as_ref().filter(|_| !config.nats.create) {
         nats.verify_role(role).await?;
     }
     let clock = process.clock.clone();
@@ -63,11 +63,12 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
     let (mut triggers, mut audit_log, mut target, mut follow) = (None, None, None, None);
     match role {
         Role::Scanner => {
-            let journal = config.pulsar.ask_brokers.then(|| runtime::journal(config, &file, clock)).transpose()?;
-            let live = runtime::live(config, journal).await?;
+            let journal =
+                config.pulsar.ask_brokers.then(|| runtime::open_audit_log(config, &file, clock)).transpose()?;
+            let live = runtime::connect_target(config, journal).await?;
             process.select_cluster(live.inventory.as_ref(), true).await?;
             // With `ask_brokers`, the scanner also needs a quota for broker calls.
-            process.share(&live, role.name(), config.pulsar.ask_brokers).await?;
+            process.lease_quotas(&live, role.name(), config.pulsar.ask_brokers).await?;
             process.start_scanner(&live)?;
             follow = process.start_follower(&live);
             target = Some(live);
@@ -76,7 +77,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
             let (every, scans, stop) = (process.timer_every(), process.scans.clone(), process.stop.clone());
             process.tasks.spawn(async move { timer.timer(every, Default::default(), scans, stop).await });
             #[cfg(feature = "nats")]
-            if let Some(nats) = &process.wires.nats {
+            if let Some(nats) = &process.backends.nats {
                 process.tasks.spawn(crate::scan_requests::answer_requests(
                     nats.client(),
                     process.triggers(),
@@ -88,11 +89,11 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
         Role::Executor => {
             let signer = signer(config, "executor")?;
             let trusted = trusted_keys(&config.keys.trusted_deciders, "executor", "deciders")?;
-            let journal = runtime::journal(config, &file, clock)?;
+            let journal = runtime::open_audit_log(config, &file, clock)?;
             audit_log = Some(journal.clone());
-            let live = runtime::live(config, Some(journal.clone())).await?;
+            let live = runtime::connect_target(config, Some(journal.clone())).await?;
             process.select_cluster(live.inventory.as_ref(), true).await?;
-            process.share(&live, role.name(), true).await?;
+            process.lease_quotas(&live, role.name(), true).await?;
             process.start_executor(&live, journal, trusted, signer).await?;
             target = Some(live);
         }
@@ -103,15 +104,16 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
         }
         Role::Audit => {
             let trusted = trusted_keys(&config.keys.trusted_executors, "audit", "executors")?;
-            let journal = runtime::journal(config, &file, clock)?;
+            let journal = runtime::open_audit_log(config, &file, clock)?;
             audit_log = Some(journal.clone());
             process.start_audit(journal, true, trusted)?;
         }
     }
-    let status = Told { name: role.name(), queue: role, store: role != Role::Decider, live: target.as_ref(), follow };
-    process.tell(context.registry.clone(), status, triggers, audit_log, None).await?;
+    let status =
+        ProcessStatus { name: role.name(), queue: role, store: role != Role::Decider, live: target.as_ref(), follow };
+    process.start_status_reporting(context.registry.clone(), status, triggers, audit_log, None).await?;
     tracing::info!(role = role.name(), instance = process.instance, "running");
     process.stop.cancelled().await;
-    process.finish().await;
+    process.shut_down().await;
     Ok(Exit::Done)
 }

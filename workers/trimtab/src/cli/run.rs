@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::args::RunArgs;
 use super::plan::Findings;
 use super::planning::PlanSession;
-use super::process::{Process, Source, Told, stop_on_signals};
+use super::process::{PlanSource, Process, ProcessStatus, stop_on_signals};
 use super::progress::{PlanProgress, show_stored_during};
 use super::table::{self, Groups};
 use super::text::count;
@@ -45,8 +45,9 @@ async fn dry_run(context: &Context, config: &FullConfig, scope: &Scope) -> anyho
     let stop = CancellationToken::new();
     stop_on_signals(&stop);
     let clock = Clock::system();
-    let journal = config.pulsar.ask_brokers.then(|| runtime::journal(config, "plan", clock.clone())).transpose()?;
-    let live = runtime::live(config, journal).await?;
+    let journal =
+        config.pulsar.ask_brokers.then(|| runtime::open_audit_log(config, "plan", clock.clone())).transpose()?;
+    let live = runtime::connect_target(config, journal).await?;
     loop {
         let mut groups = Groups::default();
         let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
@@ -56,7 +57,7 @@ async fn dry_run(context: &Context, config: &FullConfig, scope: &Scope) -> anyho
         let mut each = |item| groups.add(&item);
         let plan = session.planner.plan_with_notes(scan, scope, clock.now_ms(), false, &mut each);
         let result = progress.show_during(session.process.while_store_answers(plan)).await;
-        session.process.finish().await;
+        session.process.shut_down().await;
         let (planned, notes, backlogs) = result??;
         super::print_warnings(&notes.warnings);
         planned.problems.iter().for_each(|problem| eprintln!("incomplete: {problem}"));
@@ -80,44 +81,46 @@ async fn dry_run(context: &Context, config: &FullConfig, scope: &Scope) -> anyho
 
 /// Runs the scanner, decider, executor and audit worker, for one scan or until stopped.
 async fn run_workers(context: &Context, config: FullConfig, scope: Scope) -> anyhow::Result<Exit> {
-    let mut process = Process::open(config, runtime::instance()).await?;
+    let mut process = Process::open(config, runtime::instance_name()).await?;
     stop_on_signals(&process.stop);
     if process.config.nats.url.is_none()
         && let Some(scan) = process.scans.abandon(process.config.target()).await?
     {
         info!(%scan, "the previous process exited during a scan; every action that it executed is in the audit log");
     }
-    let journal = runtime::journal(&process.config, "executor", process.clock.clone())?;
-    let live = runtime::live(&process.config, Some(journal.clone())).await?;
+    let journal = runtime::open_audit_log(&process.config, "executor", process.clock.clone())?;
+    let live = runtime::connect_target(&process.config, Some(journal.clone())).await?;
     let (decider, executor) = (Signer::ephemeral(), Signer::ephemeral());
     let trust = |own: &Signer, more: &[String]| Trusted::new(more.iter().cloned().chain([own.public_key()]));
     let deciders = trust(&decider, &process.config.keys.trusted_deciders)?;
     let executors = trust(&executor, &process.config.keys.trusted_executors)?;
     process.exclusions.clone_from(&scope.exclude);
     process.select_cluster(live.inventory.as_ref(), true).await?;
-    process.share(&live, "run", true).await?;
+    process.lease_quotas(&live, "run", true).await?;
     process.start_scanner(&live)?;
     process.start_decider(decider)?;
     let executor = process.start_executor(&live, journal.clone(), deciders, executor).await?;
     process.start_audit(journal.clone(), false, executors)?;
-    let hands = Hands::Executor { executor, out: process.out(), at_once: process.config.limits.acts_at_once };
-    let source = Source {
+    let hands = Hands::Executor { executor, out: process.publisher(), at_once: process.config.limits.acts_at_once };
+    let source = PlanSource {
         planner: Some(process.planner(live.inventory.clone(), false)?),
         now_ms: None,
         every: process.config.every,
     };
-    let console = process.console(source, scope.clone(), journal.clone(), hands).unwrap_or_else(|e| {
+    let console = process.start_console(source, scope.clone(), journal.clone(), hands).unwrap_or_else(|e| {
         warn!("the console is disabled: {e}");
         None
     });
     let follow = process.start_follower(&live);
-    let told = Told { name: "run", queue: Role::Audit, store: true, live: Some(&live), follow };
-    process.tell(context.registry.clone(), told, Some(process.triggers()), Some(journal), console).await?;
+    let status = ProcessStatus { name: "run", queue: Role::Audit, store: true, live: Some(&live), follow };
+    process
+        .start_status_reporting(context.registry.clone(), status, Some(process.triggers()), Some(journal), console)
+        .await?;
     let exit = match process.config.every {
         None if !process.config.follow.enabled => run_once(context, &process, scope).await,
         _ => {
             #[cfg(feature = "nats")]
-            if let Some(nats) = &process.wires.nats {
+            if let Some(nats) = &process.backends.nats {
                 process.tasks.spawn(crate::scan_requests::answer_requests(
                     nats.client(),
                     process.triggers(),
@@ -130,13 +133,13 @@ async fn run_workers(context: &Context, config: FullConfig, scope: Scope) -> any
         }
     };
     // Also after an error: actions in flight must finish and be recorded.
-    process.finish().await;
+    process.shut_down().await;
     exit
 }
 
 /// Runs one scan, waits for its actions and prints their outcomes.
 async fn run_once(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
-    let once = process.once();
+    let once = process.single_scan();
     let ran = show_stored_during(once.run(scope), &process.scans, &process.config, None).await?;
     match &ran {
         Ran::Interrupted => {

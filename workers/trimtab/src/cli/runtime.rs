@@ -20,15 +20,18 @@ use trimtab_scanner::triggers::ScopeCheck;
 
 #[cfg(feature = "nats")]
 pub(crate) use self::nats::definition_settings;
-pub(crate) use self::targets::Live;
+pub(crate) use self::targets::ConnectedTarget;
 pub(crate) use self::targets::bookkeeper::{ledger_inventory, ledger_options};
 pub(crate) use self::targets::hedwig::hedwig_settings;
-pub(crate) use self::targets::pulsar::{pulsar, settings};
+pub(crate) use self::targets::pulsar::{connect_pulsar, pulsar_settings};
 use self::targets::target_for;
 use crate::config::FullConfig;
 
 /// Connects to the configured target. `journal` receives the state of topics before a broker is asked about them.
-pub(crate) async fn live(config: &FullConfig, journal: Option<Arc<Journal>>) -> anyhow::Result<Live> {
+pub(crate) async fn connect_target(
+    config: &FullConfig,
+    journal: Option<Arc<Journal>>,
+) -> anyhow::Result<ConnectedTarget> {
     target_for(config.system).connect(config, journal).await
 }
 
@@ -48,30 +51,30 @@ pub(super) fn is_server_too_old(error: &anyhow::Error) -> bool {
 }
 
 /// Opens the audit log `name` in the state directory.
-pub(crate) fn journal(config: &FullConfig, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
+pub(crate) fn open_audit_log(config: &FullConfig, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
     let path = config.state_dir()?.join("audit").join(format!("{name}.jsonl"));
     Ok(Arc::new(Journal::open(&path, clock)?))
 }
 
 /// The name of this process in the audit log: its host and process id.
-pub(crate) fn instance() -> String {
-    format!("{}-{}", host(), std::process::id())
+pub(crate) fn instance_name() -> String {
+    format!("{}-{}", host_name(), std::process::id())
 }
 
 /// The host name, or `host` if it is unknown.
-pub(crate) fn host() -> String {
+pub(crate) fn host_name() -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     if host.trim().is_empty() { "host".to_owned() } else { host.trim().to_owned() }
 }
 
 /// A bus and a store, with the spawned server if they depend on one.
-pub(crate) struct Wires {
+pub(crate) struct Backends {
     pub(crate) bus: Arc<dyn Bus>,
     pub(crate) store: Arc<dyn Store>,
     #[cfg(feature = "nats")]
     pub(crate) nats: Option<Arc<trimtab_bus::JetStream>>,
     #[cfg(feature = "nats")]
-    _server: Option<super::spawn::Spawned>,
+    _server: Option<super::spawn::SpawnedServer>,
 }
 
 /// The queue limits. A delivery is not a failed attempt: an event that waits for the end of a scan is redelivered
@@ -122,19 +125,23 @@ pub(crate) fn without_credentials(urls: &str) -> String {
 }
 
 /// Opens the configured bus and store for exclusive use.
-pub(crate) async fn wires(config: &FullConfig, instance: &str) -> anyhow::Result<Wires> {
+pub(crate) async fn open_backends(config: &FullConfig, instance: &str) -> anyhow::Result<Backends> {
     #[cfg(feature = "nats")]
     if let Some(url) = &config.nats.url {
-        return nats::wires(config, url, instance).await;
+        return nats::backends(config, url, instance).await;
     }
-    store_only(config, instance, StoreAccess::Exclusive).await
+    open_store_only(config, instance, StoreAccess::Exclusive).await
 }
 
 /// Opens the configured store with an in-process bus. The streams on NATS, whose sizes depend on `max_acts`, are not
 /// checked.
-pub(crate) async fn store_only(config: &FullConfig, instance: &str, access: StoreAccess) -> anyhow::Result<Wires> {
+pub(crate) async fn open_store_only(
+    config: &FullConfig,
+    instance: &str,
+    access: StoreAccess,
+) -> anyhow::Result<Backends> {
     let Some(url) = &config.nats.url else {
-        return Ok(Wires {
+        return Ok(Backends {
             bus: Arc::new(InProcess::new(bus_options(config))),
             store: Arc::new(open_local_store(config, access)?),
             #[cfg(feature = "nats")]

@@ -24,7 +24,7 @@ pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Ex
             "`scan` needs running scanners: give --nats URL, or use `run` to scan in this process".to_owned()
         ));
     }
-    let process = Process::open(config, runtime::instance()).await?;
+    let process = Process::open(config, runtime::instance_name()).await?;
     stop_on_signals(&process.stop);
     let exit = if args.wait {
         wait::scan_and_wait(context, &process, scope).await?
@@ -36,6 +36,6 @@ pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Ex
         );
         Exit::Done
     };
-    process.finish().await;
+    process.shut_down().await;
     Ok(exit)
 }

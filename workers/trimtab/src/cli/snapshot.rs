@@ -24,7 +24,7 @@ pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::R
         println!("{}: {lines}, {operations}", args.out.display());
         return Ok(Exit::Done);
     }
-    let live = runtime::pulsar(&config, None).await?;
+    let live = runtime::connect_pulsar(&config, None).await?;
     let totals = write(&live.inventory, &args.scope.scope(), &args.out, Clock::system().now_ms()).await?;
     println!(
         "{}: {} in {}, {}, {}",
@@ -56,7 +56,7 @@ pub(crate) fn open_snapshot(
             (Arc::new(snapshot), taken_ms)
         }
         _ => {
-            let snapshot = Snapshot::open(file, runtime::settings(config)?)?;
+            let snapshot = Snapshot::open(file, runtime::pulsar_settings(config)?)?;
             let taken_ms = snapshot.header().taken_ms;
             (Arc::new(snapshot), taken_ms)
         }

@@ -33,19 +33,19 @@ wait "$server"
 "#;
 
 /// A private server, which stops when this is dropped.
-pub(super) struct Spawned {
+pub(super) struct SpawnedServer {
     shell: Child,
     /// The server runs as long as this pipe is open.
     pipe: Option<ChildStdin>,
     url: String,
 }
 
-impl Spawned {
+impl SpawnedServer {
     /// Starts a server with its store in `directory`.
     ///
     /// # Errors
     /// If `nats-server` is not installed, another process uses the directory, or the server does not start.
-    pub(super) async fn start(directory: &Path) -> anyhow::Result<Spawned> {
+    pub(super) async fn start(directory: &Path) -> anyhow::Result<SpawnedServer> {
         let ports = directory.join("ports");
         std::fs::create_dir_all(&ports).with_context(|| format!("cannot create {}", ports.display()))?;
         let lock = lock_directory(directory).await?;
@@ -73,7 +73,7 @@ impl Spawned {
             .spawn()
             .context("cannot start a shell for nats-server")?;
         let pipe = shell.stdin.take();
-        let mut spawned = Spawned { shell, pipe, url: String::new() };
+        let mut spawned = SpawnedServer { shell, pipe, url: String::new() };
         let started = tokio::time::Instant::now();
         while started.elapsed() < START_TIMEOUT {
             if let Some(status) = spawned.shell.try_wait()? {
@@ -138,7 +138,7 @@ fn read_last_line(path: &Path) -> Option<String> {
     text.lines().rev().find(|line| !line.trim().is_empty()).map(str::to_owned)
 }
 
-impl Drop for Spawned {
+impl Drop for SpawnedServer {
     fn drop(&mut self) {
         drop(self.pipe.take());
         let started = std::time::Instant::now();

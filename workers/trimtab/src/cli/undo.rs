@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::args::UndoArgs;
 use super::planning::PlanSession;
-use super::runtime::Live;
+use super::runtime::ConnectedTarget;
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::config::{FullConfig, System};
 
@@ -37,8 +37,8 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         println!("Nothing to undo: the action's status is {}.", outcome.status.name());
         return Ok(Exit::Done);
     }
-    let journal = runtime::journal(&config, "undo", Clock::system())?;
-    let live = runtime::live(&config, Some(journal.clone())).await?;
+    let journal = runtime::open_audit_log(&config, "undo", Clock::system())?;
+    let live = runtime::connect_target(&config, Some(journal.clone())).await?;
     if let Some(cluster) = cluster {
         let identity = live.inventory.identity().await?;
         if identity != cluster {
@@ -90,7 +90,11 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
 }
 
 /// Undoing a Pulsar move loads the topic. Returns the reason to refuse if the broker could then delete protected data.
-async fn check_protections(config: &FullConfig, live: &Live, decision: &Decision) -> anyhow::Result<Option<String>> {
+async fn check_protections(
+    config: &FullConfig,
+    live: &ConnectedTarget,
+    decision: &Decision,
+) -> anyhow::Result<Option<String>> {
     let Some(consume) = decision.consume.as_ref().filter(|_| config.system == System::Pulsar) else { return Ok(None) };
     let seen = live.inventory.observe(&consume.log).await?;
     let Some(topic) = seen.as_ref().and_then(Candidate::topic).filter(|topic| topic.loaded != Loaded::Yes) else {
@@ -103,7 +107,7 @@ async fn check_protections(config: &FullConfig, live: &Live, decision: &Decision
     }
     let session = PlanSession::open(config, live.inventory.clone(), None, false).await?;
     let protection = forbids_loading(topic, &session.planner.policy, &context);
-    session.process.finish().await;
+    session.process.shut_down().await;
     Ok(protection.map(|why| {
         format!(
             "loading {} could make its broker delete data that must stay ({}); give the topic's namespace infinite \

@@ -11,7 +11,7 @@ use futures::TryStreamExt;
 use trimtab_runtime::values::show_bytes;
 
 use super::print_step;
-use crate::cli::spawn::Spawned;
+use crate::cli::spawn::SpawnedServer;
 
 const STREAM: &str = "ORDERS";
 const ACTIVE: &str = "billing";
@@ -38,7 +38,7 @@ max_share = 1.0          # the default stops a run that frees more than half of 
 "#;
 
 pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
-    let server = Spawned::start(&directory.join("nats")).await?;
+    let server = SpawnedServer::start(&directory.join("nats")).await?;
     let url = server.url().to_owned();
     print_step(&format!("Part 2: a real cleanup on a temporary nats-server at {url}."));
     let stream = DemoStream::create(&url).await?;

@@ -18,7 +18,7 @@ use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::print_step;
 use crate::cli::process::Process;
-use crate::cli::runtime::{self, Live};
+use crate::cli::runtime::{self, ConnectedTarget};
 use crate::cli::table;
 use crate::config::{FullConfig, RunMode};
 
@@ -52,9 +52,9 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
     let mut process = Process::open(config, "demo".to_owned()).await?;
     let started = Instant::now();
     process.clock = Clock::from_fn(move || TAKEN_MS + i64::try_from(started.elapsed().as_millis()).unwrap_or(0));
-    let journal = runtime::journal(&process.config, "executor", process.clock.clone())?;
+    let journal = runtime::open_audit_log(&process.config, "executor", process.clock.clone())?;
     let result = run_pipeline(&process, &live, &journal).await;
-    process.finish().await;
+    process.shut_down().await;
     let gate = match result? {
         Ran::Through { gate, .. } => gate,
         Ran::Stopped { why, .. } => bail!("a safety limit stopped the demo scan: {why}"),
@@ -81,7 +81,7 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
 }
 
 /// Writes the bundled files into `directory` and opens them as a target.
-fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, Live)> {
+fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, ConnectedTarget)> {
     let (metadata, policies) = (directory.join("metadata.jsonl.gz"), directory.join("topic-policies.json"));
     for (file, bytes) in [(&metadata, METADATA), (&policies, TOPIC_POLICIES)] {
         std::fs::write(file, bytes).with_context(|| format!("cannot write {}", file.display()))?;
@@ -92,19 +92,20 @@ fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, Live)> {
     config.pulsar.topic_policies_file = Some(policies);
     // The test cluster was filled with expired data, so the default share would stop the scan.
     config.caps.max_share = 1.0;
-    let inventory = Arc::new(Snapshot::open(&metadata, runtime::settings(&config)?)?);
-    let live = Live { inventory, act: Arc::new(NoBrokers), pace: Arc::new(Pace::new(0.0)?), calls: Vec::new() };
+    let inventory = Arc::new(Snapshot::open(&metadata, runtime::pulsar_settings(&config)?)?);
+    let live =
+        ConnectedTarget { inventory, act: Arc::new(NoBrokers), pace: Arc::new(Pace::new(0.0)?), calls: Vec::new() };
     Ok((config, live))
 }
 
-async fn run_pipeline(process: &Process, live: &Live, journal: &Arc<Journal>) -> anyhow::Result<Ran> {
+async fn run_pipeline(process: &Process, live: &ConnectedTarget, journal: &Arc<Journal>) -> anyhow::Result<Ran> {
     let (decider, executor) = (Signer::ephemeral(), Signer::ephemeral());
     let (deciders, executors) = (Trusted::new([decider.public_key()])?, Trusted::new([executor.public_key()])?);
     process.start_scanner(live)?;
     process.start_decider(decider)?;
     process.start_executor(live, journal.clone(), deciders, executor).await?;
     process.start_audit(journal.clone(), false, executors)?;
-    Ok(process.once().run(Scope::default()).await?)
+    Ok(process.single_scan().run(Scope::default()).await?)
 }
 
 /// Reading the audit log also verifies its hash chain.

@@ -13,7 +13,7 @@ use super::Process;
 use crate::cli::Usage;
 
 /// The source of a console's plans.
-pub(crate) struct Source {
+pub(crate) struct PlanSource {
     /// Creates the plans.
     pub(crate) planner: Option<Planner>,
     /// The time from which ages are counted, if it is not the present.
@@ -24,9 +24,9 @@ pub(crate) struct Source {
 
 impl Process {
     /// Starts the console, if the process has an HTTP server.
-    pub(crate) fn console(
+    pub(crate) fn start_console(
         &self,
-        source: Source,
+        source: PlanSource,
         scope: Scope,
         journal: Arc<Journal>,
         hands: Hands,
@@ -51,10 +51,10 @@ impl Process {
             scans: self.scans.clone(),
             activity: self.activity(),
             recoveries: match self.config.nats.url {
-                Some(_) => Place::Store(self.wires.store.clone()),
+                Some(_) => Place::Store(self.backends.store.clone()),
                 None => Place::Folder(state.join(FOLDER)),
             },
-            bus: self.wires.bus.clone(),
+            bus: self.backends.bus.clone(),
             journal,
             hands,
             caps: self.config.caps,
@@ -64,6 +64,6 @@ impl Process {
             stop: self.stop.clone(),
             tasks: self.tasks.clone(),
         };
-        Ok(Some(Console::start(parts)?))
+        Ok(Some(Console::start_for(self.config.system, parts)?))
     }
 }

@@ -7,7 +7,7 @@ use tracing::warn;
 use trimtab_state::quota::{Limited, Paced, Share};
 
 use super::Process;
-use crate::cli::runtime::{self, Live};
+use crate::cli::runtime::{self, ConnectedTarget};
 
 /// How long a command waits for the store to renew its rate limit quota. Long enough for a NATS leader election.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(20);
@@ -15,7 +15,7 @@ const QUOTA_TIMEOUT: Duration = Duration::from_secs(20);
 impl Process {
     /// Leases this process's quota of the cluster-wide rate limits: for metadata operations and, with `calls`, for
     /// calls to brokers or hubs.
-    pub(crate) async fn share(&mut self, live: &Live, role: &str, calls: bool) -> anyhow::Result<()> {
+    pub(crate) async fn lease_quotas(&mut self, live: &ConnectedTarget, role: &str, calls: bool) -> anyhow::Result<()> {
         // Only one process uses a state directory at a time, so a fixed name lets it take over the quota of a killed
         // predecessor.
         let is_only_process = !self.config.has_shared_store();
@@ -26,7 +26,7 @@ impl Process {
         all.extend(live.calls.iter().filter(|_| calls).cloned());
         for (what, limited) in all {
             let key = format!("{what}.{}", self.config.cluster());
-            let quota = Share::new(self.wires.store.clone(), &key, &member, limited, self.clock.clone())?;
+            let quota = Share::new(self.backends.store.clone(), &key, &member, limited, self.clock.clone())?;
             quota.speak().await?;
             let quota = Arc::new(quota);
             self.quotas.push(quota.clone());

@@ -8,13 +8,13 @@ use tracing::{info, warn};
 use super::Process;
 
 /// The longest time from the stop signal to exit. Workers get 25 s to finish the events in flight, and the remainder is
-/// for returning unstarted events to the bus. docs/operating.md, `--help` and the manifests in deploy/kubernetes state
+/// for returning unstarted events to the bus. docs/operations.md, `--help` and the manifests in deploy/kubernetes state
 /// this value.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Process {
     /// Stops all workers and waits up to [`DRAIN_TIMEOUT`] for the work in flight.
-    pub(crate) async fn finish(self) {
+    pub(crate) async fn shut_down(self) {
         self.stop.cancel();
         let drained = tokio::time::timeout(DRAIN_TIMEOUT, async {
             self.tasks.close();
@@ -24,9 +24,9 @@ impl Process {
             self.quota_tasks.close();
             self.quota_tasks.wait().await;
             // Makes the fetched but unstarted events available to other processes immediately.
-            self.wires.bus.close().await;
+            self.backends.bus.close().await;
             #[cfg(feature = "nats")]
-            if let Some(nats) = &self.wires.nats
+            if let Some(nats) = &self.backends.nats
                 && let Err(e) = nats.flush().await
             {
                 warn!(
@@ -36,9 +36,9 @@ impl Process {
                 );
             }
             self.ended.cancel();
-            self.tellers.close();
+            self.status_tasks.close();
             // Do not wait long for a client that keeps its connection open.
-            let _ = tokio::time::timeout(Duration::from_secs(2), self.tellers.wait()).await;
+            let _ = tokio::time::timeout(Duration::from_secs(2), self.status_tasks.wait()).await;
         });
         if drained.await.is_err() {
             warn!(within_s = DRAIN_TIMEOUT.as_secs(), "shutdown timed out; the interrupted events will be redelivered");

@@ -13,13 +13,13 @@ use trimtab_state::protections::Wishes;
 
 use super::Process;
 use crate::cli::credentials_check::CredentialsCheck;
-use crate::cli::runtime::Live;
+use crate::cli::runtime::ConnectedTarget;
 use crate::config::RunMode;
+use crate::gauges::GaugePoller;
 use crate::http::{self, Check, Served};
-use crate::watched::GaugePoller;
 
 /// Describes a process for its readiness checks, gauges and micro service.
-pub(crate) struct Told<'a> {
+pub(crate) struct ProcessStatus<'a> {
     /// The role or command.
     pub(crate) name: &'static str,
     /// A queue that the process is permitted to inspect, used to check the bus.
@@ -27,17 +27,17 @@ pub(crate) struct Told<'a> {
     /// Whether the process needs the store.
     pub(crate) store: bool,
     /// The target, if the process uses one.
-    pub(crate) live: Option<&'a Live>,
+    pub(crate) live: Option<&'a ConnectedTarget>,
     /// The state of the change follower, if one runs.
     pub(crate) follow: Option<FollowState>,
 }
 
 impl Process {
     /// Starts the gauges, the NATS micro service, the systemd notifications and, if it is configured, the HTTP server.
-    pub(crate) async fn tell(
+    pub(crate) async fn start_status_reporting(
         &self,
         registry: prometheus::Registry,
-        status: Told<'_>,
+        status: ProcessStatus<'_>,
         triggers: Option<Triggers>,
         journal: Option<Arc<Journal>>,
         console: Option<Arc<Console>>,
@@ -45,7 +45,7 @@ impl Process {
         let checks = self.readiness_checks(&status);
         trimtab_runtime::metrics::BUILD.level().set(1.0, &[env!("CARGO_PKG_VERSION"), status.name]);
         let poller = GaugePoller {
-            bus: self.wires.bus.clone(),
+            bus: self.backends.bus.clone(),
             // `run` contains all workers and consumes every queue.
             queues: if status.name == "run" { Role::ALL.to_vec() } else { vec![status.queue] },
             scans: status.store.then(|| (self.scans.clone(), self.config.target().to_owned())),
@@ -53,9 +53,9 @@ impl Process {
             checks: checks.clone(),
         };
         let ended = self.ended.clone();
-        self.tellers.spawn(async move { ended.run_until_cancelled(poller.run()).await });
+        self.status_tasks.spawn(async move { ended.run_until_cancelled(poller.run()).await });
         #[cfg(feature = "nats")]
-        if let Some(nats) = &self.wires.nats {
+        if let Some(nats) = &self.backends.nats {
             let service = crate::micro::Status {
                 role: status.name,
                 instance: self.instance.clone(),
@@ -63,12 +63,17 @@ impl Process {
                 checks: checks.clone(),
             };
             let policy = self.config.policy().ok().map(|policy| policy.hash().to_owned());
-            self.tellers.spawn(crate::micro::serve_with_policy(nats.client(), service, policy, self.ended.clone()));
+            self.status_tasks.spawn(crate::micro::serve_with_policy(
+                nats.client(),
+                service,
+                policy,
+                self.ended.clone(),
+            ));
         }
         // Spawned only after the server listens, because a client may connect as soon as systemd reports readiness.
         let systemd = crate::systemd::report_status(self.stop.clone(), self.ended.clone());
         let Some(address) = self.config.http.listen else {
-            self.tellers.spawn(systemd);
+            self.status_tasks.spawn(systemd);
             return Ok(());
         };
         let (listener, bound) = http::listen(address).await?;
@@ -86,13 +91,13 @@ impl Process {
         }
         let wishes = journal.filter(|_| open).map(|journal| Wishes::new(self.activity(), journal));
         let served = Served { registry, checks, triggers: triggers.filter(|_| open), wishes, token, console };
-        self.tellers.spawn(http::serve(listener, served, self.ended.clone()));
-        self.tellers.spawn(systemd);
+        self.status_tasks.spawn(http::serve(listener, served, self.ended.clone()));
+        self.status_tasks.spawn(systemd);
         Ok(())
     }
 
     /// The readiness checks: the process is not shutting down, and its dependencies are reachable.
-    fn readiness_checks(&self, status: &Told<'_>) -> Vec<Check> {
+    fn readiness_checks(&self, status: &ProcessStatus<'_>) -> Vec<Check> {
         let mut checks = vec![self.drain_check(), self.bus_check(status.queue)];
         if status.store {
             checks.push(self.store_check());
@@ -131,7 +136,7 @@ impl Process {
     }
 
     fn bus_check(&self, queue: Role) -> Check {
-        let bus = self.wires.bus.clone();
+        let bus = self.backends.bus.clone();
         new_check("bus", move || {
             let bus = bus.clone();
             async move { bus.depth(queue).await.map(|_| ()).map_err(|e| e.to_string()) }

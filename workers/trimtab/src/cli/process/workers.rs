@@ -23,7 +23,7 @@ use trimtab_state::quota::Sharing;
 
 use super::Process;
 use crate::cli::Usage;
-use crate::cli::runtime::{self, Live};
+use crate::cli::runtime::{self, ConnectedTarget};
 use crate::config::{ConfigError, secret};
 
 /// The number of pages that a decider handles concurrently. It mostly waits for the bus.
@@ -37,11 +37,11 @@ const AUDIT_CONCURRENCY: usize = 16;
 impl Process {
     pub(crate) fn start(&self, worker: Arc<dyn worker::Worker>, at_once: usize) {
         let options = LoopOptions { at_once, exit_when_idle: self.exit_when_idle, ..LoopOptions::default() };
-        let bus: Arc<dyn Bus> = self.wires.bus.clone();
+        let bus: Arc<dyn Bus> = self.backends.bus.clone();
         self.tasks.spawn(worker::run(worker, bus, options, self.metrics.clone(), self.stop.clone()));
     }
 
-    pub(crate) fn start_scanner(&self, live: &Live) -> anyhow::Result<()> {
+    pub(crate) fn start_scanner(&self, live: &ConnectedTarget) -> anyhow::Result<()> {
         let name = self.config.target();
         let cluster = self.config.cluster();
         let parts = ScannerParts {
@@ -51,7 +51,7 @@ impl Process {
             policy: self.config.policy()?,
             caps: self.config.caps,
             follow: self.config.follow.enabled.then(|| self.config.follow_every()),
-            store: self.wires.store.clone(),
+            store: self.backends.store.clone(),
             clock: self.clock.clone(),
             instance: self.instance.clone(),
             metrics: self.metrics.clone(),
@@ -63,7 +63,7 @@ impl Process {
     }
 
     /// Starts the change follower, if `follow.enabled` is set.
-    pub(crate) fn start_follower(&self, live: &Live) -> Option<FollowState> {
+    pub(crate) fn start_follower(&self, live: &ConnectedTarget) -> Option<FollowState> {
         if !self.config.follow.enabled {
             return None;
         }
@@ -71,7 +71,7 @@ impl Process {
             target: self.config.target().to_owned(),
             inventory: live.inventory.clone(),
             triggers: self.triggers(),
-            store: self.wires.store.clone(),
+            store: self.backends.store.clone(),
             clock: self.clock.clone(),
             instance: self.instance.clone(),
             interval: self.config.follow.interval,
@@ -118,9 +118,9 @@ impl Process {
     }
 
     /// Builds the executor of any command, and verifies the actions that a crash left open.
-    pub(crate) async fn executor(
+    pub(crate) async fn build_executor(
         &self,
-        live: &Live,
+        live: &ConnectedTarget,
         journal: Arc<Journal>,
         trusted: Trusted,
         signer: Signer,
@@ -156,24 +156,24 @@ impl Process {
     /// Starts an executor that takes decisions from the bus.
     pub(crate) async fn start_executor(
         &self,
-        live: &Live,
+        live: &ConnectedTarget,
         journal: Arc<Journal>,
         trusted: Trusted,
         signer: Signer,
     ) -> anyhow::Result<Arc<Executor>> {
-        let executor = self.executor(live, journal, trusted, signer, &self.out()).await?;
+        let executor = self.build_executor(live, journal, trusted, signer, &self.publisher()).await?;
         let worker = Arc::new(Sharing { worker: executor.clone(), shares: self.quotas.clone() });
         self.start(worker, self.config.limits.acts_at_once.max(1));
         Ok(executor)
     }
 
     pub(crate) fn start_audit(&self, journal: Arc<Journal>, outcomes: bool, trusted: Trusted) -> anyhow::Result<()> {
-        self.start(Arc::new(self.audit(journal, outcomes, trusted)?), AUDIT_CONCURRENCY);
+        self.start(Arc::new(self.build_audit(journal, outcomes, trusted)?), AUDIT_CONCURRENCY);
         Ok(())
     }
 
     /// Builds the worker that records notices and sends them to the configured webhook.
-    pub(crate) fn audit(&self, journal: Arc<Journal>, outcomes: bool, trusted: Trusted) -> anyhow::Result<Audit> {
+    pub(crate) fn build_audit(&self, journal: Arc<Journal>, outcomes: bool, trusted: Trusted) -> anyhow::Result<Audit> {
         let notify = self.config.notify.webhook.as_deref().map(|webhook| {
             let token = self.config.notify.token_file.as_deref().map(secret).transpose()?;
             Notify::new(webhook, token).map_err(ConfigError)

@@ -13,7 +13,7 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::source;
 
 use crate::cli::args::{RecoverArgs, SharedArgs};
-use crate::cli::runtime::{self, Wires};
+use crate::cli::runtime::{self, Backends};
 use crate::cli::text::describe_error;
 use crate::cli::{Context, Usage, roles};
 
@@ -38,7 +38,7 @@ impl SharedArgs {
 
 /// The connection to the workers, which also carries the outcomes to the audit worker.
 pub(super) struct Workers {
-    pub(super) wires: Wires,
+    pub(super) backends: Backends,
     pub(super) lanes: Vec<LogDirLane>,
     pub(super) instance: String,
     trusted: Trusted,
@@ -68,10 +68,10 @@ impl Workers {
                 return Ok(None);
             }
         };
-        let instance = runtime::instance();
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, runtime::wires(&config, &instance)).await;
+        let instance = runtime::instance_name();
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, runtime::open_backends(&config, &instance)).await;
         match connected {
-            Ok(Ok(wires)) => Ok(Some(Workers { wires, lanes, trusted, signer, instance })),
+            Ok(Ok(backends)) => Ok(Some(Workers { backends, lanes, trusted, signer, instance })),
             Ok(Err(error)) if error.downcast_ref::<Usage>().is_some() => Err(error),
             Ok(Err(error)) => {
                 tracing::warn!(url, error = describe_error(&error), "cannot use NATS; recovering without workers");
@@ -86,7 +86,7 @@ impl Workers {
 
     pub(super) fn over_bus(&self) -> OverBus {
         OverBus {
-            bus: self.wires.bus.clone(),
+            bus: self.backends.bus.clone(),
             runtime: tokio::runtime::Handle::current(),
             lanes: self.lanes.clone(),
             trusted: self.trusted.clone(),
@@ -107,7 +107,7 @@ impl Workers {
             tracing::warn!(error = describe_error(&error), "cannot send the recovery outcomes to the audit log");
         }
         #[cfg(feature = "nats")]
-        if let Some(nats) = &self.wires.nats {
+        if let Some(nats) = &self.backends.nats {
             let _ = nats.flush().await;
         }
     }
@@ -121,7 +121,7 @@ impl Workers {
             let lane = outcome.lane.clone();
             let mut event = Event::new(id, &source, &lane, at, Trace::default(), outcome)?;
             self.signer.sign(&mut event)?;
-            self.wires.bus.publish(&event).await?;
+            self.backends.bus.publish(&event).await?;
             anyhow::Ok(())
         });
         let all = futures::stream::iter(publications).buffer_unordered(PUBLISH_CONCURRENCY).try_collect::<Vec<()>>();

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use trimtab_bus::{InProcess, JetStream, KvStore, NatsSettings};
 
-use super::{StoreAccess, Wires, bus_options, nats_login};
-use crate::cli::spawn::{Spawned, running_url};
+use super::{Backends, StoreAccess, bus_options, nats_login};
+use crate::cli::spawn::{SpawnedServer, running_url};
 use crate::config::FullConfig;
 
 /// The address to connect to, and the server if this process had to start one.
@@ -13,7 +13,7 @@ async fn resolve_server(
     config: &FullConfig,
     url: &str,
     access: StoreAccess,
-) -> anyhow::Result<(String, Option<Spawned>)> {
+) -> anyhow::Result<(String, Option<SpawnedServer>)> {
     if url != "spawn" {
         return Ok((url.to_owned(), None));
     }
@@ -23,7 +23,7 @@ async fn resolve_server(
     {
         return Ok((url, None));
     }
-    let server = Spawned::start(&directory).await?;
+    let server = SpawnedServer::start(&directory).await?;
     Ok((server.url().to_owned(), Some(server)))
 }
 
@@ -32,16 +32,16 @@ pub(super) async fn store_only(
     url: &str,
     instance: &str,
     access: StoreAccess,
-) -> anyhow::Result<Wires> {
+) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, access).await?;
     let store = Arc::new(KvStore::connect_with(&settings(config, &url, instance)?).await?);
-    Ok(Wires { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
+    Ok(Backends { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
 }
 
-pub(super) async fn wires(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Wires> {
+pub(super) async fn backends(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, StoreAccess::Exclusive).await?;
     let nats = Arc::new(JetStream::connect_with(settings(config, &url, instance)?).await?);
-    Ok(Wires { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
+    Ok(Backends { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
 }
 
 /// The settings that define the streams, without those of a connection.

@@ -44,8 +44,11 @@ register! {
 pub(crate) trait Target: Sync {
     /// Opens the inventory and the actor, which also provide the checks for `doctor`. `journal` receives the state of
     /// topics before a request that could change it.
-    fn connect<'a>(&self, config: &'a FullConfig, journal: Option<Arc<Journal>>)
-    -> BoxFuture<'a, anyhow::Result<Live>>;
+    fn connect<'a>(
+        &self,
+        config: &'a FullConfig,
+        journal: Option<Arc<Journal>>,
+    ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>>;
 
     /// Validates the names in a scope without connecting.
     fn scope_check(&self, config: &FullConfig) -> ScopeCheck;
@@ -85,7 +88,7 @@ pub(crate) trait Target: Sync {
 }
 
 /// A connected target of any system.
-pub(crate) struct Live {
+pub(crate) struct ConnectedTarget {
     pub(crate) inventory: Arc<dyn Inventory>,
     pub(crate) act: Arc<dyn Act>,
     /// The rate limiter for metadata operations.

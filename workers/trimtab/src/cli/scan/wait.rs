@@ -14,12 +14,12 @@ use crate::config::System;
 pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
     let target = process.config.target();
     #[cfg(feature = "nats")]
-    let check = match &process.wires.nats {
+    let check = match &process.backends.nats {
         Some(nats) => super::policy_check::PolicyCheck::start(&nats.client()).await,
         None => None,
     };
     let scan = process.triggers().scan(scope, Trigger::Cli).await?;
-    let once = process.once();
+    let once = process.single_scan();
     let gate = show_stored_during(once.ended(scan), &process.scans, &process.config, Some(scan)).await?;
     let Some(gate) = gate else { return Ok(Exit::Partial) };
     let warnings = process.scans.warnings(target, scan).await?;

@@ -39,7 +39,7 @@ pub(crate) fn print_explanations(spool: &mut Spool, now_ms: i64, truncate: bool,
                 println!("                 {}", inputs.join(" "));
             }
         }
-        if let Some((_, next_step)) = trimtab_policy::not_evaluated(&item.reasons) {
+        if let Some(next_step) = trimtab_policy::next_step(&item.subject, &item.reasons) {
             println!("                 next step: {next_step}");
         }
         if let Some(holder) = &item.holder {

@@ -11,7 +11,7 @@ use trimtab_targets::bookkeeper::{LedgerAct, LedgerInventory, LedgerOptions, Oth
 use trimtab_targets::snapshot::Contents;
 
 use super::pulsar::PulsarTarget;
-use super::{Live, Target};
+use super::{ConnectedTarget, Target};
 use crate::cli::runtime::metadata::{bookkeeper_location, rate_limiter, stores};
 use crate::cli::runtime::prompt::Prompter;
 use crate::config::{FullConfig, System};
@@ -20,11 +20,15 @@ use crate::config::{FullConfig, System};
 pub(super) struct BookkeeperTarget;
 
 impl Target for BookkeeperTarget {
-    fn connect<'a>(&self, config: &'a FullConfig, _: Option<Arc<Journal>>) -> BoxFuture<'a, anyhow::Result<Live>> {
+    fn connect<'a>(
+        &self,
+        config: &'a FullConfig,
+        _: Option<Arc<Journal>>,
+    ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         async move {
             let (inventory, pace) = ledger_inventory(config).await?;
             let act = Arc::new(LedgerAct::new(inventory.clone()));
-            Ok(Live { inventory, act, pace, calls: Vec::new() })
+            Ok(ConnectedTarget { inventory, act, pace, calls: Vec::new() })
         }
         .boxed()
     }

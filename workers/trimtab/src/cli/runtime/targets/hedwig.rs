@@ -12,7 +12,7 @@ use trimtab_state::quota::{Limited, Paced};
 use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubOptions, Hubs, Trust};
 use trimtab_targets::snapshot::Contents;
 
-use super::{Live, Target};
+use super::{ConnectedTarget, Target};
 use crate::cli::Usage;
 use crate::cli::runtime::metadata;
 use crate::cli::runtime::prompt::{Prompter, check_readable, check_zk_address, quote_toml, write_optional_key};
@@ -21,7 +21,11 @@ use crate::config::FullConfig;
 pub(super) struct HedwigTarget;
 
 impl Target for HedwigTarget {
-    fn connect<'a>(&self, config: &'a FullConfig, _: Option<Arc<Journal>>) -> BoxFuture<'a, anyhow::Result<Live>> {
+    fn connect<'a>(
+        &self,
+        config: &'a FullConfig,
+        _: Option<Arc<Journal>>,
+    ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         connect_region(config).boxed()
     }
 
@@ -73,7 +77,7 @@ impl Target for HedwigTarget {
     }
 }
 
-async fn connect_region(config: &FullConfig) -> anyhow::Result<Live> {
+async fn connect_region(config: &FullConfig) -> anyhow::Result<ConnectedTarget> {
     let region = &config.hedwig;
     let (zk, pace) = metadata::connect_single(config, region.metadata.as_deref(), region.zk(), "hedwig").await?;
     let inventory = Arc::new(HedwigInventory::new(zk, hedwig_settings(config)));
@@ -99,7 +103,7 @@ async fn connect_region(config: &FullConfig) -> anyhow::Result<Live> {
     let (attaches, acquires) = act.limits();
     let acquires = Arc::new(Paced { pace: acquires.clone(), limit });
     let calls: Vec<(_, Arc<dyn Limited>)> = vec![("attaches", attaches.clone()), ("acquires", acquires)];
-    Ok(Live { inventory, act, pace, calls })
+    Ok(ConnectedTarget { inventory, act, pace, calls })
 }
 
 /// The region's location in ZooKeeper and the settings of its hubs.

@@ -12,7 +12,7 @@ use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_targets::snapshot::Contents;
 
-use super::{Live, Target};
+use super::{ConnectedTarget, Target};
 use crate::cli::runtime::is_server_too_old;
 use crate::cli::runtime::prompt::{Prompter, check_nats_urls, check_readable, quote_toml};
 use crate::config::FullConfig;
@@ -21,12 +21,20 @@ pub(super) struct JetStreamTarget;
 
 impl Target for JetStreamTarget {
     #[cfg(feature = "nats")]
-    fn connect<'a>(&self, config: &'a FullConfig, _: Option<Arc<Journal>>) -> BoxFuture<'a, anyhow::Result<Live>> {
+    fn connect<'a>(
+        &self,
+        config: &'a FullConfig,
+        _: Option<Arc<Journal>>,
+    ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         connect::connect_accounts(config).boxed()
     }
 
     #[cfg(not(feature = "nats"))]
-    fn connect<'a>(&self, _: &'a FullConfig, _: Option<Arc<Journal>>) -> BoxFuture<'a, anyhow::Result<Live>> {
+    fn connect<'a>(
+        &self,
+        _: &'a FullConfig,
+        _: Option<Arc<Journal>>,
+    ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         let why = "this build has no NATS support; rebuild with the feature nats";
         futures::future::err(crate::cli::Usage(why.to_owned()).into()).boxed()
     }

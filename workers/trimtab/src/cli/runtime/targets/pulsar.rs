@@ -21,7 +21,7 @@ use trimtab_targets::pulsar::{
 use trimtab_targets::snapshot::Contents;
 
 use self::broker_queries::BrokerQueries;
-use super::{Live, Target};
+use super::{ConnectedTarget, Target};
 use crate::cli::runtime::metadata;
 use crate::cli::runtime::prompt::{
     Prompter, check_http_url, check_readable, check_zk_address, quote_toml, write_optional_key,
@@ -36,13 +36,13 @@ impl Target for PulsarTarget {
         &self,
         config: &'a FullConfig,
         journal: Option<Arc<Journal>>,
-    ) -> BoxFuture<'a, anyhow::Result<Live>> {
+    ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         async move {
-            let PulsarClients { inventory, admin, binary, pace } = pulsar(config, journal).await?;
+            let PulsarClients { inventory, admin, binary, pace } = connect_pulsar(config, journal).await?;
             let options = ActOptions { settle: config.limits.settle, ..ActOptions::default() };
             let calls: Vec<(_, Arc<dyn Limited>)> = vec![("calls", admin.calls().clone())];
             let act = Arc::new(PulsarAct::new(admin, binary, inventory.clone(), options));
-            Ok(Live { inventory, act, pace, calls })
+            Ok(ConnectedTarget { inventory, act, pace, calls })
         }
         .boxed()
     }
@@ -150,7 +150,10 @@ pub(crate) struct PulsarClients {
 }
 
 /// Connects to the configured Pulsar cluster.
-pub(crate) async fn pulsar(config: &FullConfig, journal: Option<Arc<Journal>>) -> anyhow::Result<PulsarClients> {
+pub(crate) async fn connect_pulsar(
+    config: &FullConfig,
+    journal: Option<Arc<Journal>>,
+) -> anyhow::Result<PulsarClients> {
     let pace = metadata::rate_limiter(config)?;
     let stores = metadata::stores(config, &pace).await?;
     let (admin, binary) = brokers::build_clients(config)?;
@@ -161,7 +164,7 @@ pub(crate) async fn pulsar(config: &FullConfig, journal: Option<Arc<Journal>>) -
         )),
         (false, _) => None,
     };
-    let mut inventory = PulsarInventory::with_stores(stores, settings(config)?, ask);
+    let mut inventory = PulsarInventory::with_stores(stores, pulsar_settings(config)?, ask);
     if config.pulsar.ask_brokers {
         match inventory.adopt_broker_settings(&admin).await {
             Ok(differences) => {
@@ -175,7 +178,7 @@ pub(crate) async fn pulsar(config: &FullConfig, journal: Option<Arc<Journal>>) -
 }
 
 /// The configured broker settings, which cannot be read from the metadata.
-pub(crate) fn settings(config: &FullConfig) -> anyhow::Result<Settings> {
+pub(crate) fn pulsar_settings(config: &FullConfig) -> anyhow::Result<Settings> {
     let pulsar = &config.pulsar;
     let topic_policies = match &pulsar.topic_policies_file {
         Some(file) => {

@@ -10,11 +10,11 @@ use trimtab_targets::Inventory;
 use trimtab_targets::jetstream::{Account, AgesOut, Dial, JetStreamAct, JetStreamInventory, Times, Wire};
 
 use crate::cli::Usage;
-use crate::cli::runtime::{Live, instance, metadata, nats_login};
+use crate::cli::runtime::{ConnectedTarget, instance, metadata, nats_login};
 use crate::config::{FullConfig, JetStreamAccount};
 
 /// Connects to all configured accounts.
-pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<Live> {
+pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<ConnectedTarget> {
     let url = config.jetstream.url.as_deref().ok_or_else(|| {
         Usage(
             "no JetStream server is configured; give --from nats://host:port or --context NAME, or set jetstream.url"
@@ -46,7 +46,7 @@ pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<Live
     let inventory = Arc::new(inventory.with_ages(ages_out));
     let times = Times { probe: config.jetstream.probe, ..Times::default() };
     let act = Arc::new(JetStreamAct::new(inventory.clone(), times));
-    Ok(Live { inventory, act, pace, calls: Vec::new() })
+    Ok(ConnectedTarget { inventory, act, pace, calls: Vec::new() })
 }
 
 fn into_wire(connection: Connection) -> Wire {

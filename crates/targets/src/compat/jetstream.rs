@@ -1,9 +1,9 @@
-//! Deprecated names from earlier releases.
+//! Released names of `jetstream` items that have been renamed.
 
 use trimtab_events::SubscriberCandidate;
 use trimtab_target_api::Result;
 
-use super::{
+use crate::jetstream::{
     ActionPhase, ActionTimings, Connector, JetStreamAct, MaxAgeLookup, NatsConnection, PhaseHook, RefusalLookup,
     StreamName, parse_stream_responses,
 };

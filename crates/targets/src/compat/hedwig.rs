@@ -1,9 +1,9 @@
-//! Deprecated names from earlier releases.
+//! Released names of `hedwig` items that have been renamed.
 
 use trimtab_target_api::{Permit, Result};
 
-use super::wire::{FrameError, RequestContext};
-use super::{ConsumeResult, FirstDelivery, HedwigAct, HedwigInventory, HubClient, Move, Outcome, Topic, Visit};
+use crate::hedwig::wire::{FrameError, RequestContext};
+use crate::hedwig::{ConsumeResult, FirstDelivery, HedwigAct, HedwigInventory, HubClient, Move, Outcome, Topic, Visit};
 
 /// The former name of [`FirstDelivery`].
 #[deprecated(note = "renamed to `FirstDelivery`")]

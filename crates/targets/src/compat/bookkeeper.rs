@@ -1,11 +1,11 @@
-//! Deprecated names from earlier releases.
+//! Released names of `bookkeeper` items that have been renamed.
 
 use std::path::Path;
 
 use trimtab_events::{Marks, OrphanCandidate};
 use trimtab_target_api::Result;
 
-use super::{
+use crate::bookkeeper::{
     ExternalRoots, LedgerInventory, LedgerMetadata, Listing, Ownership, Topology, Tree, identify_owner, read_candidate,
     read_candidate_with, write_snapshot,
 };

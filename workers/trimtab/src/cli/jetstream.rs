@@ -1,1 +1,0 @@
-//! Empty: the JetStream target is in `runtime::targets::jetstream`.
