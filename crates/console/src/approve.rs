@@ -22,13 +22,13 @@ use super::plan_index::{PlanIndex, Selection};
 use super::views::ApprovedView;
 use super::{Console, HttpError};
 use trimtab_executor::Executor;
-use trimtab_executor::apply::carry_out;
+use trimtab_executor::apply::execute;
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::journal::{Entry, Record, RecordKind};
 use trimtab_runtime::sign::Signer;
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::source;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::exceeded_limit;
 use trimtab_state::caps::Caps;
 use trimtab_state::scans::Gate;
@@ -42,7 +42,7 @@ pub enum PlanDispatcher {
         /// The executor.
         executor: Arc<Executor>,
         /// Publishes the outcomes.
-        out: Out,
+        out: Publisher,
         /// The maximum number of concurrent actions.
         at_once: usize,
     },
@@ -51,7 +51,7 @@ pub enum PlanDispatcher {
         /// The signing key.
         signer: Box<Signer>,
         /// Publishes the decisions.
-        out: Out,
+        out: Publisher,
         /// Name of this process.
         instance: String,
     },
@@ -350,7 +350,7 @@ impl Console {
         self.blocking(move || index.decision(id)).await
     }
 
-    async fn execute_decision(&self, index: &Arc<PlanIndex>, id: i64, executor: &Executor, out: &Out) {
+    async fn execute_decision(&self, index: &Arc<PlanIndex>, id: i64, executor: &Executor, out: &Publisher) {
         if self.parts.stop.is_cancelled() {
             return self.count_unrecorded(index, "not begun", 1);
         }
@@ -362,7 +362,7 @@ impl Console {
             }
             let decision = self.decision(index, id).await?;
             let span = info_span!("decision", otel.name = "approved decision", trimtab.subject = decision.subject);
-            carry_out(executor, &decision, out).instrument(span).await.map(|_| true)
+            execute(executor, &decision, out).instrument(span).await.map(|_| true)
         };
         match carried.await {
             Ok(true) => {}
@@ -381,7 +381,7 @@ impl Console {
         ids: &[i64],
         signer: &Signer,
         source: &str,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<(), Failure> {
         let mut events = Vec::with_capacity(ids.len());
         for id in ids {

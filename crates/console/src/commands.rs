@@ -15,7 +15,7 @@ use super::access::User;
 use super::{Console, HttpError, pages};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::worker::Failure;
-use trimtab_state::protections::Wishes;
+use trimtab_state::protections::ProtectionService;
 
 type FormResult = Result<Redirect, HttpError>;
 
@@ -198,7 +198,9 @@ pub(super) async fn protect(
     let protection = Protection { subject, by: user.name.clone(), until_ms };
     // Removing a protection twice is not an error.
     if !remove || exists {
-        Wishes::new(console.parts.activity.clone(), console.parts.journal.clone()).note(&protection, remove).await?;
+        ProtectionService::new(console.parts.activity.clone(), console.parts.journal.clone())
+            .apply(&protection, remove)
+            .await?;
     }
     let done = if remove { "unprotected" } else { "protected" };
     Ok(redirect_to(&format!("/marks?done={done}")))

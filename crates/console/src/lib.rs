@@ -93,7 +93,7 @@ pub struct ConsoleParts {
     /// Marked subscribers and protections.
     pub activity: Activity,
     /// Where recovery runs publish their progress.
-    pub recoveries: trimtab_recovery_worker::Place,
+    pub recoveries: trimtab_recovery_worker::ProgressStore,
     /// The bus, which holds the dead letters.
     pub bus: Arc<dyn Bus>,
     /// The audit log file that records each user request before it takes effect.

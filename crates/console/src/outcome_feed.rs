@@ -44,12 +44,12 @@ mod over_nats {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use trimtab_bus::{JetStream, Place};
+    use trimtab_bus::{JetStream, ResultsCursor};
     use trimtab_events::Event;
     use trimtab_target_api::Class;
 
     use super::Console;
-    use trimtab_audit::recorded;
+    use trimtab_audit::entry_for_event;
     use trimtab_runtime::journal::{Entry, Record};
     use trimtab_runtime::sign::Trusted;
     use trimtab_runtime::worker::Failure;
@@ -62,7 +62,7 @@ mod over_nats {
     impl Console {
         /// Reads the feed forever. The position is kept here, so reading resumes from it after a NATS outage.
         pub async fn follow_outcomes(self: Arc<Self>, nats: Arc<JetStream>, trusted: Trusted) {
-            let (mut place, trusted) = (Place::default(), Arc::new(trusted));
+            let (mut place, trusted) = (ResultsCursor::default(), Arc::new(trusted));
             loop {
                 let wait = match self.clone().read_batch(&nats, &mut place, &trusted).await {
                     Ok(true) => continue,
@@ -84,7 +84,7 @@ mod over_nats {
         async fn read_batch(
             self: Arc<Self>,
             nats: &JetStream,
-            place: &mut Place,
+            place: &mut ResultsCursor,
             trusted: &Arc<Trusted>,
         ) -> Result<bool, Failure> {
             let read = nats.results(place, BATCH_SIZE).await?;
@@ -123,7 +123,7 @@ mod over_nats {
                 return Ok(());
             }
             let Ok(body) = event.body() else { return Ok(()) };
-            let Some((_, entry)) = recorded(event, &body, String::new())? else { return Ok(()) };
+            let Some((_, entry)) = entry_for_event(event, &body, String::new())? else { return Ok(()) };
             let at_ms = entry.body["ended_ms"].as_i64().or(entry.body["at_ms"].as_i64());
             let at_ms = at_ms.unwrap_or(event.time.as_millisecond());
             let Entry { kind, id, subject, trace_id, body } = entry;

@@ -48,7 +48,7 @@ pub struct Activity {
 /// The name under which a subscriber's state is stored. It uses the partitioned topic's name, so all partitions share
 /// one entry.
 fn state_subject(log: &SubscriberCandidate, name: &str) -> String {
-    subscriber_subject(log.whole(), name)
+    subscriber_subject(log.parent_subject(), name)
 }
 
 fn bug(e: impl std::fmt::Display) -> Failure {

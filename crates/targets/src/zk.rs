@@ -10,7 +10,7 @@ use tokio::sync::RwLock;
 use trimtab_events::Seen;
 use zookeeper_client as zk;
 
-use crate::Pace;
+use crate::RateLimiter;
 use crate::address::StoreAddress;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -128,7 +128,7 @@ struct Session {
 pub struct Zk {
     connection: Connection,
     pub(crate) options: ZkOptions,
-    pace: Arc<Pace>,
+    pace: Arc<RateLimiter>,
     sessions: Vec<Session>,
     next: AtomicUsize,
     committed: Mutex<CommitHistory>,
@@ -175,13 +175,13 @@ impl Zk {
     ///
     /// # Errors
     /// If no server answers in time, or the credentials are rejected.
-    pub async fn connect(connection: Connection, options: ZkOptions, pace: Arc<Pace>) -> Result<Zk> {
+    pub async fn connect(connection: Connection, options: ZkOptions, pace: Arc<RateLimiter>) -> Result<Zk> {
         let this = Zk::disconnected(connection, options, pace);
         this.session(0).await?;
         Ok(this)
     }
 
-    fn disconnected(connection: Connection, options: ZkOptions, pace: Arc<Pace>) -> Zk {
+    fn disconnected(connection: Connection, options: ZkOptions, pace: Arc<RateLimiter>) -> Zk {
         let sessions = (0..options.sessions.max(1)).map(|_| Session::default()).collect();
         let (next, opened) = (AtomicUsize::new(0), AtomicU64::new(0));
         Zk { connection, options, pace, sessions, next, committed: Mutex::default(), opened }
@@ -193,7 +193,7 @@ impl Zk {
     }
 
     /// The rate limiter that all requests pass through.
-    pub fn pace(&self) -> &Arc<Pace> {
+    pub fn pace(&self) -> &Arc<RateLimiter> {
         &self.pace
     }
 
@@ -337,7 +337,7 @@ impl Zk {
         let mut expired = 0;
         let answer = loop {
             let client = self.session(self.next.fetch_add(1, Ordering::Relaxed)).await?;
-            self.pace.several(count).await;
+            self.pace.acquire_many(count).await;
             match tokio::time::timeout(self.options.request_timeout, call(client)).await {
                 // An outage expires all sessions, so each of them may fail once. Reads are safe to repeat.
                 Ok(Err(zk::Error::SessionExpired)) if expired < self.sessions.len() => expired += 1,
@@ -447,7 +447,7 @@ impl Zk {
             let mut expired = false;
             loop {
                 let client = self.session(index).await?;
-                self.pace.one().await;
+                self.pace.acquire().await;
                 match tokio::time::timeout(self.options.request_timeout, client.sync("/")).await {
                     // A session that expired while idle is reopened once.
                     Ok(Err(zk::Error::SessionExpired)) if !expired => expired = true,
@@ -525,7 +525,7 @@ mod tests {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let connection = Connection::parse(&format!("zk://{}", server.local_addr().unwrap())).unwrap();
         let options = ZkOptions { sessions: 1, connect_timeout: Duration::from_millis(200), ..ZkOptions::default() };
-        let zk = Zk::disconnected(connection, options, Arc::new(Pace::new(0.0).unwrap()));
+        let zk = Zk::disconnected(connection, options, Arc::new(RateLimiter::new(0.0).unwrap()));
         let results = futures::future::join_all((0..40).map(|_| zk.get("/node"))).await;
         assert!(results.iter().all(|result| result.as_ref().is_err_and(|e| e.class == Class::Transient)));
         server.set_nonblocking(true).unwrap();

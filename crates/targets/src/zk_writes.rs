@@ -83,7 +83,7 @@ impl Zk {
             };
             added.map_err(|e| error(Class::Invalid, format!("{}: {e}", write.path())))?;
         }
-        self.pace().several(writes.len()).await;
+        self.pace().acquire_many(writes.len()).await;
         match tokio::time::timeout(self.options.request_timeout, transaction.commit()).await {
             Ok(Ok(_)) => Ok(Answer::Done),
             Ok(Err(zk::MultiWriteError::OperationFailed { index, source })) => {

@@ -11,7 +11,7 @@ use trimtab_events::{Body, Event};
 use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::Trusted;
-use trimtab_runtime::worker::{Failure, Out, Worker};
+use trimtab_runtime::worker::{Failure, Publisher, Worker};
 use trimtab_runtime::{journal, telemetry};
 use trimtab_state::scans::Scans;
 use trimtab_target_api::Class;
@@ -79,7 +79,7 @@ impl Worker for Audit {
         Role::Audit
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, _out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, event: &'a Event, body: Body, _out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             if matches!(body, Body::Outcome(_) | Body::RecoveryOutcome(_)) {
                 self.trusted.check(event).map_err(|e| Failure::new(Class::Refused, e))?;

@@ -13,9 +13,9 @@ use trimtab_events::{Body, Candidate, Event, Invalid, Page, Trace, Verdict};
 use trimtab_policy::{Context, Policy, act_on_any};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::metrics::Metrics;
-use trimtab_runtime::sign::{Desk, SignError, Signer};
+use trimtab_runtime::sign::{BatchSigner, SignError, Signer};
 use trimtab_runtime::telemetry;
-use trimtab_runtime::worker::{Failure, Out, Worker, source};
+use trimtab_runtime::worker::{Failure, Publisher, Worker, source};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
@@ -23,7 +23,7 @@ use uuid::Uuid;
 pub struct Decider {
     policy: Policy,
     signer: Signer,
-    batch_signer: Desk,
+    batch_signer: BatchSigner,
     clock: Clock,
     source: String,
     metrics: Arc<Metrics>,
@@ -35,7 +35,15 @@ impl Decider {
     /// Creates a decider that applies `policy` and signs with `signer`.
     pub fn new(policy: Policy, signer: Signer, clock: Clock, instance: &str, metrics: Arc<Metrics>) -> Decider {
         let source = source("decider", instance);
-        Decider { policy, signer, batch_signer: Desk::default(), clock, source, metrics, warned: Mutex::default() }
+        Decider {
+            policy,
+            signer,
+            batch_signer: BatchSigner::default(),
+            clock,
+            source,
+            metrics,
+            warned: Mutex::default(),
+        }
     }
 
     /// A scanner sends only candidates that get an action under its own policy. Logs once per scan.
@@ -79,7 +87,7 @@ impl Decider {
         target: &str,
         page: Page<C>,
         kind: fn(Box<C>) -> Candidate,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<(), Failure> {
         let Page { scan, candidates, traces, .. } = page;
         let context = Context { scan, target, now_ms: self.clock.now_ms() };
@@ -116,7 +124,7 @@ impl Decider {
         }
     }
 
-    async fn sign_and_publish(&self, actions: Vec<Event>, out: &Out) -> Result<(), Failure> {
+    async fn sign_and_publish(&self, actions: Vec<Event>, out: &Publisher) -> Result<(), Failure> {
         if actions.is_empty() {
             return Ok(());
         }
@@ -141,7 +149,7 @@ impl Worker for Decider {
         Role::Decider
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             match body {
                 Body::LedgerPage(page) => self.decide_page(&event.target, page, Candidate::Ledger, out).await,

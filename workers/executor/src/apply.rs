@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trimtab_events::{Decision, Outcome};
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_target_api::Class;
 
 use crate::Executor;
@@ -18,7 +18,7 @@ const MAX_RETRIES: u32 = 4;
 ///
 /// # Errors
 /// As [`Executor::execute`].
-pub async fn execute(executor: &Executor, decision: &Decision, out: &Out) -> Result<Outcome, Failure> {
+pub async fn execute(executor: &Executor, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
     let mut failures = 0;
     loop {
         match executor.execute(decision, out).await {

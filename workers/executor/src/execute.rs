@@ -5,7 +5,7 @@ use std::time::Duration;
 use tracing::warn;
 use trimtab_events::{Candidate, Decision, Outcome, Status, Verdict};
 use trimtab_policy::{mutant, reinstate_orphan};
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_target_api::{Class, Permit};
 
 use crate::conclusion::{Conclusion, GONE, reason};
@@ -25,7 +25,7 @@ impl Executor {
     /// When a step before the action failed, so nothing was changed. Also when the action's result could not be read or
     /// recorded, which leaves its intent open in the audit log. In both cases a retry is safe: the action runs at most
     /// once.
-    pub async fn execute(&self, decision: &Decision, out: &Out) -> Result<Outcome, Failure> {
+    pub async fn execute(&self, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
         let key = action_key(decision);
         match self.intents.claim(&key) {
             None => {
@@ -63,7 +63,7 @@ impl Executor {
     }
 
     /// Runs the steps of one action in order: read, revalidate, reserve the budget, record the intent, call.
-    async fn attempt_action(&self, decision: &Decision, out: &Out) -> Result<Conclusion, Failure> {
+    async fn attempt_action(&self, decision: &Decision, out: &Publisher) -> Result<Conclusion, Failure> {
         let parts = &self.parts;
         let Some(permit) = Permit::for_mode(parts.mode) else {
             return Ok(Conclusion::skipped(
@@ -113,7 +113,7 @@ impl Executor {
             && let Err(e) = self.record_intent(&revalidated, &before, &seen, &confirmation).await
         {
             // The decision will be retried and must not count twice.
-            if let Err(e) = parts.scans.give_back(decision.scan.id, bytes).await {
+            if let Err(e) = parts.scans.release_reservation(decision.scan.id, bytes).await {
                 warn!(
                     error = %e,
                     "cannot release the budget of an action that did not start; it still counts for its scan"

@@ -19,7 +19,7 @@ impl Executor {
         for stale in decision.consume.iter_mut().flat_map(|consume| &mut consume.stale) {
             let now = log.subscribers.iter().find(|s| s.name == stale.subscription).and_then(|s| s.progress.present());
             let Some(now) = now.filter(|now| **now != stale.progress).cloned() else { continue };
-            if self.parts.activity.is_ours(log, &stale.subscription, &stale.progress).await? {
+            if self.parts.activity.is_own_progress(log, &stale.subscription, &stale.progress).await? {
                 if let Some(subscriber) = log.subscribers.iter_mut().find(|s| s.name == stale.subscription) {
                     subscriber.alive_ms = 0;
                     if let Some(mark) = subscriber.mark.as_mut().filter(|mark| mark.progress == stale.progress) {

@@ -9,7 +9,7 @@ use trimtab_policy::{Context, Policy, decide_subscribers};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::telemetry;
 use trimtab_runtime::values::show_bytes;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_target_api::Class;
 
 use crate::conclusion::{Conclusion, reason};
@@ -22,7 +22,7 @@ impl Executor {
         decision: &Decision,
         seen: &Candidate,
         before: TopicState,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<Conclusion, Failure> {
         let (Candidate::Subscriber(log), Some(consume)) = (seen, &decision.consume) else {
             return Err(Failure::new(Class::Bug, "a mark decision must be about a subscriber"));

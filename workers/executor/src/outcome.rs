@@ -4,7 +4,7 @@ use tracing::{Span, info};
 use trimtab_events::{Decision, Event, Outcome, Status, event_id};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::telemetry;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::scans::Revisit;
 use trimtab_target_api::Class;
 
@@ -19,7 +19,7 @@ impl Executor {
         decision: &Decision,
         conclusion: Conclusion,
         started_ms: i64,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<Outcome, Failure> {
         let outcome = self.build_outcome(decision, conclusion, started_ms);
         self.record_outcome(decision, &outcome).await?;
@@ -36,7 +36,7 @@ impl Executor {
     }
 
     /// Publishes a recorded outcome and schedules the revisit that it requests. Idempotent.
-    pub(crate) async fn publish_outcome(&self, outcome: &Outcome, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn publish_outcome(&self, outcome: &Outcome, out: &Publisher) -> Result<(), Failure> {
         self.emit_outcome(outcome, out).await?;
         if let Some(due_ms) = outcome.revisit_ms.filter(|_| outcome.status != Status::Skipped) {
             let revisit = Revisit { target: self.parts.target.clone(), subject: outcome.subject.clone(), due_ms };
@@ -46,7 +46,7 @@ impl Executor {
     }
 
     /// Signs and publishes an outcome. The event id is deterministic, so a duplicate counts once.
-    async fn emit_outcome(&self, outcome: &Outcome, out: &Out) -> Result<(), Failure> {
+    async fn emit_outcome(&self, outcome: &Outcome, out: &Publisher) -> Result<(), Failure> {
         let parts = [outcome.decision.to_string(), outcome.scan.id.to_string(), outcome.started_ms.to_string()];
         let id = event_id("outcome", &[&parts[0], &parts[1], &parts[2], &outcome.executor]);
         let trace = telemetry::trace_of(&Span::current());

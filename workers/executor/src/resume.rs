@@ -1,7 +1,7 @@
 //! Verifies actions that were interrupted between their intent and their outcome.
 
 use trimtab_events::Outcome;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_target_api::{Class, Permit};
 
 use crate::conclusion::{Conclusion, GONE, reason};
@@ -15,7 +15,7 @@ impl Executor {
     ///
     /// # Errors
     /// When the target or the bus cannot be reached. Verification is retried before the next decision and on restart.
-    pub async fn close_open_intents(&self, out: &Out) -> Result<usize, Failure> {
+    pub async fn close_open_intents(&self, out: &Publisher) -> Result<usize, Failure> {
         let open = self.intents.open_keys();
         for key in &open {
             if !self.intents.claim_if_open(key) {
@@ -28,7 +28,7 @@ impl Executor {
     }
 
     /// Derives the outcome of one interrupted action from the target's current metadata.
-    pub(crate) async fn close_open_intent(&self, key: &str, out: &Out) -> Result<Outcome, Failure> {
+    pub(crate) async fn close_open_intent(&self, key: &str, out: &Publisher) -> Result<Outcome, Failure> {
         let missing = || Failure::new(Class::Bug, format!("the audit log has no readable intent for action {key}"));
         let StoredIntent { decision, before } = self.read_last_intent(key)?.ok_or_else(missing)?;
         let decision = decision.ok_or_else(missing)?;

@@ -34,7 +34,7 @@ impl Executor {
             }
             // An attempt that reached the target has reserved its part of `max_acts` and `max_bytes`.
             if outcome.before.is_some() && outcome.verdict != Verdict::Mark {
-                self.parts.scans.give_back(scan, u64::try_from(outcome.predicted_bytes).unwrap_or(0)).await?;
+                self.parts.scans.release_reservation(scan, u64::try_from(outcome.predicted_bytes).unwrap_or(0)).await?;
             }
             self.intents.remove(&key);
         }

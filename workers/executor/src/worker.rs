@@ -8,7 +8,7 @@ use tracing::warn;
 use trimtab_bus::Role;
 use trimtab_events::{Body, Event};
 use trimtab_policy::mutant;
-use trimtab_runtime::worker::{Failure, Out, Worker};
+use trimtab_runtime::worker::{Failure, Publisher, Worker};
 use trimtab_state::scans::LEADER_SILENCE_MS;
 use trimtab_target_api::Class;
 
@@ -37,7 +37,7 @@ impl Worker for Executor {
 
     /// Not ready while a scan is running or blocked by a safety limit. Its decisions stay in the queue until the limits
     /// have been checked or an operator has confirmed the scan.
-    fn ready<'a>(&'a self, out: &'a Out) -> BoxFuture<'a, bool> {
+    fn ready<'a>(&'a self, out: &'a Publisher) -> BoxFuture<'a, bool> {
         async move {
             if self.audit_log_failed.load(Ordering::Relaxed) {
                 tokio::time::sleep(Duration::from_secs(5)).await;
@@ -60,7 +60,7 @@ impl Worker for Executor {
         .boxed()
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             let Body::Decision(decision) = body else {
                 return Err(Failure::new(Class::Invalid, "an executor accepts only decisions"));

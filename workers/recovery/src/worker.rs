@@ -15,7 +15,7 @@ use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::metrics::RecoveryMetrics;
 use trimtab_runtime::sign::Signer;
 use trimtab_runtime::telemetry;
-use trimtab_runtime::worker::{Failure, Out, Worker, source};
+use trimtab_runtime::worker::{Failure, Publisher, Worker, source};
 use trimtab_target_api::Class;
 
 use crate::lane::LogDirLane;
@@ -62,7 +62,7 @@ impl RecoveryWorker {
     }
 
     /// Signs and publishes a report.
-    async fn publish_report(&self, report: RecoveryReport, out: &Out) -> Result<(), Failure> {
+    async fn publish_report(&self, report: RecoveryReport, out: &Publisher) -> Result<(), Failure> {
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let now_ms = self.parts.clock.now_ms();
         let id = format!("{}/{}/{now_ms}-{sequence}", report.job, self.parts.instance);
@@ -87,7 +87,7 @@ impl RecoveryWorker {
     }
 
     /// Reports progress. A lost heartbeat can only cause the coordinator to verify the segment itself.
-    async fn send_heartbeat(&self, job: &RecoverySegment, bytes: u64, out: &Out) {
+    async fn send_heartbeat(&self, job: &RecoverySegment, bytes: u64, out: &Publisher) {
         let published = self.publish_report(self.build_report(job, RecoveryWork::Working, bytes), out);
         match tokio::time::timeout(HEARTBEAT_TIMEOUT, published).await {
             Ok(Ok(())) => {}
@@ -96,7 +96,7 @@ impl RecoveryWorker {
         }
     }
 
-    async fn verify_job(&self, job: &RecoverySegment, out: &Out) -> Result<(), Failure> {
+    async fn verify_job(&self, job: &RecoverySegment, out: &Publisher) -> Result<(), Failure> {
         self.send_heartbeat(job, 0, out).await;
         let stop = Stop::default();
         let _stop = StopReading(stop.clone());
@@ -159,11 +159,11 @@ impl Worker for RecoveryWorker {
     }
 
     /// Not ready while all permits are in use, so that an idle worker gets the segment instead.
-    fn ready<'a>(&'a self, _out: &'a Out) -> BoxFuture<'a, bool> {
+    fn ready<'a>(&'a self, _out: &'a Publisher) -> BoxFuture<'a, bool> {
         Box::pin(futures::future::ready(self.parts.at_once.available_permits() > 0))
     }
 
-    fn handle<'a>(&'a self, _event: &'a Event, body: Body, out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, _event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             let Body::RecoverySegment(job) = body else {
                 return Err(Failure::new(Class::Invalid, "a recovery worker accepts only segments"));

@@ -7,7 +7,7 @@ use trimtab_events::{
 };
 use trimtab_policy::{Context, Policy, abridge, annotate, condense};
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_runtime::{telemetry, timers};
 use trimtab_target_api::Class;
 
@@ -132,7 +132,7 @@ impl Scanner {
         pages: &mut Pages,
         scan: &mut ShardScan,
         flush: bool,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<(), Failure> {
         if pages.ledgers.is_ready(flush) {
             let version = |topic: &LedgerCandidate| topic.seen.modified_zxid.to_string();
@@ -157,7 +157,7 @@ impl Scanner {
         page: PendingPage<C>,
         version: &(dyn Fn(&C) -> String + Sync),
         scan: &mut ShardScan,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<(), Failure>
     where
         Body: From<Page<C>>,
@@ -191,7 +191,7 @@ impl Scanner {
         let (index, all) = (scan.index, scan.emitted + acts);
         let admitted = self.scans.advance(scan.report.scan.id, |progress| {
             let admitted = progress.admit(index, all, self.parts.caps.max_acts);
-            (admitted, (admitted, progress.acts_but(index)))
+            (admitted, (admitted, progress.actions_excluding(index)))
         });
         let gone = || Failure::new(Class::Gone, format!("scan {} has ended", scan.report.scan.id));
         let (admitted, other_actions) = admitted.await?.ok_or_else(gone)?;
@@ -204,7 +204,7 @@ impl Scanner {
     }
 
     /// Publishes an event and renews the shard's lease meanwhile: a full queue can block for longer than the lease.
-    async fn publish_under_lease(&self, event: &Event, scan: &mut ShardScan, out: &Out) -> Result<(), Failure> {
+    async fn publish_under_lease(&self, event: &Event, scan: &mut ShardScan, out: &Publisher) -> Result<(), Failure> {
         let mut emitted = std::pin::pin!(out.emit(event));
         loop {
             tokio::select! {

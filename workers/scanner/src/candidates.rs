@@ -10,9 +10,9 @@ use trimtab_events::{
 use trimtab_policy::rules::exclude::UNKNOWN;
 use trimtab_policy::{Context, mutant};
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_runtime::{telemetry, timers};
-use trimtab_state::activity::Cleared;
+use trimtab_state::activity::ClearedMark;
 use trimtab_state::sightings::Sightings;
 use trimtab_target_api::{Reads, TargetError};
 
@@ -29,7 +29,7 @@ impl Scanner {
         &self,
         shard: &str,
         scan: &mut ShardScan,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<Result<(), TargetError>, Failure> {
         let parts = &self.parts;
         let scope = scan.report.scope.clone();
@@ -92,7 +92,7 @@ impl Scanner {
                             .iter()
                             .zip(&decisions)
                             .filter(|(_, decision)| decision.verdict == Verdict::Mark);
-                        marked.for_each(|(subscriber, _)| watch.marking(log, &subscriber.name));
+                        marked.for_each(|(subscriber, _)| watch.set_marked(log, &subscriber.name));
                     }
                 }
                 _ => {}
@@ -139,7 +139,7 @@ impl Scanner {
     }
 
     /// Publishes a notice that a subscriber's mark was cleared.
-    async fn announce_cleared(&self, cleared: &Cleared, scan: &ShardScan, out: &Out) -> Result<(), Failure> {
+    async fn announce_cleared(&self, cleared: &ClearedMark, scan: &ShardScan, out: &Publisher) -> Result<(), Failure> {
         let now_ms = self.now_ms();
         let says = match cleared.gone {
             true => "the subscriber does not exist any more, or no rule applies to it",

@@ -7,7 +7,7 @@ use trimtab_bus::Lease;
 use trimtab_events::{Body, Event, ScanRef, ScanReport, ScanRequest, ScanShard, Trigger, event_id};
 use trimtab_policy::Coverage;
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_runtime::{telemetry, timers};
 use trimtab_state::scans::{LEADER_SILENCE_MS, Leader, Progress, SHARDS_PAGE};
 use trimtab_target_api::Class;
@@ -20,7 +20,12 @@ const OTHER_SCAN_DELAY: Duration = Duration::from_secs(2);
 
 impl Scanner {
     /// Starts a scan or checks its progress. The request is deferred until the scan ends, so waiting blocks no worker.
-    pub(crate) async fn handle_request(&self, event: &Event, request: &ScanRequest, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn handle_request(
+        &self,
+        event: &Event,
+        request: &ScanRequest,
+        out: &Publisher,
+    ) -> Result<(), Failure> {
         if let Some(gate) = self.scans.gate(request.id).await? {
             return self.close_scan(gate.scan).await;
         }
@@ -50,7 +55,7 @@ impl Scanner {
     }
 
     /// Takes the lead of a scan: lists its shards unless that was done before, and publishes the unread ones.
-    async fn lead_scan(&self, request: &ScanRequest, out: &Out) -> Result<(), Failure> {
+    async fn lead_scan(&self, request: &ScanRequest, out: &Publisher) -> Result<(), Failure> {
         let name = self.scan_lease_name();
         let Some(mut lease) = self.parts.store.acquire(&name, &self.parts.instance, timers::lease()).await? else {
             return Ok(());
@@ -82,7 +87,7 @@ impl Scanner {
         let resumed = self.scans.advance(request.id, |progress| {
             let newer = progress.report.scan.fence < scan.fence;
             if newer {
-                progress.led(scan, now);
+                progress.change_leader(scan, now);
             }
             (newer, newer.then(|| progress.clone()))
         });
@@ -107,11 +112,11 @@ impl Scanner {
     }
 
     /// Renews the leader's heartbeat, and republishes the unread shards if their events seem lost.
-    async fn check_progress(&self, scan: Uuid, out: &Out) -> Result<(), Failure> {
+    async fn check_progress(&self, scan: Uuid, out: &Publisher) -> Result<(), Failure> {
         let now = self.now_ms();
         self.scans.leads(&self.parts.target, scan, now).await?;
         let lost = self.scans.advance(scan, |progress| {
-            let lost = progress.lost(now);
+            let lost = progress.retry_if_stalled(now);
             (lost, lost.then(|| progress.clone()))
         });
         let Some(Some(progress)) = lost.await? else { return Ok(()) };
@@ -120,7 +125,7 @@ impl Scanner {
 
     /// Publishes the unread shards. If the queue is full, possibly of requests that wait for this scan, reads one shard
     /// here so that the scan still advances.
-    async fn publish_unread_shards(&self, progress: &Progress, out: &Out) -> Result<(), Failure> {
+    async fn publish_unread_shards(&self, progress: &Progress, out: &Publisher) -> Result<(), Failure> {
         let shards = self.shard_events(progress, progress.missing()).await?;
         match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), out.emit_all(&shards)).await {
             Ok(emitted) => emitted.map(drop),

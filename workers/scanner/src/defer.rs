@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trimtab_events::{Event, event_id};
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 
 use crate::scanner::Scanner;
 
@@ -30,7 +30,7 @@ impl Scanner {
         event: &Event,
         after: Duration,
         why: String,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<(), Failure> {
         let now = self.now_ms();
         let age_ms = now.saturating_sub(event.time.as_millisecond());

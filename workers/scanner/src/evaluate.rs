@@ -18,7 +18,7 @@ use trimtab_target_api::{Class, Inventory, Item, Reads};
 pub(crate) use history::History;
 
 use trimtab_runtime::worker::Failure;
-use trimtab_state::activity::{Cleared, Watch};
+use trimtab_state::activity::{ClearedMark, ScanHistory};
 use trimtab_state::sightings::Sightings;
 
 /// Whether metadata could not be read or decoded. That always gives exit code 4; resources that were not evaluated for
@@ -41,7 +41,7 @@ impl ScanPolicy {
         policy: &Policy,
         inventory: &dyn Inventory,
         scope: &Scope,
-        watch: Option<&Watch>,
+        watch: Option<&ScanHistory>,
     ) -> Result<ScanPolicy, Failure> {
         let policy = policy.with_aliases(inventory.aliases()).with_exclusions(&scope.exclude);
         let policy = policy.map_err(|e| Failure::new(Class::Invalid, e))?;
@@ -76,7 +76,7 @@ pub(crate) struct Summary {
     pub(crate) accounting: Accounting,
     /// What could not be evaluated: the part, unless it is the shard itself, and the cause.
     pub(crate) problems: Vec<(Option<String>, String)>,
-    pub(crate) cleared: Vec<Cleared>,
+    pub(crate) cleared: Vec<ClearedMark>,
 }
 
 pub(crate) struct Evaluator<'a> {

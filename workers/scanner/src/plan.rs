@@ -18,7 +18,7 @@ use trimtab_events::{
 };
 use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
 use trimtab_runtime::worker::Failure;
-use trimtab_state::activity::Watch;
+use trimtab_state::activity::ScanHistory;
 use trimtab_state::cluster::SHARD_TRIES;
 use trimtab_state::sightings::Sightings;
 use trimtab_target_api::{ALL_LEDGERS, Class, Inventory, Reads, TargetError};
@@ -48,7 +48,7 @@ pub struct Planning<'a> {
     pub explain: bool,
     /// The subscriber history, and whether to add this plan's observations to it. Without it, earlier activity is
     /// unknown.
-    pub watch: Option<(&'a Watch, bool)>,
+    pub watch: Option<(&'a ScanHistory, bool)>,
     /// The store with the observations of unreferenced ledgers, and whether to add this plan's observations to it.
     /// Without it, each such ledger counts as seen for the first time.
     pub sightings: Option<(Arc<dyn Store>, bool)>,

@@ -5,9 +5,9 @@ use trimtab_bus::Lease;
 use trimtab_events::{Event, NotEvaluated, ScanRef, ScanReport, Trigger, event_id};
 use trimtab_policy::Coverage;
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::worker::{Failure, Out};
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_runtime::{telemetry, timers};
-use trimtab_state::scans::{Gate, Leader, Progress, Whole, over_caps, shrunk, skewed};
+use trimtab_state::scans::{Baseline, Gate, Leader, Progress, check_caps, check_clock_skew, check_shrink};
 use uuid::Uuid;
 
 use crate::evaluate::{ScanPolicy, has_read_errors};
@@ -15,7 +15,7 @@ use crate::scanner::Scanner;
 
 impl Scanner {
     /// Ends a scan whose shards have all been merged, unless another process holds the scan lease.
-    pub(crate) async fn end_scan(&self, scan: Uuid, out: &Out) -> Result<(), Failure> {
+    pub(crate) async fn end_scan(&self, scan: Uuid, out: &Publisher) -> Result<(), Failure> {
         let Some(mut lease) =
             self.parts.store.acquire(&self.scan_lease_name(), &self.parts.instance, timers::lease()).await?
         else {
@@ -26,7 +26,7 @@ impl Scanner {
         ended
     }
 
-    async fn end_scan_under_lease(&self, lease: &mut Lease, id: Uuid, out: &Out) -> Result<(), Failure> {
+    async fn end_scan_under_lease(&self, lease: &mut Lease, id: Uuid, out: &Publisher) -> Result<(), Failure> {
         // Do not overwrite an existing gate: an operator may have confirmed the scan since.
         if let Some(gate) = self.scans.gate(id).await? {
             return self.close_scan(gate.scan).await;
@@ -50,7 +50,7 @@ impl Scanner {
         if more_failed > 0 {
             report.failed_shards.insert("…".to_owned(), format!("{more_failed} more could not be read"));
         }
-        report.stopped = skewed(newest_ms, behind_ms, report.ended_ms, caps);
+        report.stopped = check_clock_skew(newest_ms, behind_ms, report.ended_ms, caps);
         if report.stopped.is_none() {
             report.stopped = self.check_limits(trigger, &report, user_topics, last).await?;
         }
@@ -84,7 +84,7 @@ impl Scanner {
             (None, false) => "incomplete",
         };
         if report.scope.is_all() {
-            self.parts.metrics.saw_everything(&report);
+            self.parts.metrics.record_full_scan(&report);
         }
         self.parts.metrics.scans.add(1, &[result]);
         Ok(())
@@ -109,17 +109,17 @@ impl Scanner {
     ) -> Result<Option<String>, Failure> {
         let caps = &self.parts.caps;
         if trigger.follows() {
-            return match shrunk(report, last_topics, caps) {
+            return match check_shrink(report, last_topics, caps) {
                 Some(why) => Ok(Some(why)),
-                None => self.scans.follow(report, caps).await,
+                None => self.scans.check_incremental_scan(report, caps).await,
             };
         }
         // Unreadable shards make the totals smaller. That can overstate a later scan's share, but never understate it.
-        if self.parts.follow.is_some() && report.scope.is_all() && shrunk(report, last_topics, caps).is_none() {
-            let whole = Whole { scan: report.scan.id, user_topics, bytes: report.bytes, ..Whole::default() };
-            self.scans.set_whole(&self.parts.target, &whole).await?;
+        if self.parts.follow.is_some() && report.scope.is_all() && check_shrink(report, last_topics, caps).is_none() {
+            let whole = Baseline { scan: report.scan.id, user_topics, bytes: report.bytes, ..Baseline::default() };
+            self.scans.set_baseline(&self.parts.target, &whole).await?;
         }
-        Ok(over_caps(report, user_topics, last_topics, caps))
+        Ok(check_caps(report, user_topics, last_topics, caps))
     }
 
     /// Marks the leader as ended and deletes the scan's progress. Also called for a scan that already has a gate, in

@@ -9,7 +9,7 @@ use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::worker::{Failure, source};
-use trimtab_state::activity::{Activity, Watch};
+use trimtab_state::activity::{Activity, ScanHistory};
 use trimtab_state::caps::Caps;
 use trimtab_state::scans::Scans;
 use trimtab_target_api::Inventory;
@@ -52,7 +52,7 @@ pub struct Scanner {
     pub(crate) due: DueIndex,
     pub(crate) source: String,
     /// The subscriber history and protections, cached for the current scan.
-    pub(crate) watch: tokio::sync::Mutex<Option<(ScanRef, Arc<Watch>)>>,
+    pub(crate) watch: tokio::sync::Mutex<Option<(ScanRef, Arc<ScanHistory>)>>,
     /// The current scan, and the inventory's operation count when it was last added to a report.
     pub(crate) operation_count: Mutex<(Uuid, u64)>,
 }
@@ -71,7 +71,7 @@ impl Scanner {
     }
 
     /// The subscriber history and protections, loaded once for all shards of a scan.
-    pub(crate) async fn load_watch(&self, scan: ScanRef) -> Result<Arc<Watch>, Failure> {
+    pub(crate) async fn load_watch(&self, scan: ScanRef) -> Result<Arc<ScanHistory>, Failure> {
         let mut cached = self.watch.lock().await;
         if let Some((of, watch)) = &*cached
             && *of == scan

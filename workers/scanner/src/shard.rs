@@ -7,11 +7,11 @@ use tracing::{info, warn};
 use trimtab_bus::Lease;
 use trimtab_events::{Event, ScanRef, ScanReport, ScanShard, Trigger, key_of};
 use trimtab_runtime::timers;
-use trimtab_runtime::worker::{Failure, Out};
-use trimtab_state::activity::Watch;
+use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_state::activity::ScanHistory;
 use trimtab_state::caps::Caps;
 use trimtab_state::cluster::SHARD_TRIES;
-use trimtab_state::scans::{Merged, Part, Progress, SHARDS_PAGE};
+use trimtab_state::scans::{MergeResult, Progress, SHARDS_PAGE, ShardResult};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
@@ -42,7 +42,7 @@ pub(crate) struct ShardScan {
     /// `max_acts` is reached, so no more candidates are published.
     pub(crate) full: bool,
     pub(crate) page: u32,
-    pub(crate) watch: Arc<Watch>,
+    pub(crate) watch: Arc<ScanHistory>,
     pub(crate) summary: Summary,
     /// The due times found in this shard.
     pub(crate) due: Option<DueRecorder>,
@@ -61,7 +61,7 @@ impl Scanner {
         &self,
         event: &Event,
         shard_request: &ScanShard,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<(), Failure> {
         let parts = &self.parts;
         // The lease is not per scan: two scans must not read a shard concurrently, because they write the same history.
@@ -89,9 +89,9 @@ impl Scanner {
         }
         let (merged, progress) = read?;
         match merged {
-            Merged::Before | Merged::In(None) => {}
-            Merged::Outdated => return Ok(()),
-            Merged::In(Some(next)) => {
+            MergeResult::Before | MergeResult::In(None) => {}
+            MergeResult::Outdated => return Ok(()),
+            MergeResult::In(Some(next)) => {
                 let events = self.shard_events(&progress, next.collect()).await?;
                 match tokio::time::timeout(timers::scaled(QUEUE_TIMEOUT), out.emit_all(&events)).await {
                     Ok(Ok(_)) => {}
@@ -124,7 +124,7 @@ impl Scanner {
             return Err(gone("has ended or was superseded by another scan"));
         }
         self.begin_counting(id);
-        let other_actions = progress.acts_but(shard_request.index);
+        let other_actions = progress.actions_excluding(shard_request.index);
         Ok(ShardStart::Read(Box::new(ShardScan {
             lease,
             report: ScanReport::begun(shard_request.scan, &self.parts.target, &progress.report.scope, self.now_ms()),
@@ -144,8 +144,8 @@ impl Scanner {
         &self,
         shard_request: &ScanShard,
         scan: &mut ShardScan,
-        out: &Out,
-    ) -> Result<(Merged, Progress), Failure> {
+        out: &Publisher,
+    ) -> Result<(MergeResult, Progress), Failure> {
         match self.read_with_retries(shard_request, scan, out).await {
             Err(Failure::Failed { class, why }) if !matches!(class, Class::Transient | Class::Gone) => {
                 scan.report =
@@ -160,12 +160,12 @@ impl Scanner {
         }
         scan.report.operations = self.count_operations();
         let Summary { user_topics, newest_ms, behind_ms, .. } = scan.summary;
-        let part = Part { report: scan.report.clone(), user_topics, newest_ms, behind_ms };
+        let part = ShardResult { report: scan.report.clone(), user_topics, newest_ms, behind_ms };
         let now = self.now_ms();
         let merged = self.scans.advance(shard_request.scan.id, |progress| {
             let merged = progress.merge(shard_request.index, &part, now);
             progress.coverage.iter_mut().for_each(|all| all.merge(&scan.summary.coverage));
-            let is_new = matches!(merged, Merged::In(_));
+            let is_new = matches!(merged, MergeResult::In(_));
             if is_new {
                 progress.accounting.merge(&scan.summary.accounting);
             }
@@ -198,7 +198,7 @@ impl Scanner {
         &self,
         shard_request: &ScanShard,
         scan: &mut ShardScan,
-        out: &Out,
+        out: &Publisher,
     ) -> Result<(), Failure> {
         let shard = &shard_request.shard;
         let before = scan.report.clone();

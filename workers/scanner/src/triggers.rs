@@ -102,7 +102,7 @@ impl Triggers {
             let scope = Scope { topic: Some(revisit.subject.clone()), ..Scope::default() };
             self.scan(scope, Trigger::Revisit).await?;
             // Remove the revisit only after the request: a crash in between then causes an extra scan, not a lost one.
-            scans.visited(revisit).await?;
+            scans.remove_revisit(revisit).await?;
         }
         Ok(due.len())
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_bus::Role;
 use trimtab_events::{Body, Event};
-use trimtab_runtime::worker::{Failure, Out, Worker};
+use trimtab_runtime::worker::{Failure, Publisher, Worker};
 use trimtab_target_api::Class;
 
 use crate::scanner::Scanner;
@@ -20,7 +20,7 @@ impl Worker for Scanner {
         Duration::from_secs(1)
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, event: &'a Event, body: Body, out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             if event.target != self.parts.target {
                 let why = format!(

@@ -28,7 +28,7 @@ pub(crate) struct GaugePoller {
 impl GaugePoller {
     /// Updates the gauges forever. A gauge that cannot be read keeps its last value; the checks show the failure.
     pub(crate) async fn run(self) {
-        let (depth, check, stopped) = (metrics::QUEUE.level(), metrics::CHECK.level(), metrics::SCAN_STOPPED.level());
+        let (depth, check, stopped) = (metrics::QUEUE.gauge(), metrics::CHECK.gauge(), metrics::SCAN_STOPPED.gauge());
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -23,13 +23,13 @@ use futures::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
-use trimtab_console::{Console, bearer, same};
+use trimtab_console::{Console, bearer, constant_time_eq};
 use trimtab_events::{Protection, Scope, Trigger};
 use trimtab_runtime::openmetrics;
 use trimtab_runtime::telemetry::Telemetry;
 use trimtab_runtime::worker::Failure;
-use trimtab_scanner::triggers::{Triggers, scopes_of};
-use trimtab_state::protections::Wishes;
+use trimtab_scanner::triggers::{Triggers, parse_scopes};
+use trimtab_state::protections::ProtectionService;
 use trimtab_targets::Class;
 
 /// A readiness check.
@@ -63,7 +63,7 @@ pub struct Served {
     /// Publishes scan requests. `None` disables `/v1/scans` and `/v1/trims`.
     pub triggers: Option<Triggers>,
     /// Stores protections and writes them to the audit log. `None` disables `/v1/protections`.
-    pub wishes: Option<Wishes>,
+    pub wishes: Option<ProtectionService>,
     /// The bearer token that webhook calls must send.
     pub token: Option<String>,
     /// The console, which serves all other paths.
@@ -142,7 +142,7 @@ async fn get_readiness(
 async fn get_metrics(State(served): State<Served>, headers: HeaderMap) -> Response {
     let accept = headers.get("accept").and_then(|value| value.to_str().ok()).unwrap_or_default();
     match Telemetry::page(&served.registry) {
-        Ok(page) if openmetrics::wanted(accept) => {
+        Ok(page) if openmetrics::is_accepted(accept) => {
             ([("content-type", openmetrics::CONTENT_TYPE)], openmetrics::page(&page)).into_response()
         }
         Ok(page) => ([("content-type", "text/plain; version=0.0.4")], page).into_response(),
@@ -169,7 +169,7 @@ fn failure_response(e: &Failure) -> Response {
 async fn authorize_webhook(State(token): State<Option<String>>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     match token {
-        Some(token) if !bearer(headers).is_some_and(|given| same(given.as_bytes(), token.as_bytes())) => {
+        Some(token) if !bearer(headers).is_some_and(|given| constant_time_eq(given.as_bytes(), token.as_bytes())) => {
             error_response(
                 StatusCode::UNAUTHORIZED,
                 "missing or invalid token; send the content of http.token_file as a bearer token",
@@ -186,7 +186,7 @@ async fn authorize_webhook(State(token): State<Option<String>>, request: Request
 }
 
 async fn post_scan(State(triggers): State<Triggers>, body: Bytes) -> Response {
-    let (scopes, trigger) = match scopes_of(&body) {
+    let (scopes, trigger) = match parse_scopes(&body) {
         Ok(result) => result,
         Err(e) => return failure_response(&e),
     };
@@ -217,7 +217,7 @@ struct ProtectionRequest {
     remove: bool,
 }
 
-async fn post_protection(State(protections): State<Wishes>, body: Bytes) -> Response {
+async fn post_protection(State(protections): State<ProtectionService>, body: Bytes) -> Response {
     let request: ProtectionRequest = match serde_json::from_slice(&body) {
         Ok(request) => request,
         Err(e) => {
@@ -232,7 +232,7 @@ async fn post_protection(State(protections): State<Wishes>, body: Bytes) -> Resp
         Err(why) => return error_response(StatusCode::BAD_REQUEST, &format!("until: {why}")),
     };
     let protection = Protection { subject: request.subject, by: request.by, until_ms };
-    match protections.note(&protection, request.remove).await {
+    match protections.apply(&protection, request.remove).await {
         Ok(()) => (StatusCode::OK, Json(json!({ "protected": !request.remove }))).into_response(),
         Err(e) => failure_response(&e),
     }

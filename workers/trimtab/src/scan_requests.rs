@@ -4,7 +4,7 @@ use futures::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use trimtab_events::Trigger;
-use trimtab_scanner::triggers::{Triggers, scopes_of};
+use trimtab_scanner::triggers::{Triggers, parse_scopes};
 
 /// The subject for scan requests. The body is a scope as JSON, or empty for a full scan. The reply has the scan's id.
 pub const REQUEST_SUBJECT: &str = "trimtab.scan.request";
@@ -21,7 +21,7 @@ pub async fn answer_requests(client: async_nats::Client, triggers: Triggers, sto
             request = requests.next() => request,
         };
         let Some(request) = request else { return };
-        let result = match scopes_of(&request.payload) {
+        let result = match parse_scopes(&request.payload) {
             Ok((scopes, _)) => {
                 let scope = scopes.into_iter().next().unwrap_or_default();
                 triggers.scan(scope, Trigger::Nats).await

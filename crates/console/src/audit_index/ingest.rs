@@ -2,7 +2,7 @@
 
 use rusqlite::{Connection, OptionalExtension, params};
 use serde_json::Value;
-use trimtab_runtime::journal::{self, Place, Record, RecordKind};
+use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
 use super::queries::{ACTION_COLUMNS, read_action};
@@ -73,7 +73,7 @@ pub(super) fn index_record(
     db: &Connection,
     file: i64,
     record: &Record,
-    place: Option<Place>,
+    place: Option<RecordPosition>,
 ) -> Result<Option<Action>, Failure> {
     let body = &record.body;
     let scan = match record.kind {

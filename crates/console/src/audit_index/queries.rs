@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use rusqlite::{Connection, params};
-use trimtab_runtime::journal::{self, Place, Record, RecordKind};
+use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
 use super::ingest::kind_name;
@@ -104,7 +104,7 @@ impl AuditIndex {
                 (_, Some(body)) => serde_json::from_str(&body).map_err(index_failure)?,
                 (Some(path), None) => {
                     let number = |n: i64| u64::try_from(n).unwrap_or(0);
-                    journal::read_at(Path::new(path), Place { at: number(at), length: number(length) })?
+                    journal::read_at(Path::new(path), RecordPosition { at: number(at), length: number(length) })?
                 }
                 (None, None) => continue,
             };

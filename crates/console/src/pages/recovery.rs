@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{ConsoleState, EmptyQuery, PageResult, count, format_bytes, format_time, tag, timeline_url};
 use crate::access::User;
 use crate::views::{ProgressView, RecoveryView};
-use trimtab_recovery_worker::Stand;
+use trimtab_recovery_worker::LogDirProgress;
 use trimtab_runtime::clock::ago;
 
 pub(crate) async fn recovery(
@@ -78,7 +78,7 @@ fn format_seconds(seconds: u64) -> String {
 }
 
 fn progress_card(dir: &RecoveryView, progress: &ProgressView) -> Markup {
-    let Stand { finisher, check, phase, bytes: [read, all], segments, partitions, .. } = &progress.stand;
+    let LogDirProgress { finisher, check, phase, bytes: [read, all], segments, partitions, .. } = &progress.stand;
     let width = if *all == 0 { 0.0 } else { 1000.0 * *read as f64 / *all as f64 };
     html! {
         section class="card" {

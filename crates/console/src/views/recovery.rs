@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use trimtab_recovery_worker::Stand;
+use trimtab_recovery_worker::LogDirProgress;
 use trimtab_runtime::worker::Failure;
 
 use crate::Console;
@@ -44,7 +44,7 @@ pub(crate) struct RecoveryView {
 pub(crate) struct ProgressView {
     /// The progress counters.
     #[serde(flatten)]
-    pub(crate) stand: Stand,
+    pub(crate) stand: LogDirProgress,
     /// Seconds since the last report; present only once the run is overdue.
     pub(crate) silent_s: Option<u64>,
 }

@@ -184,7 +184,7 @@ impl ShardHistory {
     /// # Errors
     /// If the store cannot be read or written.
     pub async fn observe(&mut self, log: &mut SubscriberCandidate, now_ms: i64) -> Result<(), Failure> {
-        let topic = log.whole().to_owned();
+        let topic = log.parent_subject().to_owned();
         if topic != self.topic {
             self.switch_topic(topic).await?;
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use trimtab_bus::Expect;
-use trimtab_events::{Stood, Subscriber, SubscriberCandidate};
+use trimtab_events::{ObservedPosition, Subscriber, SubscriberCandidate};
 use trimtab_runtime::worker::Failure;
 
 use super::{Activity, OWN, state_subject};
@@ -42,7 +42,7 @@ impl ActionNote {
         else {
             return;
         };
-        subscriber.stood = Some(Stood { at: stood.at, since_ms: self.alive_ms });
+        subscriber.stood = Some(ObservedPosition { at: stood.at, since_ms: self.alive_ms });
         subscriber.alive_ms = subscriber.alive_ms.max(self.alive_ms);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use trimtab_target_api::{Calls, Pace, RateLimitError};
+use trimtab_target_api::{Calls, RateLimitError, RateLimiter};
 
 /// A local limiter that can be restricted to a leased part of a shared limit.
 pub trait Limited: Send + Sync + 'static {
@@ -31,7 +31,7 @@ pub trait Limited: Send + Sync + 'static {
 /// A local rate limiter and the shared limit that it gets a part of.
 pub struct Paced {
     /// The local rate limiter.
-    pub pace: Arc<Pace>,
+    pub pace: Arc<RateLimiter>,
     /// The shared limit in operations per second.
     pub limit: f64,
 }
@@ -42,15 +42,15 @@ impl Limited for Paced {
     }
 
     fn made(&self) -> u64 {
-        self.pace.made()
+        self.pace.started()
     }
 
     fn awaited(&self) -> bool {
-        self.pace.awaited()
+        self.pace.has_waiters()
     }
 
     fn lend(&self, rate: f64, _at_once: usize, until: Instant) -> Result<(), RateLimitError> {
-        self.pace.lend(self.limit * rate, until)
+        self.pace.lease(self.limit * rate, until)
     }
 }
 
@@ -64,18 +64,18 @@ impl Limited for Calls {
     }
 
     fn made(&self) -> u64 {
-        Calls::made(self)
+        Calls::started(self)
     }
 
     fn awaited(&self) -> bool {
-        Calls::awaited(self)
+        Calls::has_waiters(self)
     }
 
     fn under_way(&self) -> (usize, usize) {
-        Calls::under_way(self)
+        Calls::in_flight(self)
     }
 
     fn lend(&self, rate: f64, at_once: usize, until: Instant) -> Result<(), RateLimitError> {
-        Calls::lend(self, rate, at_once, until)
+        Calls::lease(self, rate, at_once, until)
     }
 }

@@ -167,7 +167,7 @@ impl Inventory for LedgerInventory {
     }
 
     fn operations(&self) -> u64 {
-        self.stores.local().pace().made()
+        self.stores.local().pace().started()
     }
 
     fn reachable(&self) -> BoxFuture<'_, Result<()>> {

@@ -63,7 +63,7 @@ impl Tree for Zk {
     }
 
     fn operations(&self) -> u64 {
-        self.pace().made()
+        self.pace().started()
     }
 }
 

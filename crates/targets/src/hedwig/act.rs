@@ -16,7 +16,7 @@ use super::client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClie
 use super::inventory::{HedwigInventory, Ownership, Release};
 use super::topic::{Ledgers, Settings, TopicSubscriber, signed};
 use super::znodes::{HubAddress, MessageId, Subscription};
-use crate::{Calls, Pace, Permit};
+use crate::{Calls, Permit, RateLimiter};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Timeouts and rate limits of actions.
@@ -211,7 +211,7 @@ pub struct HedwigAct {
     /// Rate limiters by the hub's announced address.
     attaches: Arc<Calls>,
     /// The rate limiter for topics without an owner, shared by all hubs.
-    acquires: Arc<Pace>,
+    acquires: Arc<RateLimiter>,
 }
 
 impl HedwigAct {
@@ -222,12 +222,12 @@ impl HedwigAct {
     pub fn new(hubs: HubClient, inventory: Arc<HedwigInventory>, options: ActOptions) -> Result<HedwigAct> {
         let invalid_rate = |e| TargetError::new(Class::Invalid, "configuring the attachment rate limits", e);
         let attaches = Arc::new(Calls::new(options.attach_rate, None).map_err(invalid_rate)?);
-        let acquires = Arc::new(Pace::new(options.acquire_rate).map_err(invalid_rate)?);
+        let acquires = Arc::new(RateLimiter::new(options.acquire_rate).map_err(invalid_rate)?);
         Ok(HedwigAct { hubs, inventory, options, attaches, acquires })
     }
 
     /// The attachment rate limiters, whose quota can be leased: one per hub, and one for topics without an owner.
-    pub fn limits(&self) -> (&Arc<Calls>, &Arc<Pace>) {
+    pub fn limits(&self) -> (&Arc<Calls>, &Arc<RateLimiter>) {
         (&self.attaches, &self.acquires)
     }
 
@@ -282,11 +282,11 @@ impl HedwigAct {
 
     async fn wait_for_rate_limit(&self, request: &Move<'_>) -> Result<()> {
         let Some(hub) = request.hub else {
-            self.acquires.one().await;
+            self.acquires.acquire().await;
             return Ok(());
         };
         let calls = self.attaches.to(hub).map_err(|e| TargetError::new(Class::Bug, self.describe(request), e))?;
-        calls.pace.one().await;
+        calls.pace.acquire().await;
         Ok(())
     }
 

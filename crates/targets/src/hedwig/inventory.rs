@@ -353,7 +353,7 @@ impl Inventory for HedwigInventory {
     }
 
     fn operations(&self) -> u64 {
-        self.zk.pace().made()
+        self.zk.pace().started()
     }
 
     fn reachable(&self) -> BoxFuture<'_, Result<()>> {

@@ -14,7 +14,7 @@ use super::api::{Api, Connector, NatsConnection, check_name, describe_request, p
 use super::copies::{CopyIndex, Freshness};
 use super::readers::{self, Consumer};
 use super::responses::{self, Ages, ConsumerInfo, ListPage, MessageResponse, NamesPage, StreamDetails, StreamInfo};
-use trimtab_target_api::Pace;
+use trimtab_target_api::RateLimiter;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// How long a failed read is retried. A leader election takes a few seconds.
@@ -109,11 +109,11 @@ impl Account {
     }
 
     /// Sends a read request, and retries transient errors.
-    pub(super) async fn read(&self, pace: &Pace, tail: &str, body: &Value) -> Result<Bytes> {
+    pub(super) async fn read(&self, pace: &RateLimiter, tail: &str, body: &Value) -> Result<Bytes> {
         let started = Instant::now();
         let mut wait = Duration::from_millis(50);
         loop {
-            pace.one().await;
+            pace.acquire().await;
             match self.api().request(tail, body).await {
                 Err(e) if e.class == Class::Transient && started.elapsed() < RETRY_TIMEOUT => {
                     tokio::time::sleep(wait).await;
@@ -125,7 +125,7 @@ impl Account {
     }
 
     /// The names of all streams, sorted.
-    pub(super) async fn streams(&self, pace: &Pace) -> Result<Vec<String>> {
+    pub(super) async fn streams(&self, pace: &RateLimiter) -> Result<Vec<String>> {
         let mut names = std::collections::BTreeSet::new();
         let mut offset = 0;
         loop {
@@ -147,7 +147,7 @@ impl Account {
     /// With `age_s`, also finds the first message that is younger than that age.
     pub(super) async fn stream(
         &self,
-        pace: &Pace,
+        pace: &RateLimiter,
         stream: &str,
         age_s: Option<i64>,
         freshness: Freshness,
@@ -167,7 +167,7 @@ impl Account {
     /// another action could overtake them.
     pub(super) async fn readers(
         &self,
-        pace: &Pace,
+        pace: &RateLimiter,
         name: &str,
         details: &StreamDetails,
         purge: bool,
@@ -183,7 +183,7 @@ impl Account {
     }
 
     /// Reads a stream without its readers.
-    pub(super) async fn stream_info(&self, pace: &Pace, stream: &str) -> Result<Option<StreamDetails>> {
+    pub(super) async fn stream_info(&self, pace: &RateLimiter, stream: &str) -> Result<Option<StreamDetails>> {
         let tail = format!("STREAM.INFO.{}", check_name(stream)?);
         match self.read(pace, &tail, &Value::Null).await {
             Ok(response) => self.parse_stream_info(&tail, &response).map(Some),
@@ -200,7 +200,7 @@ impl Account {
     /// Finds the first message younger than `age_s` by the server's clock. Returns `None` if that cannot be determined.
     async fn aged(
         &self,
-        pace: &Pace,
+        pace: &RateLimiter,
         stream: &str,
         details: &StreamDetails,
         age_s: i64,
@@ -236,7 +236,7 @@ impl Account {
     /// Pages are addressed by offset, which shifts when consumers are created or deleted. Each page must therefore
     /// overlap the previous one, or the listing resumes at an earlier offset. Results are merged by name, so no
     /// consumer is missed or counted twice.
-    async fn consumers(&self, pace: &Pace, stream: &str) -> Result<Vec<Consumer>> {
+    async fn consumers(&self, pace: &RateLimiter, stream: &str) -> Result<Vec<Consumer>> {
         let tail = format!("CONSUMER.LIST.{}", check_name(stream)?);
         let read = async |offset: usize| {
             let response = self.read(pace, &tail, &json!({ "offset": offset })).await?;

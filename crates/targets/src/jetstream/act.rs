@@ -161,7 +161,7 @@ impl JetStreamAct {
         let admin = ConsumerAdmin::open(self.inventory.account(&name.account)?, self.inventory.pace(), &name).await?;
         let mut consumers = Vec::new();
         for (name, progress) in consumers_to_pause(decision.verdict, consume, seen, to) {
-            admin.pace.one().await;
+            admin.pace.acquire().await;
             let traffic = admin.watch_clients(name).await?;
             match check_unchanged(admin.info(name).await?, name, progress) {
                 Ok(info) => {
@@ -199,7 +199,7 @@ impl JetStreamAct {
             };
             let until_ns = consumer.info.read_ns().ok_or_else(no_clock)?.saturating_add(hold_ns);
             consumer.until_ns = until_ns;
-            admin.pace.one().await;
+            admin.pace.acquire().await;
             admin.pause(&consumer.name, until_ns).await?;
         }
         self.notify_phase(ActionPhase::Held).await;
@@ -220,7 +220,7 @@ impl JetStreamAct {
         while action.since.elapsed() < self.times.probe && !consumers.is_empty() {
             tokio::time::sleep(self.times.look_every).await;
             for consumer in consumers.iter_mut() {
-                admin.pace.one().await;
+                admin.pace.acquire().await;
                 if let Err(why) = consumer.check_still_idle(admin.info(&consumer.name).await?, false) {
                     effect.skipped = Some(why);
                     return Ok(());
@@ -229,7 +229,7 @@ impl JetStreamAct {
         }
         let guard = self.stream_lock(action.log).lock().await;
         // Take the rate limit permits now, so that nothing waits between the final check and the request.
-        admin.pace.several(consumers.len() + 2).await;
+        admin.pace.acquire_many(consumers.len() + 2).await;
         let (before, filter) = match self.final_check(admin, consumers, action).await? {
             Ok(checked) => checked,
             Err(why) => {
@@ -349,7 +349,7 @@ impl JetStreamAct {
     /// Lifts the pauses that this action set. A pause that cannot be lifted expires.
     async fn resume_all(&self, admin: &ConsumerAdmin<'_>, consumers: &[PausedConsumer], effect: &mut Effect) {
         for consumer in consumers.iter().filter(|consumer| consumer.until_ns > 0) {
-            admin.pace.one().await;
+            admin.pace.acquire().await;
             if let Err(e) = admin.resume(&consumer.name, consumer.until_ns).await {
                 let hold = self.times.hold.as_secs();
                 effect.notes.push(format!(

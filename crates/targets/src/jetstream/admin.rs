@@ -16,13 +16,13 @@ use super::api::{Api, NatsConnection, check_name};
 use super::copies::Freshness;
 use super::names::StreamName;
 use super::responses::{self, ConsumerInfo, StreamDetails};
-use trimtab_target_api::Pace;
+use trimtab_target_api::RateLimiter;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Administers one stream and its consumers over a dedicated connection.
 pub(super) struct ConsumerAdmin<'a> {
     pub(super) account: &'a Account,
-    pub(super) pace: &'a Pace,
+    pub(super) pace: &'a RateLimiter,
     stream: &'a str,
     connection: NatsConnection,
     prefix: Arc<str>,
@@ -56,7 +56,11 @@ struct PauseResponse {
 }
 
 impl<'a> ConsumerAdmin<'a> {
-    pub(super) async fn open(account: &'a Account, pace: &'a Pace, name: &'a StreamName) -> Result<ConsumerAdmin<'a>> {
+    pub(super) async fn open(
+        account: &'a Account,
+        pace: &'a RateLimiter,
+        name: &'a StreamName,
+    ) -> Result<ConsumerAdmin<'a>> {
         let (connection, prefix) = account.connect().await?;
         Ok(ConsumerAdmin { account, pace, stream: check_name(&name.stream)?, connection, prefix })
     }
@@ -109,7 +113,7 @@ impl<'a> ConsumerAdmin<'a> {
 
     /// Reads the stream and all readers whose messages a purge must keep.
     pub(super) async fn readers(&self) -> Result<(JetStreamStream, Vec<Reader>)> {
-        self.pace.one().await;
+        self.pace.acquire().await;
         let details = self.read_stream().await?;
         let readers = self.account.readers(self.pace, self.stream, &details, true, Freshness::Now).await?;
         Ok((details.stream, readers))

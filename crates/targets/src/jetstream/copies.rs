@@ -15,7 +15,7 @@ use trimtab_events::{ImpliedReader, JetStreamStream};
 use super::account::Account;
 use super::api::{check_name, describe_request, parse_response};
 use super::responses::{MessageResponse, ServerVersion};
-use trimtab_target_api::Pace;
+use trimtab_target_api::RateLimiter;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// How long a scan reuses the list of an account's streams. An action always reads it again.
@@ -195,7 +195,7 @@ impl Account {
     /// The copies of a stream. `origin` must have been read before this call, so that a copy without lag has all of it.
     pub(super) async fn copies(
         &self,
-        pace: &Pace,
+        pace: &RateLimiter,
         name: &str,
         origin: &JetStreamStream,
         freshness: Freshness,
@@ -213,13 +213,19 @@ impl Account {
         Ok(copies)
     }
 
-    async fn copy_info(&self, pace: &Pace, stream: &str) -> Result<Info> {
+    async fn copy_info(&self, pace: &RateLimiter, stream: &str) -> Result<Info> {
         let tail = format!("STREAM.INFO.{}", check_name(stream)?);
         parse_response(&tail, &self.read(pace, &tail, &Value::Null).await?)
     }
 
     /// How far one stream has copied the origin, over all its links to it.
-    async fn position(&self, pace: &Pace, name: &str, origin: &JetStreamStream, info: &Info) -> Option<StreamCopy> {
+    async fn position(
+        &self,
+        pace: &RateLimiter,
+        name: &str,
+        origin: &JetStreamStream,
+        info: &Info,
+    ) -> Option<StreamCopy> {
         let config = &info.config;
         let kind = if config.mirror.is_some() { Kind::Mirror } else { Kind::Source };
         let copy = |filters, copied| StreamCopy { name: config.name.clone(), kind, filters, copied };
@@ -257,7 +263,7 @@ impl Account {
     /// If it is still ahead of a local origin, the origin was recreated and the position says nothing.
     async fn position_past_origin(
         &self,
-        pace: &Pace,
+        pace: &RateLimiter,
         name: &str,
         origin: &JetStreamStream,
         link: &Link,
@@ -272,7 +278,7 @@ impl Account {
     /// The sequence before the first message after `stored` that matches a filter.
     async fn before_next_match(
         &self,
-        pace: &Pace,
+        pace: &RateLimiter,
         name: &str,
         origin: &JetStreamStream,
         filters: &[String],
@@ -292,7 +298,7 @@ impl Account {
         copied
     }
 
-    async fn topology(&self, pace: &Pace, freshness: Freshness) -> Result<Arc<Topology>> {
+    async fn topology(&self, pace: &RateLimiter, freshness: Freshness) -> Result<Arc<Topology>> {
         if freshness == Freshness::Now {
             return self.read_topology(pace).await.map(Arc::new);
         }
@@ -305,7 +311,7 @@ impl Account {
         Ok(topology)
     }
 
-    async fn read_topology(&self, pace: &Pace) -> Result<Topology> {
+    async fn read_topology(&self, pace: &RateLimiter) -> Result<Topology> {
         let refused = &self.copy_index().list_refused;
         if !refused.load(Ordering::Relaxed) {
             match self.list_topology(pace).await {
@@ -326,7 +332,7 @@ impl Account {
     }
 
     /// Reads `STREAM.LIST`. Pages overlap by one stream, so a deletion that shifts them is noticed and hides no stream.
-    async fn list_topology(&self, pace: &Pace) -> Result<Topology> {
+    async fn list_topology(&self, pace: &RateLimiter) -> Result<Topology> {
         const TAIL: &str = "STREAM.LIST";
         'attempt: for _ in 0..LIST_ATTEMPTS {
             let (mut topology, mut offset, mut last) = (Topology::default(), 0, None::<String>);

@@ -6,18 +6,18 @@ use futures::future::join_all;
 
 use super::account::Account;
 use super::names::StreamName;
-use trimtab_target_api::Pace;
+use trimtab_target_api::RateLimiter;
 use trimtab_target_api::Result;
 
 /// Streams sampled per account. The deployment is recognised while any one of them exists.
 const SAMPLED: usize = 8;
 
-async fn token(account: &Account, pace: &Pace, stream: &str) -> Result<Option<String>> {
+async fn token(account: &Account, pace: &RateLimiter, stream: &str) -> Result<Option<String>> {
     let subject = StreamName::new(account.name(), stream).subject();
     Ok(account.stream_info(pace, stream).await?.map(|info| format!("{subject}@{}", info.stream.created_ns)))
 }
 
-pub(super) async fn take(accounts: &[Account], pace: &Pace) -> Result<Vec<String>> {
+pub(super) async fn take(accounts: &[Account], pace: &RateLimiter) -> Result<Vec<String>> {
     let mut tokens = Vec::new();
     for account in accounts {
         let streams = account.streams(pace).await?;
@@ -30,7 +30,7 @@ pub(super) async fn take(accounts: &[Account], pace: &Pace) -> Result<Vec<String
     Ok(tokens)
 }
 
-pub(super) async fn matches(accounts: &[Account], pace: &Pace, fingerprint: &[String]) -> Result<bool> {
+pub(super) async fn matches(accounts: &[Account], pace: &RateLimiter, fingerprint: &[String]) -> Result<bool> {
     let mut result = Ok(false);
     for known in fingerprint {
         let Some(name) = known.rsplit_once('@').and_then(|(subject, _)| StreamName::of_subject(subject)) else {

@@ -14,7 +14,7 @@ use super::names::StreamName;
 use super::scope::ScopeFilter;
 use crate::{Inventory, Item, ReadsOf, Shard};
 use trimtab_target_api::Finding;
-use trimtab_target_api::Pace;
+use trimtab_target_api::RateLimiter;
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -25,7 +25,7 @@ pub type MaxAgeLookup = Arc<dyn Fn(&str) -> Option<i64> + Send + Sync>;
 pub struct JetStreamInventory {
     matches: FilterMatches,
     accounts: Vec<Account>,
-    pace: Arc<Pace>,
+    pace: Arc<RateLimiter>,
     max_age: MaxAgeLookup,
 }
 
@@ -34,7 +34,7 @@ impl JetStreamInventory {
     ///
     /// # Errors
     /// If there is no account, or two accounts have the same name.
-    pub fn new(mut accounts: Vec<Account>, pace: Arc<Pace>) -> Result<JetStreamInventory> {
+    pub fn new(mut accounts: Vec<Account>, pace: Arc<RateLimiter>) -> Result<JetStreamInventory> {
         accounts.sort_by(|one, other| one.name().cmp(other.name()));
         let invalid = |why: String| Err(TargetError::new(Class::Invalid, "reading the list of accounts", why));
         if accounts.is_empty() {
@@ -59,7 +59,7 @@ impl JetStreamInventory {
         JetStreamInventory { max_age, ..self }
     }
 
-    pub(super) fn pace(&self) -> &Pace {
+    pub(super) fn pace(&self) -> &RateLimiter {
         &self.pace
     }
 
@@ -177,7 +177,7 @@ impl Inventory for JetStreamInventory {
     }
 
     fn operations(&self) -> u64 {
-        self.pace.made()
+        self.pace.started()
     }
 
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {

@@ -66,7 +66,7 @@ pub(super) async fn in_steps(
             checked = Instant::now();
         }
         // The second permit is for the next purge, so that nothing waits between this check and that call.
-        admin.pace.several(2).await;
+        admin.pace.acquire_many(2).await;
         stream = admin.stream_info().await?;
         if stream.created_ns != before.created_ns {
             break "the stream was recreated".to_owned();

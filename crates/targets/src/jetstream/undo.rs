@@ -40,7 +40,7 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
         saved.ok_or_else(|| failed(Class::Invalid, "the audit log does not contain the consumer's previous state"))?;
     let inventory = act.inventory();
     let admin = ConsumerAdmin::open(inventory.account(&name.account)?, inventory.pace(), &name).await?;
-    admin.pace.one().await;
+    admin.pace.acquire().await;
     let stream = admin.stream_info().await?;
     if undo.evidence.iter().find_map(stream_created_ns).is_some_and(|created_ns| created_ns != stream.created_ns) {
         let why = "the stream has another creation time than in the audit log, so this is another cluster or the stream \

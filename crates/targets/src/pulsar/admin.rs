@@ -239,7 +239,7 @@ impl Admin {
         if let Some(until) = until {
             tokio::time::sleep_until(until).await;
         }
-        broker.calls.pace.one().await;
+        broker.calls.pace.acquire().await;
         let started = Instant::now();
         let span = info_span!(
             "call",

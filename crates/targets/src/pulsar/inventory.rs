@@ -514,7 +514,7 @@ impl Inventory for PulsarInventory {
     }
 
     fn operations(&self) -> u64 {
-        self.zk().pace().made()
+        self.zk().pace().started()
     }
 
     fn reachable(&self) -> BoxFuture<'_, Result<()>> {

@@ -38,7 +38,7 @@ impl Watches {
             }
             let what = || format!("setting a persistent recursive watch on {root} in ZooKeeper");
             let failed = |class, why: String| Err(TargetError::new(class, what(), why));
-            zk.pace().one().await;
+            zk.pace().acquire().await;
             let set = clients[zk.servers()].watch(root, zk::AddWatchMode::PersistentRecursive);
             match tokio::time::timeout(zk.options.request_timeout, set).await {
                 Ok(Ok(watcher)) => watchers.push(watcher),

@@ -31,7 +31,7 @@ pub(super) fn count_topic(report: &mut ScanReport, topic: &LedgerCandidate, deci
 
 /// Adds a log to a report, unless the log is also counted as a topic candidate. Returns its number of user subscribers.
 pub(super) fn count_log(report: &mut ScanReport, log: &SubscriberCandidate) -> u64 {
-    let Some(bytes) = log.alone() else { return 0 };
+    let Some(bytes) = log.standalone_bytes() else { return 0 };
     report.topics += 1;
     // Buckets and trimtab's own streams must not dilute `max_share`.
     if matches!(&log.log, Log::JetStream(stream) if stream.owner != StreamOwner::User) {

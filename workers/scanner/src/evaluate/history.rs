@@ -6,39 +6,39 @@ use trimtab_events::names::group_of;
 use trimtab_target_api::Class;
 
 use trimtab_runtime::worker::Failure;
-use trimtab_state::activity::{Cleared, ShardWatch, Watch};
+use trimtab_state::activity::{ClearedMark, ScanHistory, ShardHistory};
 
 /// A live shard has one history. A snapshot is a single unnamed shard, with one history per namespace or region.
 pub(crate) struct History<'a> {
-    watch: &'a Watch,
+    watch: &'a ScanHistory,
     shard: &'a str,
     record: bool,
     /// The group that is open and its history.
-    open: Option<(String, ShardWatch)>,
+    open: Option<(String, ShardHistory)>,
     /// Whether everything in that group could be read so far.
     pub(super) complete: bool,
     /// The previous group is written in the background: a disk sync takes longer than reading a group from a snapshot.
-    writing: Option<JoinHandle<Result<Vec<Cleared>, Failure>>>,
+    writing: Option<JoinHandle<Result<Vec<ClearedMark>, Failure>>>,
 }
 
 impl<'a> History<'a> {
     /// Opens the history at the first subscriber. With `record`, saves what the scan sees.
-    pub(crate) fn on_demand(watch: &'a Watch, shard: &'a str, record: bool) -> History<'a> {
+    pub(crate) fn on_demand(watch: &'a ScanHistory, shard: &'a str, record: bool) -> History<'a> {
         History { watch, shard, record, open: None, complete: true, writing: None }
     }
 
     /// Opens the history now, under a lease, so that the marks of a shard without subscribers are cleared too.
     pub(crate) async fn leased(
-        watch: &'a Watch,
+        watch: &'a ScanHistory,
         shard: &'a str,
         record: bool,
         fence: u64,
     ) -> Result<History<'a>, Failure> {
-        let open = Some((shard.to_owned(), watch.shard(shard, record).await?.under(fence)));
+        let open = Some((shard.to_owned(), watch.shard(shard, record).await?.with_fence(fence)));
         Ok(History { open, ..History::on_demand(watch, shard, record) })
     }
 
-    pub(crate) fn current(&mut self) -> Option<&mut ShardWatch> {
+    pub(crate) fn current(&mut self) -> Option<&mut ShardHistory> {
         self.open.as_mut().map(|(_, watch)| watch)
     }
 
@@ -53,11 +53,11 @@ impl<'a> History<'a> {
         }
         let Some(watch) = self.current() else { return Ok(()) };
         watch.inherit(group_of(&log.subject)).await?;
-        watch.see(log, now_ms).await
+        watch.observe(log, now_ms).await
     }
 
     /// Saves the history. Returns the marks that were cleared in the last group.
-    pub(super) async fn finish(mut self) -> Result<Vec<Cleared>, Failure> {
+    pub(super) async fn finish(mut self) -> Result<Vec<ClearedMark>, Failure> {
         self.wait_for_write().await?;
         match self.open {
             Some((_, watch)) => watch.finish(self.complete).await,

@@ -8,10 +8,10 @@ use clap::parser::ValueSource;
 use futures::StreamExt;
 use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, show_ledgers};
 use trimtab_executor::Executor;
-use trimtab_executor::apply::carry_out;
+use trimtab_executor::apply::execute;
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::Out;
+use trimtab_runtime::worker::Publisher;
 use trimtab_scanner::plan::exceeded_limit;
 
 use super::args::ApplyArgs;
@@ -109,7 +109,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         )?));
         let executor = process.build_executor(&live, journal, Trusted::default(), Signer::ephemeral(), &out).await?;
         executor.reopen_unfinished(scan.id).await?;
-        process.while_store_answers(execute(context, &process.config, &executor, &out, &decisions)).await?
+        process.while_store_answers(execute_plan(context, &process.config, &executor, &out, &decisions)).await?
     }
     .await;
     process.shut_down().await;
@@ -151,14 +151,14 @@ pub(super) fn command_line(file: &Path, config: &FullConfig) -> anyhow::Result<S
     Ok(shlex::try_join(words.iter().map(String::as_str))?)
 }
 
-async fn execute(
+async fn execute_plan(
     context: &Context,
     config: &FullConfig,
     executor: &Executor,
-    out: &Out,
+    out: &Publisher,
     decisions: &[Decision],
 ) -> anyhow::Result<Exit> {
-    let results = decisions.iter().map(|decision| async move { (decision, carry_out(executor, decision, out).await) });
+    let results = decisions.iter().map(|decision| async move { (decision, execute(executor, decision, out).await) });
     let mut results = futures::stream::iter(results).buffer_unordered(config.limits.acts_at_once.max(1));
     let mut totals = Totals { system: config.system, ..Totals::default() };
     while let Some((decision, result)) = results.next().await {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use trimtab_bus::Role;
-use trimtab_console::{Grade, Hands, new_token};
+use trimtab_console::{Grade, PlanDispatcher, new_token};
 use trimtab_events::Scope;
 use trimtab_runtime::sign::{Signer, Trusted};
 
@@ -51,7 +51,9 @@ pub(crate) async fn serve(
             let source = PlanSource { planner: Some(process.planner(inventory, false)?), now_ms, every: None };
             (
                 source,
-                Hands::None("a plan from a snapshot cannot be approved; start the console with --from".to_owned()),
+                PlanDispatcher::None(
+                    "a plan from a snapshot cannot be approved; start the console with --from".to_owned(),
+                ),
                 None,
             )
         }
@@ -91,33 +93,33 @@ async fn start_local_executor(
     process: &Process,
     live: &runtime::ConnectedTarget,
     journal: Arc<trimtab_runtime::journal::Journal>,
-) -> anyhow::Result<Hands> {
+) -> anyhow::Result<PlanDispatcher> {
     let config = &process.config;
     let signer = Signer::ephemeral();
     // The audit worker consumes and counts the outcomes, and notifies owners of announced actions.
     process.start_audit(journal.clone(), false, Trusted::new([signer.public_key()])?)?;
     let out = process.publisher();
     let executor = process.build_executor(live, journal, Trusted::default(), signer, &out).await?;
-    Ok(Hands::Executor { executor, out, at_once: config.limits.acts_at_once })
+    Ok(PlanDispatcher::Executor { executor, out, at_once: config.limits.acts_at_once })
 }
 
 /// Sends approved plans to executors over NATS, or returns the reason why plans cannot be approved.
-fn connect_remote_executors(process: &Process, standalone: bool) -> anyhow::Result<Hands> {
+fn connect_remote_executors(process: &Process, standalone: bool) -> anyhow::Result<PlanDispatcher> {
     let config = &process.config;
     if standalone {
         let why = "this console is in dry-run mode; restart it with --apply to approve plans here, or stop it (it \
                    locks the state directory) and run `trimtab apply` with the plan file";
-        return Ok(Hands::None(why.to_owned()));
+        return Ok(PlanDispatcher::None(why.to_owned()));
     }
     if config.mode != RunMode::Apply
         || config.keys.seed_file.as_deref().is_none_or(|file: &Path| file.as_os_str().is_empty())
     {
         let why = "this console has no signing key that executors trust; start it with --apply and --seed-file, or run \
                    `trimtab apply` with the plan file on the host that has the state directory";
-        return Ok(Hands::None(why.to_owned()));
+        return Ok(PlanDispatcher::None(why.to_owned()));
     }
     let signer = Box::new(roles::signer(config, "console")?);
-    Ok(Hands::Signed { signer, out: process.publisher(), instance: process.instance.clone() })
+    Ok(PlanDispatcher::Signed { signer, out: process.publisher(), instance: process.instance.clone() })
 }
 
 /// Feeds the console with the outcomes on NATS that a trusted executor signed.
@@ -129,11 +131,11 @@ fn subscribe_to_outcomes(
 ) -> anyhow::Result<()> {
     let keys = &process.config.keys.trusted_executors;
     if keys.is_empty() {
-        console.is_deaf("no executor is trusted; start the console with --trust-executor KEY for each executor");
+        console.set_feed_error("no executor is trusted; start the console with --trust-executor KEY for each executor");
         return Ok(());
     }
     let trusted = Trusted::new(keys.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
-    let (stop, feed) = (process.stop.clone(), console.clone().hear(nats.clone(), trusted));
+    let (stop, feed) = (process.stop.clone(), console.clone().follow_outcomes(nats.clone(), trusted));
     process.status_tasks.spawn(async move { stop.run_until_cancelled(feed).await });
     Ok(())
 }

@@ -135,7 +135,7 @@ async fn check_bus(config: &FullConfig) -> Vec<Finding> {
              settings manually; if this user may not inspect all streams, repeat the check as one who may",
         ),
     }];
-    match nats.glance().await {
+    match nats.dead_letter_stats().await {
         Ok(glance) => {
             found.push(match glance.dead {
                 0 => Finding::good("dead letters", "none"),

@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use trimtab_events::{Accounting, PlanDocument, PlanItem, ScanRef};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_scanner::has_read_errors;
-use trimtab_scanner::plan::{Backlogs, Planned, Spool};
-use trimtab_state::scans::over_caps;
+use trimtab_scanner::plan::{Backlogs, PlanSummary, Spool};
+use trimtab_state::scans::check_caps;
 use trimtab_targets::Inventory;
 use uuid::Uuid;
 
@@ -96,7 +96,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
 
 /// The parts of a scan that `plan` and a dry run both print.
 pub(super) struct Findings<'a> {
-    pub(super) planned: &'a Planned,
+    pub(super) planned: &'a PlanSummary,
     pub(super) groups: &'a Groups,
     pub(super) backlogs: &'a Backlogs,
     pub(super) accounting: &'a Accounting,
@@ -136,7 +136,7 @@ impl Findings<'_> {
 
     /// The check that `apply` makes, with the configured limits. It only informs here.
     fn exceeded_limit(&self, config: &FullConfig) -> Option<String> {
-        over_caps(&self.planned.report, self.planned.user_topics, None, &config.caps)
+        check_caps(&self.planned.report, self.planned.user_topics, None, &config.caps)
     }
 }
 

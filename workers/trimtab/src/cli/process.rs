@@ -13,13 +13,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::Metrics;
-use trimtab_runtime::worker::Out;
-use trimtab_scanner::once::Once;
+use trimtab_runtime::worker::Publisher;
+use trimtab_scanner::once::SingleRun;
 use trimtab_scanner::plan::Planner;
 use trimtab_scanner::triggers::Triggers;
 use trimtab_state::activity::Activity;
 use trimtab_state::cluster;
-use trimtab_state::quota::Share;
+use trimtab_state::quota::Quota;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
 
@@ -43,7 +43,7 @@ pub(crate) struct Process {
     pub(crate) ended: CancellationToken,
     /// The status tasks, which run until `ended`.
     pub(crate) status_tasks: TaskTracker,
-    quotas: Vec<Arc<Share>>,
+    quotas: Vec<Arc<Quota>>,
     /// The tasks that renew `quotas`, and the token that stops them.
     quota_tasks: TaskTracker,
     stop_quotas: CancellationToken,
@@ -116,8 +116,8 @@ impl Process {
         })
     }
 
-    pub(crate) fn single_scan(&self) -> Once {
-        Once {
+    pub(crate) fn single_scan(&self) -> SingleRun {
+        SingleRun {
             bus: self.backends.bus.clone(),
             scans: self.scans.clone(),
             triggers: self.triggers(),
@@ -125,8 +125,8 @@ impl Process {
         }
     }
 
-    pub(crate) fn publisher(&self) -> Out {
-        Out::new(self.backends.bus.clone())
+    pub(crate) fn publisher(&self) -> Publisher {
+        Publisher::new(self.backends.bus.clone())
     }
 
     /// Selects the history of the cluster behind `inventory`. Call it once, before any worker starts. A process that

@@ -3,7 +3,7 @@
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
 use trimtab_runtime::clock::timestamp;
-use trimtab_state::protections::Wishes;
+use trimtab_state::protections::ProtectionService;
 
 use super::args::ProtectArgs;
 use super::process::Process;
@@ -33,7 +33,7 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
 
 async fn change_protection(process: &Process, protection: &Protection, remove: bool) -> anyhow::Result<()> {
     let journal = runtime::open_audit_log(&process.config, "protect", process.clock.clone())?;
-    Wishes::new(process.activity(), journal).note(protection, remove).await?;
+    ProtectionService::new(process.activity(), journal).apply(protection, remove).await?;
     let (subject, now_ms) = (printable(&protection.subject), process.clock.now_ms());
     match protection.until_ms {
         _ if remove => println!("Removed the protection of {subject}."),

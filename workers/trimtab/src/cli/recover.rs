@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use tokio_util::sync::CancellationToken;
 use trimtab_recovery::{DirProgress, Outcome, Stop, check_outside_log_dirs};
-use trimtab_recovery_worker::{FOLDER, Place, Run, Segments, Teller};
+use trimtab_recovery_worker::{FOLDER, ProgressReporter, ProgressStore, Run, SegmentVerifier};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::RecoveryMetrics;
 
@@ -38,13 +38,13 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     let (options, limit) = resolve_options(&args).map_err(usage)?;
     let log_dirs = [&options.dirs[..], &options.optional_dirs].concat();
     args.shared.check_side_dir(&log_dirs).map_err(|e| usage(e.into()))?;
-    if let Some(Place::Folder(folder)) = progress_directory(context) {
+    if let Some(ProgressStore::Folder(folder)) = progress_directory(context) {
         check_outside_log_dirs("the state directory (--state-dir)", &folder, &log_dirs).map_err(|e| usage(e.into()))?;
     }
     let stop = Stop::at(limit.map(|limit| Instant::now() + limit));
     stop_on_signals(&stop);
     let metrics = Arc::new(RecoveryMetrics::new());
-    trimtab_runtime::metrics::BUILD.level().set(1.0, &[env!("CARGO_PKG_VERSION"), "recover"]);
+    trimtab_runtime::metrics::BUILD.gauge().set(1.0, &[env!("CARGO_PKG_VERSION"), "recover"]);
     let ended = CancellationToken::new();
     let _ended = ended.clone().drop_guard();
     if let Some(address) = args.http {
@@ -65,21 +65,21 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
         None => None,
     };
     let over = workers.as_ref().map(Workers::over_bus);
-    let segments = Arc::new(Segments::new(options.threads, over, metrics.clone()));
+    let segments = Arc::new(SegmentVerifier::new(options.threads, over, metrics.clone()));
     let listening = tokio::spawn(segments.clone().listen(ended.clone()));
     let run = Run {
         id: uuid::Uuid::now_v7(),
         host: runtime::host_name(),
-        finisher: workers.as_ref().map_or_else(runtime::instance, |workers| workers.instance.clone()),
+        finisher: workers.as_ref().map_or_else(runtime::instance_name, |workers| workers.instance.clone()),
         check: args.check,
         started_ms: Clock::system().now_ms(),
     };
     let place = match &workers {
-        Some(workers) => Some(Place::Store(workers.backends.store.clone())),
+        Some(workers) => Some(ProgressStore::Store(workers.backends.store.clone())),
         None => progress_directory(context),
     };
     let lanes = workers.as_ref().map_or_else(Vec::new, |workers| workers.lanes.clone());
-    let reporter = place.map(|place| Arc::new(Teller::start(run.clone(), place, lanes, Clock::system())));
+    let reporter = place.map(|place| Arc::new(ProgressReporter::start(run.clone(), place, lanes, Clock::system())));
     let json = context.json();
     // Recovery blocks throughout, so it must not run on a worker thread of the runtime.
     let report = {
@@ -117,7 +117,7 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     let outcomes = async {
         if let Some(workers) = workers {
             if !json {
-                println!("{} verified by workers", count(segments.elsewhere(), "segment"));
+                println!("{} verified by workers", count(segments.verified_by_workers(), "segment"));
             }
             workers.finish(&report, &run, &segments).await;
         }
@@ -128,10 +128,10 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
 
 /// Where progress is stored without NATS: the state directory, if it exists or is configured. An init container has
 /// none and needs none.
-fn progress_directory(context: &Context) -> Option<Place> {
+fn progress_directory(context: &Context) -> Option<ProgressStore> {
     let config = context.global.config().ok()?;
     let (named, state) = (config.state_dir.is_some(), config.state_dir().ok()?);
-    (named || state.is_dir()).then(|| Place::Folder(state.join(FOLDER)))
+    (named || state.is_dir()).then(|| ProgressStore::Folder(state.join(FOLDER)))
 }
 
 fn outcome_name(outcome: Outcome) -> &'static str {

@@ -44,7 +44,7 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = args.threads.map_or(cores, usize::from);
     let signer = roles::signer(&config, "recovery worker")?;
-    let instance = args.name.clone().unwrap_or_else(runtime::instance);
+    let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
     let process = Process::open(config, instance).await?;
     stop_on_signals(&process.stop);
     let parts = Arc::new(RecoveryParts {

@@ -48,7 +48,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
              idle";
         anyhow::bail!(Usage(why.to_owned()));
     }
-    let instance = args.name.clone().unwrap_or_else(runtime::instance);
+    let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
     let mut process = Process::open(config, instance).await?;
     process.exit_when_idle = args.exit_when_idle;
     stop_on_signals(&process.stop);

@@ -3,12 +3,12 @@
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_bus::Role;
-use trimtab_console::Hands;
+use trimtab_console::PlanDispatcher;
 use trimtab_events::{Accounting, ScanRef, Scope};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_scanner::has_read_errors;
-use trimtab_scanner::once::{Judgement, Ran};
+use trimtab_scanner::once::{RunResult, RunStatus};
 use uuid::Uuid;
 
 use super::args::RunArgs;
@@ -101,7 +101,8 @@ async fn run_workers(context: &Context, config: FullConfig, scope: Scope) -> any
     process.start_decider(decider)?;
     let executor = process.start_executor(&live, journal.clone(), deciders, executor).await?;
     process.start_audit(journal.clone(), false, executors)?;
-    let hands = Hands::Executor { executor, out: process.publisher(), at_once: process.config.limits.acts_at_once };
+    let hands =
+        PlanDispatcher::Executor { executor, out: process.publisher(), at_once: process.config.limits.acts_at_once };
     let source = PlanSource {
         planner: Some(process.planner(live.inventory.clone(), false)?),
         now_ms: None,
@@ -142,11 +143,11 @@ async fn run_once(context: &Context, process: &Process, scope: Scope) -> anyhow:
     let once = process.single_scan();
     let ran = show_stored_during(once.run(scope), &process.scans, &process.config, None).await?;
     match &ran {
-        Ran::Interrupted => {
+        RunResult::Interrupted => {
             println!("Interrupted before the scan finished. No action was executed; the next run starts a new scan.");
         }
-        Ran::Stopped { why, .. } => eprintln!("{}", super::describe_exceeded_limit(why)),
-        Ran::Through { scan, gate, tally } => {
+        RunResult::Stopped { why, .. } => eprintln!("{}", super::describe_exceeded_limit(why)),
+        RunResult::Through { scan, gate, tally } => {
             let summary = process.scans.summary(process.config.target(), *scan).await?;
             let accounting = summary.as_ref().map(|summary| &summary.accounting);
             let skipped = process.scans.skipped(*scan).await?;
@@ -170,11 +171,11 @@ async fn run_once(context: &Context, process: &Process, scope: Scope) -> anyhow:
             }
         }
     }
-    Ok(match ran.judgement() {
-        Judgement::Done => Exit::Done,
-        Judgement::Failed => Exit::Failed,
-        Judgement::Stopped => Exit::Stopped,
-        Judgement::Partial => Exit::Partial,
+    Ok(match ran.status() {
+        RunStatus::Done => Exit::Done,
+        RunStatus::Failed => Exit::Failed,
+        RunStatus::Stopped => Exit::Stopped,
+        RunStatus::Partial => Exit::Partial,
     })
 }
 

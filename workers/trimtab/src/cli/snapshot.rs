@@ -19,7 +19,7 @@ pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::R
     args.source.apply(&mut config)?;
     if config.system == System::Bookkeeper {
         let (inventory, _) = runtime::ledger_inventory(&config).await?;
-        let totals = bookkeeper::write(&inventory, &args.out, Clock::system().now_ms()).await?;
+        let totals = bookkeeper::write_snapshot(&inventory, &args.out, Clock::system().now_ms()).await?;
         let (lines, operations) = (count(totals.lines, "line"), count(inventory.operations(), "metadata operation"));
         println!("{}: {lines}, {operations}", args.out.display());
         return Ok(Exit::Done);

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trimtab_policy::OrphanRules;
 use trimtab_runtime::values::field;
-use trimtab_targets::bookkeeper::Others;
+use trimtab_targets::bookkeeper::ExternalRoots;
 
 use super::schema;
 
@@ -43,7 +43,7 @@ pub struct BookkeeperConfig {
 
 impl Default for BookkeeperConfig {
     fn default() -> Self {
-        let (rules, others) = (OrphanRules::default(), Others::default());
+        let (rules, others) = (OrphanRules::default(), ExternalRoots::default());
         let seconds = |s: i64| Duration::from_secs(s.unsigned_abs());
         BookkeeperConfig {
             name: "bookkeeper".to_owned(),

@@ -55,7 +55,7 @@ impl Config {
         }
         if let Some(listen) = self.http.listen.filter(|listen| !listen.ip().is_loopback())
             && self.http.token_file.is_none()
-            && !self.console.asks_who()
+            && !self.console.requires_authentication()
         {
             let why = format!(
                 "http.listen is {listen}, which other hosts can reach; set http.token_file, or listen on 127.0.0.1"
@@ -64,7 +64,7 @@ impl Config {
         }
         trimtab_console::Access::check(&self.console).map_err(ConfigError)?;
         if let Some(webhook) = &self.notify.webhook {
-            trimtab_audit::notify::Notify::new(webhook, None).map_err(ConfigError)?;
+            trimtab_audit::notify::Notifier::new(webhook, None).map_err(ConfigError)?;
         }
         self.policy().map(|_| ())
     }

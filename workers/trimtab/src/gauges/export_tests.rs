@@ -20,14 +20,14 @@ use crate::http::Check;
 /// Creates the instruments through the code that owns them, and gives each a value.
 async fn use_every_instrument() {
     let metrics = Metrics::new();
-    metrics.begins(Role::Scanner);
-    metrics.scans_every(None);
+    metrics.init_role(Role::Scanner);
+    metrics.set_scan_interval(None);
     let scan = ScanRef { id: uuid::Uuid::nil(), fence: 0 };
-    metrics.saw_everything(&ScanReport::begun(scan, "test", &Scope::default(), 0));
-    metrics.handle.note(1.0, &["scanner"]);
+    metrics.record_full_scan(&ScanReport::begun(scan, "test", &Scope::default(), 0));
+    metrics.handle.record(1.0, &["scanner"]);
     metrics.events.add(1, &["scanner", "done"]);
     FollowMetrics::new().lag.set(1.0, &[]);
-    BUILD.level().set(1.0, &["1.0.0", "run"]);
+    BUILD.gauge().set(1.0, &["1.0.0", "run"]);
 
     let recovery = RecoveryMetrics::new();
     recovery.verified("here");
@@ -67,7 +67,7 @@ async fn every_metric_is_exported_with_its_declared_kind_and_labels() {
 
     let (families, mut problems) = (registry.gather(), Vec::new());
     for declared in ALL {
-        let (name, kind) = (declared.exposed(), declared.kind.name());
+        let (name, kind) = (declared.prometheus_name(), declared.kind.name());
         let family = families.iter().find(|family| family.name() == name);
         let Some(family) = family.filter(|family| format!("{:?}", family.get_field_type()).eq_ignore_ascii_case(kind))
         else {

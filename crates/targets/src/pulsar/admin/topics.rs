@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
-use trimtab_events::{Position, Told};
+use trimtab_events::Position;
 
 use super::Admin;
 use crate::pulsar::metadata::Hole;
@@ -66,7 +66,7 @@ pub struct BrokerCursor {
     /// The individually acknowledged ranges after the mark-delete position.
     pub holes: Vec<Hole>,
     /// The number of connected consumers and the time of the last activity.
-    pub told: Told,
+    pub told: trimtab_events::SubscriptionStats,
 }
 
 /// Parses `12:3`.
@@ -199,7 +199,7 @@ impl Admin {
             let holes = parse_ranges(&cursor.individually_deleted_messages);
             let holes = holes.ok_or_else(|| malformed(&cursor.individually_deleted_messages))?;
             let times = [stats.last_consumed_timestamp, stats.last_acked_timestamp, stats.last_consumed_flow_timestamp];
-            let activity = Told {
+            let activity = trimtab_events::SubscriptionStats {
                 consumers: u32::try_from(stats.consumers.len()).unwrap_or(u32::MAX),
                 active_ms: times.into_iter().max().unwrap_or(0).max(0),
             };

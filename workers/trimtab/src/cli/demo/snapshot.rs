@@ -12,8 +12,8 @@ use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Journal, RecordKind};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::values::show_bytes;
-use trimtab_scanner::once::Ran;
-use trimtab_target_api::{Act, Class, Effect, Pace, Permit, Record, TargetError};
+use trimtab_scanner::once::RunResult;
+use trimtab_target_api::{Act, Class, Effect, Permit, RateLimiter, Record, TargetError};
 use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::print_step;
@@ -56,9 +56,9 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
     let result = run_pipeline(&process, &live, &journal).await;
     process.shut_down().await;
     let gate = match result? {
-        Ran::Through { gate, .. } => gate,
-        Ran::Stopped { why, .. } => bail!("a safety limit stopped the demo scan: {why}"),
-        Ran::Interrupted => bail!("the demo scan was interrupted"),
+        RunResult::Through { gate, .. } => gate,
+        RunResult::Stopped { why, .. } => bail!("a safety limit stopped the demo scan: {why}"),
+        RunResult::Interrupted => bail!("the demo scan was interrupted"),
     };
 
     let mut outcomes = read_outcomes(&journal)?;
@@ -93,12 +93,16 @@ fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, ConnectedTarget)> {
     // The test cluster was filled with expired data, so the default share would stop the scan.
     config.caps.max_share = 1.0;
     let inventory = Arc::new(Snapshot::open(&metadata, runtime::pulsar_settings(&config)?)?);
-    let live =
-        ConnectedTarget { inventory, act: Arc::new(NoBrokers), pace: Arc::new(Pace::new(0.0)?), calls: Vec::new() };
+    let live = ConnectedTarget {
+        inventory,
+        act: Arc::new(NoBrokers),
+        pace: Arc::new(RateLimiter::new(0.0)?),
+        calls: Vec::new(),
+    };
     Ok((config, live))
 }
 
-async fn run_pipeline(process: &Process, live: &ConnectedTarget, journal: &Arc<Journal>) -> anyhow::Result<Ran> {
+async fn run_pipeline(process: &Process, live: &ConnectedTarget, journal: &Arc<Journal>) -> anyhow::Result<RunResult> {
     let (decider, executor) = (Signer::ephemeral(), Signer::ephemeral());
     let (deciders, executors) = (Trusted::new([decider.public_key()])?, Trusted::new([executor.public_key()])?);
     process.start_scanner(live)?;

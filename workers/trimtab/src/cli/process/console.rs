@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trimtab_console::{Access, Console, ConsoleParts, Hands};
+use trimtab_console::{Access, Console, ConsoleParts, PlanDispatcher};
 use trimtab_events::Scope;
-use trimtab_recovery_worker::{FOLDER, Place};
+use trimtab_recovery_worker::{FOLDER, ProgressStore};
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::plan::Planner;
 
@@ -29,10 +29,10 @@ impl Process {
         source: PlanSource,
         scope: Scope,
         journal: Arc<Journal>,
-        hands: Hands,
+        hands: PlanDispatcher,
     ) -> anyhow::Result<Option<Arc<Console>>> {
         let Some(listen) = self.config.http.listen else { return Ok(None) };
-        if self.config.http.token_file.is_some() && !self.config.console.asks_who() {
+        if self.config.http.token_file.is_some() && !self.config.console.requires_authentication() {
             // An operator who requires a token for webhooks does not intend every local user to approve plans.
             let why = "http.token_file is set, but the console has no authentication; also set console.tokens_file \
                  (create an entry with `trimtab console token`)";
@@ -51,8 +51,8 @@ impl Process {
             scans: self.scans.clone(),
             activity: self.activity(),
             recoveries: match self.config.nats.url {
-                Some(_) => Place::Store(self.backends.store.clone()),
-                None => Place::Folder(state.join(FOLDER)),
+                Some(_) => ProgressStore::Store(self.backends.store.clone()),
+                None => ProgressStore::Folder(state.join(FOLDER)),
             },
             bus: self.backends.bus.clone(),
             journal,

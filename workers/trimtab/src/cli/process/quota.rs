@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::warn;
-use trimtab_state::quota::{Limited, Paced, Share};
+use trimtab_state::quota::{Limited, Paced, Quota};
 
 use super::Process;
 use crate::cli::runtime::{self, ConnectedTarget};
@@ -26,13 +26,13 @@ impl Process {
         all.extend(live.calls.iter().filter(|_| calls).cloned());
         for (what, limited) in all {
             let key = format!("{what}.{}", self.config.cluster());
-            let quota = Share::new(self.backends.store.clone(), &key, &member, limited, self.clock.clone())?;
-            quota.speak().await?;
+            let quota = Quota::new(self.backends.store.clone(), &key, &member, limited, self.clock.clone())?;
+            quota.heartbeat().await?;
             let quota = Arc::new(quota);
             self.quotas.push(quota.clone());
             let stop = self.stop_quotas.clone();
             self.quota_tasks.spawn(async move {
-                tokio::select! { () = stop.cancelled() => {}, () = quota.keep() => {} }
+                tokio::select! { () = stop.cancelled() => {}, () = quota.run_heartbeats() => {} }
                 if let Err(e) = quota.leave().await {
                     warn!(error = %e, "cannot release a rate limit quota; it expires in 10 s");
                 }

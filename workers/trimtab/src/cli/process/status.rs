@@ -9,7 +9,7 @@ use trimtab_console::Console;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::follow::FollowState;
 use trimtab_scanner::triggers::Triggers;
-use trimtab_state::protections::Wishes;
+use trimtab_state::protections::ProtectionService;
 
 use super::Process;
 use crate::cli::credentials_check::CredentialsCheck;
@@ -43,7 +43,7 @@ impl Process {
         console: Option<Arc<Console>>,
     ) -> anyhow::Result<()> {
         let checks = self.readiness_checks(&status);
-        trimtab_runtime::metrics::BUILD.level().set(1.0, &[env!("CARGO_PKG_VERSION"), status.name]);
+        trimtab_runtime::metrics::BUILD.gauge().set(1.0, &[env!("CARGO_PKG_VERSION"), status.name]);
         let poller = GaugePoller {
             bus: self.backends.bus.clone(),
             // `run` contains all workers and consumes every queue.
@@ -79,7 +79,7 @@ impl Process {
         let (listener, bound) = http::listen(address).await?;
         let token = self.config.http.token()?;
         // If the console requires authentication, loopback is not trusted: a reverse proxy connects from there.
-        let open = token.is_some() || (bound.ip().is_loopback() && !self.config.console.asks_who());
+        let open = token.is_some() || (bound.ip().is_loopback() && !self.config.console.requires_authentication());
         let endpoints = match (triggers.is_some() || journal.is_some(), open) {
             (true, true) => "health, metrics and webhooks",
             (true, false) => "health and metrics (no webhooks without http.token_file)",
@@ -89,7 +89,7 @@ impl Process {
             Some(_) => info!(address = %bound, "the console is at http://{bound}/, which also serves {endpoints}"),
             None => info!(address = %bound, "serving {endpoints}"),
         }
-        let wishes = journal.filter(|_| open).map(|journal| Wishes::new(self.activity(), journal));
+        let wishes = journal.filter(|_| open).map(|journal| ProtectionService::new(self.activity(), journal));
         let served = Served { registry, checks, triggers: triggers.filter(|_| open), wishes, token, console };
         self.status_tasks.spawn(http::serve(listener, served, self.ended.clone()));
         self.status_tasks.spawn(systemd);

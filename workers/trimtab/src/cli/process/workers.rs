@@ -8,18 +8,18 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tracing::warn;
 use trimtab_audit::Audit;
-use trimtab_audit::notify::Notify;
+use trimtab_audit::notify::Notifier;
 use trimtab_bus::{Bus, SqliteStore};
 use trimtab_decider::Decider;
 use trimtab_events::Protection;
 use trimtab_executor::{Executor, ExecutorParts};
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::{self, LoopOptions, Out};
+use trimtab_runtime::worker::{self, LoopOptions, Publisher};
 use trimtab_scanner::follow::{FollowState, Follower, FollowerParts};
 use trimtab_scanner::{Scanner, ScannerParts};
 use trimtab_state::activity::Activity;
-use trimtab_state::quota::Sharing;
+use trimtab_state::quota::QuotaWorker;
 
 use super::Process;
 use crate::cli::Usage;
@@ -57,7 +57,7 @@ impl Process {
             metrics: self.metrics.clone(),
         };
         let every = if self.config.follow.enabled { Some(self.config.follow_every()) } else { self.config.every };
-        self.metrics.scans_every(every);
+        self.metrics.set_scan_interval(every);
         self.start(Arc::new(Scanner::new(parts)), SCANNER_CONCURRENCY);
         Ok(())
     }
@@ -124,7 +124,7 @@ impl Process {
         journal: Arc<Journal>,
         trusted: Trusted,
         signer: Signer,
-        out: &Out,
+        out: &Publisher,
     ) -> anyhow::Result<Arc<Executor>> {
         self.activity().protections().await.context("cannot read the protections, so no action runs")?;
         if self.config.nats.url.is_some() {
@@ -162,7 +162,7 @@ impl Process {
         signer: Signer,
     ) -> anyhow::Result<Arc<Executor>> {
         let executor = self.build_executor(live, journal, trusted, signer, &self.publisher()).await?;
-        let worker = Arc::new(Sharing { worker: executor.clone(), shares: self.quotas.clone() });
+        let worker = Arc::new(QuotaWorker { worker: executor.clone(), shares: self.quotas.clone() });
         self.start(worker, self.config.limits.acts_at_once.max(1));
         Ok(executor)
     }
@@ -176,7 +176,7 @@ impl Process {
     pub(crate) fn build_audit(&self, journal: Arc<Journal>, outcomes: bool, trusted: Trusted) -> anyhow::Result<Audit> {
         let notify = self.config.notify.webhook.as_deref().map(|webhook| {
             let token = self.config.notify.token_file.as_deref().map(secret).transpose()?;
-            Notify::new(webhook, token).map_err(ConfigError)
+            Notifier::new(webhook, token).map_err(ConfigError)
         });
         let audit =
             Audit::new(journal, outcomes, trusted, self.scans.clone(), self.metrics.clone(), notify.transpose()?)?;

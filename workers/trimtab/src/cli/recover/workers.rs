@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use futures::{StreamExt, TryStreamExt};
 use trimtab_events::{Event, Trace};
 use trimtab_recovery::{DirReport, Options, PartitionReport, RunReport, check_outside_log_dirs};
-use trimtab_recovery_worker::{LogDirLane, OverBus, OverOptions, Run, Segments, outcomes, this_host};
+use trimtab_recovery_worker::{LogDirLane, RemoteOptions, RemoteWorkers, Run, SegmentVerifier, outcomes, this_host};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::source;
@@ -84,20 +84,20 @@ impl Workers {
         }
     }
 
-    pub(super) fn over_bus(&self) -> OverBus {
-        OverBus {
+    pub(super) fn over_bus(&self) -> RemoteWorkers {
+        RemoteWorkers {
             bus: self.backends.bus.clone(),
             runtime: tokio::runtime::Handle::current(),
             lanes: self.lanes.clone(),
             trusted: self.trusted.clone(),
             instance: self.instance.clone(),
             clock: Clock::system(),
-            options: OverOptions::default(),
+            options: RemoteOptions::default(),
         }
     }
 
     /// Publishes the outcomes and removes temporary files. Recovery is over, so nothing here changes its result.
-    pub(super) async fn finish(self, report: &RunReport, run: &Run, segments: &Segments) {
+    pub(super) async fn finish(self, report: &RunReport, run: &Run, segments: &SegmentVerifier) {
         for lane in &self.lanes {
             lane.clean();
         }
@@ -112,7 +112,7 @@ impl Workers {
         }
     }
 
-    async fn publish_outcomes(&self, report: &RunReport, run: &Run, segments: &Segments) -> Result<()> {
+    async fn publish_outcomes(&self, report: &RunReport, run: &Run, segments: &SegmentVerifier) -> Result<()> {
         let now_ms = Clock::system().now_ms();
         let trace_of = |dir: &DirReport, partition: &PartitionReport| segments.trace_of(&dir.path, &partition.folder);
         let publications = outcomes(run, now_ms, report, &self.lanes, trace_of).into_iter().map(|outcome| async {

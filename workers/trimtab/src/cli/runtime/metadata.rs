@@ -6,18 +6,18 @@ use std::sync::Arc;
 use trimtab_runtime::timers;
 use trimtab_targets::address::StoreAddress;
 use trimtab_targets::stores::Stores;
-use trimtab_targets::{Connection, Pace, Tls, Zk, ZkOptions};
+use trimtab_targets::{Connection, RateLimiter, Tls, Zk, ZkOptions};
 
 use crate::cli::Usage;
 use crate::config::{FullConfig, ZkAccess, secret};
 
 /// The rate limiter that all stores of a target share.
-pub(super) fn rate_limiter(config: &FullConfig) -> anyhow::Result<Arc<Pace>> {
-    Ok(Arc::new(Pace::new(config.limits.metadata_rate).map_err(|e| Usage(e.to_string()))?))
+pub(super) fn rate_limiter(config: &FullConfig) -> anyhow::Result<Arc<RateLimiter>> {
+    Ok(Arc::new(RateLimiter::new(config.limits.metadata_rate).map_err(|e| Usage(e.to_string()))?))
 }
 
 /// Connects to the stores of the Pulsar cluster.
-pub(super) async fn stores(config: &FullConfig, pace: &Arc<Pace>) -> anyhow::Result<Stores> {
+pub(super) async fn stores(config: &FullConfig, pace: &Arc<RateLimiter>) -> anyhow::Result<Stores> {
     let (local, access) = (config.pulsar.metadata.as_deref(), config.pulsar.zk());
     let mut stores = Stores::new(connect(config, local, access, "pulsar", pace.clone()).await?);
     let local = StoreAddress::parse(stores.local().servers())?;
@@ -49,7 +49,7 @@ pub(super) async fn connect_single(
     address: Option<&str>,
     access: ZkAccess<'_>,
     system: &str,
-) -> anyhow::Result<(Zk, Arc<Pace>)> {
+) -> anyhow::Result<(Zk, Arc<RateLimiter>)> {
     let pace = rate_limiter(config)?;
     Ok((connect(config, address, access, system, pace.clone()).await?, pace))
 }
@@ -59,7 +59,7 @@ async fn connect(
     address: Option<&str>,
     access: ZkAccess<'_>,
     system: &str,
-    pace: Arc<Pace>,
+    pace: Arc<RateLimiter>,
 ) -> anyhow::Result<Zk> {
     let address = address.ok_or_else(|| {
         let scheme = if system == "pulsar" { "zk" } else { "hedwig+zk" };

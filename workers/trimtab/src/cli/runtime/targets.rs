@@ -13,7 +13,7 @@ use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::quota::Limited;
 use trimtab_targets::snapshot::Contents;
-use trimtab_targets::{Act, Inventory, Pace};
+use trimtab_targets::{Act, Inventory, RateLimiter};
 
 use super::prompt::Prompter;
 use crate::config::{FullConfig, System};
@@ -92,7 +92,7 @@ pub(crate) struct ConnectedTarget {
     pub(crate) inventory: Arc<dyn Inventory>,
     pub(crate) act: Arc<dyn Act>,
     /// The rate limiter for metadata operations.
-    pub(crate) pace: Arc<Pace>,
+    pub(crate) pace: Arc<RateLimiter>,
     /// The limiters for calls to brokers or hubs. Each name is part of its quota's key in the store.
     pub(crate) calls: Vec<(&'static str, Arc<dyn Limited>)>,
 }

@@ -20,7 +20,7 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
     };
     let scan = process.triggers().scan(scope, Trigger::Cli).await?;
     let once = process.single_scan();
-    let gate = show_stored_during(once.ended(scan), &process.scans, &process.config, Some(scan)).await?;
+    let gate = show_stored_during(once.wait_for_end(scan), &process.scans, &process.config, Some(scan)).await?;
     let Some(gate) = gate else { return Ok(Exit::Partial) };
     let warnings = process.scans.warnings(target, scan).await?;
     #[cfg(feature = "nats")]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
-use trimtab_targets::Pace;
-use trimtab_targets::bookkeeper::{LedgerAct, LedgerInventory, LedgerOptions, Others};
+use trimtab_targets::RateLimiter;
+use trimtab_targets::bookkeeper::{ExternalRoots, LedgerAct, LedgerInventory, LedgerOptions};
 use trimtab_targets::snapshot::Contents;
 
 use super::pulsar::PulsarTarget;
@@ -64,7 +64,7 @@ impl Target for BookkeeperTarget {
 }
 
 /// Connects to the metadata of the configured Pulsar cluster's ledgers.
-pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc<LedgerInventory>, Arc<Pace>)> {
+pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc<LedgerInventory>, Arc<RateLimiter>)> {
     let pace = rate_limiter(config)?;
     // Revalidation uses its own sessions, under the same rate limit.
     let (scan, revalidation) = (stores(config, &pace).await?, stores(config, &pace).await?);
@@ -75,6 +75,7 @@ pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc
 /// The root of the ledgers, and the other systems that may reference them.
 pub(crate) fn ledger_options(config: &FullConfig) -> anyhow::Result<LedgerOptions> {
     let bookkeeper = &config.bookkeeper;
-    let others = Others { distributed_logs: bookkeeper.distributed_logs.clone(), hedwig: bookkeeper.hedwig.clone() };
+    let others =
+        ExternalRoots { distributed_logs: bookkeeper.distributed_logs.clone(), hedwig: bookkeeper.hedwig.clone() };
     Ok(LedgerOptions { root: bookkeeper_location(config)?.1, others })
 }

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, FutureExt};
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::quota::{Limited, Paced};
-use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubOptions, Hubs, Trust};
+use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubClient, HubOptions, Trust};
 use trimtab_targets::snapshot::Contents;
 
 use super::{ConnectedTarget, Target};
@@ -91,7 +91,7 @@ async fn connect_region(config: &FullConfig) -> anyhow::Result<ConnectedTarget> 
         (None, true) => Some(Trust::Anything),
         (None, false) => None,
     };
-    let hubs = Hubs::new(HubOptions { addresses: region.addresses.clone(), tls, ..HubOptions::default() })?;
+    let hubs = HubClient::new(HubOptions { addresses: region.addresses.clone(), tls, ..HubOptions::default() })?;
     let options = hedwig::ActOptions {
         settle: region.settle,
         attach_rate: region.attach_rate,

@@ -14,7 +14,7 @@ use trimtab_events::Retention;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::quota::Limited;
-use trimtab_targets::Pace;
+use trimtab_targets::RateLimiter;
 use trimtab_targets::pulsar::{
     ActOptions, Admin, AskBrokers, Binary, PulsarAct, PulsarInventory, Settings, check_scope, topic_policies_file,
 };
@@ -146,7 +146,7 @@ pub(crate) struct PulsarClients {
     pub(crate) inventory: Arc<PulsarInventory>,
     admin: Arc<Admin>,
     binary: Arc<Binary>,
-    pace: Arc<Pace>,
+    pace: Arc<RateLimiter>,
 }
 
 /// Connects to the configured Pulsar cluster.

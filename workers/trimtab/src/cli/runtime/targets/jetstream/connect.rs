@@ -7,10 +7,12 @@ use futures::future::FutureExt;
 use trimtab_bus::Connection;
 use trimtab_events::secret::SecretUrl;
 use trimtab_targets::Inventory;
-use trimtab_targets::jetstream::{Account, AgesOut, Dial, JetStreamAct, JetStreamInventory, Times, Wire};
+use trimtab_targets::jetstream::{
+    Account, ActionTimings, Connector, JetStreamAct, JetStreamInventory, MaxAgeLookup, NatsConnection,
+};
 
 use crate::cli::Usage;
-use crate::cli::runtime::{ConnectedTarget, instance, metadata, nats_login};
+use crate::cli::runtime::{ConnectedTarget, instance_name, metadata, nats_login};
 use crate::config::{FullConfig, JetStreamAccount};
 
 /// Connects to all configured accounts.
@@ -28,12 +30,12 @@ pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<Conn
     let mut accounts = Vec::new();
     for account in configured {
         let mut settings = nats_login::target(config, url, account)?;
-        settings.options.name = format!("trimtab-{}", instance());
+        settings.options.name = format!("trimtab-{}", instance_name());
         let shared = Connection::open_target(&settings).await?;
         let domain = settings.domain.clone();
         let mut brief = settings;
         (brief.options.brief, brief.tls_first) = (true, shared.is_tls_first());
-        let dial: Dial = Arc::new(move || {
+        let dial: Connector = Arc::new(move || {
             let brief = brief.clone();
             async move { Connection::open_target(&brief).await.map(into_wire).map_err(|e| e.to_string()) }.boxed()
         });
@@ -42,14 +44,14 @@ pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<Conn
     }
     let inventory = JetStreamInventory::new(accounts, pace.clone()).map_err(|e| Usage(e.to_string()))?;
     let (policy, target) = (config.policy()?.with_aliases(inventory.aliases()), config.target().to_owned());
-    let ages_out: AgesOut = Arc::new(move |log| policy.age_to_read(&target, log));
+    let ages_out: MaxAgeLookup = Arc::new(move |log| policy.age_to_read(&target, log));
     let inventory = Arc::new(inventory.with_ages(ages_out));
-    let times = Times { probe: config.jetstream.probe, ..Times::default() };
+    let times = ActionTimings { probe: config.jetstream.probe, ..ActionTimings::default() };
     let act = Arc::new(JetStreamAct::new(inventory.clone(), times));
     Ok(ConnectedTarget { inventory, act, pace, calls: Vec::new() })
 }
 
-fn into_wire(connection: Connection) -> Wire {
+fn into_wire(connection: Connection) -> NatsConnection {
     let client = connection.client.clone();
-    Wire { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) }
+    NatsConnection { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::LedgerCandidate;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
-use trimtab_targets::pulsar::{Admin, AskBrokers, ToldCursor, TopicName, TopicPolicies};
+use trimtab_targets::pulsar::{Admin, AskBrokers, BrokerCursor, TopicName, TopicPolicies};
 use trimtab_targets::{Class, TargetError};
 
 /// Asks brokers for topic policies and cursor positions. A request can load topics, so the inventory first records
@@ -21,8 +21,11 @@ impl AskBrokers for BrokerQueries {
         self.admin.topic_policies(name).boxed()
     }
 
-    fn standing<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<HashMap<String, ToldCursor>, TargetError>> {
-        self.admin.standing(name).boxed()
+    fn standing<'a>(
+        &'a self,
+        name: &'a TopicName,
+    ) -> BoxFuture<'a, Result<HashMap<String, BrokerCursor>, TargetError>> {
+        self.admin.read_cursors(name).boxed()
     }
 
     fn record<'a>(&'a self, evidence: &'a [LedgerCandidate]) -> BoxFuture<'a, Result<(), TargetError>> {
