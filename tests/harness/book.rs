@@ -1,4 +1,4 @@
-//! The documentation, as far as it can be run: commands and configurations.
+//! Extracts commands and configurations from the documentation, so that tests can run them.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ pub fn files() -> Vec<String> {
     files
 }
 
-/// What stands in blocks of a language, each with the line that it begins at.
+/// The fenced code blocks of one language, each with its first line number.
 pub fn blocks(text: &str, language: &str) -> Vec<(usize, String)> {
     let (mut found, mut open) = (Vec::new(), None::<(usize, String, bool)>);
     for (number, line) in (1..).zip(text.lines()) {
@@ -50,14 +50,14 @@ pub fn blocks(text: &str, language: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// The arguments of a line that has trimtab do something, if it is one: without comments, and without where its output goes.
-fn trimtab(line: &str) -> Option<Vec<String>> {
+/// The arguments of a line that runs trimtab, without its comment and output redirection.
+fn trimtab_arguments(line: &str) -> Option<Vec<String>> {
     let line = line.split(" #").next().unwrap_or_default().split(" > ").next().unwrap_or_default().trim();
     let line = match line.strip_prefix("cargo run ") {
         Some(rest) => rest.split_once("-- ")?.1,
         None => line.strip_prefix("trimtab ")?,
     };
-    // No word of ours has a space in it.
+    // No documented argument contains a space.
     Some(line.split_whitespace().map(|word| word.trim_matches('\'').to_owned()).collect())
 }
 
@@ -66,7 +66,7 @@ fn commands_of(text: &str) -> Vec<Vec<String>> {
     let mut all: Vec<(usize, String)> = ["sh", ""].into_iter().flat_map(|of| blocks(text, of)).collect();
     all.extend((1..).zip(text.lines()).filter_map(|(at, line)| Some((at, line.strip_prefix("    ")?.to_owned()))));
     all.sort();
-    all.iter().flat_map(|(_, block)| block.lines().filter_map(trimtab)).collect()
+    all.iter().flat_map(|(_, block)| block.lines().filter_map(trimtab_arguments)).collect()
 }
 
 /// The commands of a page; there may be none.
@@ -112,11 +112,11 @@ pub fn commands_for(scenario: Scenario) -> impl Iterator<Item = Vec<Vec<String>>
 /// The commands of a section of the quick start.
 ///
 /// # Panics
-/// When there is no such section, or nothing in it.
+/// If the section is missing or has no commands.
 pub fn quickstart(section: &str) -> Vec<Vec<String>> {
     let text = read("docs/quickstart.md");
     let (_, rest) = text.split_once(&format!("\n## {section}\n")).unwrap_or_else(|| panic!("no section {section}"));
     let all = commands_of(rest.split("\n## ").next().unwrap_or_default());
-    assert!(!all.is_empty(), "nothing to type in {section}");
+    assert!(!all.is_empty(), "no commands in {section}");
     all
 }

@@ -1,24 +1,24 @@
-//! What the documentation says can be typed and written: each command is one, with flags that it has; each configuration loads.
+//! Checks the documentation without a server: commands and flags exist, configurations load and links resolve.
 
 use clap::Command;
 use trimtab_tests::book::{PAGES, blocks, commands, files, read};
 
-/// What stands for something of the reader's, where a command takes only some things.
-const STANDS_FOR: [(&str, &str); 3] = [
+/// Placeholders in the documentation, and values that the parser accepts for them.
+const PLACEHOLDERS: [(&str, &str); 3] = [
     ("ID", "0197a1b2-0000-7000-8000-000000000000"),
     ("SCAN", "0197a1b2-0000-7000-8000-000000000000"),
     ("HOST", "host"),
 ];
 
 fn fill(word: &str) -> String {
-    match STANDS_FOR.iter().find(|(name, _)| *name == word) {
+    match PLACEHOLDERS.iter().find(|(name, _)| *name == word) {
         Some((_, value)) => (*value).to_owned(),
         None => word.replace("HOST", "host"),
     }
 }
 
 #[test]
-fn every_command_in_a_block_is_one() {
+fn every_command_in_a_block_parses() {
     let mut seen = 0;
     for file in files() {
         for words in commands(&file) {
@@ -87,7 +87,7 @@ fn every_command_that_is_mentioned_exists_and_has_its_flags() {
 
 #[test]
 fn every_configuration_loads() {
-    // A webhook's client is made to look at its address.
+    // Validating a webhook builds an HTTP client, which needs a provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("trimtab.toml");
@@ -107,10 +107,10 @@ fn every_configuration_loads() {
 #[test]
 fn configuration_reference_is_current() {
     let generated = trimtab::config::reference();
-    if std::env::var_os("TRIMTAB_UPDATE_SCHEMAS").is_some() {
+    if std::env::var_os("TRIMTAB_UPDATE_DOCS").is_some() {
         std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md"), &generated).unwrap();
     }
-    let how = "run TRIMTAB_UPDATE_SCHEMAS=1 tests/run --debug configuration_reference";
+    let how = "run TRIMTAB_UPDATE_DOCS=1 tests/run --debug configuration_reference";
     assert!(read("docs/configuration.md") == generated, "docs/configuration.md is out of date; {how}");
 }
 
