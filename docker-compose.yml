@@ -1,17 +1,18 @@
-# trimtab with everything around it, for trying it out on one machine.
+# trimtab and its target systems, for evaluation on one machine.
 #
-#   docker compose up                                 NATS and one trimtab that plans and does nothing
-#   docker compose --profile roles up --scale trimtab=0
-#                                                     the same work, one process a role
-#   docker compose --profile pulsar up                and a Pulsar cluster to look at
-#   docker compose --profile kafka up                 and a Kafka broker whose log dirs are recovered before it starts
-#   docker compose --profile hedwig up                and a region of Hedwig with two hubs, and a trimtab that looks at it
-#   docker compose --profile jaeger up                and a page for the traces, http://localhost:16686
+#   docker compose up                                     NATS and one trimtab process in dry-run mode
+#   docker compose --profile roles up --scale trimtab=0   one process per role instead
+#   docker compose --profile pulsar up                    adds a Pulsar cluster to scan
+#   docker compose --profile kafka up                     adds a Kafka broker, with recovery before each start
+#   docker compose --profile hedwig up                    adds a Hedwig region with two hubs, and a trimtab for it
+#   docker compose --profile jaeger up                    adds Jaeger for traces, at http://localhost:16686
 #
-# Nothing acts: trimtab stays dry until TRIMTAB_MODE=apply is set. NATS and Pulsar ask for no passwords, and only loopback
-# ports of the host are opened. Deciders and executors sign what they say. For the profile roles make two keys with
-# `trimtab keys new`, put the seeds into deploy/compose/keys/decider.seed and executor.seed (never into the repository), and
-# the public halves into TRIMTAB_DECIDER_KEY and TRIMTAB_EXECUTOR_KEY.
+# trimtab executes no action unless you set TRIMTAB_MODE=apply. NATS and Pulsar run without authentication, so ports are
+# published on loopback only.
+#
+# The roles profile needs two signing keys; create them with `trimtab keys new`. Put the seeds in
+# deploy/compose/keys/decider.seed and executor.seed (never commit them), and the public keys in TRIMTAB_DECIDER_KEY and
+# TRIMTAB_EXECUTOR_KEY.
 name: trimtab
 
 x-trimtab: &trimtab
@@ -21,11 +22,11 @@ x-trimtab: &trimtab
     dockerfile: Containerfile
   restart: unless-stopped
   read_only: true
-  # plans and surveys of ledgers are spooled there
+  # Plans and ledger surveys are spooled to /tmp.
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # longer than a worker may need to finish or hand back what it holds
+  # Longer than a worker's 30 s shutdown.
   stop_grace_period: 40s
   configs:
     - source: trimtab
@@ -35,12 +36,12 @@ x-trimtab: &trimtab
     TRIMTAB_MODE: ${TRIMTAB_MODE:-dry-run}
     OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-http://jaeger:4318}
     OTEL_EXPORTER_OTLP_PROTOCOL: http/protobuf
-    # Jaeger takes traces only; /metrics has the metrics
+    # Jaeger accepts only traces. Metrics are served on /metrics.
     OTEL_METRICS_EXPORTER: ${OTEL_METRICS_EXPORTER:-none}
-    # set it to false together with the profile jaeger
+    # Set to false when you use the jaeger profile.
     OTEL_SDK_DISABLED: ${OTEL_SDK_DISABLED:-true}
   healthcheck:
-    # the image has neither a shell nor a client for HTTP
+    # The image has no shell or HTTP client.
     test: [CMD, /usr/local/bin/trimtab, health, --http, "127.0.0.1:8480"]
     interval: 10s
     timeout: 5s
@@ -85,14 +86,14 @@ services:
       timeout: 3s
       retries: 12
 
-  # all roles in one process
+  # All roles in one process.
   trimtab:
     <<: *trimtab
     command: ["run"]
     volumes:
       - audit:/var/lib/trimtab
 
-  # one process a role, as in production; scale decider and executor as you like
+  # One process per role, as in production. The decider and executor can be scaled.
   scanner:
     <<: *trimtab
     profiles: [roles]
@@ -148,7 +149,7 @@ services:
       timeout: 5s
       retries: 24
 
-  # runs once: the cluster's first metadata
+  # Runs once to initialise the cluster's metadata.
   pulsar-init:
     <<: *pulsar
     restart: "no"
@@ -212,10 +213,12 @@ services:
       bookkeeper:
         condition: service_healthy
 
-  # Kafka, recovered before each start. Try it: write something, `docker compose kill -s KILL kafka`, then
-  # `docker compose --profile kafka up` again, and look at `docker compose logs kafka-recover kafka`.
+  # Kafka, with recovery before each start. To try it, produce some records and run:
+  #   docker compose kill -s KILL kafka
+  #   docker compose --profile kafka up
+  #   docker compose logs kafka-recover kafka
 
-  # runs once: a volume that is new takes over the folder, and with it the owner, from the first image that is mounted on it
+  # Runs once to set the volume's owner, which a new volume inherits from the first image that mounts it.
   kafka-volume:
     image: apache/kafka:4.4.0
     profiles: [kafka]
@@ -225,13 +228,13 @@ services:
     volumes:
       - kafka:/var/lib/kafka/data
 
-  # runs to its end before the broker. Anything but success keeps the broker down until somebody has looked: what is refused
-  # here, a broker would not start on either.
+  # Runs to completion before the broker starts. A failure keeps the broker down for an operator to investigate: the
+  # broker would also fail on a log directory that recovery refuses.
   kafka-recover:
     <<: *trimtab
     profiles: [kafka]
     restart: "no"
-    # the broker's user; a limit that is reached leaves the rest to the next run, or to the broker
+    # The broker's user. If --max-interval is reached, the next run or the broker does the remaining work.
     user: "1000:1000"
     network_mode: none
     command: ["recover", "--properties", "/etc/kafka/server.properties", "--max-interval", "30m"]
@@ -251,7 +254,7 @@ services:
   kafka:
     image: apache/kafka:4.4.0
     profiles: [kafka]
-    # not restarted by itself: each start goes through the recovery, which a restart policy would pass by
+    # A restart policy would bypass the recovery.
     restart: "no"
     environment:
       KAFKA_HEAP_OPTS: -Xms256m -Xmx512m
@@ -278,9 +281,9 @@ services:
     ports:
       - "127.0.0.1:16686:16686"
       - "127.0.0.1:4318:4318"
-    # no health check: the image holds nothing to ask with, and nobody waits for it
+    # No health check: the image has no client for one, and no service depends on Jaeger.
 
-  # Hedwig: one bookie and two hubs. Nobody publishes its image, so it is built from its jars.
+  # Hedwig with one bookie and two hubs. There is no published image, so it is built from the jars.
   hedwig-zookeeper:
     <<: *hedwig
     command: ["zookeeper"]
@@ -356,14 +359,14 @@ configs:
       http: 0.0.0.0:8222
       jetstream {
         store_dir: /data
-        # an acknowledged event must survive a power failure; the server's own habit is to flush every two minutes
+        # Acknowledged events must survive a power failure. By default, the server syncs every 2 minutes.
         sync_interval: always
       }
   trimtab:
     file: ./deploy/compose/trimtab.toml
   trimtab-hedwig:
     file: ./deploy/compose/hedwig.toml
-  # one broker that is its own controller; read by the broker and by the recovery before it
+  # A combined broker and controller. Both the broker and the recovery read this file.
   kafka:
     content: |
       process.roles=broker,controller
@@ -374,7 +377,7 @@ configs:
       listener.security.protocol.map=HOST:PLAINTEXT,CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT
       controller.listener.names=CONTROLLER
       inter.broker.listener.name=INSIDE
-      # below the mount point, so that what is cut can be kept beside it
+      # A subdirectory of the mount point, so that truncated data can be saved next to it.
       log.dirs=/var/lib/kafka/data/logs
       offsets.topic.replication.factor=1
       transaction.state.log.replication.factor=1

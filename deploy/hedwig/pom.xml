@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What a region runs: hubs, bookies, and the ZooKeeper that Hedwig was made with, all from one class path. -->
+<!-- One class path for a region's hubs, bookies and the ZooKeeper version that Hedwig depends on. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>trimtab.deploy</groupId>

@@ -1,4 +1,4 @@
-# Keeps the record of all outcomes, on a disk of its own.
+# The audit worker. It writes all outcomes to an audit log on its own volume.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -25,7 +25,7 @@ spec:
         prometheus.io/port: "8480"
     spec:
       automountServiceAccountToken: false
-      # a role ends within 30 s of being told to
+      # A graceful shutdown takes at most 30 s.
       terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
@@ -74,7 +74,7 @@ spec:
               port: http
             periodSeconds: 20
             timeoutSeconds: 5
-          # not while NATS, the state there or the target cannot be reached, and not once it was told to end
+          # Fails during shutdown, and while NATS, the store or the target is unreachable.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -131,7 +131,7 @@ spec:
           requests:
             storage: 10Gi
 ---
-# gives its processes stable names
+# Gives the pods stable names.
 apiVersion: v1
 kind: Service
 metadata:

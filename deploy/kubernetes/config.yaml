@@ -1,4 +1,4 @@
-# What all roles are told. Secrets are in secrets.yaml; what differs by role is in the environment of each.
+# Configuration for all roles. Secrets are in secrets.yaml, and per-role settings in each role's environment.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -14,22 +14,22 @@ data:
 
     [nats]
     url = "nats://nats.trimtab.svc:4222"
-    # setup.yaml makes the streams; no role may
+    # Only setup.yaml has permission to create streams.
     create = false
 
     [http]
     listen = "0.0.0.0:8480"
-    # what calls that start something must carry; health and metrics need none
+    # The bearer token for webhooks. Health checks and metrics need none.
     token_file = "/run/secrets/http/token"
 
     [caps]
     max_acts = 1000
 
     [limits]
-    # scaling.yaml counts on this
+    # The replica limits in scaling.yaml depend on this value.
     acts_at_once = 4
 ---
-# Public halves of the NATS users, which nats.yaml hands to the server. None of them is secret.
+# The public keys of the NATS users, which nats.yaml passes to the server. They are not secret.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -48,7 +48,7 @@ data:
   TRIMTAB_OPERATOR_NKEY: REPLACE-with-the-public-key-of-operator.nkey
   TRIMTAB_OBSERVER_NKEY: REPLACE-with-the-public-key-of-observer.nkey
 ---
-# The keys that are believed. Several are joined by commas while one is being replaced (docs/security.md).
+# The trusted signing keys. During a rotation, separate several keys with commas (docs/security.md).
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,10 +1,11 @@
-# The console: what would be freed and why, what was done, and the story of each thing that was touched. People log in with a token each
-# (secrets.yaml). Its record, of who did what on it, is on a disk of its own, which is why it is no Deployment.
+# The web console. Users log in with personal tokens (secrets.yaml). It is a StatefulSet because it keeps an audit log
+# of their requests on its own volume.
 #
-# As it is here it only looks: its user may change nothing. To have people act on it, give it the user `approver` and a key that executors obey
-# (docs/console.md): "--apply" as another argument, TRIMTAB_NATS__INBOX_PREFIX = _INBOX_approver, TRIMTAB_KEYS__SEED_FILE =
-# /run/secrets/trimtab/signing.seed, in its secret the seed of that user and `signing.seed`, and the public key of that beside the decider's in
-# trimtab-trusted-keys.
+# This console is read-only. To let operators approve plans and make changes (docs/console.md):
+#   1. Add the argument "--apply".
+#   2. Set TRIMTAB_NATS__INBOX_PREFIX to _INBOX_approver, and put that NATS user's seed in the console's secret.
+#   3. Add signing.seed to the secret, and set TRIMTAB_KEYS__SEED_FILE to /run/secrets/trimtab/signing.seed.
+#   4. Add the public key of signing.seed to the deciders in trimtab-trusted-keys.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -31,7 +32,7 @@ spec:
         prometheus.io/port: "8480"
     spec:
       automountServiceAccountToken: false
-      # a role ends within 30 s of being told to
+      # A graceful shutdown takes at most 30 s.
       terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
@@ -57,7 +58,7 @@ spec:
               value: _INBOX_console
             - name: TRIMTAB_CONSOLE__TOKENS_FILE
               value: /run/secrets/trimtab/people
-            # the name that people call it by, and that they come by https
+            # The host name that users enter. They connect over HTTPS.
             - name: TRIMTAB_CONSOLE__HOSTS
               value: trimtab.example.com
             - name: TRIMTAB_CONSOLE__BEHIND_TLS
@@ -82,7 +83,7 @@ spec:
               port: http
             periodSeconds: 20
             timeoutSeconds: 5
-          # not while NATS, the state there or the target cannot be reached, and not once it was told to end
+          # Fails during shutdown, and while NATS, the store or the target is unreachable.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -139,7 +140,7 @@ spec:
           requests:
             storage: 1Gi
 ---
-# for whatever puts TLS before it: it speaks plain HTTP
+# The console serves plain HTTP. Put a TLS proxy in front of this service.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# Decides by the rules, and signs. Knows neither the target nor its credentials.
+# The decider applies the rules and signs decisions. It has no access to the target.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -23,7 +23,7 @@ spec:
         prometheus.io/port: "8480"
     spec:
       automountServiceAccountToken: false
-      # a role ends within 30 s of being told to
+      # A graceful shutdown takes at most 30 s.
       terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
@@ -67,7 +67,7 @@ spec:
               port: http
             periodSeconds: 20
             timeoutSeconds: 5
-          # not while NATS, the state there or the target cannot be reached, and not once it was told to end
+          # Fails during shutdown, and while NATS, the store or the target is unreachable.
           readinessProbe:
             httpGet:
               path: /readyz

@@ -1,5 +1,6 @@
-# Looks again, records, acts. Not to be applied before a plan was looked at: nothing is changed without it. Its record is on a disk of its
-# own, which is why it is no Deployment: what was begun must be known to the one who comes back.
+# The executor revalidates, logs and executes decisions. It is the only role that changes the target, so review a plan
+# before you apply this file. It is a StatefulSet because a restarted executor needs its audit log to verify interrupted
+# actions.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -26,7 +27,7 @@ spec:
         prometheus.io/port: "8480"
     spec:
       automountServiceAccountToken: false
-      # a role ends within 30 s of being told to
+      # A graceful shutdown takes at most 30 s.
       terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
@@ -79,7 +80,7 @@ spec:
               port: http
             periodSeconds: 20
             timeoutSeconds: 5
-          # not while NATS, the state there or the target cannot be reached, and not once it was told to end
+          # Fails during shutdown, and while NATS, the store or the target is unreachable.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -136,7 +137,7 @@ spec:
           requests:
             storage: 10Gi
 ---
-# gives its processes stable names
+# Gives the pods stable names.
 apiVersion: v1
 kind: Service
 metadata:

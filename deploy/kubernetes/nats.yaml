@@ -1,8 +1,9 @@
-# One NATS server with the configuration of deploy/nats, which this command puts where it is looked for:
+# One NATS server with the configuration in deploy/nats. Create its ConfigMap first:
 #
 #   kubectl -n trimtab create configmap nats-config --from-file=deploy/nats
 #
-# For production rather three servers by the chart of NATS, with the same two files, and replicas = 3 in trimtab's configuration.
+# In production, run three servers from the NATS Helm chart with the same two files, and set replicas = 3 in trimtab's
+# configuration.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# Nothing talks to anything, but for what follows.
+# Deny all traffic that the policies below do not allow.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -10,7 +10,7 @@ spec:
     - Ingress
     - Egress
 ---
-# Every role looks names up.
+# DNS for all roles.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -33,7 +33,7 @@ spec:
         - protocol: TCP
           port: 53
 ---
-# Every role, and the set-up, speak with NATS.
+# All roles and the setup job connect to NATS.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -82,7 +82,7 @@ spec:
         - protocol: TCP
           port: 2181
 ---
-# Executors alone reach brokers.
+# Only executors connect to brokers.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -106,7 +106,7 @@ spec:
         - protocol: TCP
           port: 6650
 ---
-# Roles speak with NATS; KEDA and whoever watches read its monitoring.
+# NATS accepts the roles on its client port, and KEDA and monitoring on its monitoring port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -158,7 +158,7 @@ spec:
         - protocol: TCP
           port: 8480
 ---
-# People come to the console through what puts TLS before it.
+# Users reach the console through the TLS proxy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,9 +1,11 @@
-# Needs KEDA 2.8 or newer. Lag is what waits and what is being worked on; candidates wait in pages, so their lag counts pages. What was given
-# up is no lag: trimtab_events_dead_total counts it, and `trimtab dead list` shows it.
+# Requires KEDA 2.8 or later. Lag counts queued and in-flight events; for deciders, an event is a page of candidates.
+# Dead letters are not lag: see trimtab_events_dead_total and `trimtab dead list`.
 #
-# More processes than a consumer hands out events to would stand idle: what one process takes at once, times the most of them, is at most
-# max_ack_pending of its consumer (docs/operations.md has the numbers).
-# All of them read the shards of one scan. Never none: scanners have the timer. A request that waits for the end of a scan is lag as well.
+# Keep maxReplicaCount times the events per process within the consumer's max_ack_pending, or the extra processes stay
+# idle. docs/operations.md has the numbers.
+#
+# Scanners share the shards of one scan. Keep at least one, because they run the scan timer. A request that waits for
+# its scan to end also counts as lag.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -28,7 +30,7 @@ spec:
         lagThreshold: "16"
         activationLagThreshold: "0"
 ---
-# Nothing to decide, no process.
+# Deciders scale to zero when there are no candidates.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -53,7 +55,7 @@ spec:
         lagThreshold: "50"
         activationLagThreshold: "0"
 ---
-# Never none: an act that a crash interrupted is judged by the executor that comes back.
+# Keep at least one executor: it verifies interrupted actions when it restarts.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -78,7 +80,7 @@ spec:
         lagThreshold: "20"
         activationLagThreshold: "0"
 ---
-# One is enough for most; each keeps a record of its own.
+# One audit worker is usually enough. Each keeps its own audit log.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:

@@ -1,4 +1,4 @@
-# Reads the metadata and says what may be reclaimed. One scan goes on at a time; a second scanner waits to take over.
+# The scanner reads metadata and publishes candidates. One scan runs at a time, and all scanners share its shards.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -23,7 +23,7 @@ spec:
         prometheus.io/port: "8480"
     spec:
       automountServiceAccountToken: false
-      # a role ends within 30 s of being told to
+      # A graceful shutdown takes at most 30 s.
       terminationGracePeriodSeconds: 40
       securityContext:
         runAsNonRoot: true
@@ -66,7 +66,7 @@ spec:
               port: http
             periodSeconds: 20
             timeoutSeconds: 5
-          # not while NATS, the state there or the target cannot be reached, and not once it was told to end
+          # Fails during shutdown, and while NATS, the store or the target is unreachable.
           readinessProbe:
             httpGet:
               path: /readyz

@@ -1,5 +1,6 @@
-# Placeholders only: fill them from your secret store, and never commit the result. `trimtab keys new FILE` makes each seed.
-# for setup.yaml alone
+# Placeholders only. Fill them from your secret store and never commit the result. Create each seed with `trimtab keys
+# new FILE`.
+# The NATS admin user, for setup.yaml only.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -9,7 +10,7 @@ type: Opaque
 stringData:
   nats.nkey: REPLACE-with-the-content-of-admin.nkey
 ---
-# reads the metadata; cannot change a target
+# The scanner reads metadata and cannot change the target.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -19,7 +20,7 @@ type: Opaque
 stringData:
   nats.nkey: REPLACE-with-the-content-of-scanner.nkey
 ---
-# signs decisions
+# The decider signs decisions.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -30,7 +31,7 @@ stringData:
   nats.nkey: REPLACE-with-the-content-of-decider.nkey
   signing.seed: REPLACE-with-the-content-of-decider.seed
 ---
-# signs outcomes, and alone holds what lets brokers be called
+# The executor signs outcomes, and is the only role with broker credentials.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -42,7 +43,7 @@ stringData:
   signing.seed: REPLACE-with-the-content-of-executor.seed
   broker.token: REPLACE-with-a-token-of-the-brokers
 ---
-# records
+# The audit worker.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -52,7 +53,7 @@ type: Opaque
 stringData:
   nats.nkey: REPLACE-with-the-content-of-audit.nkey
 ---
-# looks, and changes nothing; who may look on it: the lines that `trimtab console token NAME` prints
+# The read-only console, and its users: one line from `trimtab console token NAME` for each.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -63,7 +64,7 @@ stringData:
   nats.nkey: REPLACE-with-the-content-of-console.nkey
   people: REPLACE-with-a-line-for-each-person
 ---
-# what calls that start something must carry
+# The bearer token for webhooks.
 apiVersion: v1
 kind: Secret
 metadata:

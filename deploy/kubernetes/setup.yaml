@@ -1,4 +1,4 @@
-# Makes the streams, consumers and buckets that do not exist, as the only user that may. To be run once, and after an update.
+# Creates missing streams, consumers and buckets as the NATS admin user. Run it at installation and after each upgrade.
 apiVersion: batch/v1
 kind: Job
 metadata:

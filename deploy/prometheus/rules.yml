@@ -1,12 +1,12 @@
-# Alerts for trimtab. One Prometheus job for each target that is cleaned: everything here is summed by job, over all processes.
+# Alerts for trimtab. Use one Prometheus job per target, because the rules aggregate all processes by job.
 #
 #   scrape_configs:
 #     - job_name: trimtab
 #       static_configs: [{ targets: [scanner:8480, decider:8480, executor:8480, audit:8480] }]
 #   rule_files: [rules.yml]
 #
-# `severity` is critical (somebody looks now), warning (somebody looks today) or info. Every alert has its part in docs/runbook.md;
-# put the address where your people find it in front of `runbook_url`. docs/metrics.md says what each metric means.
+# `severity` is critical (respond now), warning (respond today) or info. Each alert has a section in docs/runbook.md;
+# prefix `runbook_url` with the address where you host it. docs/metrics.md describes the metrics.
 groups:
   - name: trimtab
     rules:
@@ -15,8 +15,9 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: No trimtab process is seen
-          description: Nothing was scraped for ten minutes. Nothing is deleted by mistake while it is away; storage is not given back either.
+          summary: "No trimtab process is being scraped"
+          description: >-
+            No metrics were scraped for 10 minutes. No storage is reclaimed while trimtab is down; data is not at risk.
           runbook_url: docs/runbook.md#trimtababsent
 
       - alert: TrimtabNotReady
@@ -24,32 +25,32 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} takes no work: its check {{ $labels.check }} fails"
-          description: "`/readyz` of {{ $labels.instance }} says why."
+          summary: "{{ $labels.instance }} is not ready: check {{ $labels.check }} fails"
+          description: "See /readyz?verbose on {{ $labels.instance }} for the cause."
           runbook_url: docs/runbook.md#trimtabnotready
 
       - alert: TrimtabFreedMoreThanPredicted
         expr: sum by (job) (increase(trimtab_outcomes_beyond_total[15m])) > 0
         labels: { severity: critical }
         annotations:
-          summary: After an act of {{ $labels.job }} more was gone than had been predicted
-          description: Stop the executors until it is known who removed it.
+          summary: "An action on {{ $labels.job }} freed more than predicted"
+          description: "Pause the executors until you know what deleted the additional data."
           runbook_url: docs/runbook.md#trimtabfreedmorethanpredicted
 
       - alert: TrimtabRecordNotWritten
         expr: sum by (job, instance) (increase(trimtab_record_failures_total[5m])) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot write its record"
-          description: What cannot be recorded is not done. The disk is full or fails.
+          summary: "{{ $labels.instance }} cannot write its audit log"
+          description: "The disk is full or failing. No action starts unless it can be logged first."
           runbook_url: docs/runbook.md#trimtabrecordnotwritten
 
       - alert: TrimtabGivenUp
         expr: sum by (job, role) (increase(trimtab_events_dead_total[15m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.role }} of {{ $labels.job }} gave up {{ $value | humanize }} events"
-          description: They wait among the dead letters, and nothing else comes of them.
+          summary: "The {{ $labels.role }} of {{ $labels.job }} dead-lettered {{ $value | humanize }} events"
+          description: "These events are not retried automatically. See `trimtab dead list`."
           runbook_url: docs/runbook.md#trimtabgivenup
 
       - alert: TrimtabActsFail
@@ -59,8 +60,8 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: More than a tenth of the acts of {{ $labels.job }} fail
-          description: "{{ $value | humanize }} failed in half an hour."
+          summary: "More than 10% of the actions on {{ $labels.job }} fail"
+          description: "{{ $value | humanize }} actions failed in the last 30 minutes."
           runbook_url: docs/runbook.md#trimtabactsfail
 
       - alert: TrimtabScanStopped
@@ -68,8 +69,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: A limit has stopped {{ $labels.job }}; a person has to look
-          description: Nothing that the scan found is done before somebody confirms it, or a later scan stays within the limits.
+          summary: "A scan of {{ $labels.job }} exceeded a safety limit and needs review"
+          description: "No action runs until an operator confirms the scan or a later scan stays within the limits."
           runbook_url: docs/runbook.md#trimtabscanstopped
 
       - alert: TrimtabLimitReached
@@ -78,8 +79,8 @@ groups:
             unless on (job) (max by (job) (max_over_time(trimtab_scan_stopped[2h])) == 1)
         labels: { severity: info }
         annotations:
-          summary: "{{ $labels.job }} did not carry out {{ $value | humanize }} acts, because a limit for one scan was reached"
-          description: The next scan finds them again.
+          summary: "{{ $labels.job }} skipped {{ $value | humanize }} actions because the scan's budget was used up"
+          description: "The scan reached max_acts or max_bytes. The next scan finds the skipped actions again."
           runbook_url: docs/runbook.md#trimtablimitreached
 
       - alert: TrimtabNoCompleteScan
@@ -90,8 +91,8 @@ groups:
         for: 6h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has seen everything for the last time {{ $value | humanizeDuration }} ago"
-          description: No scan of everything came to its end, complete and within the limits, in twice the time in which one should.
+          summary: "The last complete full scan of {{ $labels.job }} ended {{ $value | humanizeDuration }} ago"
+          description: "No full scan has completed within the safety limits for more than twice the scan interval."
           runbook_url: docs/runbook.md#trimtabnocompletescan
 
       - alert: TrimtabMuchUnknown
@@ -100,8 +101,8 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} keeps more than a tenth of all topics because it cannot learn about them"
-          description: Most often a permission is missing, or a format is newer than this version.
+          summary: "More than 10% of the topics of {{ $labels.job }} could not be evaluated"
+          description: "These topics are kept. The usual causes are a missing permission or a newer metadata format."
           runbook_url: docs/runbook.md#trimtabmuchunknown
 
       - alert: TrimtabQueueStands
@@ -113,8 +114,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} events wait for the {{ $labels.role }} of {{ $labels.job }}, and none is handled"
-          description: No scan goes on, and no limit has stopped it.
+          summary: "The {{ $labels.role }} queue of {{ $labels.job }} is stalled with {{ $value }} events"
+          description: "No event was handled for 30 minutes, although no scan is running or stopped by a safety limit."
           runbook_url: docs/runbook.md#trimtabqueuestands
 
       - alert: TrimtabNothingFreed
@@ -124,8 +125,8 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }}: {{ $value | humanize }} acts were accepted in a day, and nothing was freed"
-          description: Brokers took the calls, and the metadata does not show that anything came of them.
+          summary: "{{ $labels.job }} accepted {{ $value | humanize }} actions in 24 hours, but nothing was freed"
+          description: "The brokers accepted the calls, but the metadata shows no effect."
           runbook_url: docs/runbook.md#trimtabnothingfreed
 
       - alert: TrimtabNotFollowing
@@ -133,8 +134,8 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: Nobody hears the changes of {{ $labels.job }}
-          description: Changes wait for the next scan of everything.
+          summary: "No scanner is following the changes of {{ $labels.job }}"
+          description: "Changes are not found until the next full scan."
           runbook_url: docs/runbook.md#trimtabnotfollowing
 
       - alert: TrimtabFollowLag
@@ -142,16 +143,16 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Changes of {{ $labels.job }} wait for {{ $value | humanizeDuration }}"
-          description: They come faster than they may be looked at.
+          summary: "Changes of {{ $labels.job }} have been waiting for {{ $value | humanizeDuration }}"
+          description: "Changes arrive faster than they can be scanned."
           runbook_url: docs/runbook.md#trimtabfollowlag
 
       - alert: TrimtabFollowCatchesUp
         expr: sum by (job) (increase(trimtab_follow_catch_ups_total[6h])) > 3
         labels: { severity: info }
         annotations:
-          summary: "{{ $labels.job }} had to look at everything {{ $value | humanize }} times in six hours, because changes may have been missed"
-          description: Each costs as much as a scan of everything.
+          summary: "{{ $labels.job }} needed {{ $value | humanize }} catch-up scans in 6 hours"
+          description: "Change notifications may have been missed. Each catch-up costs a full scan."
           runbook_url: docs/runbook.md#trimtabfollowcatchesup
 
       - alert: TrimtabRecoveryStands
@@ -160,14 +161,16 @@ groups:
         for: 10m
         labels: { severity: critical }
         annotations:
-          summary: "The recovery of {{ $labels.log_dir }} on {{ $labels.instance }} does not go on"
-          description: The broker there waits for it.
+          summary: "The recovery of {{ $labels.log_dir }} on {{ $labels.instance }} is stalled"
+          description: "The broker cannot start until the recovery ends."
           runbook_url: docs/runbook.md#trimtabrecoverystands
 
       - alert: TrimtabReportNotBelieved
         expr: sum by (job, instance) (increase(trimtab_recovery_reports_refused_total{why="not-believed"}[15m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} got a report about a segment that no worker it trusts has signed"
-          description: It was not used. Somebody writes into its queue who should not, or a key is missing.
+          summary: "{{ $labels.instance }} rejected a segment report without a trusted signature"
+          description: >-
+            The report was not used. Either a worker's key is not trusted, or an unauthorised client writes to the
+            queue.
           runbook_url: docs/runbook.md#trimtabreportnotbelieved

@@ -1,8 +1,8 @@
-# What takes hours or days: each alert in its case, and in the case next to it. `promtool test rules` runs it.
+# Like alerts.yml, for the alerts that take hours or days to fire.
 rule_files: [rules.yml]
 evaluation_interval: 30m
 tests:
-  - name: a scan of everything a day, until none is complete any more; scanners are started anew meanwhile
+  - name: daily full scans stop completing, and the scanners restart
     interval: 5m
     input_series:
       - { series: 'trimtab_scan_interval_seconds{job="a", instance="i"}', values: '86400x2400' }
@@ -15,7 +15,7 @@ tests:
       - { eval_time: 98h, alertname: TrimtabNoCompleteScan, exp_alerts: [] }
       - { eval_time: 106h, alertname: TrimtabNoCompleteScan, exp_alerts: [{ exp_labels: { severity: warning, job: a } }] }
 
-  - name: the first scan of everything goes on
+  - name: the first full scan is still running
     interval: 5m
     input_series:
       - { series: 'trimtab_scan_interval_seconds{job="a", instance="i"}', values: '60x100' }
@@ -24,7 +24,7 @@ tests:
       - { eval_time: 6h, alertname: TrimtabNoCompleteScan, exp_alerts: [] }
       - { eval_time: 8h, alertname: TrimtabNoCompleteScan, exp_alerts: [{ exp_labels: { severity: warning, job: a } }] }
 
-  - name: of some topics, and then of most, something cannot be learned
+  - name: a few topics are not evaluated, then most
     interval: 10m
     input_series:
       - { series: 'trimtab_scan_topics_total{job="a", instance="i"}', values: '0+100x400' }
@@ -33,7 +33,7 @@ tests:
       - { eval_time: 30h, alertname: TrimtabMuchUnknown, exp_alerts: [] }
       - { eval_time: 60h, alertname: TrimtabMuchUnknown, exp_alerts: [{ exp_labels: { severity: warning, job: a } }] }
 
-  - name: brokers accept everything and free nothing, and others do
+  - name: one cluster accepts actions but frees nothing, another frees data
     interval: 30m
     input_series:
       - { series: 'trimtab_outcomes_total{job="a", instance="i", status="pending"}', values: '0+2x100' }

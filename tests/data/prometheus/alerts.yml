@@ -1,22 +1,22 @@
-# Each alert in its case, and in the case next to it. `promtool test rules` runs it.
+# For `promtool test rules`: each alert fires in its case, and stays quiet in a similar one.
 rule_files: [rules.yml]
 evaluation_interval: 1m
 tests:
-  - name: nobody is there
+  - name: no process is scraped
     interval: 1m
     input_series: []
     alert_rule_test:
       - { eval_time: 9m, alertname: TrimtabAbsent, exp_alerts: [] }
       - { eval_time: 11m, alertname: TrimtabAbsent, exp_alerts: [{ exp_labels: { severity: warning } }] }
 
-  - name: somebody is there
+  - name: a process is scraped
     interval: 1m
     input_series:
       - { series: 'trimtab_build_info{job="a", instance="i", version="1", role="scanner"}', values: '1x60' }
     alert_rule_test:
       - { eval_time: 30m, alertname: TrimtabAbsent, exp_alerts: [] }
 
-  - name: a check fails for a moment, then for good
+  - name: a check fails briefly, then permanently
     interval: 1m
     input_series:
       - { series: 'trimtab_check{job="a", instance="i", check="bus"}', values: '1x10 0x5 1x10 0x20' }
@@ -27,7 +27,7 @@ tests:
         alertname: TrimtabNotReady
         exp_alerts: [{ exp_labels: { severity: warning, job: a, instance: i, check: bus } }]
 
-  - name: more is gone than predicted
+  - name: an action frees more than predicted
     interval: 1m
     input_series:
       - { series: 'trimtab_outcomes_beyond_total{job="a", instance="i"}', values: '0x20 1x60' }
@@ -36,7 +36,7 @@ tests:
       - { eval_time: 25m, alertname: TrimtabFreedMoreThanPredicted, exp_alerts: [{ exp_labels: { severity: critical, job: a } }] }
       - { eval_time: 40m, alertname: TrimtabFreedMoreThanPredicted, exp_alerts: [] }
 
-  - name: the record cannot be written
+  - name: the audit log cannot be written
     interval: 1m
     input_series:
       - { series: 'trimtab_record_failures_total{job="a", instance="i"}', values: '0x10 3x20' }
@@ -47,7 +47,7 @@ tests:
         exp_alerts: [{ exp_labels: { severity: critical, job: a, instance: i } }]
       - { eval_time: 20m, alertname: TrimtabRecordNotWritten, exp_alerts: [] }
 
-  - name: an event is given up
+  - name: an event is dead-lettered
     interval: 1m
     input_series:
       - { series: 'trimtab_events_dead_total{job="a", instance="i", role="decider"}', values: '0x10 1x40' }
@@ -57,7 +57,7 @@ tests:
       - { eval_time: 12m, alertname: TrimtabGivenUp, exp_alerts: [{ exp_labels: { severity: warning, job: a, role: decider } }] }
       - { eval_time: 30m, alertname: TrimtabGivenUp, exp_alerts: [] }
 
-  - name: one act of many fails, and then many
+  - name: one action fails, then many
     interval: 1m
     input_series:
       - { series: 'trimtab_outcomes_total{job="a", instance="i", status="done"}', values: '0+10x60 600x120' }
@@ -68,7 +68,7 @@ tests:
       - { eval_time: 59m, alertname: TrimtabActsFail, exp_alerts: [] }
       - { eval_time: 95m, alertname: TrimtabActsFail, exp_alerts: [{ exp_labels: { severity: warning, job: a } }] }
 
-  - name: nothing fails and nothing happens
+  - name: no new outcomes
     interval: 1m
     input_series:
       - { series: 'trimtab_outcomes_total{job="a", instance="i", status="done"}', values: '7x60' }
@@ -76,7 +76,7 @@ tests:
     alert_rule_test:
       - { eval_time: 59m, alertname: TrimtabActsFail, exp_alerts: [] }
 
-  - name: a limit stops a scan until somebody confirms it
+  - name: a safety limit stops a scan until it is confirmed
     interval: 1m
     input_series:
       - { series: 'trimtab_scan_stopped{job="a", instance="i"}', values: '0x10 1x20 0x60' }
@@ -87,7 +87,7 @@ tests:
       - { eval_time: 20m, alertname: TrimtabLimitReached, exp_alerts: [] }
       - { eval_time: 35m, alertname: TrimtabScanStopped, exp_alerts: [] }
 
-  - name: the budget of a scan is used up
+  - name: a scan's budget is used up
     interval: 1m
     input_series:
       - { series: 'trimtab_scan_stopped{job="a", instance="i"}', values: '0x180' }
@@ -98,7 +98,7 @@ tests:
       - { eval_time: 15m, alertname: TrimtabLimitReached, exp_alerts: [{ exp_labels: { severity: info, job: a } }] }
       - { eval_time: 90m, alertname: TrimtabLimitReached, exp_alerts: [] }
 
-  - name: decisions wait for the end of a scan, and then for nothing
+  - name: decisions wait for a scan to end, then the queue stalls
     interval: 1m
     input_series:
       - { series: 'trimtab_queue_depth{job="a", instance="i", role="executor"}', values: '40x200' }
@@ -112,7 +112,7 @@ tests:
       - { eval_time: 135m, alertname: TrimtabQueueStands, exp_alerts: [] }
       - { eval_time: 150m, alertname: TrimtabQueueStands, exp_alerts: [{ exp_labels: { severity: warning, job: a, role: executor } }] }
 
-  - name: decisions wait for a person
+  - name: decisions wait for confirmation
     interval: 1m
     input_series:
       - { series: 'trimtab_queue_depth{job="a", instance="i", role="executor"}', values: '40x200' }
@@ -122,7 +122,7 @@ tests:
     alert_rule_test:
       - { eval_time: 150m, alertname: TrimtabQueueStands, exp_alerts: [] }
 
-  - name: one of two follows, and then nobody
+  - name: one of two scanners follows changes, then neither
     interval: 1m
     input_series:
       - { series: 'trimtab_follow_watching{job="a", instance="i"}', values: '1x20 0x60' }
@@ -134,7 +134,7 @@ tests:
       - { eval_time: 39m, alertname: TrimtabFollowLag, exp_alerts: [] }
       - { eval_time: 60m, alertname: TrimtabFollowLag, exp_alerts: [{ exp_labels: { severity: warning, job: a } }] }
 
-  - name: changes are missed again and again
+  - name: repeated catch-up scans
     interval: 10m
     input_series:
       - { series: 'trimtab_follow_catch_ups_total{job="a", instance="i"}', values: '1x35 3+2x10' }
@@ -142,7 +142,7 @@ tests:
       - { eval_time: 5h, alertname: TrimtabFollowCatchesUp, exp_alerts: [] }
       - { eval_time: 7h, alertname: TrimtabFollowCatchesUp, exp_alerts: [{ exp_labels: { severity: info, job: a } }] }
 
-  - name: a recovery goes on, and then does not; another one is through
+  - name: one recovery stalls and another has finished
     interval: 1m
     input_series:
       - { series: 'trimtab_recovery_done_bytes{job="a", instance="i", log_dir="/d"}', values: '0+9x20 180x40' }
@@ -157,7 +157,7 @@ tests:
         alertname: TrimtabRecoveryStands
         exp_alerts: [{ exp_labels: { severity: critical, job: a, instance: i, log_dir: /d } }]
 
-  - name: somebody forges a report
+  - name: a segment report is forged
     interval: 1m
     input_series:
       - { series: 'trimtab_recovery_reports_refused_total{job="a", instance="i", why="not-believed"}', values: '0x10 1x40' }
