@@ -111,15 +111,17 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             let decided_ms = decision["decided_ms"].as_i64().unwrap_or(*at_ms);
             let seen = facts(&body["evidence"], &[("kind", "kind"), ("class", "class"), ("subject", "name")]);
             let mut seen_facts = vec![fact("before", state(&body["before"]))];
-            seen_facts
-                .extend(facts(&decision["seen"], &[("version", "metadata version"), ("modified_ms", "last written")]));
+            seen_facts.extend(facts(
+                &decision["seen"],
+                &[("version", "version of the metadata"), ("modified_ms", "last written")],
+            ));
             seen_facts.extend(seen);
             let decided = facts(
                 decision,
                 &[
                     ("id", "decision"),
                     ("policy", "policy"),
-                    ("bytes", "would free"),
+                    ("bytes", "would free, bytes"),
                     ("not_before_ms", "not before"),
                     ("expires_ms", "not after"),
                 ],
@@ -152,7 +154,7 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             let acted = status != "skipped";
             let mut all = Vec::new();
             if acted {
-                let called = facts(body, &[("executor", "executor"), ("unloaded", "unloaded afterwards")]);
+                let called = facts(body, &[("executor", "executor"), ("unloaded", "closed again")]);
                 let says = format!("the executor requested {}", text(&body["verdict"]));
                 // An outcome's start time is that of revalidation. The call came later, right after the intent.
                 let called_ms = body["started_ms"].as_i64().max(intended_ms).unwrap_or(*at_ms);
@@ -173,23 +175,18 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
                     true => format!("{} of the predicted {}", bytes("freed_bytes"), bytes("predicted_bytes")),
                     false => bytes("freed_bytes"),
                 };
-                let gone = match terms.has_ledgers() {
-                    true => {
-                        vec![fact("deleted", ledgers(&body["freed"])), fact("predicted", ledgers(&body["predicted"]))]
-                    }
-                    false => Vec::new(),
-                };
-                all.push(step(ended_ms, "freed", says, gone, Vec::new()));
+                let lists = vec![fact("gone", ledgers(&body["freed"])), fact("predicted", ledgers(&body["predicted"]))];
+                all.push(step(ended_ms, "freed", says, lists, Vec::new()));
             }
             all
         }
         RecordKind::Approve => {
             let says = format!("{} approved the plan", text(&body["by"]));
             let more = [
-                ("digest", "digest of the approved items"),
-                ("acts", "actions"),
-                ("bytes", "would free"),
-                ("confirmed", "overridden limit"),
+                ("digest", "digest of what was shown"),
+                ("acts", "acts"),
+                ("bytes", "would free, bytes"),
+                ("confirmed", "although"),
                 ("policy", "policy"),
             ];
             vec![step(*at_ms, "approved", says, facts(body, &more), Vec::new())]
@@ -214,29 +211,29 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             vec![step(*at_ms, "protected", says, facts(body, &[("until_ms", "until")]), Vec::new())]
         }
         RecordKind::Notice => {
-            let more = [("announced", "marked"), ("not_before_ms", "grace period ends"), ("bytes", "would free")];
+            let more =
+                [("announced", "announced"), ("not_before_ms", "not acted on before"), ("bytes", "would free, bytes")];
             vec![step(*at_ms, "announced", text(&body["says"]).to_owned(), facts(body, &more), Vec::new())]
         }
         RecordKind::Undo | RecordKind::Undone => {
             let says = if *kind == RecordKind::Undo { "undo started" } else { "the action was undone" };
-            vec![step(*at_ms, "undone", says.to_owned(), facts(body, &[("by", "by"), ("says", "details")]), Vec::new())]
+            vec![step(*at_ms, "undone", says.to_owned(), facts(body, &[("by", "by"), ("says", "says")]), Vec::new())]
         }
         RecordKind::Recovery => {
             let more = [
                 ("host", "host"),
-                ("log_dir", "log directory"),
+                ("log_dir", "log dir"),
                 ("folder", "partition"),
                 ("segments", "segments verified"),
-                ("cut_bytes", "truncated"),
-                ("cut_folder", "truncated data saved in"),
+                ("cut_bytes", "cut, bytes"),
+                ("cut_folder", "kept in"),
                 ("warnings", "warnings"),
                 ("errors", "errors"),
             ];
             vec![step(*at_ms, "recovered", text(&body["state"]).to_owned(), facts(body, &more), Vec::new())]
         }
         RecordKind::Scan => {
-            let more =
-                [("target", "target"), ("complete", "complete"), ("topics", terms.resources()), ("stopped", "stopped")];
+            let more = [("target", "target"), ("complete", "complete"), ("topics", "topics"), ("stopped", "stopped")];
             vec![step(*at_ms, "noted", "the scan finished".to_owned(), facts(body, &more), Vec::new())]
         }
         RecordKind::Letter => {
@@ -247,7 +244,7 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
                 other => other,
             };
             let says = format!("{} {change} a dead letter", text(&body["by"]));
-            vec![step(*at_ms, "noted", says, vec![fact("dead letter", id.clone())], Vec::new())]
+            vec![step(*at_ms, "noted", says, vec![fact("number", id.clone())], Vec::new())]
         }
         RecordKind::Evidence => {
             vec![step(*at_ms, "noted", "saved evidence that the action may erase".to_owned(), Vec::new(), Vec::new())]

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use super::{ConsoleState, PageResult, format_time, protect_form, reasons, tag};
 use crate::access::User;
 use crate::api::TimelineQuery;
+use crate::terms::Terms;
 use crate::views::Step;
 
 pub(crate) async fn timeline(
@@ -15,6 +16,7 @@ pub(crate) async fn timeline(
     Query(query): Query<TimelineQuery>,
 ) -> PageResult {
     let story = console.timeline(&query.about).await?;
+    let terms = console.terms.for_subject(&story.about);
     let body = html! {
         h1 { (story.about) }
         @if let Some(item) = &story.item {
@@ -38,7 +40,7 @@ pub(crate) async fn timeline(
             p class="note" { "Only the latest records are shown. " code { "trimtab audit show" } " lists all." }
         }
         @if story.steps.is_empty() { p class="card" { "The audit log has no records for this name or ID." } }
-        ol class="story" { @for step in &story.steps { (step_item(step)) } }
+        ol class="story" { @for step in &story.steps { (step_item(step, terms)) } }
         @if story.about.contains("://") {
             section class="card" { h2 { "Protect" } (protect_form(&console, &user, &story.about)) }
         }
@@ -59,14 +61,39 @@ fn step_label(step: &str) -> &str {
     }
 }
 
-fn step_item(step: &Step) -> Markup {
+/// The label for a fact, or `None` if the fact does not apply to the system. The API keeps the released names.
+fn fact_label(name: &str, terms: Terms) -> Option<&str> {
+    Some(match name {
+        "gone" | "predicted" if !terms.has_ledgers() => return None,
+        "topics" => terms.resources(),
+        "acts" => "actions",
+        "although" => "overridden limit",
+        "announced" => "marked",
+        "closed again" => "unloaded afterwards",
+        "cut, bytes" => "truncated",
+        "digest of what was shown" => "digest of the approved items",
+        "gone" => "deleted",
+        "kept in" => "truncated data saved in",
+        "log dir" => "log directory",
+        "not acted on before" => "grace period ends",
+        "number" => "dead letter",
+        "says" => "details",
+        "version of the metadata" => "metadata version",
+        "would free, bytes" => "would free",
+        other => other,
+    })
+}
+
+fn step_item(step: &Step, terms: Terms) -> Markup {
+    let facts: Vec<_> =
+        step.facts.iter().filter_map(|fact| Some((fact_label(&fact.name, terms)?, &fact.value))).collect();
     html! {
         li {
             h2 { (step_label(&step.step)) }
             p class="quiet small" { (format_time(step.at_ms)) " · " (step.record) }
             p { (step.says) }
-            @if !step.facts.is_empty() {
-                dl class="facts" { @for fact in &step.facts { dt { (fact.name) } dd { (fact.value) } } }
+            @if !facts.is_empty() {
+                dl class="facts" { @for (label, value) in facts { dt { (label) } dd { (value) } } }
             }
             (reasons(&step.reasons))
         }

@@ -235,7 +235,7 @@ impl LedgerAct {
 impl Act for LedgerAct {
     fn examine(&self) -> BoxFuture<'_, Vec<Finding>> {
         async move {
-            let (name, root) = ("permission to delete ledgers", self.inventory.root());
+            let (name, root) = ("right to delete ledgers", self.inventory.root());
             let access = async { self.zk()?.access(root).await };
             vec![match access.await {
                 Ok(Some(access)) if access.iter().any(|one| one.id == "anyone" && one.permissions & DELETE != 0) => {

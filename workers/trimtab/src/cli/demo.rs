@@ -6,13 +6,10 @@ mod snapshot;
 
 use anyhow::Context as _;
 
-use super::{Context, Exit, Usage};
+use super::Exit;
 
 /// Runs the pipeline on the bundled snapshot, then on a temporary nats-server if one is installed.
-pub(crate) async fn demo(context: &Context) -> anyhow::Result<Exit> {
-    if context.json() {
-        anyhow::bail!(Usage("demo has no JSON output; remove --output json".to_owned()));
-    }
+pub(crate) async fn demo() -> anyhow::Result<Exit> {
     let directory = tempfile::Builder::new().prefix("trimtab-demo-").tempdir();
     let directory = directory.context("cannot create a temporary directory for the demo")?;
     snapshot::run(directory.path()).await?;

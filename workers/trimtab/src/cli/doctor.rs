@@ -74,7 +74,7 @@ fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Res
             Grade::Doubtful => "[warn]",
             Grade::Bad => "[BAD]",
         };
-        writeln!(out, "  {label:<6} {}: {}", found.what, found.says)?;
+        writeln!(out, "  {label:<6} {}: {}", check_label(&found.what), found.says)?;
         if let Some(advice) = &found.advice {
             writeln!(out, "         -> {advice}")?;
         }
@@ -165,6 +165,13 @@ async fn check_bus(_config: &FullConfig) -> Vec<Finding> {
     vec![Finding::bad("connection", "this build has no NATS support", "rebuild with the feature nats")]
 }
 
+/// The name of a check in text output. JSON keeps the released names, because programs select checks by them.
+fn check_label(what: &str) -> String {
+    let labels = [("state folder", "state directory"), ("record ", "audit log "), ("right to ", "permission to ")];
+    let renamed = labels.iter().find_map(|(released, label)| Some(format!("{label}{}", what.strip_prefix(released)?)));
+    renamed.unwrap_or_else(|| what.to_owned())
+}
+
 /// Checks the state directory, its audit logs, the keys and the other secret files.
 fn check_host(config: &FullConfig) -> Vec<Finding> {
     let mut found = vec![match config.mode {
@@ -173,11 +180,9 @@ fn check_host(config: &FullConfig) -> Vec<Finding> {
     }];
     match config.state_dir() {
         Ok(directory) => found.extend(check_state_directory(&directory)),
-        Err(e) => found.push(Finding::bad(
-            "state directory",
-            e.to_string(),
-            "set a directory for the audit log and the store",
-        )),
+        Err(e) => {
+            found.push(Finding::bad("state folder", e.to_string(), "set a directory for the audit log and the store"))
+        }
     }
     for (name, file) in secret_files(config) {
         found.push(check_secret_file(name, file));
@@ -200,7 +205,7 @@ fn check_host(config: &FullConfig) -> Vec<Finding> {
 }
 
 fn check_state_directory(directory: &Path) -> Vec<Finding> {
-    let name = format!("state directory {}", directory.display());
+    let name = format!("state folder {}", directory.display());
     let writable = std::fs::create_dir_all(directory).and_then(|()| tempfile::tempfile_in(directory)).map(drop);
     if let Err(e) = writable {
         let advice = "give this user write access, or set another state_dir; no action runs without an audit log";
@@ -225,7 +230,7 @@ fn check_state_directory(directory: &Path) -> Vec<Finding> {
     let mut records: Vec<_> = records.filter(|path| path.extension().is_some_and(|e| e == "jsonl")).collect();
     records.sort();
     for path in records {
-        let name = format!("audit log {}", path.display());
+        let name = format!("record {}", path.display());
         found.push(match journal::verify(&path, None) {
             Ok(chain) => {
                 let noun = if chain.records == 1 { "entry" } else { "entries" };

@@ -148,7 +148,7 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<Exit> {
         Command::Confirm(confirm) => confirm::confirm(context, confirm).await,
         Command::Protect(protect) => protect::protect(context, protect).await,
         Command::Undo(undo) => undo::undo(context, undo).await,
-        Command::Demo => demo::demo(context).await,
+        Command::Demo => demo::demo().await,
         Command::Scanner(role) => roles::run(context, role, Role::Scanner).await,
         Command::Decider(role) => roles::run(context, role, Role::Decider).await,
         Command::Executor(role) => roles::run(context, role, Role::Executor).await,
