@@ -16,7 +16,7 @@ pub(crate) async fn timeline(
     Query(query): Query<TimelineQuery>,
 ) -> PageResult {
     let story = console.timeline(&query.about).await?;
-    let terms = console.terms.for_subject(&story.about);
+    let terms = console.terms.for_resource(&story.about);
     let body = html! {
         h1 { (story.about) }
         @if let Some(item) = &story.item {
