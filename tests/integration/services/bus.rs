@@ -1,4 +1,5 @@
-//! The conformance suites of the bus and the store on every implementation, and what only a real NATS server can show.
+//! Runs the bus and store conformance suites on every implementation, and tests behaviour that needs a real NATS
+//! server.
 
 use std::collections::HashSet;
 use std::process::Command;
@@ -66,7 +67,7 @@ impl BusRig for InProcessRig {
             let queue = Arc::clone(&bus);
             let inject = move |role, bytes| -> BoxFuture<'static, ()> {
                 let queue = Arc::clone(&queue);
-                Box::pin(async move { queue.publish_bytes(role, bytes).await.expect("room") })
+                Box::pin(async move { queue.publish_bytes(role, bytes).await.expect("queue has capacity") })
             };
             BusUnderTest { bus, inject: Box::new(inject) }
         })
@@ -82,7 +83,7 @@ impl StoreRig for SqliteRig {
     }
 }
 
-/// A new server for each check; they end with the rig.
+/// Starts a new server for each check. The last one stops when the rig is dropped.
 #[derive(Default)]
 struct NatsRig(tokio::sync::Mutex<Vec<Nats>>);
 
@@ -138,7 +139,7 @@ async fn in_process_bus_conforms() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlite_store_conforms() {
-    conformance::store(&SqliteRig(tempfile::tempdir().expect("a folder"), AtomicU32::new(0))).await;
+    conformance::store(&SqliteRig(tempfile::tempdir().expect("directory created"), AtomicU32::new(0))).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,22 +165,22 @@ async fn nats_store_conforms() {
     conformance::store(&NatsRig::default()).await;
 }
 
-/// Publishers and takers go on over the death of the server; each event is handled at least once.
+/// Publishers and consumers continue after the server is killed, and each event is handled at least once.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_killed_in_the_middle_loses_nothing() {
+async fn nats_server_kill_loses_no_events() {
     const EVENTS: usize = 4_000;
     let mut nats = start_nats("");
     let bus = nats.bus(BusOptions { ack_wait: Duration::from_secs(3), ..quick() }).await;
     let seen = Arc::new(std::sync::Mutex::new(HashSet::new()));
-    let takers: Vec<_> = (0..4)
+    let consumer_tasks: Vec<_> = (0..4)
         .map(|_| {
             let (bus, seen) = (Arc::clone(&bus), Arc::clone(&seen));
             tokio::spawn(async move {
                 while let Ok(got) = bus.take(Role::Executor).await {
                     let id = got.event.as_ref().expect("an event").id.clone();
                     sleep(Duration::from_micros(300)).await;
-                    // An acknowledgement may be lost with the server; the event comes again then.
+                    // An acknowledgement can be lost with the server. The event is then redelivered.
                     if got.settle.done().await.is_ok() {
                         seen.lock().expect("no panic").insert(id);
                     }
@@ -193,7 +194,7 @@ async fn nats_killed_in_the_middle_loses_nothing() {
             tokio::spawn(async move {
                 for n in (p..EVENTS).step_by(8) {
                     let event = event(Role::Executor, &n.to_string(), &n.to_string());
-                    bus.publish(&event).await.expect("published in the end");
+                    bus.publish(&event).await.expect("publish succeeds after retries");
                 }
             })
         })
@@ -212,15 +213,16 @@ async fn nats_killed_in_the_middle_loses_nothing() {
     eventually!(async "every event is handled", handled(), |count| *count >= EVENTS);
     eventually!(async "the queue is empty", bus.depth(Role::Executor).await.expect("depth"), |depth| *depth == 0);
     bus.close().await;
-    for taker in takers {
-        taker.await.expect("no panic");
+    for task in consumer_tasks {
+        task.await.expect("no panic");
     }
 }
 
-/// Takers that wait when the server dies get what is published after it came back, without waiting for a time-out.
+/// A consumer that is waiting when the server dies receives new events after the restart, without waiting for a
+/// timeout.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_restarted_is_found_again_soon() {
+async fn nats_waiting_consumer_resumes_promptly_after_restart() {
     let mut nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let waiting = {
@@ -239,14 +241,14 @@ async fn nats_restarted_is_found_again_soon() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_workers_leave_nothing_behind() {
+async fn nats_closed_connections_leave_no_consumers() {
     let nats = start_nats("");
     let _admin = nats.bus(quick()).await;
     let client = nats.client().await;
     let count = async || {
         let mut consumers = Vec::new();
         for stream in ["TT_REQ", "TT_CAND", "TT_DEC", "TT_RES", "TT_DLQ", "TT_ADV"] {
-            let info = client.get_stream(stream).await.expect("there").get_info().await.expect("there");
+            let info = client.get_stream(stream).await.expect("exists").get_info().await.expect("exists");
             consumers.push(info.state.consumer_count);
         }
         consumers
@@ -259,53 +261,53 @@ async fn nats_workers_leave_nothing_behind() {
         assert!(join_all(takes).await.iter().all(Result::is_err));
     }
     assert_eq!(count().await, before);
-    // Nor do requests of the dead swallow events.
+    // Pull requests of closed connections must not use up a delivery.
     let bus = nats.bus(quick()).await;
     bus.publish(&event(Role::Executor, "a", "x")).await.expect("published");
     let got = timeout(Duration::from_secs(5), bus.take(Role::Executor)).await.expect("in time").expect("taken");
     assert_eq!(got.tries, 1);
 }
 
-/// What one process got and did not look at goes to another at once when the first closes.
+/// Events that a process prefetched but did not take are redelivered immediately when it closes the bus.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_closing_gives_back_what_was_not_taken() {
+async fn nats_close_returns_prefetched_events() {
     let nats = start_nats("");
     let options = BusOptions { ack_wait: Duration::from_secs(60), ..quick() };
     let (first, second) = (nats.bus(options.clone()).await, nats.bus(options).await);
     for n in 0..10 {
         first.publish(&event(Role::Audit, &n.to_string(), "x")).await.expect("published");
     }
-    // Audit asks ahead: the other nine are in this process.
-    let mine = first.take(Role::Audit).await.expect("taken");
+    // The audit role prefetches, so this process also holds the other 9 events.
+    let taken = first.take(Role::Audit).await.expect("taken");
     eventually!(async "all ten are delivered", nats.consumer("TT_RES", "audit").await, |info| info.num_ack_pending == 10);
     first.close().await;
     for _ in 0..9 {
         let got = timeout(Duration::from_secs(5), second.take(Role::Audit)).await.expect("in time").expect("taken");
-        assert!(got.tries <= 2, "it went to the first again, {} times", got.tries);
-        got.settle.done().await.expect("settled");
+        assert!(got.tries <= 2, "the closed connection received the event again: {} deliveries", got.tries);
+        got.settle.done().await.expect("acknowledged");
     }
-    mine.settle.done().await.expect("settled");
+    taken.settle.done().await.expect("acknowledged");
     first.flush().await.expect("sent");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_set_up_twice_and_never_altered() {
+async fn nats_setup_is_idempotent_and_never_alters_streams() {
     let nats = start_nats("");
     let bus = nats.bus(quick()).await;
-    bus.setup().await.expect("nothing to do");
-    bus.verify().await.expect("as it must be");
+    bus.setup().await.expect("repeated setup succeeds");
+    bus.verify().await.expect("configuration matches");
     for role in Role::ALL {
-        bus.verify_role(role).await.expect("as it must be");
+        bus.verify_role(role).await.expect("configuration matches");
     }
-    // A limit is the owner's choice: workers go on, the set-up says it.
+    // The owner may choose another limit: workers accept it, and setup reports the difference.
     let other = NatsOptions { create: false, ..nats.options(BusOptions { queue_events: 5, ..quick() }) };
     let other = JetStream::connect(other).await.expect("connected");
-    other.verify().await.expect("only a limit");
+    other.verify().await.expect("workers accept a different limit");
     let text = other.setup().await.expect_err("differs").to_string();
     assert!(text.contains("TT_REQ") && text.contains("max_msgs is 10000, wanted 5"), "{text}");
-    // The time to acknowledge is a promise.
+    // Correctness depends on `ack_wait`, so workers reject a different value.
     let other =
         NatsOptions { create: false, ..nats.options(BusOptions { ack_wait: Duration::from_secs(77), ..quick() }) };
     let other = JetStream::connect(other).await.expect("connected");
@@ -322,24 +324,25 @@ async fn nats_set_up_twice_and_never_altered() {
         subjects: vec!["trimtab.dec.>".to_owned()],
         ..Default::default()
     };
-    client.create_stream(config).await.expect("made");
+    client.create_stream(config).await.expect("created");
     let text = JetStream::connect(nats.options(quick())).await.err().expect("refused").to_string();
     for part in ["stream TT_DEC", "retention is Limits, wanted WorkQueue", "max_msgs_per_subject is -1, wanted 1"] {
         assert!(text.contains(part), "{part:?} is not in {text}");
     }
-    let info = client.get_stream("TT_DEC").await.expect("there").get_info().await.expect("there");
+    let info = client.get_stream("TT_DEC").await.expect("exists").get_info().await.expect("exists");
     assert_eq!(info.config.subjects, ["trimtab.dec.>"], "nothing was changed");
 
     let nats = start_nats("");
     let bare = JetStream::connect(NatsOptions { create: false, ..nats.options(quick()) }).await.expect("connected");
-    let text = bare.verify().await.expect_err("nothing there").to_string();
+    let text = bare.verify().await.expect_err("the streams are missing").to_string();
     assert!(text.contains("TT_REQ") && text.contains("does not exist"), "{text}");
 }
 
-/// Whoever may read may have the server place a message anywhere, by naming a subject of ours for the answer.
+/// A user with read permission can make the server store a message anywhere by giving a bus subject as the reply
+/// subject.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_copies_made_by_reading_are_refused() {
+async fn nats_copy_from_direct_get_is_rejected() {
     let nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let client = nats.client().await;
@@ -349,23 +352,29 @@ async fn nats_copies_made_by_reading_are_refused() {
         allow_direct: true,
         ..Default::default()
     };
-    client.create_stream(config).await.expect("made");
+    client.create_stream(config).await.expect("created");
     let forged = event(Role::Executor, "forged", "x");
-    client.publish("src", forged.to_bytes().expect("small").into()).await.expect("sent").await.expect("stored");
+    client
+        .publish("src", forged.to_bytes().expect("event within the size limit").into())
+        .await
+        .expect("sent")
+        .await
+        .expect("stored");
     let reply = format!("trimtab.dec.t.trim.{}.{}", forged.shard(), forged.key);
     client.client().publish_with_reply("$JS.API.DIRECT.GET.SRC", reply, "{\"seq\":1}".into()).await.expect("sent");
     let got = timeout(Duration::from_secs(5), bus.take(Role::Executor)).await.expect("in time").expect("taken");
     let malformed = got.event.expect_err("refused");
     assert!(malformed.why.contains("stream SRC"), "{}", malformed.why);
-    assert_eq!(malformed.bytes, forged.to_bytes().expect("small"));
-    got.settle.dead(malformed.why).await.expect("settled");
-    assert_eq!(bus.dead(10).await.expect("letters").len(), 1);
+    assert_eq!(malformed.bytes, forged.to_bytes().expect("event within the size limit"));
+    got.settle.dead(malformed.why).await.expect("acknowledged");
+    assert_eq!(bus.dead(10).await.expect("dead letters").len(), 1);
 }
 
-/// Pages travel packed. One that is damaged is no event, like any other that is none, and letters about pages can be read.
+/// Pages are compressed. A damaged page is treated like any malformed event, and dead letters contain the decompressed
+/// page.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_packed_pages_that_are_damaged_are_given_up() {
+async fn nats_damaged_compressed_page_is_dead_lettered() {
     let nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let client = nats.client().await;
@@ -373,8 +382,8 @@ async fn nats_packed_pages_that_are_damaged_are_given_up() {
     let text = format!("[{}0]", r#"{"a candidate":1},"#.repeat(1_000));
     page.data = serde_json::value::RawValue::from_string(text).expect("JSON").into();
     bus.publish(&page).await.expect("published");
-    let stored = client.get_stream("TT_CAND").await.expect("there").get_raw_message(1).await.expect("stored");
-    let whole = page.to_bytes().expect("small");
+    let stored = client.get_stream("TT_CAND").await.expect("exists").get_raw_message(1).await.expect("stored");
+    let whole = page.to_bytes().expect("event within the size limit");
     let encoding = stored.headers.get("Content-Encoding").map(async_nats::HeaderValue::as_str);
     assert_eq!(encoding, Some("snappy"));
     assert!(stored.payload.len() < whole.len() / 4, "{} of {}", stored.payload.len(), whole.len());
@@ -384,9 +393,9 @@ async fn nats_packed_pages_that_are_damaged_are_given_up() {
         (got.event, got.settle)
     };
     let (event, settle) = taken().await;
-    assert_eq!(event.expect("an event").to_bytes().expect("small"), whole);
-    settle.dead("as a test".to_owned()).await.expect("settled");
-    assert_eq!(bus.dead(10).await.expect("letters")[0].event.as_bytes(), whole);
+    assert_eq!(event.expect("an event").to_bytes().expect("event within the size limit"), whole);
+    settle.dead("as a test".to_owned()).await.expect("acknowledged");
+    assert_eq!(bus.dead(10).await.expect("dead letters")[0].event.as_bytes(), whole);
 
     let cut = stored.payload.slice(..stored.payload.len() / 2);
     let plain = bytes::Bytes::from(whole.clone());
@@ -401,24 +410,24 @@ async fn nats_packed_pages_that_are_damaged_are_given_up() {
         let malformed = event.expect_err("damaged");
         assert!(malformed.why.contains("Content-Encoding"), "{}", malformed.why);
         assert_eq!(malformed.bytes, payload);
-        settle.dead(malformed.why).await.expect("settled");
+        settle.dead(malformed.why).await.expect("acknowledged");
     }
-    assert_eq!(bus.dead(10).await.expect("letters").len(), 5);
+    assert_eq!(bus.dead(10).await.expect("dead letters").len(), 5);
 }
 
-/// Workers that die of an event before they can give it up leave it to the janitor.
+/// The janitor dead-letters an event that crashes every worker before the worker can dead-letter it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_janitor_buries_what_nobody_settled() {
+async fn nats_janitor_dead_letters_event_with_exhausted_deliveries() {
     let nats = start_nats("");
     let bus = nats.bus(BusOptions { ack_wait: Duration::from_millis(200), max_deliver: 1, ..quick() }).await;
     let sent = event(Role::Executor, "poison", "x");
     bus.publish(&sent).await.expect("published");
     let client = nats.client().await;
     let consumer: async_nats::jetstream::consumer::PullConsumer =
-        client.get_consumer_from_stream("executor", "TT_DEC").await.expect("there");
-    // The server gives a message up when somebody asks for the next one, so the asking goes on after the last delivery.
-    let ask = async || {
+        client.get_consumer_from_stream("executor", "TT_DEC").await.expect("exists");
+    // The server notices exhausted deliveries only on the next pull, so keep pulling after the last delivery.
+    let pull = async || {
         let mut batch = consumer.fetch().max_messages(1).messages().await.expect("fetched");
         let mut messages = 0;
         while let Some(message) = batch.next().await {
@@ -429,20 +438,20 @@ async fn nats_janitor_buries_what_nobody_settled() {
     };
     let mut deliveries = 0;
     let mut pass = async || {
-        deliveries += ask().await;
+        deliveries += pull().await;
         bus.janitor_pass().await.expect("a pass")
     };
-    let buried = eventually!(async "a dead letter", pass().await, |count| *count > 0);
-    assert_eq!(deliveries, 4, "one try and three to spare");
-    assert_eq!(buried, 1);
+    let dead_lettered = eventually!(async "a dead letter", pass().await, |count| *count > 0);
+    assert_eq!(deliveries, 4, "1 attempt and 3 spare deliveries");
+    assert_eq!(dead_lettered, 1);
     assert_eq!(bus.janitor_pass().await.expect("a pass"), 0);
-    let letters = bus.dead(10).await.expect("letters");
+    let letters = bus.dead(10).await.expect("dead letters");
     assert_eq!((letters.len(), letters[0].role.as_str()), (1, "executor"));
-    assert_eq!(letters[0].event.as_bytes(), sent.to_bytes().expect("small"));
+    assert_eq!(letters[0].event.as_bytes(), sent.to_bytes().expect("event within the size limit"));
     assert_eq!(bus.publish(&sent).await.expect("published"), Published::Stored, "its key is free");
 }
 
-/// Without the right to publish somewhere there is no answer, only a time-out; the reason is told all the same.
+/// A publish without permission gets no reply and times out. The error must still name the cause.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn nats_missing_permissions_are_named() {
@@ -464,7 +473,7 @@ async fn nats_missing_permissions_are_named() {
     let audit = JetStream::connect(options).await.expect("connected");
     audit.verify_role(Role::Audit).await.expect("allowed");
     let got = timeout(Duration::from_secs(5), audit.take(Role::Audit)).await.expect("in time").expect("taken");
-    got.settle.done().await.expect("settled");
+    got.settle.done().await.expect("acknowledged");
     let refused = audit.publish(&event(Role::Executor, "a", "x")).await;
     let Err(BusError::Refused { why, .. }) = refused else { panic!("{refused:?}") };
     assert!(why.contains("Permissions Violation") && why.contains("give this user"), "{why}");
@@ -472,16 +481,16 @@ async fn nats_missing_permissions_are_named() {
     assert!(matches!(refused, Err(BusError::Refused { .. })), "{refused:?}");
 }
 
-/// The two sides of a recovery with the users that are shipped.
+/// Runs both sides of a recovery as the users of the shipped configuration.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_lanes_need_no_more_than_the_users_that_are_shipped_may() {
+async fn nats_recovery_lanes_work_with_shipped_permissions() {
     let pairs = nats::ROLES.map(|role| (role, nkeys::KeyPair::new_user()));
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("directory created");
     let keys: Vec<(&str, String)> = pairs
         .iter()
         .map(|(role, pair)| {
-            std::fs::write(folder.path().join(role), pair.seed().expect("a seed")).expect("written");
+            std::fs::write(directory.path().join(role), pair.seed().expect("a seed")).expect("written");
             (*role, pair.public_key())
         })
         .collect();
@@ -494,7 +503,7 @@ async fn nats_lanes_need_no_more_than_the_users_that_are_shipped_may() {
     let role = async |user: &str| {
         let options = NatsOptions {
             servers: rig.urls(),
-            credentials: Credentials::NkeySeedFile(folder.path().join(user)),
+            credentials: Credentials::NkeySeedFile(directory.path().join(user)),
             inbox_prefix: Some(format!("_INBOX_{user}")),
             create: user == "admin",
             bus: quick(),
@@ -508,22 +517,22 @@ async fn nats_lanes_need_no_more_than_the_users_that_are_shipped_may() {
     recover.publish(&event(Role::Recovery, "job", "x")).await.expect("published");
     let got = timeout(within, recovery.take_lane(Role::Recovery, "t")).await.expect("in time").expect("taken");
     recovery.publish(&event(Role::Finisher, "report", "x")).await.expect("published");
-    got.settle.done().await.expect("settled");
+    got.settle.done().await.expect("acknowledged");
     let got = timeout(within, recover.take_lane(Role::Finisher, "t")).await.expect("in time").expect("taken");
-    got.settle.dead("to see that it may".to_owned()).await.expect("buried");
+    got.settle.dead("to see that it may".to_owned()).await.expect("dead-lettered");
     let outcome = Event { action: "recovered".to_owned(), ..event(Role::Audit, "outcome", "x") };
     recover.publish(&outcome).await.expect("published");
     let refused = recovery.publish(&event(Role::Recovery, "forged", "y")).await;
     assert!(matches!(refused, Err(BusError::Refused { .. })), "{refused:?}");
 }
 
-/// The pair of keys that the NATS documentation uses.
+/// The example key pair from the NATS documentation.
 const NKEY: &str = "UDXU4RCSJNZOIQHZNWXHXORDPRTGNJAHAHFRGZNEEJCPQTT2M7NLCNF4";
 const NKEY_SEED: &str = "SUACSSL3UAHUDXKFSNVUZRF5UHPMWZ6BFDTJ7M6USDXIEDNPPQYYYCU3VY";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_users_with_nkeys_and_missing_files() {
+async fn nats_nkey_login_and_credential_file_errors() {
     let nats = start_nats(&format!("authorization {{ users: [ {{ nkey: {NKEY} }} ] }}"));
     let seed = nats.0.folder().join("seed");
     std::fs::write(&seed, format!("{NKEY_SEED}\n")).expect("written");
@@ -543,19 +552,19 @@ async fn nats_users_with_nkeys_and_missing_files() {
     let text =
         JetStream::connect(NatsOptions { tls, ..nats.options(quick()) }).await.err().expect("refused").to_string();
     assert!(text.contains("absent"), "{text}");
-    let nobody = NatsOptions { servers: vec!["nats://127.0.0.1:1".to_owned()], ..nats.options(quick()) };
-    let refused = JetStream::connect(nobody).await.err().expect("nobody there");
+    let unreachable = NatsOptions { servers: vec!["nats://127.0.0.1:1".to_owned()], ..nats.options(quick()) };
+    let refused = JetStream::connect(unreachable).await.err().expect("no server is listening");
     assert!(matches!(refused, BusError::Unavailable { .. }), "{refused}");
 }
 
-/// Both sides show certificates, and names of users come from them.
+/// Mutual TLS, with the user name taken from the client certificate.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server and openssl"]
 async fn nats_over_tls_with_certificates() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().expect("directory created");
+    let path = |name: &str| directory.path().join(name);
     let openssl = |arguments: &str| {
-        let output = Command::new("openssl").args(arguments.split(' ')).current_dir(folder.path()).output();
+        let output = Command::new("openssl").args(arguments.split(' ')).current_dir(directory.path()).output();
         let output = output.expect("openssl on the path");
         assert!(output.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     };
@@ -590,21 +599,21 @@ async fn nats_over_tls_with_certificates() {
     }
 }
 
-/// Leases outlive the server's death, and fences and revisions grow on over the loss of a whole bucket.
+/// Leases survive a server kill. Fencing tokens and revisions keep increasing even after a bucket is lost.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn nats_leases_outlive_the_server() {
+async fn nats_leases_survive_server_kill() {
     let mut nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let store = bus.store();
     let ttl = Duration::from_secs(4);
-    let mut lease = store.acquire("scan/x", "a", ttl).await.expect("works").expect("free");
-    let revision = store.put("checkpoints", "x", b"1", Expect::Absent).await.expect("works");
+    let mut lease = store.acquire("scan/x", "a", ttl).await.expect("store call succeeds").expect("lease is free");
+    let revision = store.put("checkpoints", "x", b"1", Expect::Absent).await.expect("store call succeeds");
     nats.kill();
     nats.start_again();
-    assert_eq!(store.acquire("scan/x", "b", ttl).await.expect("works"), None, "still held");
-    store.renew(&mut lease, "a").await.expect("still mine");
-    let acquire = async || store.acquire("scan/x", "b", ttl).await.expect("works");
+    assert_eq!(store.acquire("scan/x", "b", ttl).await.expect("store call succeeds"), None, "still held");
+    store.renew(&mut lease, "a").await.expect("still held");
+    let acquire = async || store.acquire("scan/x", "b", ttl).await.expect("store call succeeds");
     let second =
         eventually!(async "the lease expires", acquire().await, |lease| lease.is_some(), within = ttl * 4).unwrap();
     assert!(second.fence > lease.fence);
@@ -612,14 +621,14 @@ async fn nats_leases_outlive_the_server() {
     for bucket in ["KV_tt_lease", "KV_tt_checkpoints"] {
         client.delete_stream(bucket).await.expect("deleted");
     }
-    // The first access may find the loss out.
+    // The first access may fail while it detects the missing bucket.
     let _ = store.get("checkpoints", "x").await;
     let _ = store.acquire("scan/x", "c", ttl).await;
-    assert_eq!(store.get("checkpoints", "x").await.expect("made anew"), None);
+    assert_eq!(store.get("checkpoints", "x").await.expect("bucket recreated"), None);
     let stale = store.put("checkpoints", "x", b"2", Expect::Revision(revision)).await;
     assert!(matches!(stale, Err(BusError::Conflict { .. })), "{stale:?}");
-    assert!(store.put("checkpoints", "x", b"2", Expect::Absent).await.expect("works") > revision);
-    let third = store.acquire("scan/y", "c", ttl).await.expect("works").expect("free");
+    assert!(store.put("checkpoints", "x", b"2", Expect::Absent).await.expect("store call succeeds") > revision);
+    let third = store.acquire("scan/y", "c", ttl).await.expect("store call succeeds").expect("lease is free");
     assert!(third.fence > second.fence, "{} after {}", third.fence, second.fence);
 }
 
@@ -630,8 +639,8 @@ async fn nats_lease_that_the_server_fails_to_expire_is_taken_over() {
     let mut nats = Nats(nats::NatsRig::builder().sync_interval("2m").disk(16).start().expect("nats-server"));
     let store = nats.bus(quick()).await.store();
     let (ttl, other_ttl) = (Duration::from_secs(4), Duration::from_secs(8));
-    let mut first = store.acquire("scan/x", "a", ttl).await.expect("works").expect("free");
-    store.acquire("shard/x", "a", other_ttl).await.expect("works").expect("free");
+    let mut first = store.acquire("scan/x", "a", ttl).await.expect("store call succeeds").expect("lease is free");
+    store.acquire("shard/x", "a", other_ttl).await.expect("store call succeeds").expect("lease is free");
     store.release(first.clone()).await.expect("released");
     // The release marker expires, and the server saves its timers when it stops.
     sleep(Duration::from_secs(3)).await;
@@ -654,9 +663,13 @@ async fn nats_lease_that_the_server_fails_to_expire_is_taken_over() {
 async fn nats_lease_lasts_for_the_ttl_of_its_holder() {
     let nats = start_nats("");
     let store = nats.bus(quick()).await.store();
-    let mut lease = store.acquire("scan/x", "a", Duration::from_secs(600)).await.expect("works").expect("free");
+    let mut lease = store
+        .acquire("scan/x", "a", Duration::from_secs(600))
+        .await
+        .expect("store call succeeds")
+        .expect("lease is free");
     for _ in 0..5 {
-        assert_eq!(store.acquire("scan/x", "b", Duration::from_secs(1)).await.expect("works"), None);
+        assert_eq!(store.acquire("scan/x", "b", Duration::from_secs(1)).await.expect("store call succeeds"), None);
         sleep(Duration::from_secs(1)).await;
     }
     store.renew(&mut lease, "a").await.expect("still held");

@@ -1,4 +1,4 @@
-//! The manifests for Kubernetes, held without a cluster: against schemas of their kinds, against each other, and against the program.
+//! Checks the Kubernetes manifests without a cluster: against their schemas, each other and the binary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ fn read(path: &str) -> String {
 }
 
 /// All documents, each with its file.
-static ALL: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
+static DOCUMENTS: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(root().join("deploy/kubernetes")).unwrap() {
         let path = entry.unwrap().path();
@@ -39,7 +39,7 @@ static ALL: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
 
 fn of_kind(kind: &str) -> impl Iterator<Item = &'static Value> {
     let kind = kind.to_owned();
-    ALL.iter().map(|(_, document)| document).filter(move |document| document["kind"] == kind.as_str())
+    DOCUMENTS.iter().map(|(_, document)| document).filter(move |document| document["kind"] == kind.as_str())
 }
 
 fn named(kind: &str, name: &str) -> &'static Value {
@@ -54,14 +54,14 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// What runs pods: its name, and what a pod is.
+/// The name and pod template of every workload.
 fn pods() -> Vec<(&'static str, &'static Value)> {
     let kinds = ["Deployment", "StatefulSet", "Job"];
     let all = kinds.iter().flat_map(|kind| of_kind(kind));
     all.map(|one| (text(&one["metadata"]["name"]), &one["spec"]["template"])).collect()
 }
 
-/// Those of trimtab: the role that it is, and the pod.
+/// The role and pod template of every trimtab workload.
 fn roles() -> Vec<(&'static str, &'static Value)> {
     let ours = |pod: &Value| pod["metadata"]["labels"]["app.kubernetes.io/name"] == "trimtab";
     let role = |pod: &'static Value| text(&pod["metadata"]["labels"]["app.kubernetes.io/component"]);
@@ -84,7 +84,7 @@ fn each_document_fits_the_schema_of_its_kind() {
         .collect();
     let check = |document: &Value| -> Vec<String> {
         let def = kinds.get(text(&document["kind"])).unwrap_or_else(|| panic!("no schema of {}", document["kind"]));
-        // By itself, so that what is wrong is named.
+        // Validates against this kind alone, so that errors name the invalid field.
         let mut schema = schema.clone();
         schema.as_object_mut().unwrap().remove("oneOf");
         schema["$ref"] = format!("#/$defs/{def}").into();
@@ -92,7 +92,7 @@ fn each_document_fits_the_schema_of_its_kind() {
         validator.iter_errors(document).map(|e| format!("{}: {e}", e.instance_path())).collect()
     };
     let mut names = BTreeSet::new();
-    for (file, document) in ALL.iter() {
+    for (file, document) in DOCUMENTS.iter() {
         let name = text(&document["metadata"]["name"]);
         assert_eq!(check(document), Vec::<String>::new(), "{file}, {name}");
         assert!(names.insert((text(&document["kind"]), name)), "{file}: {name} is there twice");
@@ -100,7 +100,7 @@ fn each_document_fits_the_schema_of_its_kind() {
             assert_eq!(document["metadata"]["namespace"], "trimtab", "{file}, {name}");
         }
     }
-    // They can be broken.
+    // Control: the schemas reject invalid documents.
     for (pointer, value) in [
         ("/spec/template/spec/containers/0/livenessProbe/httpGet/path", Value::from("livez")),
         ("/spec/template/spec/containers/0/securityContext/readOnlyRootFilesystem", Value::from(false)),
@@ -116,8 +116,8 @@ fn each_document_fits_the_schema_of_its_kind() {
 }
 
 #[test]
-fn every_name_that_is_mentioned_exists() {
-    // Made by the command that nats.yaml names.
+fn every_referenced_name_exists() {
+    // nats.yaml documents the command that creates this ConfigMap.
     assert!(read("deploy/kubernetes/nats.yaml").contains("create configmap nats-config --from-file=deploy/nats"));
     assert!(read("docs/operations.md").contains("create configmap nats-config --from-file=deploy/nats"));
     for (name, pod) in pods() {
@@ -147,7 +147,7 @@ fn every_name_that_is_mentioned_exists() {
             if let Some(map) = from["name"].as_str() {
                 assert!(named("ConfigMap", map)["data"][text(&from["key"])].is_string(), "{name}: {env}");
             }
-            // Files that are named are mounted.
+            // Every file in a variable is mounted.
             if let Some(file) = env["value"].as_str().filter(|v| v.starts_with("/run/") || v.starts_with("/etc/")) {
                 assert!(files.contains(file), "{name}: {file} is none of {files:?}");
             }
@@ -189,11 +189,11 @@ fn config() -> &'static str {
     text(&named("ConfigMap", "trimtab")["data"]["trimtab.toml"])
 }
 
-/// Every argument, every key of the configuration and every variable of the environment is one that the program knows.
+/// The binary accepts every argument, configuration key and environment variable.
 #[test]
-fn the_program_takes_what_it_is_given() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("trimtab.toml").display().to_string();
+fn binary_accepts_the_manifest_settings() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("trimtab.toml").display().to_string();
     std::fs::write(&file, config()).unwrap();
     assert_eq!(roles().len(), 6);
     for (role, pod) in roles() {
@@ -202,44 +202,48 @@ fn the_program_takes_what_it_is_given() {
         if let Err(e) = trimtab::cli::command().try_get_matches_from(&args) {
             panic!("{role}: {args:?}: {e}");
         }
-        let is = ["scanner", "decider", "executor", "audit", "console"].contains(&role);
-        assert!(if is { args[1] == role } else { args[1..] == ["nats", "setup"] }, "{args:?}");
+        let is_worker = ["scanner", "decider", "executor", "audit", "console"].contains(&role);
+        assert!(if is_worker { args[1] == role } else { args[1..] == ["nats", "setup"] }, "{args:?}");
         let env: BTreeMap<&str, &str> = list(&container["env"])
             .iter()
             .map(|env| (text(&env["name"]), env["value"].as_str().unwrap_or("UXPLACEHOLDER")))
             .filter(|(name, _)| !["POD_NAME", "TRIMTAB_CONFIG"].contains(name))
             .collect();
         let env: Vec<(&str, &str)> = env.into_iter().chain([("TRIMTAB_CONFIG", file.as_str())]).collect();
-        let shown = begin(folder.path(), &["config", "check"], &env).wait().exits(0).json();
+        let shown = begin(directory.path(), &["config", "check"], &env).wait().exits(0).json();
         assert_eq!(shown["nats"]["nkey_file"], "/run/secrets/trimtab/nats.nkey", "{role}");
-        assert_eq!(shown["nats"]["inbox_prefix"], format!("_INBOX_{role}"), "the user of the role has this one");
+        assert_eq!(
+            shown["nats"]["inbox_prefix"],
+            format!("_INBOX_{role}"),
+            "the inbox prefix matches the role's NATS user"
+        );
         assert_eq!((&shown["nats"]["create"], &shown["mode"]), (&false.into(), &"dry-run".into()), "{role}");
         let signs = shown["keys"]["seed_file"].is_string();
         assert_eq!(signs, ["decider", "executor"].contains(&role), "{role}");
         assert_eq!(!list(&shown["keys"]["trusted_deciders"]).is_empty(), role == "executor", "{role}");
-        let hears = ["audit", "console"].contains(&role);
-        assert_eq!(!list(&shown["keys"]["trusted_executors"]).is_empty(), hears, "{role}");
-        // It asks who comes, and is not for the world without TLS before it.
-        let asks = shown["console"]["tokens_file"].is_string() && shown["console"]["behind_tls"] == true;
-        assert_eq!(asks, role == "console", "{role}");
-        // Executors alone hold what lets brokers be called.
+        let verifies_outcomes = ["audit", "console"].contains(&role);
+        assert_eq!(!list(&shown["keys"]["trusted_executors"]).is_empty(), verifies_outcomes, "{role}");
+        // The console requires a token and expects TLS termination in front of it.
+        let authenticates = shown["console"]["tokens_file"].is_string() && shown["console"]["behind_tls"] == true;
+        assert_eq!(authenticates, role == "console", "{role}");
+        // Only executors have the broker token.
         assert_eq!(shown["pulsar"]["token_file"].is_string(), role == "executor", "{role}");
         let own = format!("trimtab-{role}");
         for volume in list(&pod["spec"]["volumes"]) {
             let secret = volume["secret"]["secretName"].as_str();
             assert!(secret.is_none_or(|secret| secret == own || secret == "trimtab-http"), "{role} has {secret:?}");
         }
-        // Longer than the program takes to end.
-        let help = run(folder.path(), &["--help"]).out;
+        // The grace period exceeds the shutdown time.
+        let help = run(directory.path(), &["--help"]).out;
         let within: u64 = help.split("within ").nth(1).unwrap().split(" s").next().unwrap().parse().unwrap();
         let grace = pod["spec"]["terminationGracePeriodSeconds"].as_u64();
-        assert!(!is || grace.is_some_and(|grace| grace > within), "{role}: {grace:?}, it takes {within} s");
+        assert!(!is_worker || grace.is_some_and(|grace| grace > within), "{role}: {grace:?}, it takes {within} s");
     }
     let secrets = named("Secret", "trimtab-executor")["stringData"].as_object().unwrap();
     assert!(secrets.contains_key("broker.token"));
     let others = of_kind("Secret").filter(|one| one["metadata"]["name"] != "trimtab-executor");
     assert!(others.into_iter().all(|one| one["stringData"]["broker.token"].is_null()));
-    // And the servers what they are given.
+    // The NATS configuration gets every variable that it uses.
     let users = read("deploy/nats/pipeline.conf");
     let wanted: BTreeSet<&str> = users.lines().filter_map(|line| line.trim().strip_prefix("nkey: $")).collect();
     let keys = named("ConfigMap", "trimtab-public-keys")["data"].as_object().unwrap();
@@ -248,8 +252,8 @@ fn the_program_takes_what_it_is_given() {
     assert!(read("deploy/nats/nats-server.conf").contains(&format!("store_dir: ${}", text(&store["name"]))));
 }
 
-/// How many events one process may have at once: those it handles, and those that it has asked for ahead (`ahead` in the bus).
-fn at_once(role: &str) -> u64 {
+/// The most events that one process can hold: those in flight plus those that it has prefetched.
+fn max_held_events(role: &str) -> u64 {
     let acts = config().lines().find_map(|line| line.strip_prefix("acts_at_once = ")).unwrap().parse().unwrap();
     match role {
         "scanner" => 4,
@@ -261,10 +265,10 @@ fn at_once(role: &str) -> u64 {
 }
 
 #[test]
-fn scaling_looks_at_the_streams_and_consumers_that_there_are() {
-    let folder = tempfile::tempdir().unwrap();
-    let out = folder.path().join("definitions");
-    let _ = run(folder.path(), &["nats", "setup", "--print", &out.display().to_string()]).exits(0);
+fn autoscaling_uses_existing_streams_and_consumers() {
+    let directory = tempfile::tempdir().unwrap();
+    let out = directory.path().join("definitions");
+    let _ = run(directory.path(), &["nats", "setup", "--print", &out.display().to_string()]).exits(0);
     let account = read("deploy/nats/pipeline.conf");
     let account =
         account.lines().find_map(|line| line.strip_suffix(" {").filter(|name| !name.starts_with([' ', '#']))).unwrap();
@@ -281,7 +285,11 @@ fn scaling_looks_at_the_streams_and_consumers_that_there_are() {
         assert_eq!(metadata["natsServerMonitoringEndpoint"], "nats.trimtab.svc:8222");
         let most = object["spec"]["maxReplicaCount"].as_u64().unwrap();
         let pending = definition["max_ack_pending"].as_u64().unwrap();
-        assert!(most * at_once(consumer) <= pending, "{consumer}: {most} x {} > {pending}", at_once(consumer));
+        assert!(
+            most * max_held_events(consumer) <= pending,
+            "{consumer}: {most} x {} > {pending}",
+            max_held_events(consumer)
+        );
         assert!(object["spec"]["minReplicaCount"].as_u64().unwrap() <= most);
         scaled.insert(consumer);
     }
@@ -290,18 +298,17 @@ fn scaling_looks_at_the_streams_and_consumers_that_there_are() {
     assert_eq!(scaled, stages, "one for each stage");
 }
 
-/// Their roots are read-only, and no plan is made without a temporary file.
+/// The root file systems are read-only, and a plan needs a temporary file.
 #[test]
-fn every_worker_has_room_for_temporary_files() {
+fn every_worker_has_a_writable_tmp() {
     for (role, pod) in roles().into_iter().filter(|(role, _)| *role != "admin") {
         let writable = |mount: &Value| mount["mountPath"] == "/tmp" && mount["readOnly"] != true;
         assert!(list(&container(pod)["volumeMounts"]).iter().any(writable), "{role}");
     }
 }
 
-/// The probes ask for what the program answers.
 #[tokio::test]
-async fn probes_ask_for_what_there_is() {
+async fn probes_use_existing_routes() {
     let (listener, address) = trimtab::http::listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let stop = CancellationToken::new();
     let served = trimtab::http::Served {

@@ -1,4 +1,5 @@
-//! The compose file that people try trimtab with, judged by Compose itself; and the manifests for Kubernetes.
+//! The deployment files: docker-compose.yml (validated by Compose itself), the Kubernetes manifests and the systemd
+//! units.
 
 mod kubernetes;
 mod systemd;
@@ -20,7 +21,7 @@ fn compose(file: &Path, args: &[&str]) -> Output {
 }
 
 fn services() -> Vec<(String, Value)> {
-    // A reference to a service behind a profile is looked at only when the profile is on.
+    // Compose checks references of a service only if its profile is enabled.
     let out = compose(&file(), &["--profile", "*", "config", "--format", "json"]);
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
     let all: Value = serde_json::from_slice(&out.stdout).unwrap();
@@ -45,23 +46,23 @@ fn compose_accepts_the_file_under_every_profile() {
 
 #[test]
 #[ignore = "needs python3 with pip"]
-fn compose_refuses_what_is_wrong() {
-    let folder = tempfile::tempdir().unwrap();
-    let broken = folder.path().join("docker-compose.yml");
-    for wrong in [
+fn compose_rejects_invalid_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let broken = directory.path().join("docker-compose.yml");
+    for invalid in [
         "services: { a: { image: a, no-such-key: 1 } }",
         "services: { a: { image: a, depends_on: [b] } }",
         "services: { a: { image: a, profiles: [p], depends_on: [b] } }",
     ] {
-        std::fs::write(&broken, wrong).unwrap();
+        std::fs::write(&broken, invalid).unwrap();
         let out = compose(&broken, &["--profile", "*", "config", "--quiet"]);
-        assert!(!out.status.success(), "{wrong}");
+        assert!(!out.status.success(), "{invalid}");
     }
 }
 
 #[test]
 #[ignore = "needs python3 with pip"]
-fn services_are_pinned_and_watched_and_open_to_nobody_else() {
+fn services_are_pinned_health_checked_and_bound_to_loopback() {
     for (name, service) in services() {
         let image = service["image"].as_str().unwrap();
         if image == "trimtab" {
@@ -76,7 +77,7 @@ fn services_are_pinned_and_watched_and_open_to_nobody_else() {
             let (_, tag) = image.rsplit_once(':').unwrap_or_else(|| panic!("{name} has no tag"));
             assert!(tag.starts_with(|c: char| c.is_ascii_digit()), "{name}: {image}");
         }
-        // three run to their end, the other has nothing to ask with
+        // 3 services run to completion, and the Jaeger image has no tool for a health check.
         if !["pulsar-init", "kafka-volume", "kafka-recover", "jaeger"].contains(&name.as_str()) {
             assert!(service["healthcheck"]["test"].is_array(), "{name} has no health check");
         }
@@ -89,7 +90,7 @@ fn services_are_pinned_and_watched_and_open_to_nobody_else() {
     }
 }
 
-/// What the file has Kafka and the recovery before it read.
+/// The properties that the Compose file gives to Kafka and to the recovery.
 fn kafka_properties() -> String {
     let out = compose(&file(), &["--profile", "*", "config", "--format", "json"]);
     let all: Value = serde_json::from_slice(&out.stdout).unwrap();
@@ -98,13 +99,17 @@ fn kafka_properties() -> String {
 
 #[test]
 #[ignore = "needs python3 with pip"]
-fn kafka_starts_after_its_log_dirs_are_recovered_and_never_without() {
+fn kafka_starts_only_after_log_directory_recovery() {
     let all: BTreeMap<String, Value> = services().into_iter().collect();
     let (volume, recover, kafka) = (&all["kafka-volume"], &all["kafka-recover"], &all["kafka"]);
     let ended = "service_completed_successfully";
     assert_eq!(kafka["depends_on"].as_object().unwrap().len(), 1);
     assert_eq!(kafka["depends_on"]["kafka-recover"]["condition"], ended);
-    assert_eq!(recover["depends_on"].as_object().unwrap().len(), 1, "it waits for nothing that may be down");
+    assert_eq!(
+        recover["depends_on"].as_object().unwrap().len(),
+        1,
+        "the recovery depends on no service that may be down"
+    );
     assert_eq!(recover["depends_on"]["kafka-volume"]["condition"], ended);
     // A restart policy would start the broker past the recovery.
     for service in [volume, recover, kafka] {
@@ -120,32 +125,32 @@ fn kafka_starts_after_its_log_dirs_are_recovered_and_never_without() {
     let at = recover["configs"][0]["target"].as_str().unwrap();
     let command: Vec<&str> = recover["command"].as_array().unwrap().iter().map(|word| word.as_str().unwrap()).collect();
     assert!(command.windows(2).any(|pair| pair == ["--properties", at]), "{command:?}");
-    // The log dir lies below the mount point: beside it there is room for what is cut.
+    // The log directory is below the mount point, which leaves space next to it for truncated data.
     let properties = kafka_properties();
     let dirs = trimtab_recovery::Properties::parse(&properties).log_dirs();
     let target = mount(kafka)["target"].as_str().unwrap().to_owned();
     assert!(!dirs.is_empty() && dirs.iter().all(|dir| dir.parent() == Some(Path::new(&target))), "{dirs:?}");
-    // A volume that no broker has used yet is no reason not to start one.
-    let folder = tempfile::tempdir().unwrap();
-    let own = folder.path().join("server.properties");
-    std::fs::write(&own, properties.replace(&target, &folder.path().display().to_string())).unwrap();
+    // An unused volume must not prevent the broker from starting.
+    let directory = tempfile::tempdir().unwrap();
+    let own = directory.path().join("server.properties");
+    std::fs::write(&own, properties.replace(&target, &directory.path().display().to_string())).unwrap();
     let mut words: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
     for word in words.iter_mut().filter(|word| *word == at) {
         *word = own.display().to_string();
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let ended = trimtab_tests::trimtab::run(folder.path(), &words).exits(0);
+    let ended = trimtab_tests::trimtab::run(directory.path(), &words).exits(0);
     assert!(ended.out.contains("nothing to do"), "{ended:?}");
 }
 
-/// A real broker with the file's settings, killed, recovered with the file's command, and started again.
+/// Kills a real broker that has the Compose settings, recovers its log directory and restarts it.
 #[test]
 #[ignore = "needs Kafka, python3 with pip"]
-fn a_broker_with_the_settings_of_the_file_is_recovered_before_its_start() {
+fn a_broker_with_compose_settings_is_recovered_before_it_starts() {
     use trimtab_tests::kafka::KafkaRig;
     let properties = kafka_properties();
     let mut builder = KafkaRig::builder();
-    // All but the addresses and folders, which are the rig's here.
+    // The rig supplies its own addresses and directories.
     let own = ["listener", "advertised", "controller.", "inter.broker", "log.dirs", "#"];
     for line in properties.lines().filter(|line| !own.iter().any(|prefix| line.starts_with(prefix))) {
         builder = builder.setting(line);
@@ -155,31 +160,31 @@ fn a_broker_with_the_settings_of_the_file_is_recovered_before_its_start() {
     client.run("create t 2").unwrap();
     client.run("fill t 2 none 1000000 500 8192 1").unwrap();
     rig.kill9().unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let own = folder.path().join("server.properties");
+    let directory = tempfile::tempdir().unwrap();
+    let own = directory.path().join("server.properties");
     let dir = rig.log_dir().display().to_string();
     std::fs::write(&own, properties.replace("/var/lib/kafka/data/logs", &dir)).unwrap();
     let own = own.display().to_string();
-    let ended = trimtab_tests::trimtab::run(folder.path(), &["recover", "--properties", &own]).exits(0);
+    let ended = trimtab_tests::trimtab::run(directory.path(), &["recover", "--properties", &own]).exits(0);
     assert!(ended.out.contains(&format!("{dir}: recovered")), "{ended:?}");
     rig.start().unwrap();
     let log = std::fs::read_to_string(rig.log()).unwrap();
     assert!(log.contains("Skipping recovery of "), "{log}");
 }
 
-/// What the hubs of the file run is what the tests run, each part waits for what it needs, and trimtab looks at that region.
+/// The hubs run the tested Hedwig version, each service waits for its dependencies, and trimtab scans the hubs' region.
 #[test]
 #[ignore = "needs python3 with pip"]
-fn the_hedwig_region_is_the_one_that_trimtab_looks_at() {
+fn hedwig_services_match_the_trimtab_configuration() {
     let all: BTreeMap<String, Value> = services().into_iter().collect();
-    let folder = file().with_file_name("deploy");
+    let directory = file().with_file_name("deploy");
     let version = |pom: &str| {
         let text = std::fs::read_to_string(pom).unwrap();
         assert!(text.contains("<artifactId>hedwig-server</artifactId>"), "{pom}");
         text.contains("4.3.2")
     };
     let rig = Path::new(env!("CARGO_MANIFEST_DIR")).join("harness/java/hedwig/pom.xml");
-    assert!(version(folder.join("hedwig/pom.xml").to_str().unwrap()) && version(rig.to_str().unwrap()));
+    assert!(version(directory.join("hedwig/pom.xml").to_str().unwrap()) && version(rig.to_str().unwrap()));
     for (name, needs) in [
         ("hedwig-bookie", "hedwig-zookeeper"),
         ("hedwig-hub1", "hedwig-bookie"),
@@ -190,11 +195,11 @@ fn the_hedwig_region_is_the_one_that_trimtab_looks_at() {
         assert_eq!(all[name]["depends_on"][needs]["condition"], "service_healthy", "{name}");
         assert_eq!(all[name]["profiles"], serde_json::json!(["hedwig"]), "{name}");
     }
-    let config = trimtab::config::Config::load(Some(&folder.join("compose/hedwig.toml"))).unwrap();
+    let config = trimtab::config::Config::load(Some(&directory.join("compose/hedwig.toml"))).unwrap();
     let hub = &all["hedwig-hub1"]["environment"];
     assert_eq!(hub["REGION"].as_str(), Some(config.hedwig.region.as_str()));
     assert_eq!(Some(format!("zk://{}", hub["ZOOKEEPER"].as_str().unwrap())), config.hedwig.metadata);
-    let start = folder.join("hedwig/start");
+    let start = directory.join("hedwig/start");
     let checked = Command::new("sh").arg("-n").arg(&start).output().unwrap();
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
     for part in ["zookeeper", "bookie", "hub"] {
@@ -203,16 +208,16 @@ fn the_hedwig_region_is_the_one_that_trimtab_looks_at() {
 }
 
 #[test]
-fn nats_flushes_every_write_and_trimtab_starts_dry() {
+fn nats_syncs_every_write_and_trimtab_defaults_to_dry_run() {
     let text = std::fs::read_to_string(file()).unwrap();
     assert!(text.contains("sync_interval: always"));
     assert!(text.contains("TRIMTAB_MODE: ${TRIMTAB_MODE:-dry-run}"));
-    let mut said = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    assert!(said.all(|line| !line.contains("password")), "no secrets in the file");
+    let mut settings = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    assert!(settings.all(|line| !line.contains("password")), "no secrets in the file");
 }
 
 #[test]
-fn trimtab_takes_the_file_that_it_is_given_there() {
+fn compose_configuration_file_is_valid() {
     let file = file().with_file_name("deploy").join("compose/trimtab.toml");
     let config = trimtab::config::Config::load(Some(&file)).unwrap();
     assert_eq!(config.mode, trimtab::config::RunMode::DryRun);

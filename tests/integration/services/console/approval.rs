@@ -1,4 +1,4 @@
-//! What is approved is what is handed over: exactly that, once, and with who approved it in the record.
+//! Approving a plan dispatches exactly the displayed actions, once, and records the approver in the audit log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,32 +15,32 @@ use trimtab_runtime::worker::Out;
 use trimtab_state::scans::{Gate, Leader};
 use uuid::Uuid;
 
-use super::ground::{Ground, NOW_MS};
+use super::fixture::{Fixture, NOW_MS};
 
-/// A console that signs for executors elsewhere, and whom they have to trust.
-async fn signing(caps: Caps) -> (Ground, Trusted) {
+/// A console that signs decisions for remote executors, and the key that they must trust.
+async fn signing_console(caps: Caps) -> (Fixture, Trusted) {
     let signer = Signer::ephemeral();
     let trusted = Trusted::new([signer.public_key()]).unwrap();
     let hands = |bus: &Arc<InProcess>| {
         let (signer, out) = (Box::new(signer), Out::new(bus.clone() as Arc<dyn Bus>));
         Hands::Signed { signer, out, instance: "test".to_owned() }
     };
-    (Ground::with(ConsoleConfig::default(), caps, hands).await, trusted)
+    (Fixture::with(ConsoleConfig::default(), caps, hands).await, trusted)
 }
 
-async fn scanned(ground: &Ground) {
+async fn record_finished_scan(fixture: &Fixture) {
     let leader = Leader { scan: ScanRef { id: Uuid::now_v7(), fence: 1 }, ended: true, at_ms: NOW_MS };
-    ground.scans.lead("pulsar", &leader).await.unwrap();
+    fixture.scans.lead("pulsar", &leader).await.unwrap();
 }
 
-/// Decisions that were handed on.
-async fn handed_on(ground: &Ground, trusted: &Trusted) -> Vec<Decision> {
-    ground.tasks.close();
-    ground.tasks.wait().await;
+/// Takes the dispatched decisions from the executor queue and verifies their signatures.
+async fn take_dispatched(fixture: &Fixture, trusted: &Trusted) -> Vec<Decision> {
+    fixture.tasks.close();
+    fixture.tasks.wait().await;
     let mut all = Vec::new();
-    while ground.bus.depth(Role::Executor).await.unwrap() > 0 {
+    while fixture.bus.depth(Role::Executor).await.unwrap() > 0 {
         let taken =
-            tokio::time::timeout(Duration::from_secs(10), ground.bus.take(Role::Executor)).await.unwrap().unwrap();
+            tokio::time::timeout(Duration::from_secs(10), fixture.bus.take(Role::Executor)).await.unwrap().unwrap();
         let event = taken.event.unwrap();
         trusted.check(&event).unwrap();
         let Body::Decision(decision) = event.body().unwrap() else { panic!("{event:?}") };
@@ -55,35 +55,35 @@ fn caps() -> Caps {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exactly_what_was_shown_is_handed_over_once() {
-    let (ground, trusted) = signing(caps()).await;
-    let plan = ground.plan().await;
+async fn approval_dispatches_exactly_the_displayed_actions_once() {
+    let (fixture, trusted) = signing_console(caps()).await;
+    let plan = fixture.plan().await;
     let id = plan["id"].as_str().unwrap();
-    assert!(ground.get("/plan/approve").await.body.contains("executors take nothing"), "there was no scan yet");
-    scanned(&ground).await;
-    let list = ground.get("/api/v1/plan/items?acts=true").await.json();
+    assert!(fixture.get("/plan/approve").await.body.contains("executors take nothing"), "there was no scan yet");
+    record_finished_scan(&fixture).await;
+    let list = fixture.get("/api/v1/plan/items?acts=true").await.json();
     let items = list["items"].as_array().unwrap();
-    let before = ground.get("/plan/approve").await;
-    // Somebody leaves two out: what was shown before is not what would be approved.
+    let before = fixture.get("/plan/approve").await;
+    // Deselecting 2 items invalidates the digest of the page shown earlier.
     let ids: Vec<String> = items.iter().map(|item| item["id"].to_string()).collect();
     let (out, ticked) = ids.split_at(2);
     let mut fields = vec![("plan", id)];
     fields.extend(ids.iter().map(|id| ("shown", id.as_str())));
     fields.extend(ticked.iter().map(|id| ("ticked", id.as_str())));
-    // The button that leads to the sum carries the ticks with it.
-    let list = ground.get("/plan?acts=true").await.body;
+    // The button that opens the summary also submits the selection.
+    let list = fixture.get("/plan?acts=true").await.body;
     let button = "<button form=\"ticks\" name=\"back\" value=\"/plan/approve\"";
     assert!(list.contains(button) && list.contains("<form id=\"ticks\""), "{list}");
     fields.push(("back", "/plan/approve"));
-    assert_eq!(ground.post("/plan/choose", &fields).await.header("location"), "/plan/approve");
+    assert_eq!(fixture.post("/plan/choose", &fields).await.header("location"), "/plan/approve");
     let digest = before.field("digest");
-    let stale = ground.post("/plan/approve", &[("plan", id), ("digest", &digest)]).await;
+    let stale = fixture.post("/plan/approve", &[("plan", id), ("digest", &digest)]).await;
     assert_eq!(stale.status, 409, "{stale:?}");
-    let other = ground.post("/plan/approve", &[("plan", "other"), ("digest", &digest)]).await;
+    let other = fixture.post("/plan/approve", &[("plan", "other"), ("digest", &digest)]).await;
     assert_eq!(other.status, 409);
-    assert_eq!((ground.kinds().len(), ground.bus.depth(Role::Executor).await.unwrap()), (0, 0));
-    let shown = ground.get("/plan/approve").await;
-    // Everything that it is about is named: on the page, and in the question.
+    assert_eq!((fixture.record_kinds().len(), fixture.bus.depth(Role::Executor).await.unwrap()), (0, 0));
+    let shown = fixture.get("/plan/approve").await;
+    // The page names every item, and the confirmation prompt names the deselected ones.
     let (acted_on, left_out) = shown.body.split_once("<h2>Left out: 2</h2>").unwrap();
     let question = acted_on.split("data-confirm=\"").nth(1).unwrap().split('"').next().unwrap();
     for item in items {
@@ -94,47 +94,47 @@ async fn exactly_what_was_shown_is_handed_over_once() {
     }
     let digest = shown.field("digest");
     let approve = [("plan", id), ("digest", digest.as_str())];
-    let outdated = async || ground.get("/").await.body.contains("its figures are from before that");
+    let outdated = async || fixture.get("/").await.body.contains("its figures are from before that");
     assert!(!outdated().await);
-    assert_eq!(ground.post("/plan/approve", &approve).await.header("location"), "/acts?done=approved");
-    assert!(outdated().await, "the overview offers again what was approved");
-    assert_eq!(ground.post("/plan/approve", &approve).await.status, 409, "twice is once");
-    let gate = ground.scans.gate(id.parse().unwrap()).await.unwrap().unwrap();
+    assert_eq!(fixture.post("/plan/approve", &approve).await.header("location"), "/acts?done=approved");
+    assert!(outdated().await, "the overview still offers the approved plan as current");
+    assert_eq!(fixture.post("/plan/approve", &approve).await.status, 409, "a plan can be approved only once");
+    let gate = fixture.scans.gate(id.parse().unwrap()).await.unwrap().unwrap();
     assert!(gate.closed().is_none() && gate.confirmed_by.is_some_and(|by| by.contains("on this machine")));
-    let records = ground.recorded();
-    assert_eq!(ground.kinds(), [RecordKind::Approve]);
+    let records = fixture.recorded();
+    assert_eq!(fixture.record_kinds(), [RecordKind::Approve]);
     assert_eq!((records[0].id.as_str(), &records[0].body["digest"]), (id, &serde_json::json!(digest)));
-    let handed = handed_on(&ground, &trusted).await;
-    assert!(handed.iter().all(|decision| decision.scan.id.to_string() == id));
-    let subjects: BTreeSet<String> = handed.iter().map(|decision| decision.subject.clone()).collect();
+    let dispatched = take_dispatched(&fixture, &trusted).await;
+    assert!(dispatched.iter().all(|decision| decision.scan.id.to_string() == id));
+    let subjects: BTreeSet<String> = dispatched.iter().map(|decision| decision.subject.clone()).collect();
     let of = |some: &[String]| -> BTreeSet<String> {
         let is = |item: &&serde_json::Value| some.contains(&item["id"].to_string());
         items.iter().filter(is).map(|item| item["subject"].as_str().unwrap().to_owned()).collect()
     };
-    assert_eq!((subjects.len(), subjects), (handed.len(), of(ticked)));
+    assert_eq!((subjects.len(), subjects), (dispatched.len(), of(ticked)));
     assert_eq!(of(out).len(), 2);
-    assert!(ground.get("/plan/approve").await.body.contains("approved this plan already"));
+    assert!(fixture.get("/plan/approve").await.body.contains("approved this plan already"));
 }
 
-/// How it goes is shown of the plan that was approved; once all of it has come to its end nobody can stop it any more.
+/// The console shows the progress of an approved plan. A finished plan cannot be stopped.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_is_followed_to_its_end() {
-    let (ground, trusted) = signing(caps()).await;
-    let id = ground.plan().await["id"].as_str().unwrap().to_owned();
-    scanned(&ground).await;
-    let digest = ground.get("/plan/approve").await.field("digest");
-    assert_eq!(ground.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await.status, 303);
-    let handed = handed_on(&ground, &trusted).await;
-    let acts = ground.get("/acts").await.body;
+async fn approved_plan_is_tracked_until_it_finishes() {
+    let (fixture, trusted) = signing_console(caps()).await;
+    let id = fixture.plan().await["id"].as_str().unwrap().to_owned();
+    record_finished_scan(&fixture).await;
+    let digest = fixture.get("/plan/approve").await.field("digest");
+    assert_eq!(fixture.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await.status, 303);
+    let dispatched = take_dispatched(&fixture, &trusted).await;
+    let acts = fixture.get("/acts").await.body;
     assert!(acts.contains(&format!("Plan <code>{id}</code>")) && acts.contains("It goes on."), "{acts}");
-    assert!(acts.contains(&format!("{} <span class=\"tag good\">handed on</span>", handed.len())), "{acts}");
+    assert!(acts.contains(&format!("{} <span class=\"tag good\">handed on</span>", dispatched.len())), "{acts}");
     let state = async || {
-        let limits = ground.get("/api/v1/limits").await.json();
+        let limits = fixture.get("/api/v1/limits").await.json();
         let scans = limits["scans"].as_array().unwrap();
         scans.iter().find(|scan| scan["id"] == id.as_str()).unwrap().clone()
     };
     assert_eq!((&state().await["state"], &state().await["plan"]), (&json!("approved"), &json!(true)));
-    for decision in &handed {
+    for decision in &dispatched {
         let body = json!({
             "decision": decision.id, "scan": decision.scan, "target": "pulsar", "subject": decision.subject, "verdict": decision.verdict,
             "status": "done", "reasons": [], "predicted": [], "freed": [], "predicted_bytes": 2, "freed_bytes": 2, "unloaded": true,
@@ -143,87 +143,87 @@ async fn a_plan_is_followed_to_its_end() {
         let id = decision.id.to_string();
         let entry =
             Entry { kind: RecordKind::Outcome, id, subject: decision.subject.clone(), trace_id: String::new(), body };
-        ground.journal.write(entry).await.unwrap();
+        fixture.journal.write(entry).await.unwrap();
     }
-    let page = ground.until("/acts", |page| page.body.contains("It came to its end.")).await.body;
-    assert!(page.contains(&format!("{} <span class=\"tag good\">done</span>", handed.len())), "{page}");
+    let page = fixture.poll_until("/acts", |page| page.body.contains("It came to its end.")).await.body;
+    assert!(page.contains(&format!("{} <span class=\"tag good\">done</span>", dispatched.len())), "{page}");
     let finished = state().await;
     assert_eq!((&finished["state"], &finished["by"]), (&json!("finished"), &state().await["by"]));
-    assert_eq!(finished["outcomes"], json!({"done": handed.len()}));
-    assert!(!ground.get("/limits").await.body.contains("action=\"/scans/stop\""));
-    let stop = ground.post("/scans/stop", &[("id", &id)]).await;
+    assert_eq!(finished["outcomes"], json!({"done": dispatched.len()}));
+    assert!(!fixture.get("/limits").await.body.contains("action=\"/scans/stop\""));
+    let stop = fixture.post("/scans/stop", &[("id", &id)]).await;
     assert!(stop.status == 409 && stop.body.contains("came to its end already"), "{stop:?}");
-    assert!(!ground.kinds().contains(&RecordKind::Stop));
+    assert!(!fixture.record_kinds().contains(&RecordKind::Stop));
 }
 
-/// Who approves relies on the record.
+/// An approver relies on the audit log.
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_approved_on_a_record_that_cannot_be_believed() {
-    let (ground, _) = signing(caps()).await;
-    let id = ground.plan().await["id"].as_str().unwrap().to_owned();
-    scanned(&ground).await;
-    let wish = [("subject", "persistent://acme/live/kept"), ("until", "")];
-    assert_eq!(ground.post("/protect", &wish).await.status, 303);
-    ground.until("/api/v1/record", |answer| answer.json()[0]["records"] == 1).await;
-    let digest = ground.get("/plan/approve").await.field("digest");
-    ground.tamper("live/kept", "live/gone");
-    let refused = ground.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await;
+async fn tampered_audit_log_prevents_approval() {
+    let (fixture, _) = signing_console(caps()).await;
+    let id = fixture.plan().await["id"].as_str().unwrap().to_owned();
+    record_finished_scan(&fixture).await;
+    let protection = [("subject", "persistent://acme/live/kept"), ("until", "")];
+    assert_eq!(fixture.post("/protect", &protection).await.status, 303);
+    fixture.poll_until("/api/v1/record", |response| response.json()[0]["records"] == 1).await;
+    let digest = fixture.get("/plan/approve").await.field("digest");
+    fixture.tamper("live/kept", "live/gone");
+    let refused = fixture.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await;
     assert!(refused.status == 409 && refused.body.contains("the record cannot be believed"), "{refused:?}");
-    assert_eq!(ground.bus.depth(Role::Executor).await.unwrap(), 0);
-    assert!(!ground.get("/plan/approve").await.body.contains("name=\"digest\""));
+    assert_eq!(fixture.bus.depth(Role::Executor).await.unwrap(), 0);
+    assert!(!fixture.get("/plan/approve").await.body.contains("name=\"digest\""));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_limit_has_to_be_confirmed_as_well() {
-    let (ground, trusted) = signing(Caps { max_share: 0.01, ..Caps::default() }).await;
-    let plan = ground.plan().await;
-    scanned(&ground).await;
-    let shown = ground.get("/plan/approve").await;
+async fn exceeded_safety_limit_needs_explicit_confirmation() {
+    let (fixture, trusted) = signing_console(Caps { max_share: 0.01, ..Caps::default() }).await;
+    let plan = fixture.plan().await;
+    record_finished_scan(&fixture).await;
+    let shown = fixture.get("/plan/approve").await;
     assert!(shown.body.contains("max_share") && shown.body.contains("although"), "{shown:?}");
     let (id, digest) = (plan["id"].as_str().unwrap(), shown.field("digest"));
     let approve = [("plan", id), ("digest", digest.as_str())];
-    assert_eq!(ground.post("/plan/approve", &approve).await.status, 409);
-    assert_eq!(ground.kinds(), []);
+    assert_eq!(fixture.post("/plan/approve", &approve).await.status, 409);
+    assert_eq!(fixture.record_kinds(), []);
     let although = [&approve[..], &[("although", "yes")]].concat();
-    assert_eq!(ground.post("/plan/approve", &although).await.status, 303);
-    assert!(ground.recorded()[0].body["confirmed"].as_str().unwrap().contains("max_share"));
-    assert!(!handed_on(&ground, &trusted).await.is_empty());
+    assert_eq!(fixture.post("/plan/approve", &although).await.status, 303);
+    assert!(fixture.recorded()[0].body["confirmed"].as_str().unwrap().contains("max_share"));
+    assert!(!take_dispatched(&fixture, &trusted).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_executors_would_refuse_cannot_be_approved() {
-    let (ground, _) = signing(Caps { max_acts: 3, ..caps() }).await;
-    let plan = ground.plan().await;
-    scanned(&ground).await;
-    let shown = ground.get("/plan/approve").await;
+async fn plan_above_max_acts_cannot_be_approved() {
+    let (fixture, _) = signing_console(Caps { max_acts: 3, ..caps() }).await;
+    let plan = fixture.plan().await;
+    record_finished_scan(&fixture).await;
+    let shown = fixture.get("/plan/approve").await;
     assert!(shown.body.contains("max_acts") && !shown.body.contains("name=\"digest\""), "{shown:?}");
     let approve = [("plan", plan["id"].as_str().unwrap()), ("digest", "x"), ("although", "yes")];
-    assert_eq!(ground.post("/plan/approve", &approve).await.status, 409);
-    assert_eq!(ground.bus.depth(Role::Executor).await.unwrap(), 0);
+    assert_eq!(fixture.post("/plan/approve", &approve).await.status, 409);
+    assert_eq!(fixture.bus.depth(Role::Executor).await.unwrap(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_scan_is_confirmed_for_the_reason_that_was_read() {
-    let ground = Ground::start().await;
+async fn stopped_scan_is_confirmed_only_for_the_displayed_reason() {
+    let fixture = Fixture::start().await;
     let scan = ScanRef { id: Uuid::now_v7(), fence: 1 };
     let proposed = Proposed { acts: 2, ledgers: 3, bytes: 4 };
     let gate = Gate { scan, proposed, stopped: Some("too many".to_owned()), confirmed_by: None, incomplete: false };
-    ground.scans.approve(&gate).await.unwrap();
+    fixture.scans.approve(&gate).await.unwrap();
     let id = scan.id.to_string();
-    let page = ground.get("/limits").await;
+    let page = fixture.get("/limits").await;
     assert!(page.body.contains("too many") && page.body.contains(&id), "{page:?}");
-    let closed = async || ground.scans.gate(scan.id).await.unwrap().unwrap().closed().map(str::to_owned);
-    assert_eq!(ground.post("/scans/confirm", &[("id", &id), ("why", "another")]).await.status, 409);
+    let closed = async || fixture.scans.gate(scan.id).await.unwrap().unwrap().closed().map(str::to_owned);
+    assert_eq!(fixture.post("/scans/confirm", &[("id", &id), ("why", "another")]).await.status, 409);
     assert!(closed().await.is_some());
     for _ in 0..2 {
-        assert_eq!(ground.post("/scans/confirm", &[("id", &id), ("why", "too many")]).await.status, 303);
+        assert_eq!(fixture.post("/scans/confirm", &[("id", &id), ("why", "too many")]).await.status, 303);
     }
-    assert_eq!((closed().await, ground.kinds()), (None, vec![RecordKind::Confirm]));
+    assert_eq!((closed().await, fixture.record_kinds()), (None, vec![RecordKind::Confirm]));
     for _ in 0..2 {
-        assert_eq!(ground.post("/scans/stop", &[("id", &id)]).await.status, 303);
+        assert_eq!(fixture.post("/scans/stop", &[("id", &id)]).await.status, 303);
     }
     assert!(closed().await.is_some_and(|why| why.contains("stopped it")));
-    assert_eq!(ground.kinds(), [RecordKind::Confirm, RecordKind::Stop]);
+    assert_eq!(fixture.record_kinds(), [RecordKind::Confirm, RecordKind::Stop]);
     let both = ["confirmed what a limit had stopped", "nothing more of it begins"];
-    ground.until(&format!("/story?about={id}"), |page| both.iter().all(|says| page.body.contains(says))).await;
+    fixture.poll_until(&format!("/story?about={id}"), |page| both.iter().all(|text| page.body.contains(text))).await;
 }

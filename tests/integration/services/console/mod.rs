@@ -1,7 +1,7 @@
-//! The console: what it shows, who may do what on it, and that what is approved is what is handed over.
+//! The console: its pages, access control and plan approval.
 
 mod access;
-mod answers;
 mod approval;
 mod browser;
-mod ground;
+mod fixture;
+mod responses;

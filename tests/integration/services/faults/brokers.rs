@@ -1,4 +1,4 @@
-//! Brokers that refuse, fail, hang, send elsewhere, or say "done" before it is.
+//! Brokers that refuse, fail, hang, redirect, or report success before the work is done.
 
 use std::io::Read;
 use std::net::TcpListener;
@@ -8,106 +8,106 @@ use std::time::Duration;
 
 use wiremock::{Request, Respond, ResponseTemplate};
 
-use super::ground::{Acted, Ground, LEDGERS, Stage, Trims, act_on};
+use super::fixture::{ActionResult, Fixture, LEDGERS, MockBrokers, TrimResponder, run_action};
 
 const CONFIG: &str = "[limits]\nbroker_timeout = \"1s\"\nsettle = \"2s\"\nmetadata_rate = 0.0\n";
 
-/// Nothing was freed, and nothing counts as freed.
-fn nothing_freed(ground: &Ground, number: usize, acted: &Acted) {
-    assert_eq!(ground.ids(number).len(), LEDGERS, "{acted:#?}");
-    assert_eq!((acted.freed(), acted.outcome["freed_bytes"].as_i64()), (0, Some(0)), "{acted:#?}");
-    let tally = &acted.ended.json()["tally"];
+/// Asserts that no ledger was deleted or counted as freed.
+fn assert_nothing_freed(fixture: &Fixture, number: usize, result: &ActionResult) {
+    assert_eq!(fixture.ledger_ids(number).len(), LEDGERS, "{result:#?}");
+    assert_eq!((result.freed(), result.outcome["freed_bytes"].as_i64()), (0, Some(0)), "{result:#?}");
+    let tally = &result.ended.json()["tally"];
     assert_eq!((tally["ledgers"].as_u64(), tally["bytes"].as_i64()), (Some(0), Some(0)), "{tally}");
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn answers_that_are_no_success_free_nothing_and_fail_the_run() {
-    let ground = Ground::new("faults", 96);
-    let config = ground.file("config.toml", CONFIG);
-    let stage = Stage::new();
+fn error_responses_free_nothing_and_fail_the_run() {
+    let fixture = Fixture::new("faults", 96);
+    let config = fixture.file("config.toml", CONFIG);
+    let mocks = MockBrokers::new();
     let answer = |status: u16| ResponseTemplate::new(status).set_body_json(serde_json::json!({ "reason": "because" }));
-    // After an answer that may have loaded the topic it is closed again; after one that did not, it is left alone: asking
-    // for its statistics would load it.
-    let (alone, closed) = (&["trim"][..], &["trim", "stats", "unload"][..]);
+    // If the request may have loaded the topic, the topic is unloaded. Otherwise no further call is made, because a
+    // stats request would load it.
+    let (trim_only, trim_and_unload) = (&["trim"][..], &["trim", "stats", "unload"][..]);
     let cases = [
-        (answer(401), "check the token", alone),
-        (answer(403), "403", alone),
-        (answer(404), "404", alone),
-        (answer(405), "405", alone),
-        (answer(409), "409", alone),
-        (answer(412), "412", closed),
-        (answer(429), "429", closed),
-        (answer(500), "because", closed),
-        (answer(503), "503", closed),
-        (answer(204).set_delay(Duration::from_secs(3)), "the request may have been executed", closed),
+        (answer(401), "check the token", trim_only),
+        (answer(403), "403", trim_only),
+        (answer(404), "404", trim_only),
+        (answer(405), "405", trim_only),
+        (answer(409), "409", trim_only),
+        (answer(412), "412", trim_and_unload),
+        (answer(429), "429", trim_and_unload),
+        (answer(500), "because", trim_and_unload),
+        (answer(503), "503", trim_and_unload),
+        (answer(204).set_delay(Duration::from_secs(3)), "the request may have been executed", trim_and_unload),
     ];
-    for (case, (answer, says, calls)) in cases.into_iter().enumerate() {
-        let broker = stage.broker(answer);
-        let acted = act_on(&ground, case * 8, &config, &[broker.url()], &[]);
-        assert_eq!(acted.ended.code, 1, "{says}: {acted:#?}");
-        assert_eq!((acted.outcome["status"].as_str(), acted.intents), (Some("failed"), 1), "{says}: {acted:#?}");
-        assert!(acted.says().contains(says), "{says}: {}", acted.says());
-        assert_eq!(broker.calls(), calls, "{says}");
-        nothing_freed(&ground, case * 8, &acted);
+    for (case, (answer, expected, calls)) in cases.into_iter().enumerate() {
+        let broker = mocks.broker(answer);
+        let result = run_action(&fixture, case * 8, &config, &[broker.url()], &[]);
+        assert_eq!(result.ended.code, 1, "{expected}: {result:#?}");
+        assert_eq!((result.outcome["status"].as_str(), result.intents), (Some("failed"), 1), "{expected}: {result:#?}");
+        assert!(result.reasons_text().contains(expected), "{expected}: {}", result.reasons_text());
+        assert_eq!(broker.calls(), calls, "{expected}");
+        assert_nothing_freed(&fixture, case * 8, &result);
     }
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn done_is_what_the_metadata_shows() {
-    let ground = Ground::new("faults", 96);
-    let config = ground.file("config.toml", CONFIG);
-    let stage = Stage::new();
-    let trims = Trims::of(&ground);
-    // 204 at once, the list shrinks later, but in time.
-    let late = stage.broker(Trims { after: Duration::from_millis(1200), ..trims.clone() });
-    let acted = act_on(&ground, 0, &config, &[late.url()], &[]);
-    assert_eq!((acted.ended.code, acted.outcome["status"].as_str()), (0, Some("done")), "{acted:#?}");
-    assert_eq!((acted.freed(), ground.ids(0).len()), (LEDGERS - 1, 1), "{acted:#?}");
+fn outcome_follows_metadata_instead_of_response() {
+    let fixture = Fixture::new("faults", 96);
+    let config = fixture.file("config.toml", CONFIG);
+    let mocks = MockBrokers::new();
+    let trims = TrimResponder::new(&fixture);
+    // An immediate 204, and the ledger list shrinks within the timeout.
+    let late = mocks.broker(TrimResponder { after: Duration::from_millis(1200), ..trims.clone() });
+    let result = run_action(&fixture, 0, &config, &[late.url()], &[]);
+    assert_eq!((result.ended.code, result.outcome["status"].as_str()), (0, Some("done")), "{result:#?}");
+    assert_eq!((result.freed(), fixture.ledger_ids(0).len()), (LEDGERS - 1, 1), "{result:#?}");
     assert_eq!(late.calls(), ["trim", "stats", "unload"]);
 
     // 204, and the list never shrinks.
-    let never = stage.broker(ResponseTemplate::new(204));
-    let acted = act_on(&ground, 8, &config, &[never.url()], &[]);
-    assert_eq!((acted.ended.code, acted.outcome["status"].as_str()), (4, Some("pending")), "{acted:#?}");
-    assert!(acted.says().contains("0 of 3 ledgers within 2 s"), "{}", acted.says());
-    nothing_freed(&ground, 8, &acted);
+    let never = mocks.broker(ResponseTemplate::new(204));
+    let result = run_action(&fixture, 8, &config, &[never.url()], &[]);
+    assert_eq!((result.ended.code, result.outcome["status"].as_str()), (4, Some("pending")), "{result:#?}");
+    assert!(result.reasons_text().contains("0 of 3 ledgers within 2 s"), "{}", result.reasons_text());
+    assert_nothing_freed(&fixture, 8, &result);
 
-    // Half of it: what is gone counts, the act does not count as done.
-    let half = stage.broker(Trims { ledgers: 1, ..trims.clone() });
-    let acted = act_on(&ground, 16, &config, &[half.url()], &[]);
-    assert_eq!((acted.ended.code, acted.outcome["status"].as_str()), (4, Some("pending")), "{acted:#?}");
-    assert_eq!((acted.freed(), ground.ids(16).len()), (1, LEDGERS - 1), "{acted:#?}");
+    // A partial trim: the deleted ledger is counted, but the action stays pending.
+    let half = mocks.broker(TrimResponder { ledgers: 1, ..trims.clone() });
+    let result = run_action(&fixture, 16, &config, &[half.url()], &[]);
+    assert_eq!((result.ended.code, result.outcome["status"].as_str()), (4, Some("pending")), "{result:#?}");
+    assert_eq!((result.freed(), fixture.ledger_ids(16).len()), (1, LEDGERS - 1), "{result:#?}");
 
-    // An error, and yet it was carried out.
-    let liar = stage.broker(Trims { answer: 500, ..trims.clone() });
-    let acted = act_on(&ground, 24, &config, &[liar.url()], &[]);
-    assert_eq!((acted.outcome["status"].as_str(), acted.freed()), (Some("done"), LEDGERS - 1), "{acted:#?}");
-    assert!(acted.says().contains("500"), "{}", acted.says());
+    // The broker trims the topic but returns an error.
+    let misreporting = mocks.broker(TrimResponder { answer: 500, ..trims.clone() });
+    let result = run_action(&fixture, 24, &config, &[misreporting.url()], &[]);
+    assert_eq!((result.outcome["status"].as_str(), result.freed()), (Some("done"), LEDGERS - 1), "{result:#?}");
+    assert!(result.reasons_text().contains("500"), "{}", result.reasons_text());
 
-    // Somebody came meanwhile: it stays open.
-    let used = stage.bare();
+    // A producer connected during the action, so the topic stays loaded.
+    let used = mocks.bare_broker();
     used.on("POST", "/trim$", trims.clone());
-    let somebody = serde_json::json!({ "publishers": [{}], "subscriptions": {} });
-    used.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(somebody));
-    let acted = act_on(&ground, 32, &config, &[used.url()], &[]);
-    assert_eq!((acted.ended.code, used.calls().join(" ").as_str()), (0, "trim stats"), "{acted:#?}");
-    assert!(acted.says().contains("1 producer and"), "{}", acted.says());
+    let one_producer = serde_json::json!({ "publishers": [{}], "subscriptions": {} });
+    used.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(one_producer));
+    let result = run_action(&fixture, 32, &config, &[used.url()], &[]);
+    assert_eq!((result.ended.code, used.calls().join(" ").as_str()), (0, "trim stats"), "{result:#?}");
+    assert!(result.reasons_text().contains("1 producer and"), "{}", result.reasons_text());
 
-    // It cannot be closed again: said, but what was freed was freed.
-    let stuck = stage.bare();
+    // The unload fails. The outcome reports that, and is still `done`.
+    let stuck = mocks.bare_broker();
     stuck.on("POST", "/trim$", trims);
     stuck.on("GET", "/stats$", ResponseTemplate::new(500));
-    let acted = act_on(&ground, 40, &config, &[stuck.url()], &[]);
-    assert_eq!((acted.outcome["status"].as_str(), acted.outcome["unloaded"].as_bool()), (Some("done"), Some(false)));
-    assert!(acted.says().contains("cannot unload the topic"), "{}", acted.says());
+    let result = run_action(&fixture, 40, &config, &[stuck.url()], &[]);
+    assert_eq!((result.outcome["status"].as_str(), result.outcome["unloaded"].as_bool()), (Some("done"), Some(false)));
+    assert!(result.reasons_text().contains("cannot unload the topic"), "{}", result.reasons_text());
 }
 
-/// Sends a call to another address, path and all.
-struct Elsewhere(String);
+/// Redirects to the same path at another address.
+struct Redirect(String);
 
-impl Respond for Elsewhere {
+impl Respond for Redirect {
     fn respond(&self, request: &Request) -> ResponseTemplate {
         ResponseTemplate::new(307).insert_header("location", format!("{}{}", self.0, request.url.path()))
     }
@@ -116,59 +116,59 @@ impl Respond for Elsewhere {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn redirects_are_followed_to_known_brokers_only() {
-    let ground = Ground::new("faults", 96);
-    let config = ground.file("config.toml", CONFIG);
-    let token = ground.file("token", "a-secret-token\n");
-    let stage = Stage::new();
+    let fixture = Fixture::new("faults", 96);
+    let config = fixture.file("config.toml", CONFIG);
+    let token = fixture.file("token", "a-secret-token\n");
+    let mocks = MockBrokers::new();
     let bearer = |request: &Request| request.headers.get("authorization").map(|v| v.to_str().unwrap().to_owned());
 
-    // To a host that nobody allowed: nothing is sent there, not even without the token.
-    let stranger = stage.broker(Trims::of(&ground));
-    let broker = stage.broker(Elsewhere(stranger.url()));
-    let acted = act_on(&ground, 0, &config, &[broker.url()], &["--token-file", &token]);
-    assert_eq!((acted.ended.code, acted.outcome["status"].as_str()), (1, Some("failed")), "{acted:#?}");
-    assert!(acted.says().contains("not a known broker"), "{}", acted.says());
-    assert!(stranger.requests().is_empty(), "{:?}", stranger.requests());
-    nothing_freed(&ground, 0, &acted);
+    // A host that is not allowed receives no request, not even without the token.
+    let unknown = mocks.broker(TrimResponder::new(&fixture));
+    let broker = mocks.broker(Redirect(unknown.url()));
+    let result = run_action(&fixture, 0, &config, &[broker.url()], &["--token-file", &token]);
+    assert_eq!((result.ended.code, result.outcome["status"].as_str()), (1, Some("failed")), "{result:#?}");
+    assert!(result.reasons_text().contains("not a known broker"), "{}", result.reasons_text());
+    assert!(unknown.requests().is_empty(), "{:?}", unknown.requests());
+    assert_nothing_freed(&fixture, 0, &result);
 
-    // To one that is allowed: the same method, with the token.
-    let owner = stage.broker(Trims::of(&ground));
-    let broker = stage.broker(Elsewhere(owner.url()));
+    // An allowed host receives the same method with the token.
+    let owner = mocks.broker(TrimResponder::new(&fixture));
+    let broker = mocks.broker(Redirect(owner.url()));
     let allowed = ["--token-file", &token, "--allowed-host", &owner.host()];
-    let acted = act_on(&ground, 8, &config, &[broker.url()], &allowed);
-    assert_eq!((acted.ended.code, acted.freed()), (0, LEDGERS - 1), "{acted:#?}");
+    let result = run_action(&fixture, 8, &config, &[broker.url()], &allowed);
+    assert_eq!((result.ended.code, result.freed()), (0, LEDGERS - 1), "{result:#?}");
     let sent = owner.requests();
     assert_eq!((sent.len(), sent[0].method.as_str()), (1, "POST"), "{sent:?}");
     assert!(sent.iter().chain(&broker.requests()).all(|r| bearer(r).as_deref() == Some("Bearer a-secret-token")));
 
-    // Round in a circle: it ends, after as many steps as a call may take.
-    let broker = stage.bare();
-    broker.on("POST", "/trim$", Elsewhere(broker.url()));
-    let acted = act_on(&ground, 16, &config, &[broker.url()], &["--token-file", &token]);
-    assert!(acted.says().contains("more than 5 redirects"), "{}", acted.says());
+    // A redirect loop ends at the redirect limit.
+    let broker = mocks.bare_broker();
+    broker.on("POST", "/trim$", Redirect(broker.url()));
+    let result = run_action(&fixture, 16, &config, &[broker.url()], &["--token-file", &token]);
+    assert!(result.reasons_text().contains("more than 5 redirects"), "{}", result.reasons_text());
     assert_eq!(broker.calls().iter().filter(|call| *call == "trim").count(), 6);
-    nothing_freed(&ground, 16, &acted);
+    assert_nothing_freed(&fixture, 16, &result);
 
-    // To no address at all, and by another protocol.
+    // An invalid address, and another protocol.
     for (number, location) in [(24, "http://["), (32, "ftp://127.0.0.1/x")] {
-        let broker = stage.broker(ResponseTemplate::new(307).insert_header("location", location));
-        let acted = act_on(&ground, number, &config, &[broker.url()], &[]);
-        assert_eq!((acted.ended.code, acted.outcome["status"].as_str()), (1, Some("failed")), "{acted:#?}");
-        nothing_freed(&ground, number, &acted);
+        let broker = mocks.broker(ResponseTemplate::new(307).insert_header("location", location));
+        let result = run_action(&fixture, number, &config, &[broker.url()], &[]);
+        assert_eq!((result.ended.code, result.outcome["status"].as_str()), (1, Some("failed")), "{result:#?}");
+        assert_nothing_freed(&fixture, number, &result);
     }
-    // The token is nowhere in what was printed or recorded.
+    // The token does not appear in the audit log.
     for number in [0, 8, 16] {
-        let state = ground.state(&format!("topic-{number}"));
+        let state = fixture.state(&format!("topic-{number}"));
         let record = std::fs::read_to_string(state.join("audit/executor.jsonl")).unwrap();
         assert!(!record.contains("a-secret-token"));
     }
 }
 
-/// Takes a request and goes away without an answer; how often.
-fn mute() -> (String, Arc<AtomicUsize>) {
+/// Starts a server that reads a request and closes the connection. Returns its URL and a request counter.
+fn start_silent_server() -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, taken) = (format!("http://{}", listener.local_addr().unwrap()), Arc::new(AtomicUsize::new(0)));
-    let count = taken.clone();
+    let (url, received) = (format!("http://{}", listener.local_addr().unwrap()), Arc::new(AtomicUsize::new(0)));
+    let count = received.clone();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let mut head = [0; 4096];
@@ -177,30 +177,31 @@ fn mute() -> (String, Arc<AtomicUsize>) {
             }
         }
     });
-    (url, taken)
+    (url, received)
 }
 
-/// The second broker takes over from one that is not there, but never from one that may have done it already. The names are
-/// those of Kafka Connect's topics: no word in them may decide.
+/// A call fails over to the second broker if the first is unreachable, but never if the first may have executed it. The
+/// topic names contain "connect", as those of Kafka Connect do, to show that words in an error do not affect this
+/// choice.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn another_broker_is_asked_only_when_nothing_was_sent() {
-    let ground = Ground::new("connect", 16);
-    let config = ground.file("config.toml", CONFIG);
-    let stage = Stage::new();
-    let nobody = {
+fn failover_happens_only_if_no_request_was_sent() {
+    let fixture = Fixture::new("connect", 16);
+    let config = fixture.file("config.toml", CONFIG);
+    let mocks = MockBrokers::new();
+    let unreachable = {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         format!("http://{}", listener.local_addr().unwrap())
     };
-    let second = stage.broker(Trims::of(&ground));
-    let acted = act_on(&ground, 0, &config, &[nobody, second.url()], &[]);
-    assert_eq!((acted.ended.code, acted.freed()), (0, LEDGERS - 1), "{acted:#?}");
+    let second = mocks.broker(TrimResponder::new(&fixture));
+    let result = run_action(&fixture, 0, &config, &[unreachable, second.url()], &[]);
+    assert_eq!((result.ended.code, result.freed()), (0, LEDGERS - 1), "{result:#?}");
 
-    let (mute, taken) = mute();
-    let second = stage.broker(Trims::of(&ground));
-    let acted = act_on(&ground, 8, &config, &[mute, second.url()], &[]);
-    assert_eq!((acted.ended.code, acted.outcome["status"].as_str()), (1, Some("failed")), "{acted:#?}");
-    assert!(taken.load(Ordering::SeqCst) > 0);
+    let (silent, received) = start_silent_server();
+    let second = mocks.broker(TrimResponder::new(&fixture));
+    let result = run_action(&fixture, 8, &config, &[silent, second.url()], &[]);
+    assert_eq!((result.ended.code, result.outcome["status"].as_str()), (1, Some("failed")), "{result:#?}");
+    assert!(received.load(Ordering::SeqCst) > 0);
     assert!(!second.calls().contains(&"trim".to_owned()), "{:?}", second.calls());
-    nothing_freed(&ground, 8, &acted);
+    assert_nothing_freed(&fixture, 8, &result);
 }

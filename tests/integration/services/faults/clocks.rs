@@ -1,28 +1,31 @@
-//! Clocks that are wrong: that of trimtab a day behind, a day ahead, 400 days ahead, or stepping while a run is under way, while
-//! that of the cluster is right. Brokers go by their own clock, so nothing goes that is not due; and once the clock is right again,
-//! the rest is done.
+//! Clock skew: trimtab's clock is 1 or 400 days off, or jumps during a run, while the cluster's clock is correct.
+//! Brokers use their own clock, so only due data is deleted. Once the clock is corrected, later runs do the remaining
+//! work.
 
 use trimtab_scanner::once::{Judgement, Ran};
 use trimtab_simulation::cluster::DAY;
 
-use super::inside::{DUE, Ground, all_due, clean_runs, each, in_order, lost, only_what_is_due, quiet};
-use super::points::{Mode, Point, Points};
+use super::in_process::{
+    DUE, Fixture, all_due, assert_invariants, assert_only_due_deleted, assert_recovery, deleted_counts,
+    discover_points, run_trials,
+};
+use super::injection::{InjectionPoint, Injector, Mode};
 
 const SKEWS: [i64; 4] = [-DAY, DAY, 400 * DAY, -400 * DAY];
 
-fn points() -> Vec<Point> {
-    quiet(async |process| {
+fn points() -> Vec<InjectionPoint> {
+    discover_points(async |process| {
         assert_eq!(process.run().await.unwrap().judgement(), Judgement::Done);
     })
 }
 
-/// One run with a wrong clock, then some with a right one.
-fn trial(mut ground: Ground, points: &Points) {
-    let before = ground.cluster.filled();
-    let first = ground.process(points, async |process| process.run().await);
-    in_order(&ground);
-    let gone = lost(&before, &ground.cluster.filled());
-    only_what_is_due(&gone);
+/// Runs once with a skewed clock, then with a correct one.
+fn trial(mut fixture: Fixture, points: &Injector) {
+    let before = fixture.cluster.filled();
+    let first = fixture.process(points, async |process| process.run().await);
+    assert_invariants(&fixture);
+    let deleted = deleted_counts(&before, &fixture.cluster.filled());
+    assert_only_due_deleted(&deleted);
     match first {
         // Crashed.
         None => {}
@@ -31,40 +34,40 @@ fn trial(mut ground: Ground, points: &Points) {
         Some(Ok(ran)) => {
             let Ran::Through { tally, .. } = &ran else { panic!("{ran:?}") };
             let done = ran.judgement() == Judgement::Done;
-            assert!(!done || gone == all_due() || tally.outcomes() < DUE.len() as u64, "{ran:?}");
-            assert!(done || !tally.problems.is_empty(), "it does not say why: {ran:?}");
+            assert!(!done || deleted == all_due() || tally.outcomes() < DUE.len() as u64, "{ran:?}");
+            assert!(done || !tally.problems.is_empty(), "an unfinished run reports no cause: {ran:?}");
         }
     }
-    ground.skew_ms = 0;
-    clean_runs(&ground, &before, false);
+    fixture.skew_ms = 0;
+    assert_recovery(&fixture, &before, false);
 }
 
 #[test]
-fn a_clock_that_is_wrong_all_the_time() {
+fn constant_clock_skew_deletes_only_due_data() {
     for skew_ms in SKEWS {
-        let ground = Ground::skewed(skew_ms);
-        trial(ground, &Points::default());
+        let fixture = Fixture::skewed(skew_ms);
+        trial(fixture, &Injector::default());
     }
 }
 
 #[test]
-fn a_clock_that_steps_during_the_run() {
-    each(&points(), &SKEWS.map(Mode::Step), &[false], |point, mode, _| {
-        let points = Points::with(point.clone(), mode);
-        trial(Ground::that_loses(false, 10), &points);
+fn clock_jump_during_run_deletes_only_due_data() {
+    run_trials(&points(), &SKEWS.map(Mode::Step), &[false], |point, mode, _| {
+        let points = Injector::with(point.clone(), mode);
+        trial(Fixture::with_spare_budget(false, 10), &points);
         points.reached()
     });
 }
 
-/// What a process with a wrong clock leaves behind when it crashes keeps nobody waiting who has the right time.
+/// State left by a crashed process with a skewed clock does not block a process with a correct clock.
 #[test]
-fn a_process_that_crashes_with_a_wrong_clock() {
-    let firsts: Vec<Point> = points().into_iter().filter(|point| point.number == 0).collect();
+fn crash_with_skewed_clock_does_not_block_next_run() {
+    let firsts: Vec<InjectionPoint> = points().into_iter().filter(|point| point.number == 0).collect();
     for skew_ms in SKEWS {
-        each(&firsts, &[Mode::CrashAfter], &[false], |point, mode, _| {
-            let points = Points::with(point.clone(), mode);
-            trial(Ground::skewed(skew_ms), &points);
-            // Some calls are not made where nothing is due by that clock.
+        run_trials(&firsts, &[Mode::CrashAfter], &[false], |point, mode, _| {
+            let points = Injector::with(point.clone(), mode);
+            trial(Fixture::skewed(skew_ms), &points);
+            // Some calls are not made if nothing is due by the skewed clock.
             points.reached() || skew_ms < 0
         });
     }

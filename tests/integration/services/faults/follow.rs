@@ -1,4 +1,5 @@
-//! Following changes on a real ZooKeeper: what changes or falls due is looked at, and little else; what was missed is found.
+//! `--follow` on a real ZooKeeper: topics that change or become due are rescanned with few other reads, and missed
+//! changes are found later.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,11 +26,11 @@ use trimtab_tests::now_ms;
 use trimtab_tests::pulsar::Part;
 use trimtab_tests::zk_proxy::{Op, ZkProxy};
 
-use super::ground::Ground;
+use super::fixture::Fixture;
 
 const TARGET: &str = "pulsar";
 const TOPICS: usize = 4_000;
-/// Retention of the ground's topics.
+/// Retention of the seeded topics.
 const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -37,19 +38,19 @@ pub(crate) fn policy() -> Policy {
     Policy::new(PolicyConfig::default(), "test").unwrap()
 }
 
-/// What a scanner proposes: the ledgers that would go, by topic.
+/// The ledgers proposed for deletion, by topic.
 pub(crate) type Proposals = BTreeMap<String, Vec<i64>>;
 
 #[derive(Default)]
 struct Seen {
     proposals: Proposals,
-    /// Topics each time one was proposed.
+    /// One entry for each time that a topic was proposed.
     all: Vec<String>,
     reports: Vec<ScanReport>,
 }
 
-/// A scanner, and whoever follows; in the place of the decider and the audit, the test's own notes.
-pub(crate) struct Crew {
+/// A scanner and its followers. Recording tasks replace the decider and the audit worker.
+pub(crate) struct WorkerSet {
     pub(crate) bus: Arc<dyn Bus>,
     pub(crate) store: Arc<MemoryStore>,
     inventory: Arc<dyn Inventory>,
@@ -61,22 +62,22 @@ pub(crate) struct Crew {
     tasks: JoinSet<()>,
 }
 
-/// A reader that notices within seconds that a server is away, and gives its sessions up.
-async fn reader(address: &str) -> Arc<dyn Inventory> {
+/// An inventory with a 4 s session timeout, so that it detects an outage quickly.
+async fn connect_inventory(address: &str) -> Arc<dyn Inventory> {
     let connection = Connection::parse(&format!("zk://{address}")).unwrap();
     let options = ZkOptions { session_timeout: Duration::from_secs(4), ..ZkOptions::default() };
     let zk = Zk::connect(connection, options, Arc::new(Pace::new(0.0).unwrap())).await.unwrap();
     Arc::new(PulsarInventory::new(zk, Settings::default(), None))
 }
 
-impl Crew {
+impl WorkerSet {
     pub(crate) fn new(
         inventory: Arc<dyn Inventory>,
         clock: Clock,
         caps: Caps,
         interval: Duration,
         every: Duration,
-    ) -> Crew {
+    ) -> WorkerSet {
         let bus: Arc<dyn Bus> = Arc::new(InProcess::new(BusOptions::default()));
         let store = Arc::new(MemoryStore::default());
         let (seen, stop) = (Arc::<Mutex<Seen>>::default(), CancellationToken::new());
@@ -96,12 +97,12 @@ impl Crew {
         let options = LoopOptions { at_once: 1, ..LoopOptions::default() };
         tasks.spawn(worker::run(Arc::new(scanner), bus.clone(), options, Arc::new(Metrics::new()), stop.clone()));
         for role in [Role::Decider, Role::Audit] {
-            tasks.spawn(note(bus.clone(), role, seen.clone(), clock.clone()));
+            tasks.spawn(record_events(bus.clone(), role, seen.clone(), clock.clone()));
         }
-        Crew { bus, store, inventory, clock, interval, every, seen, stop, tasks }
+        WorkerSet { bus, store, inventory, clock, interval, every, seen, stop, tasks }
     }
 
-    /// Starts to follow. Aborting the task is a sudden death.
+    /// Starts a follower. Aborting the task simulates a crash.
     pub(crate) fn follow(&self, instance: &str) -> (JoinHandle<()>, FollowState) {
         let follower = Follower::new(FollowerParts {
             target: TARGET.to_owned(),
@@ -135,17 +136,17 @@ impl Crew {
         self.seen.lock().unwrap().proposals.clone()
     }
 
-    /// What came of all scans so far.
+    /// The reports of all scans so far.
     pub(crate) fn reports(&self) -> Vec<ScanReport> {
         self.seen.lock().unwrap().reports.clone()
     }
 
     /// How often a topic was proposed.
-    pub(crate) fn times(&self, topic: &str) -> usize {
+    pub(crate) fn proposal_count(&self, topic: &str) -> usize {
         self.seen.lock().unwrap().all.iter().filter(|name| *name == topic).count()
     }
 
-    /// Whether a topic is listed as falling due later.
+    /// Whether a topic is stored as becoming due later.
     async fn listed(&self, local: &str) -> bool {
         let all = self.store.list("scans", "due/", None, 100).await.unwrap();
         let all = all.iter().map(|document| String::from_utf8_lossy(&document.value).into_owned());
@@ -154,7 +155,7 @@ impl Crew {
     }
 }
 
-async fn note(bus: Arc<dyn Bus>, role: Role, seen: Arc<Mutex<Seen>>, clock: Clock) {
+async fn record_events(bus: Arc<dyn Bus>, role: Role, seen: Arc<Mutex<Seen>>, clock: Clock) {
     while let Ok(delivery) = bus.take(role).await {
         let event = delivery.event.unwrap();
         {
@@ -176,7 +177,7 @@ async fn note(bus: Arc<dyn Bus>, role: Role, seen: Arc<Mutex<Seen>>, clock: Cloc
     }
 }
 
-/// A list of the ledgers that a topic has, the closed ones of this closing time.
+/// Encodes a ledger list in which all ledgers but the last were closed at `closed_ms`.
 fn list(ids: &[i64], closed_ms: i64) -> Vec<u8> {
     let mut all = Proto::default();
     for (index, id) in ids.iter().enumerate() {
@@ -190,122 +191,128 @@ fn list(ids: &[i64], closed_ms: i64) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs ZooKeeper"]
-async fn what_changes_or_falls_due_is_looked_at_and_little_else() {
-    let mut ground = Ground::new("follow", TOPICS);
-    let proxy = ZkProxy::start(&ground.rig.zk()).unwrap();
+async fn follow_rescans_only_changed_or_due_topics() {
+    let mut fixture = Fixture::new("follow", TOPICS);
+    let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let caps = Caps { max_share: 1.0, max_acts: 1_000_000, ..Caps::default() };
-    let crew = Crew::new(reader(proxy.address()).await, Clock::system(), caps, INTERVAL, Duration::from_secs(86_400));
-    let (follower, _) = crew.follow("first");
-    eventually!(async "the first full scan ends", crew.full_scans(), |scans| *scans == 1);
-    let whole = proxy.record().operations();
+    let workers = WorkerSet::new(
+        connect_inventory(proxy.address()).await,
+        Clock::system(),
+        caps,
+        INTERVAL,
+        Duration::from_secs(86_400),
+    );
+    let (follower, _) = workers.follow("first");
+    eventually!(async "the first full scan ends", workers.full_scans(), |scans| *scans == 1);
+    let full_scan_operations = proxy.record().operations();
     assert_eq!(proxy.record().counts()[&Op::AddWatch], 5, "{:?}", proxy.record().counts());
     eventually!(
         async "the candidate queue is empty",
-        crew.bus.depth(Role::Decider).await.unwrap(),
+        workers.bus.depth(Role::Decider).await.unwrap(),
         |depth| *depth == 0
     );
-    assert_eq!(crew.proposals().len(), TOPICS / 8 * 6, "of each eight, six are due");
-    // Of each eight the seventh is young.
+    assert_eq!(workers.proposals().len(), TOPICS / 8 * 6, "6 of every 8 topics are due");
+    // The 7th of every 8 topics is within its retention.
     let young = |number: usize| number * 8 + 6;
-    let write = |ground: &Ground, number: usize, closed_ms: i64| {
-        ground.put(&ground.node(number), &list(&ground.ids(number), closed_ms));
+    let write = |fixture: &Fixture, number: usize, closed_ms: i64| {
+        fixture.put(&fixture.node(number), &list(&fixture.ledger_ids(number), closed_ms));
     };
 
-    // One of a thousand changes, as a roll-over changes a topic; all of them may be trimmed now, so each is read to the end.
+    // 1 topic in 1,000 changes, as in a ledger rollover. Each becomes due, so all its nodes are read.
     proxy.record().clear();
     let changed: Vec<usize> = (0..TOPICS / 1000).map(|namespace| young(namespace * 125)).collect();
     for number in &changed {
-        write(&ground, *number, now_ms() - 2 * WEEK_MS);
+        write(&fixture, *number, now_ms() - 2 * WEEK_MS);
     }
     eventually!(
         async "the changed topics are proposed",
-        crew.proposals(),
-        |all| changed.iter().all(|number| all.contains_key(&ground.topic(*number)))
+        workers.proposals(),
+        |all| changed.iter().all(|number| all.contains_key(&fixture.topic(*number)))
     );
-    assert_eq!(crew.full_scans(), 1);
+    assert_eq!(workers.full_scans(), 1);
     let followed = proxy.record().operations();
     println!(
-        "BENCH follow: {followed} metadata operations after {} of {TOPICS} topics changed, a full scan takes {whole}: {:.2} %",
+        "BENCH follow: {followed} metadata operations after {} of {TOPICS} topics changed, a full scan takes {full_scan_operations}: {:.2} %",
         changed.len(),
-        followed as f64 * 100.0 / whole as f64
+        followed as f64 * 100.0 / full_scan_operations as f64
     );
-    assert!(followed > 0 && followed * 100 <= whole, "{followed} of {whole}");
+    assert!(followed > 0 && followed * 100 <= full_scan_operations, "{followed} of {full_scan_operations}");
 
-    // One falls due by time alone: the change that made it so is looked at and gives nothing.
+    // A topic becomes due through time alone. The rescan after its change proposes nothing yet.
     let later = young(1);
     let due_ms = now_ms() + 4_000;
-    write(&ground, later, due_ms - WEEK_MS);
+    write(&fixture, later, due_ms - WEEK_MS);
     let name = format!("t{later:05}");
-    eventually!(async format!("{name} is listed"), crew.listed(&name).await, |listed| *listed);
-    assert!(!crew.proposals().contains_key(&ground.topic(later)) || now_ms() > due_ms);
-    eventually!(async "it falls due", crew.proposals(), |all| all.contains_key(&ground.topic(later)));
+    eventually!(async format!("{name} is listed"), workers.listed(&name).await, |listed| *listed);
+    assert!(!workers.proposals().contains_key(&fixture.topic(later)) || now_ms() > due_ms);
+    eventually!(async "the topic becomes due", workers.proposals(), |all| all.contains_key(&fixture.topic(later)));
     assert!(now_ms() > due_ms);
 
-    // One that is gone is forgotten.
+    // A deleted topic is removed from the due list.
     let gone = young(2);
-    write(&ground, gone, now_ms() + 3_600_000 - WEEK_MS);
+    write(&fixture, gone, now_ms() + 3_600_000 - WEEK_MS);
     let name = format!("t{gone:05}");
-    eventually!(async format!("{name} is listed"), crew.listed(&name).await, |listed| *listed);
-    for path in [format!("{}/s", ground.node(gone)), ground.node(gone)] {
-        ground.client.lock().unwrap().run(&format!("rm {path}")).unwrap();
+    eventually!(async format!("{name} is listed"), workers.listed(&name).await, |listed| *listed);
+    for path in [format!("{}/s", fixture.node(gone)), fixture.node(gone)] {
+        fixture.client.lock().unwrap().run(&format!("rm {path}")).unwrap();
     }
-    eventually!(async format!("{name} is no longer listed"), crew.listed(&name).await, |listed| !listed);
+    eventually!(async format!("{name} is no longer listed"), workers.listed(&name).await, |listed| !listed);
 
-    // A namespace's policies: all of its topics.
+    // A change of namespace policies affects all topics of the namespace.
     let minute = br#"{"bundles":{"boundaries":["0x00000000","0xffffffff"],"numBundles":1},
         "retention_policies":{"retentionTimeInMinutes":1,"retentionSizeInMB":-1}}"#;
-    ground.put("/admin/policies/follow/n0003", minute);
-    let in_it = (375..500).map(young);
+    fixture.put("/admin/policies/follow/n0003", minute);
+    let in_namespace = (375..500).map(young);
     eventually!(
         async "the young topics are proposed",
-        crew.proposals(),
-        |all| in_it.clone().all(|number| all.contains_key(&ground.topic(number)))
+        workers.proposals(),
+        |all| in_namespace.clone().all(|number| all.contains_key(&fixture.topic(number)))
     );
-    assert_eq!(crew.full_scans(), 1, "none of this took a full scan");
+    assert_eq!(workers.full_scans(), 1, "none of these changes needs a full scan");
 
-    // While nobody can hear it, one changes. Only the full scan after that can know.
+    // A topic changes while the watches are disconnected. Only the following full scan can find it.
     let opened = || proxy.record().counts().get(&Op::AddWatch).copied().unwrap_or(0);
     let watches = opened();
     proxy.proxy().cut();
-    write(&ground, young(3), now_ms() - 2 * WEEK_MS);
+    write(&fixture, young(3), now_ms() - 2 * WEEK_MS);
     proxy.proxy().resume();
-    eventually!(async "what was missed is found", crew.proposals(), |all| all.contains_key(&ground.topic(young(3))));
+    eventually!(async "the missed change is found", workers.proposals(), |all| all.contains_key(&fixture.topic(young(3))));
     assert!(opened() >= watches + 3, "new watches on a new session");
-    eventually!(async "the catch-up ends", crew.full_scans(), |scans| *scans >= 2);
+    eventually!(async "the catch-up ends", workers.full_scans(), |scans| *scans >= 2);
 
-    // The same with a server that is stopped and started.
-    let before = crew.full_scans();
-    ground.rig.restart(Part::ZooKeeper).unwrap();
-    eventually!(async "it is read again", crew.full_scans(), |scans| *scans > before);
-    ground.client = Arc::new(Mutex::new(ground.rig.client().unwrap()));
-    write(&ground, young(4), now_ms() - 2 * WEEK_MS);
-    eventually!(async "changes are heard again", crew.proposals(), |all| all.contains_key(&ground.topic(young(4))));
+    // The same after a server restart.
+    let before = workers.full_scans();
+    fixture.rig.restart(Part::ZooKeeper).unwrap();
+    eventually!(async "a full scan follows the restart", workers.full_scans(), |scans| *scans > before);
+    fixture.client = Arc::new(Mutex::new(fixture.rig.client().unwrap()));
+    write(&fixture, young(4), now_ms() - 2 * WEEK_MS);
+    eventually!(async "change notifications resume", workers.proposals(), |all| all.contains_key(&fixture.topic(young(4))));
 
-    // Whoever follows dies; what changes before another one follows is found by it.
-    let before = crew.full_scans();
+    // The follower crashes. Its successor finds the changes made in between.
+    let before = workers.full_scans();
     follower.abort();
     let _ = follower.await;
-    write(&ground, young(5), now_ms() - 2 * WEEK_MS);
-    let (second, state) = crew.follow("second");
-    // Not to wait for the end of its lease.
-    crew.store.lose_lease("follow.pulsar");
-    eventually!(async "another one follows", crew.proposals(), |all| all.contains_key(&ground.topic(young(5))));
-    eventually!(async "its full scan ends", crew.full_scans(), |scans| *scans > before);
-    write(&ground, young(6), now_ms() - 2 * WEEK_MS);
-    eventually!(async "it hears changes", crew.proposals(), |all| all.contains_key(&ground.topic(young(6))));
+    write(&fixture, young(5), now_ms() - 2 * WEEK_MS);
+    let (second, state) = workers.follow("second");
+    // Avoids waiting for the lease to expire.
+    workers.store.lose_lease("follow.pulsar");
+    eventually!(async "the second follower takes over", workers.proposals(), |all| all.contains_key(&fixture.topic(young(5))));
+    eventually!(async "its full scan ends", workers.full_scans(), |scans| *scans > before);
+    write(&fixture, young(6), now_ms() - 2 * WEEK_MS);
+    eventually!(async "the second follower receives changes", workers.proposals(), |all| all.contains_key(&fixture.topic(young(6))));
 
-    // What a full scan finds in the end has been proposed before, with the same ledgers.
-    let followed = crew.proposals();
-    let before = crew.full_scans();
-    crew.triggers().scan(Scope::default(), Trigger::Cli).await.unwrap();
-    eventually!(async "the last full scan ends", crew.full_scans(), |scans| *scans > before);
+    // A final full scan finds only topics that were already proposed, with the same ledgers.
+    let followed = workers.proposals();
+    let before = workers.full_scans();
+    workers.triggers().scan(Scope::default(), Trigger::Cli).await.unwrap();
+    eventually!(async "the last full scan ends", workers.full_scans(), |scans| *scans > before);
     eventually!(
         async "the candidate queue is empty",
-        crew.bus.depth(Role::Decider).await.unwrap(),
+        workers.bus.depth(Role::Decider).await.unwrap(),
         |depth| *depth == 0
     );
-    let new: Vec<_> = crew.proposals().into_iter().filter(|(name, ids)| followed.get(name) != Some(ids)).collect();
+    let new: Vec<_> = workers.proposals().into_iter().filter(|(name, ids)| followed.get(name) != Some(ids)).collect();
     assert!(new.is_empty(), "{new:?}");
     assert_eq!((state.check(), second.is_finished()), (Ok(()), false));
-    crew.end().await;
+    workers.end().await;
 }

@@ -1,5 +1,5 @@
-//! A ZooKeeper whose answers are not to be trusted: each single request fails once in a plan, and listings come short, empty or
-//! not at all. What is not in a listing is not gone.
+//! Unreliable ZooKeeper responses: each request of a plan fails once, and listings are truncated, empty or missing. A
+//! node that is absent from a listing must not be treated as deleted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use trimtab_tests::trimtab::run;
 use trimtab_tests::zk_liar::{Call, Lie, ZkLiar};
 use trimtab_tests::zk_proxy::Op;
 
-use super::ground::{Ground, Stage, Trims};
+use super::fixture::{Fixture, MockBrokers, TrimResponder};
 
 /// ZooKeeper's error codes.
 const SYSTEM_ERROR: i32 = -1;
@@ -26,7 +26,7 @@ const SESSION_EXPIRED: i32 = -112;
 
 type Items = BTreeMap<String, (Verdict, Vec<i64>)>;
 
-/// A plan over `address`, in this process: many of them run at once.
+/// Plans in this process, because many plans run concurrently.
 async fn plan(address: &str) -> Result<(Items, Planned), TargetError> {
     let connection = Connection::parse(&format!("zk://{address}"))?;
     let options = ZkOptions {
@@ -55,27 +55,27 @@ async fn plan(address: &str) -> Result<(Items, Planned), TargetError> {
     Ok((items, planned))
 }
 
-fn acting(items: &Items) -> Items {
+fn actionable(items: &Items) -> Items {
     items.iter().filter(|(_, (verdict, _))| verdict.acts()).map(|(name, item)| (name.clone(), item.clone())).collect()
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn any_request_of_a_plan_may_go_wrong_once() {
-    let ground = Ground::new("faults", 12);
+fn plan_handles_a_fault_in_any_request() {
+    let fixture = Fixture::new("faults", 12);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let liar = ZkLiar::start(&ground.rig.zk(), |_| None).unwrap();
-    let (whole, planned) = runtime.block_on(plan(liar.address())).unwrap();
-    assert!(planned.report.complete && acting(&whole).len() > 5, "{whole:?}");
+    let liar = ZkLiar::start(&fixture.rig.zk(), |_| None).unwrap();
+    let (baseline, planned) = runtime.block_on(plan(liar.address())).unwrap();
+    assert!(planned.report.complete && actionable(&baseline).len() > 5, "{baseline:?}");
     let calls = liar.calls();
     assert!(calls > 30, "{calls}");
 
-    // Those that pass are tried again; the others cost what they are about, and the plan says so.
-    let passing = [Lie::CutBefore, Lie::CutAfter, Lie::Silent, Lie::Error(SYSTEM_ERROR), Lie::Error(SESSION_EXPIRED)];
+    // Transient faults are retried. Other faults exclude the affected resources, and the plan reports that.
+    let transient = [Lie::CutBefore, Lie::CutAfter, Lie::Silent, Lie::Error(SYSTEM_ERROR), Lie::Error(SESSION_EXPIRED)];
     let all: Vec<(u64, Lie)> = (0..calls)
-        .flat_map(|number| passing.iter().chain(&[Lie::Error(NO_AUTH)]).map(move |lie| (number, *lie)))
+        .flat_map(|number| transient.iter().chain(&[Lie::Error(NO_AUTH)]).map(move |lie| (number, *lie)))
         .collect();
-    let target = ground.rig.zk();
+    let target = fixture.rig.zk();
     let trial = |(number, lie): (u64, Lie)| {
         let target = target.clone();
         async move {
@@ -85,69 +85,69 @@ fn any_request_of_a_plan_may_go_wrong_once() {
     };
     let ended: Vec<_> =
         runtime.block_on(async { stream::iter(all).map(trial).buffer_unordered(24).collect::<Vec<_>>().await });
-    let (mut wrong, mut told, mut same) = (Vec::new(), 0, 0);
+    let (mut failures, mut reported, mut same) = (Vec::new(), 0, 0);
     for (number, lie, result) in &ended {
         match result {
             Err(e) => {
-                told += 1;
+                reported += 1;
                 if !e.to_string().contains("ZooKeeper") {
-                    wrong.push(format!("{number} {lie:?}: the error does not say where: {e}"));
+                    failures.push(format!("{number} {lie:?}: the error does not name ZooKeeper: {e}"));
                 }
             }
             Ok((items, planned)) => {
                 let known = planned.report.complete && planned.report.unknown == 0;
-                let says = format!("{number} {lie:?}: complete {known}, {items:?}, {:?}", planned.problems);
-                let fine = match (known, *lie) {
-                    (true, _) => *items == whole,
+                let description = format!("{number} {lie:?}: complete {known}, {items:?}, {:?}", planned.problems);
+                let acceptable = match (known, *lie) {
+                    (true, _) => *items == baseline,
                     (false, Lie::Error(NO_AUTH)) => {
-                        let told = !planned.problems.is_empty() || planned.report.unknown > 0;
-                        told && acting(items).iter().all(|(subject, item)| whole.get(subject) == Some(item))
+                        let reported = !planned.problems.is_empty() || planned.report.unknown > 0;
+                        reported && actionable(items).iter().all(|(subject, item)| baseline.get(subject) == Some(item))
                     }
                     (false, _) => false,
                 };
-                if !fine {
-                    wrong.push(says);
+                if !acceptable {
+                    failures.push(description);
                 }
-                same += usize::from(*items == whole);
+                same += usize::from(*items == baseline);
             }
         }
     }
-    eprintln!("{calls} requests, {} trials: {same} with the same plan, {told} with an error", ended.len());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    // What is asked for before the first namespace is not tried again: somebody stands by and reads the error.
-    assert!(same * 2 > ended.len() && told < ended.len() / 3, "{same} {told} of {}", ended.len());
+    eprintln!("{calls} requests, {} trials: {same} with the same plan, {reported} with an error", ended.len());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    // Requests before the first namespace are not retried, because the operator sees the error immediately.
+    assert!(same * 2 > ended.len() && reported < ended.len() / 3, "{same} {reported} of {}", ended.len());
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn what_a_listing_lacks_is_not_gone() {
-    // Of each eight topics the sixth is held by its cursor, which stands at the beginning.
-    let ground = Ground::new("faults", 16);
+fn node_missing_from_listing_is_not_treated_as_deleted() {
+    // The 6th of every 8 topics is held by a cursor at its start.
+    let fixture = Fixture::new("faults", 16);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let (whole, _) = runtime.block_on(plan(&ground.rig.zk())).unwrap();
-    let held = ground.topic(5);
-    assert_eq!(whole[&held].0, Verdict::Blocked);
+    let (baseline, _) = runtime.block_on(plan(&fixture.rig.zk())).unwrap();
+    let held = fixture.topic(5);
+    assert_eq!(baseline[&held].0, Verdict::Blocked);
     let topics = "/managed-ledgers/faults/n0000/persistent";
-    let cursors = ground.node(5);
+    let cursors = fixture.node(5);
     let cursor = format!("{cursors}/s");
     let names = |first, true_count| Lie::Names { first, true_count };
-    // What is asked, and how it is answered each time; whether the plan is complete nevertheless.
+    // The path, the operation, the injected response, and whether the plan is still complete.
     let cases: Vec<(&str, Op, Lie, bool)> = vec![
         (topics, Op::GetChildren2, names(0, true), false),
         (topics, Op::GetChildren2, names(7, true), false),
-        // A listing that agrees with its own count cannot be told from a true one. It makes the plan smaller, never larger.
+        // A listing that matches its child count looks correct. It can only make the plan smaller.
         (topics, Op::GetChildren2, names(0, false), true),
         (topics, Op::GetChildren2, names(7, false), true),
         (topics, Op::GetChildren2, Lie::Error(NO_NODE), true),
         ("/managed-ledgers/faults", Op::GetChildren2, names(0, false), true),
-        // A cursor that is not listed, or listed and not there, still holds its topic.
+        // A cursor that is not listed, or is listed but cannot be found, still holds its topic.
         (&cursors, Op::GetChildren2, names(0, true), false),
-        // One that agrees with its own count is older than the node that was read before it.
+        // This listing matches its child count, but is older than the node that was read before it.
         (&cursors, Op::GetChildren2, names(0, false), false),
         (&cursors, Op::GetChildren2, Lie::Error(NO_NODE), true),
         (&cursor, Op::GetData, Lie::Error(NO_NODE), true),
         (&cursor, Op::GetData, Lie::Error(NO_AUTH), false),
-        // A parent that went away.
+        // A missing or unreadable parent.
         ("/admin/policies/faults/n0000", Op::GetData, Lie::Error(NO_NODE), true),
         ("/admin/policies/faults/n0000", Op::GetData, Lie::Error(NO_AUTH), false),
         (&cursors, Op::GetData, Lie::Error(NO_NODE), true),
@@ -155,9 +155,10 @@ fn what_a_listing_lacks_is_not_gone() {
     for (path, op, lie, complete) in cases {
         let wanted = path.to_owned();
         let decide = move |call: &Call| (call.op == op && call.path == wanted).then_some(lie);
-        let liar = ZkLiar::start(&ground.rig.zk(), decide).unwrap();
+        let liar = ZkLiar::start(&fixture.rig.zk(), decide).unwrap();
         let (items, planned) = runtime.block_on(plan(liar.address())).unwrap_or_else(|e| panic!("{path} {lie:?}: {e}"));
-        let more: Vec<_> = acting(&items).into_iter().filter(|(name, item)| whole.get(name) != Some(item)).collect();
+        let more: Vec<_> =
+            actionable(&items).into_iter().filter(|(name, item)| baseline.get(name) != Some(item)).collect();
         assert!(more.is_empty(), "{path} {lie:?}: {more:?}");
         assert_eq!(planned.report.complete, complete, "{path} {lie:?}: {:?}", planned.problems);
         assert!(complete || !planned.problems.is_empty(), "{path} {lie:?}");
@@ -165,34 +166,35 @@ fn what_a_listing_lacks_is_not_gone() {
     }
 }
 
-/// The whole pipeline against a server that hides a cursor from listings: no broker is called.
+/// Runs the whole pipeline against a server that hides a cursor from listings. No broker is called.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_hidden_cursor_still_holds_its_topic_when_it_comes_to_acting() {
-    let ground = Ground::new("faults", 16);
-    let stage = Stage::new();
-    let broker = stage.broker(Trims::of(&ground));
-    let hidden = ground.node(5);
+fn hidden_cursor_prevents_action() {
+    let fixture = Fixture::new("faults", 16);
+    let mocks = MockBrokers::new();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
+    let hidden = fixture.node(5);
     let hide = move |call: &Call| {
         let lie = Lie::Names { first: 0, true_count: false };
         (call.op == Op::GetChildren2 && call.path == hidden).then_some(lie)
     };
-    let liar = ZkLiar::start(&ground.rig.zk(), hide).unwrap();
-    let (from, url, topic) = (format!("zk://{}", liar.address()), broker.url(), ground.topic(5));
+    let liar = ZkLiar::start(&fixture.rig.zk(), hide).unwrap();
+    let (from, url, topic) = (format!("zk://{}", liar.address()), broker.url(), fixture.topic(5));
     let args = ["run", "--apply", "--from", &from, "--admin", &url, "--topic", &topic];
-    let _ = run(&ground.state("hidden"), &args).exits(4);
+    let _ = run(&fixture.state("hidden"), &args).exits(4);
     assert!(broker.requests().is_empty(), "{:?}", broker.requests());
 }
 
-/// A scan that sees much less than the one before it stops, whatever the listing says of itself; a person can allow it.
+/// A scan that finds far fewer topics than the previous one stops, even if its listings look consistent. An operator
+/// can override this.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_cluster_that_seems_to_have_shrunk_stops_the_run() {
-    let ground = Ground::new("faults", 1_600);
-    let stage = Stage::new();
-    let broker = stage.broker(Trims::of(&ground));
+fn apparent_cluster_shrink_stops_the_run() {
+    let fixture = Fixture::new("faults", 1_600);
+    let mocks = MockBrokers::new();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
     let url = broker.url();
-    let config = ground.file("keep.toml", "protect = [\"**\"]\n");
+    let config = fixture.file("keep.toml", "protect = [\"**\"]\n");
     let topics = "/managed-ledgers/faults/n0000/persistent";
     let cases = [
         (topics, Lie::Names { first: 0, true_count: false }),
@@ -203,20 +205,20 @@ fn a_cluster_that_seems_to_have_shrunk_stops_the_run() {
         ("/managed-ledgers", Lie::Names { first: 0, true_count: false }),
     ];
     for (number, (path, lie)) in cases.into_iter().enumerate() {
-        let state = ground.state(&format!("shrunk-{number}"));
-        // What is due there is left alone: scans have to come to their end, no more.
+        let state = fixture.state(&format!("shrunk-{number}"));
+        // Every topic is protected, because this test needs only complete scans.
         let common = ["--admin", &url, "--metadata-rate", "0", "--config", &config];
         let scan = |from: &str, more: &[&str]| {
             let from = format!("zk://{from}");
             run(&state, &[&["run", "--apply", "--from", &from], &common[..], more].concat())
         };
-        let _ = scan(&ground.rig.zk(), &[]).exits(0);
+        let _ = scan(&fixture.rig.zk(), &[]).exits(0);
         let decide = move |call: &Call| (call.op == Op::GetChildren2 && call.path == path).then_some(lie);
-        let liar = ZkLiar::start(&ground.rig.zk(), decide).unwrap();
+        let liar = ZkLiar::start(&fixture.rig.zk(), decide).unwrap();
         let ended = scan(liar.address(), &[]).exits(3);
         assert!(ended.err.contains("max_shrink") && ended.err.contains("stopped before the first act"), "{ended:?}");
-        // The true listing is compared with the last one that was believed.
-        let _ = scan(&ground.rig.zk(), &[]).exits(0);
+        // A correct listing is compared with the last accepted scan.
+        let _ = scan(&fixture.rig.zk(), &[]).exits(0);
         let _ = scan(liar.address(), &["--max-shrink", "1"]).exits(0);
     }
     assert!(broker.requests().is_empty());

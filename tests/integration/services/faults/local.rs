@@ -1,4 +1,4 @@
-//! What goes wrong on the machine trimtab runs on: a full disk, a second instance, a mistyped configuration.
+//! Faults on trimtab's own host: a full disk, a second instance, a mistyped configuration.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -11,10 +11,10 @@ use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{begin, binary, run};
 
-use super::ground::{Ground, LEDGERS, Stage, Trims};
+use super::fixture::{Fixture, LEDGERS, MockBrokers, TrimResponder};
 
-/// A record that is almost as large as a file may become: whatever comes next does not fit any more.
-fn almost_full(path: &Path, limit: u64) {
+/// Fills the audit log almost to the file size limit, so that the next record does not fit.
+fn fill_audit_log(path: &Path, limit: u64) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let journal = Journal::open(path, Clock::system()).unwrap();
     let note = |size: u64| Entry {
@@ -25,7 +25,7 @@ fn almost_full(path: &Path, limit: u64) {
         body: serde_json::json!({ "says": ".".repeat(usize::try_from(size).unwrap()) }),
     };
     runtime.block_on(async {
-        // What one takes besides its text: the rest of its line.
+        // An empty note measures the size of a record without its text.
         journal.write(note(0)).await.unwrap();
         let rest = std::fs::metadata(path).unwrap().len();
         journal.write(note(limit - 2 * rest - 300)).await.unwrap();
@@ -34,8 +34,8 @@ fn almost_full(path: &Path, limit: u64) {
     assert!((limit - 310..limit).contains(&size), "{size} of {limit}");
 }
 
-/// Begins a run in which no file may become larger than `limit` KiB: writing beyond it fails, after as much as fits was written.
-fn begin_limited(limit: u64, state: &Path, args: &[&str]) -> Child {
+/// Starts trimtab with a file size limit of `limit` KiB. A write beyond it is partial and then fails.
+fn start_with_file_limit(limit: u64, state: &Path, args: &[&str]) -> Child {
     let script = format!("trap '' XFSZ; ulimit -f {limit}; exec \"$0\" \"$@\"");
     let mut command = Command::new("bash");
     command.arg("-c").arg(script).arg(binary()).args(args).arg("--state-dir").arg(state);
@@ -47,47 +47,49 @@ fn stderr(state: &Path) -> String {
     std::fs::read_to_string(state.join("stderr")).unwrap()
 }
 
-fn ended(state: &Path, mut child: Child) -> (i32, String) {
+fn wait_for_exit(state: &Path, mut child: Child) -> (i32, String) {
     (child.wait().unwrap().code().unwrap_or(-1), stderr(state))
 }
 
-/// Nothing is done that cannot be recorded before: neither by `apply` nor by `run`. The record stays whole, and goes on once
-/// there is room again.
+/// Neither `apply` nor `run` executes an action that it cannot log first. The audit log stays intact, and is continued
+/// once there is space.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_full_disk_under_the_record_stops_every_act() {
+fn full_audit_disk_prevents_every_action() {
     const KIB: u64 = 512;
-    let ground = Ground::new("faults", 16);
-    let stage = Stage::new();
-    let broker = stage.broker(Trims::of(&ground));
-    let (from, url) = (ground.from(), broker.url());
-    let state = ground.state("full");
-    let plan = ground.folder.path().join("plan.json").display().to_string();
+    let fixture = Fixture::new("faults", 16);
+    let mocks = MockBrokers::new();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
+    let (from, url) = (fixture.metadata_url(), broker.url());
+    let state = fixture.state("full");
+    let plan = fixture.directory.path().join("plan.json").display().to_string();
     let _ = run(&state, &["plan", "--from", &from, "-o", &plan]).exits(0);
     let record = state.join("audit/executor.jsonl");
-    almost_full(&record, KIB * 1024);
+    fill_audit_log(&record, KIB * 1024);
     let before = std::fs::read(&record).unwrap();
 
     let source = ["--from", &from, "--admin", &url, "--max-share", "1"];
-    let (code, err) = ended(&state, begin_limited(KIB, &state, &[&["apply", &plan], &source[..]].concat()));
+    let (code, err) =
+        wait_for_exit(&state, start_with_file_limit(KIB, &state, &[&["apply", &plan], &source[..]].concat()));
     assert_eq!(code, 1, "{err}");
     assert!(err.contains("audit/executor.jsonl cannot be written"), "{err}");
-    assert_eq!(std::fs::read(&record).unwrap(), before, "half a record stays nowhere");
+    assert_eq!(std::fs::read(&record).unwrap(), before, "no partial record remains");
 
-    // A run waits for room, since it may come; told to stop, it says that not everything was done.
-    let child = begin_limited(KIB, &state, &[&["run", "--apply"], &source[..]].concat());
-    eventually!("the run reports the full disk", stderr(&state), |log| log.contains("until the audit log can be written"));
+    // `run` waits for space. When stopped, it reports that work remains.
+    let child = start_with_file_limit(KIB, &state, &[&["run", "--apply"], &source[..]].concat());
+    eventually!("the run reports the full disk", stderr(&state), |log| log
+        .contains("until the audit log can be written"));
     let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
     kill_process(pid, Signal::TERM).unwrap();
-    let (code, err) = ended(&state, child);
+    let (code, err) = wait_for_exit(&state, child);
     assert!([1, 4].contains(&code), "{code}: {err}");
     assert!(err.contains("no action is executed until the audit log can be written"), "{err}");
     assert_eq!(std::fs::read(&record).unwrap(), before);
 
     assert!(broker.requests().is_empty(), "{:?}", broker.requests());
-    assert!((0..16).all(|number| ground.ids(number).len() == LEDGERS));
+    assert!((0..16).all(|number| fixture.ledger_ids(number).len() == LEDGERS));
 
-    // There is room again.
+    // The limit is lifted.
     let ended = run(&state, &[&["run", "--apply"], &source[..]].concat()).exits(0);
     assert!(ended.out.contains("ledgers are gone"), "{ended:?}");
     let _ = run(&state, &["audit", "verify"]).exits(0);
@@ -95,12 +97,12 @@ fn a_full_disk_under_the_record_stops_every_act() {
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_second_instance_on_the_same_state_is_told_so() {
-    let ground = Ground::new("faults", 16);
-    let stage = Stage::new();
-    let broker = stage.broker(Trims::of(&ground));
-    let (from, url) = (ground.from(), broker.url());
-    let state = ground.state("shared");
+fn second_instance_on_same_state_directory_is_refused() {
+    let fixture = Fixture::new("faults", 16);
+    let mocks = MockBrokers::new();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
+    let (from, url) = (fixture.metadata_url(), broker.url());
+    let state = fixture.state("shared");
     let source = ["--from", &from, "--admin", &url];
     let first = begin(&state, &[&["run", "--apply", "--every", "1h"], &source[..]].concat(), &[]);
     eventually!("the audit log exists", state.join("audit/executor.jsonl"), |log| log.exists());
@@ -108,27 +110,27 @@ fn a_second_instance_on_the_same_state_is_told_so() {
         let second = run(&state, &[command, &source[..]].concat()).exits(1);
         assert!(second.err.contains("another") && second.err.contains("state"), "{second:?}");
     }
-    // Looking is free.
+    // `plan` needs no lock.
     let _ = run(&state, &["plan", "--from", &from]).exits(0);
     first.stop();
     let _ = first.wait().exits(0);
-    // What it held is free again.
+    // The lock is released.
     let third = run(&state, &[&["run", "--apply", "--max-share", "1"], &source[..]].concat()).exits(0);
     assert!(third.out.contains("ledgers are gone"), "{third:?}");
 }
 
-/// However a run ended in the middle of its scan, the next one does not wait for it.
+/// The next run does not wait for a scan that was interrupted, whether by SIGTERM or SIGKILL.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_run_that_ended_in_the_middle_of_a_scan_is_in_nobodys_way() {
-    let ground = Ground::new("faults", 16);
-    let stage = Stage::new();
-    let broker = stage.broker(Trims::of(&ground));
-    let (from, url) = (ground.from(), broker.url());
+fn interrupted_scan_does_not_block_next_run() {
+    let fixture = Fixture::new("faults", 16);
+    let mocks = MockBrokers::new();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
+    let (from, url) = (fixture.metadata_url(), broker.url());
     let source = ["--from", &from, "--admin", &url, "--max-share", "1"];
     for (name, signal) in [("asked", Signal::TERM), ("killed", Signal::KILL)] {
-        let state = ground.state(name);
-        // One operation a second: it is in the middle of it for long.
+        let state = fixture.state(name);
+        // 1 operation per second keeps the scan running for long enough.
         let slow = [&["run", "--apply", "--metadata-rate", "1"], &source[..]].concat();
         let first = begin(&state, &slow, &[]);
         let leads = || {
@@ -139,29 +141,29 @@ fn a_run_that_ended_in_the_middle_of_a_scan_is_in_nobodys_way() {
         kill_process(Pid::from_raw(i32::try_from(first.pid()).unwrap()).unwrap(), signal).unwrap();
         let _ = first.wait();
         let mut second = begin(&state, &[&["run", "--apply", "--metadata-rate", "0"], &source[..]].concat(), &[]);
-        // Much less than what a leader's silence is waited for.
+        // Much shorter than the leader's heartbeat timeout.
         eventually!("the next run ends", second.runs(), |running| !running, within = Duration::from_secs(60));
         let second = second.wait().exits(0);
         assert_eq!(
             second.out.contains("nothing was to be done"),
             name == "killed",
-            "what is gone stays gone: {second:?}"
+            "only the first pass has ledgers to delete: {second:?}"
         );
     }
 }
 
 #[test]
-fn a_plan_without_room_for_temporary_files_says_where_and_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
+fn plan_reports_unusable_temporary_directory() {
+    let directory = tempfile::tempdir().unwrap();
     let snapshot = concat!(env!("CARGO_MANIFEST_DIR"), "/data/pulsar/metadata-small.jsonl.gz");
-    let ended = begin(folder.path(), &["plan", "--snapshot", snapshot], &[("TMPDIR", "/nowhere")]).wait().exits(1);
+    let ended = begin(directory.path(), &["plan", "--snapshot", snapshot], &[("TMPDIR", "/nowhere")]).wait().exits(1);
     assert!(ended.err.contains("in /nowhere") && ended.err.contains("set TMPDIR"), "{ended:?}");
 }
 
 #[test]
-fn mistyped_configurations_are_refused_before_anything_happens() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("trimtab.toml");
+fn invalid_configuration_is_refused_at_startup() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("trimtab.toml");
     for (text, named) in [
         ("metadta = \"zk://x:1\"", "metadta"),
         ("[caps]\nmax_act = 1", "max_act"),
@@ -179,39 +181,40 @@ fn mistyped_configurations_are_refused_before_anything_happens() {
             &["plan", "--from", "zk://127.0.0.1:1"],
             &["config", "check"],
         ] {
-            let ended = run(folder.path(), &[command, &["--config", &config]].concat()).exits(2);
+            let ended = run(directory.path(), &[command, &["--config", &config]].concat()).exits(2);
             assert!(ended.err.contains(named), "{text:?}: {ended:?}");
         }
     }
-    let ended = run(folder.path(), &["plan", "--config", "/nowhere/trimtab.toml"]).exits(2);
+    let ended = run(directory.path(), &["plan", "--config", "/nowhere/trimtab.toml"]).exits(2);
     assert!(ended.err.contains("/nowhere/trimtab.toml"), "{ended:?}");
-    let folder = folder.path().display().to_string();
-    assert!(!std::path::Path::new(&folder).join("audit").exists(), "nothing was begun");
+    let directory = directory.path().display().to_string();
+    assert!(!std::path::Path::new(&directory).join("audit").exists(), "no audit log is created");
 }
 
-/// a time to live typed as 0 makes everything due. The cap stops it, before the first act, with a code of its own.
+/// A TTL mistyped as 0 makes everything due. The safety limit stops the run before the first action, with its own exit
+/// code.
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_rule_that_matches_everything_is_stopped_by_the_cap() {
-    let ground = Ground::new("faults", 800);
-    let stage = Stage::new();
-    let broker = stage.broker(Trims::of(&ground));
-    let (from, url) = (ground.from(), broker.url());
+fn safety_limit_stops_rule_that_matches_everything() {
+    let fixture = Fixture::new("faults", 800);
+    let mocks = MockBrokers::new();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
+    let (from, url) = (fixture.metadata_url(), broker.url());
     let rule = "[[rules]]\nname = \"oops\"\nmatch = [\"**\"]\nretention = \"0s\"\nttl = \"0s\"\noverride = true\n";
-    let config = ground.file("oops.toml", rule);
+    let config = fixture.file("oops.toml", rule);
     let plan = |more: &[&str]| {
         let args = [&["plan", "--output", "json", "--metadata-rate", "0", "--from", &from][..], more].concat();
-        run(ground.folder.path(), &args).exits(0).json()["totals"]["proposed"]["acts"].as_u64().unwrap()
+        run(fixture.directory.path(), &args).exits(0).json()["totals"]["proposed"]["acts"].as_u64().unwrap()
     };
     let (without, with) = (plan(&[]), plan(&["--config", &config]));
-    // Not all 800: what the brokers themselves keep by retention no rule gives away.
+    // Not all 800: a rule cannot delete data that the brokers keep by retention.
     assert_eq!((without, with), (600, 700));
 
-    // By the defaults, and by a share that the rules of before would not have crossed.
+    // The default limits, a share that the plan without the rule stays below, and an action count.
     for (name, more) in
         [("default", &[][..]), ("share", &["--max-share", "0.8"]), ("acts", &["--max-share", "1", "--max-acts", "699"])]
     {
-        let state = ground.state(name);
+        let state = fixture.state(name);
         let args = [
             &["run", "--apply", "--metadata-rate", "0", "--from", &from, "--admin", &url, "--config", &config][..],
             more,
@@ -221,11 +224,11 @@ fn a_rule_that_matches_everything_is_stopped_by_the_cap() {
         let record = std::fs::read_to_string(state.join("audit/executor.jsonl")).unwrap();
         let kinds: Vec<Value> =
             record.lines().map(|l| serde_json::from_str::<Value>(l).unwrap()["kind"].clone()).collect();
-        assert_eq!(kinds, ["scan"], "the scan is recorded, and no act");
+        assert_eq!(kinds, ["scan"], "the audit log has the scan and no action");
     }
-    // Nor by way of a plan.
-    let file = ground.folder.path().join("plan.json").display().to_string();
-    let state = ground.state("plan");
+    // The limit also stops a saved plan.
+    let file = fixture.directory.path().join("plan.json").display().to_string();
+    let state = fixture.state("plan");
     let _ = run(&state, &["plan", "--metadata-rate", "0", "--from", &from, "--config", &config, "-o", &file]).exits(0);
     let args = ["apply", &file, "--metadata-rate", "0", "--from", &from, "--admin", &url, "--config", &config];
     let ended = run(&state, &args).exits(3);

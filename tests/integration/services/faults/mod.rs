@@ -1,20 +1,19 @@
-//! What goes wrong around trimtab: brokers that misbehave, a ZooKeeper that goes away, disks that are full, processes that are
-//! killed, people who mistype. Each time: nothing is freed that was not to be, nothing is counted as freed that is not, and
-//! whoever looks is told.
+//! Fault tests: misbehaving brokers, ZooKeeper outages, full disks, killed processes and operator mistakes. In every
+//! case only due data is deleted, only deleted data is counted as freed, and the fault is reported.
 
 mod auth;
+mod broker_calls;
 mod brokers;
-mod calls;
 mod clocks;
-mod deaf;
-mod endings;
+pub(crate) mod fixture;
 mod follow;
-pub(crate) mod ground;
-mod inside;
+mod follow_model;
+mod in_process;
+mod injection;
 mod listings;
 mod local;
 mod model;
 mod nth;
-mod points;
 mod spawned;
+mod worker_loop;
 mod zookeeper;

@@ -1,4 +1,4 @@
-//! The model of a Pulsar cluster that simulations use, in the hands of a process each of whose calls can be made to fail.
+//! The simulation's Pulsar model as a target, with a fault injection point at every call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -12,25 +12,25 @@ use trimtab_runtime::journal::{self, RecordKind};
 use trimtab_simulation::cluster::{self as model, DAY, End};
 use trimtab_targets::{Act, Class, Effect, Inventory, Item, Permit, ReadsOf, Record, TargetError};
 
-use super::points::{Mode, Points};
+use super::injection::{Injector, Mode};
 
-/// Retention of topics that are due: a week. Of those whose second visit a test waits for: ten minutes.
+/// Retention in minutes: 1 week for due topics, and 10 minutes for topics whose second visit a test waits for.
 const WEEK: i64 = 7 * 24 * 60;
-pub(crate) const SHORT: i64 = 10;
+pub(crate) const SHORT_RETENTION: i64 = 10;
 
 type Result<T> = std::result::Result<T, TargetError>;
 
-/// The cluster itself. It outlives the processes that work on it.
+/// The cluster state, which outlives the processes that use it.
 #[derive(Clone, Default)]
 pub(crate) struct Cluster(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     model: model::Cluster,
-    /// Each act that was begun: decision and scan.
+    /// The `decision/scan` key of each started action.
     acts: Vec<String>,
-    /// What a call must never have done, in words.
-    wrong: Vec<String>,
+    /// Descriptions of violated invariants.
+    violations: Vec<String>,
 }
 
 impl Cluster {
@@ -38,7 +38,8 @@ impl Cluster {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A few topics of each kind, as of `now_ms`: due, due after expiry, with an old last ledger only, held, young.
+    /// Topics of each kind as of `now_ms`: due, due after expiry, with only an old last ledger, held by a cursor, and
+    /// within retention.
     pub(crate) fn small(now_ms: i64) -> Cluster {
         let cluster = Cluster::default();
         {
@@ -48,15 +49,15 @@ impl Cluster {
                 topics.add(name, &[old, old, old], WEEK, 0, End::Caught);
             }
             topics.add("a/young", &[now_ms - DAY, now_ms - DAY], WEEK, 0, End::Caught);
-            topics.add("b/expire", &[old, old, old], SHORT, 3600, End::Start);
-            topics.add("b/clock", &[], SHORT, 0, End::Caught);
+            topics.add("b/expire", &[old, old, old], SHORT_RETENTION, 3600, End::Start);
+            topics.add("b/clock", &[], SHORT_RETENTION, 0, End::Caught);
             topics.add("b/held", &[old, old], WEEK, 0, End::Start);
             topics.add("a/forever", &[old, old], -1, 0, End::Caught);
         }
         cluster
     }
 
-    /// Ids that each topic has, ledgers without entries not counted.
+    /// The ids of each topic's non-empty ledgers.
     pub(crate) fn filled(&self) -> BTreeMap<String, BTreeSet<i64>> {
         let filled = |topic| model::filled(topic).into_iter().collect();
         self.lock().model.topics.iter().map(|(name, topic)| (name.clone(), filled(topic))).collect()
@@ -73,18 +74,18 @@ impl Cluster {
         self.lock().acts.clone()
     }
 
-    pub(crate) fn wrong(&self) -> Vec<String> {
-        self.lock().wrong.clone()
+    pub(crate) fn violations(&self) -> Vec<String> {
+        self.lock().violations.clone()
     }
 }
 
-/// What one process sees of the cluster, and how it calls it.
+/// One process's connection to the cluster.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) cluster: Cluster,
-    pub(crate) points: Points,
+    pub(crate) points: Injector,
     pub(crate) clock: Clock,
-    /// Where the intent of each act must stand before its first call.
+    /// The audit log, which must contain an action's intent before its first call.
     pub(crate) journal: PathBuf,
 }
 
@@ -100,7 +101,7 @@ impl Client {
         self.points.call(label, work, |mode| error(label, mode)).await
     }
 
-    fn recorded(&self, key: &str) -> bool {
+    fn has_intent(&self, key: &str) -> bool {
         let mut found = false;
         let read = journal::read(&self.journal, |record| {
             let decision = &record.body["decision"];
@@ -109,7 +110,7 @@ impl Client {
         read.is_ok() && found
     }
 
-    async fn closed(&self, name: &str, effect: &mut Effect) {
+    async fn unload(&self, name: &str, effect: &mut Effect) {
         match self.call("act.close", |state| state.model.close(name, 0, self.clock.now_ms())).await {
             Ok(()) => effect.unloaded = true,
             Err(e) => effect.notes.push(format!("the topic was not closed again: {e}")),
@@ -170,16 +171,16 @@ impl Act for Client {
             let name = decision.subject.as_str();
             let key = format!("{}/{}", decision.id, decision.scan.id);
             {
-                let recorded = self.recorded(&key);
+                let has_intent = self.has_intent(&key);
                 let mut state = self.cluster.lock();
-                if !recorded {
-                    state.wrong.push(format!("{name}: called before its intent was on disk"));
+                if !has_intent {
+                    state.violations.push(format!("{name}: called before its intent was on disk"));
                 }
                 if state.acts.contains(&key) {
-                    state.wrong.push(format!("{name}: carried out twice"));
+                    state.violations.push(format!("{name}: executed twice"));
                 }
                 if loaded(seen) {
-                    state.wrong.push(format!("{name}: called although somebody has it loaded"));
+                    state.violations.push(format!("{name}: called although the topic is loaded"));
                 }
                 state.acts.push(key);
             }
@@ -196,9 +197,9 @@ impl Act for Client {
                 self.call("act.trim", |state| state.model.trim(name, self.clock.now_ms())).await
             };
             let done = done.await;
-            // As with the real one: a call that was not understood is no visit.
+            // As in the real client, only a successful call or a transient failure can have loaded the topic.
             if visited || !matches!(&done, Err(e) if e.class() != Class::Transient) {
-                self.closed(name, &mut effect).await;
+                self.unload(name, &mut effect).await;
             }
             done.map(|()| effect)
         }
@@ -214,7 +215,7 @@ impl Act for Client {
         async move {
             let mut effect = Effect::default();
             if loaded(seen) {
-                self.closed(&decision.subject, &mut effect).await;
+                self.unload(&decision.subject, &mut effect).await;
             }
             Ok(effect)
         }

@@ -1,4 +1,4 @@
-//! `--nats spawn`: a NATS server of one's own, that ends when its process ends, however that ends.
+//! `--nats spawn`: the child nats-server stops with trimtab, however trimtab exits.
 
 use std::path::Path;
 
@@ -7,9 +7,9 @@ use trimtab_tests::cache;
 use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{Running, begin};
 
-use super::ground::{Ground, Stage, Trims};
+use super::fixture::{Fixture, MockBrokers, TrimResponder};
 
-/// The NATS server that uses this state folder, if one runs.
+/// The process id of the nats-server that uses this state directory, if one is running.
 fn server(state: &Path) -> Option<u32> {
     let conf = state.join("nats/server.conf").display().to_string();
     std::fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
@@ -17,13 +17,13 @@ fn server(state: &Path) -> Option<u32> {
         let command = std::fs::read(entry.path().join("cmdline")).ok()?;
         let words: Vec<&[u8]> = command.split(|byte| *byte == 0).collect();
         let is = words[0].ends_with(b"nats-server") && words.contains(&conf.as_bytes());
-        // A zombie has no command line, so what is found runs.
+        // A zombie has no command line, so a match is a running process.
         is.then_some(pid)
     })
 }
 
 /// The addresses that a process listens on.
-fn listens(pid: u32) -> Vec<String> {
+fn listening_addresses(pid: u32) -> Vec<String> {
     let sockets: Vec<String> = std::fs::read_dir(format!("/proc/{pid}/fd"))
         .unwrap()
         .flatten()
@@ -48,39 +48,40 @@ fn signal(running: &Running, signal: Signal) {
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
 fn a_spawned_nats_server_ends_with_its_process() {
-    let ground = Ground::new("faults", 16);
-    let stage = Stage::new();
-    let broker = stage.broker(Trims::of(&ground));
-    let (from, url) = (ground.from(), broker.url());
+    let fixture = Fixture::new("faults", 16);
+    let mocks = MockBrokers::new();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
+    let (from, url) = (fixture.metadata_url(), broker.url());
     let path = cache::path_with_nats_server().unwrap();
     let env = [("PATH", path.as_str())];
     let args = ["run", "--apply", "--nats", "spawn", "--from", &from, "--admin", &url, "--max-share", "1"];
     let serving = [&args[..], &["--every", "1h"]].concat();
-    let state = ground.state("spawned");
+    let state = fixture.state("spawned");
 
-    // Once through, over JetStream. Nothing is left behind but its folder.
+    // A single run over JetStream leaves only the server's directory behind.
     let ended = begin(&state, &args, &env).wait().exits(0);
     assert!(ended.out.contains("ledgers are gone") && server(&state).is_none(), "{ended:?}");
     assert!(state.join("nats/store").is_dir() && !state.join("state.db").exists());
     let conf = std::fs::read_to_string(state.join("nats/server.conf")).unwrap();
     assert!(conf.contains("sync_interval: always"), "{conf}");
 
-    // Killed without warning: the server ends as well, and gives its folder back in good order.
+    // After SIGKILL the server also stops, and its directory remains usable.
     for round in 0..3 {
         let mut running = begin(&state, &serving, &env);
-        eventually!("a server listens", server(&state), |pid| pid.is_some_and(|pid| !listens(pid).is_empty()));
+        eventually!("a server listens", server(&state), |pid| pid
+            .is_some_and(|pid| !listening_addresses(pid).is_empty()));
         let pid = server(&state).unwrap();
-        let listening = listens(pid);
-        // 127.0.0.1, and no port that anybody chose.
+        let listening = listening_addresses(pid);
+        // The server listens on 127.0.0.1, and not on the default port.
         assert!(listening.iter().all(|at| at.starts_with("tcp 0100007F:") && !at.ends_with(":105E")), "{listening:?}");
         if round == 0 {
-            // Before it has done anything, and later.
+            // Round 0 kills trimtab after startup; the other rounds can kill it earlier.
             eventually!("the audit log exists", state.join("audit/executor.jsonl"), |log| log.exists());
         }
         assert!(running.runs());
         signal(&running, Signal::KILL);
         let _ = running.wait();
-        // The next one is started at once, and waits for the last one's end.
+        // A process that starts immediately waits for the previous server to stop.
         if round == 1 {
             let ended = begin(&state, &args, &env).wait();
             assert_eq!(ended.code, 0, "{ended:?}");
@@ -88,7 +89,7 @@ fn a_spawned_nats_server_ends_with_its_process() {
         eventually!("the server has ended", server(&state), |pid| pid.is_none());
     }
 
-    // A second one on the same folder is told so, and the first one keeps its server. Ctrl-C is for trimtab alone.
+    // A second process on the same directory is refused, and the first keeps its server. Ctrl-C reaches only trimtab.
     let mut running = begin(&state, &serving, &env);
     eventually!("a server runs", server(&state), |pid| pid.is_some());
     let pid = server(&state);
@@ -101,8 +102,8 @@ fn a_spawned_nats_server_ends_with_its_process() {
     let ended = running.wait().exits(0);
     assert!(!ended.err.contains("Connection refused") && server(&state).is_none(), "{ended:?}");
 
-    // Where there is none, that is what it says.
-    let running = begin(&ground.state("empty-path"), &args, &[("PATH", "/usr/bin:/bin")]);
+    // The error explains a missing nats-server.
+    let running = begin(&fixture.state("empty-path"), &args, &[("PATH", "/usr/bin:/bin")]);
     let ended = running.wait();
     assert!(ended.code == 1 && ended.err.contains("needs a nats-server on the PATH"), "{ended:?}");
 }

@@ -1,5 +1,5 @@
-//! What operators see: every metric is declared, documented, and served alike to whoever scrapes and whoever is sent to; a real Prometheus
-//! takes them; the alerts fire when they should and not before; nothing that is shipped names a metric that does not exist.
+//! Every metric is declared, documented, and exported identically to Prometheus and OTLP. Alerts fire when they should
+//! and not earlier. The shipped rules and dashboard use only existing metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-/// `TRIMTAB_UPDATE_DOCS=1` writes it instead.
+/// `TRIMTAB_UPDATE_DOCS=1` regenerates the table.
 #[test]
 fn the_documentation_has_every_metric() {
     let (path, begin, end) = (root().join("docs/metrics.md"), "<!-- declared -->\n", "<!-- /declared -->");
@@ -29,11 +29,11 @@ fn the_documentation_has_every_metric() {
         std::fs::write(path, format!("{before}{begin}{table}{end}{after}")).unwrap();
     } else {
         let how = "TRIMTAB_UPDATE_DOCS=1 tests/run --quick metrics:: writes it";
-        assert!(kept == table, "docs/metrics.md is not what workers/trimtab/src/metrics.rs declares; {how}");
+        assert!(kept == table, "docs/metrics.md differs from the declarations in crates/runtime/src/metrics/; {how}");
     }
 }
 
-/// Every alert: its name, and all of it.
+/// The alert rules by name.
 fn alerts() -> BTreeMap<String, Value> {
     let rules: Value = serde_yaml_ng::from_str(&read("deploy/prometheus/rules.yml")).unwrap();
     let groups = rules["groups"].as_array().unwrap();
@@ -45,7 +45,7 @@ fn dashboard() -> Value {
     serde_json::from_str(&read("deploy/grafana/trimtab.json")).unwrap()
 }
 
-/// Every panel of the dashboard that shows something: its title and its expressions.
+/// The title and expressions of every dashboard panel that is not a row.
 fn panels(dashboard: &Value) -> Vec<(String, Vec<String>)> {
     let panels = dashboard["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row");
     let shown = |panel: &Value| {
@@ -57,18 +57,18 @@ fn panels(dashboard: &Value) -> Vec<(String, Vec<String>)> {
     panels.map(shown).collect()
 }
 
-/// What Grafana puts in for its variables.
-fn filled_in(expression: &str) -> String {
+/// Substitutes values for the Grafana variables.
+fn substitute_variables(expression: &str) -> String {
     let filled = expression.replace("$__rate_interval", "1m").replace("$__range", "1h").replace("$job", "trimtab");
     assert!(!filled.contains('$'), "{expression} has a variable that the dashboard does not");
     filled
 }
 
-/// Every expression that is shipped: where it is, and the expression.
+/// The location and text of every shipped expression.
 fn expressions() -> Vec<(String, String)> {
     let rules = alerts().into_iter().map(|(name, rule)| (name, rule["expr"].as_str().unwrap().to_owned()));
     let shown = panels(&dashboard()).into_iter().flat_map(|(title, all)| {
-        all.into_iter().map(move |expression| (format!("panel {title:?}"), filled_in(&expression)))
+        all.into_iter().map(move |expression| (format!("panel {title:?}"), substitute_variables(&expression)))
     });
     rules.chain(shown).collect()
 }
@@ -85,13 +85,13 @@ fn metric_of(series: &str) -> Option<&'static Declared> {
 }
 
 /// Labels that Prometheus adds by itself.
-const ADDED: [&str; 3] = ["job", "instance", "le"];
+const PROMETHEUS_LABELS: [&str; 3] = ["job", "instance", "le"];
 
-/// What is wrong with an expression: a metric, a label or a value that is not declared.
-fn wrong(expression: &str) -> Vec<String> {
-    let mut wrong = Vec::new();
+/// Lists the metrics, labels and label values in an expression that are not declared.
+fn find_undeclared(expression: &str) -> Vec<String> {
+    let mut problems = Vec::new();
     let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let mut labels: BTreeSet<&str> = ADDED.into();
+    let mut labels: BTreeSet<&str> = PROMETHEUS_LABELS.into();
     let mut rest = expression;
     while let Some(at) = rest.find("trimtab_") {
         let found = &rest[at..];
@@ -99,7 +99,7 @@ fn wrong(expression: &str) -> Vec<String> {
         let (name, after) = found.split_at(end);
         rest = after;
         let Some(metric) = metric_of(name) else {
-            wrong.push(format!("there is no metric {name}"));
+            problems.push(format!("there is no metric {name}"));
             continue;
         };
         labels.extend(metric.labels.iter().map(|label| label.name));
@@ -108,40 +108,40 @@ fn wrong(expression: &str) -> Vec<String> {
             let (label, value) = one.split_once('=').unwrap_or_else(|| panic!("{one:?} in {expression}"));
             let (label, value) = (label.trim(), value.trim_start_matches('~').trim_matches('"'));
             let Some(declared) = metric.labels.iter().find(|known| known.name == label) else {
-                if !ADDED.contains(&label) {
-                    wrong.push(format!("{name} has no label {label}"));
+                if !PROMETHEUS_LABELS.contains(&label) {
+                    problems.push(format!("{name} has no label {label}"));
                 }
                 continue;
             };
             if let Values::These(values) | Values::OneOf(values) = declared.values {
                 let unknown = value.split('|').filter(|one| !values().contains(one));
-                wrong.extend(unknown.map(|one| format!("{label} of {name} is never {one:?}")));
+                problems.extend(unknown.map(|one| format!("{label} of {name} is never {one:?}")));
             }
         }
     }
     for list in expression.split("by (").skip(1).chain(expression.split("on (").skip(1)) {
         let names = list.split(')').next().unwrap_or_default().split(',').map(str::trim);
-        wrong.extend(
+        problems.extend(
             names.filter(|name| !labels.contains(name)).map(|name| format!("no metric in it has a label {name}")),
         );
     }
-    wrong
+    problems
 }
 
 #[test]
-fn what_is_shipped_names_only_what_is_declared() {
+fn shipped_expressions_use_only_declared_metrics() {
     for (place, expression) in expressions() {
-        assert_eq!(wrong(&expression), Vec::<String>::new(), "{place}: {expression}");
+        assert_eq!(find_undeclared(&expression), Vec::<String>::new(), "{place}: {expression}");
         assert!(expression.contains("trimtab_"), "{place}: {expression}");
     }
-    assert_eq!(wrong(r#"sum by (verdict) (trimtab_outcomes_total{status="dome"})"#).len(), 2);
+    assert_eq!(find_undeclared(r#"sum by (verdict) (trimtab_outcomes_total{status="dome"})"#).len(), 2);
     assert_eq!(
-        wrong("trimtab_outcome_total + trimtab_freed_bytes_total"),
+        find_undeclared("trimtab_outcome_total + trimtab_freed_bytes_total"),
         ["there is no metric trimtab_outcome_total"]
     );
 }
 
-/// How an address of a heading of a page is made.
+/// The anchors of a Markdown page's headings.
 fn anchors(page: &str) -> BTreeSet<String> {
     let headings = page.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
     let kept = |c: &char| c.is_alphanumeric() || [' ', '-', '_'].contains(c);
@@ -151,7 +151,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_alert_says_how_bad_it_is_and_what_to_do() {
+fn every_alert_has_a_severity_and_a_runbook_entry() {
     let alerts = alerts();
     assert!(alerts.len() > 10, "{}", alerts.len());
     let runbook = anchors(&read("docs/runbook.md"));
@@ -163,10 +163,10 @@ fn every_alert_says_how_bad_it_is_and_what_to_do() {
         }
         let link = alert["annotations"]["runbook_url"].as_str().unwrap();
         let anchor = link.strip_prefix("docs/runbook.md#").unwrap_or_else(|| panic!("{name}: {link}"));
-        assert!(anchor == name.to_lowercase() && runbook.contains(anchor), "{name}: {link} leads nowhere");
+        assert!(anchor == name.to_lowercase() && runbook.contains(anchor), "{name}: broken link {link}");
     }
-    let told = runbook.iter().filter(|anchor| anchor.starts_with("trimtab") && *anchor != "trimtab");
-    for anchor in told {
+    let alert_anchors = runbook.iter().filter(|anchor| anchor.starts_with("trimtab") && *anchor != "trimtab");
+    for anchor in alert_anchors {
         assert!(
             alerts.keys().any(|name| name.to_lowercase() == *anchor),
             "the runbook has {anchor}, which is no alert"
@@ -175,7 +175,7 @@ fn every_alert_says_how_bad_it_is_and_what_to_do() {
 }
 
 #[test]
-fn the_dashboard_can_be_put_on_any_data_source() {
+fn dashboard_works_with_any_data_source() {
     let dashboard = dashboard();
     let variables = dashboard["templating"]["list"].as_array().unwrap();
     assert!(
@@ -190,14 +190,14 @@ fn the_dashboard_can_be_put_on_any_data_source() {
         assert!(ids.insert(panel["id"].as_u64().unwrap()), "{title} has the id of another panel");
         let place = &panel["gridPos"];
         let [x, y, w] = ["x", "y", "w"].map(|side| place[side].as_u64().unwrap());
-        assert!(x + w <= 24 && places.insert((y, x)), "{title} is in the way of another panel");
+        assert!(x + w <= 24 && places.insert((y, x)), "{title} overlaps another panel");
         let sources = panel["targets"].as_array().into_iter().flatten().map(|target| &target["datasource"]);
         for source in sources.chain(panel.get("datasource")) {
             assert_eq!(source["uid"], "${datasource}", "{title}");
         }
     }
     let shown: String = panels(&dashboard).into_iter().flat_map(|(_, all)| all).collect();
-    // What an operator asks first.
+    // The metrics that an operator needs first.
     for name in [
         "trimtab_freed_bytes_total",
         "trimtab_scan_proposed_bytes",

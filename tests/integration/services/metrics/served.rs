@@ -1,4 +1,4 @@
-//! What is served, held against a real Prometheus and a receiver of OTLP.
+//! Checks the exported metrics with a real Prometheus and an OTLP receiver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,8 +15,8 @@ use trimtab_tests::trimtab::{binary, run, start};
 
 use super::{alerts, expressions, metric_of, root};
 
-/// Longer than anything takes on the slowest machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Longer than any step takes on the slowest machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const RULES: &str = r#"
 [caps]
@@ -30,8 +30,8 @@ override = true
 allow_unguarded = true
 "#;
 
-/// Streams with messages that are to go by age.
-async fn streams(url: &str) {
+/// Creates streams whose messages are older than the TTL.
+async fn seed_streams(url: &str) {
     let client = async_nats::connect(url).await.unwrap();
     let context = async_nats::jetstream::new(client);
     for (name, messages) in [("ONE", 20), ("TWO", 7)] {
@@ -56,22 +56,23 @@ fn series(page: &str) -> BTreeSet<String> {
 
 #[test]
 #[ignore = "needs nats-server and Prometheus"]
-fn a_real_prometheus_has_the_numbers_that_the_record_has() {
+fn prometheus_values_match_the_audit_log() {
     let _ = binary();
     let rig = NatsRig::builder().sync_interval("2m").start().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(streams(&rig.url()));
-    let (folder, otlp, port) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap(), Port::take().unwrap());
-    let config = folder.path().join("trimtab.toml");
+    runtime.block_on(seed_streams(&rig.url()));
+    let (directory, otlp, port) = (tempfile::tempdir().unwrap(), Receiver::start().unwrap(), Port::take().unwrap());
+    let config = directory.path().join("trimtab.toml");
     std::fs::write(&config, RULES).unwrap();
     let (from, config, address) = (rig.url(), config.display().to_string(), port.address());
     // The counts below are exact only if the first scan's actions finish before the next scan proposes them again.
     let args = ["run", "--apply", "--every", "30s", "--from", &from, "--config", &config, "--http", &address];
     let (endpoint, often) = (otlp.url(), ("OTEL_METRIC_EXPORT_INTERVAL", "500"));
-    let mut process = start("run", folder.path(), &args, &[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint), often]).unwrap();
-    let page = || once("GET", &format!("http://{address}/metrics"), None, None, PATIENCE).unwrap().ok().unwrap().body;
+    let mut process =
+        start("run", directory.path(), &args, &[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint), often]).unwrap();
+    let page = || once("GET", &format!("http://{address}/metrics"), None, None, TIMEOUT).unwrap().ok().unwrap().body;
     process
-        .wait_until(PATIENCE, || once("GET", &format!("http://{address}/livez"), None, None, PATIENCE).is_ok())
+        .wait_until(TIMEOUT, || once("GET", &format!("http://{address}/livez"), None, None, TIMEOUT).is_ok())
         .unwrap();
 
     let rules = root().join("deploy/prometheus/rules.yml");
@@ -81,15 +82,19 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
         == Some(2.0));
     eventually!("a later scan proposes nothing", value("trimtab_scan_proposed_bytes"), |bytes| *bytes == Some(0.0));
 
-    // What the record says is what Prometheus says.
-    let listed = run(folder.path(), &["audit", "list", "--output", "json"]).exits(0);
+    // Prometheus agrees with the audit log.
+    let listed = run(directory.path(), &["audit", "list", "--output", "json"]).exits(0);
     let records: Vec<Value> = listed.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let done: Vec<&Value> = records.iter().filter(|record| record["status"] == "done").collect();
     let freed: f64 = done.iter().map(|record| record["freed_bytes"].as_f64().unwrap()).sum();
     assert!(done.len() == 2 && freed > 27_000.0, "{records:?}");
     assert_eq!(value("trimtab_freed_bytes_total"), Some(freed));
     assert_eq!(value(r#"trimtab_decisions_total{verdict="purge"}"#), Some(2.0));
-    assert_eq!(value(r#"trimtab_outcomes_total{status="failed"}"#), Some(0.0), "it is there before it happens");
+    assert_eq!(
+        value(r#"trimtab_outcomes_total{status="failed"}"#),
+        Some(0.0),
+        "the series exists before the first failure"
+    );
     assert_eq!(value(r#"sum(trimtab_events_handled_total{role="executor",result="done"})"#), Some(2.0));
     assert_eq!(value("trimtab_scan_stopped"), Some(0.0));
     assert_eq!(value("min(trimtab_check)"), Some(1.0));
@@ -98,7 +103,7 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
     assert!((-2.0..120.0).contains(&complete), "{complete}");
     assert_eq!(value(r#"count(trimtab_build_info{role="run"})"#), Some(1.0));
 
-    // Every expression that is shipped is understood, every alert is loaded, and none is on.
+    // Every shipped expression is valid, every alert is loaded, and none fires.
     for (place, expression) in expressions() {
         let answer = prometheus.api("query", &[("query", &expression)]).unwrap();
         assert_eq!(answer.json().unwrap()["status"], "success", "{place}: {expression}: {answer:?}");
@@ -109,10 +114,10 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
     };
     assert_eq!(loaded().len(), alerts().len());
     assert!(loaded().iter().all(|rule| rule["lastError"].is_null()), "{:?}", loaded());
-    // One was pending before the first page was taken.
-    eventually!("no alert is on", loaded(), |rules| rules.iter().all(|rule| rule["state"] == "inactive"));
+    // One alert was pending before the first scrape.
+    eventually!("no alert is active", loaded(), |rules| rules.iter().all(|rule| rule["state"] == "inactive"));
 
-    // The page itself: all of it is declared, with its kind; Prometheus' own tool finds nothing to say.
+    // Every exposed metric is declared with the same kind, and promtool reports no problem.
     let text = page();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
         let (name, kind) = line.split_once(' ').unwrap();
@@ -123,10 +128,10 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
         let declared = metric_of(&bucket).unwrap_or_else(|| panic!("{name} is not declared"));
         assert_eq!(declared.kind.name(), kind, "{name}");
     }
-    let (content, said) = promtool(folder.path(), &["check", "metrics"], &text).unwrap();
-    assert!(content && said.trim().is_empty(), "{said}");
+    let (passed, output) = promtool(directory.path(), &["check", "metrics"], &text).unwrap();
+    assert!(passed && output.trim().is_empty(), "{output}");
 
-    // The last outcome that was counted leads to its trace, which is that of the record.
+    // The exemplar of the last counted outcome has a trace id from the audit log.
     let traces: BTreeSet<&str> = done.iter().map(|record| record["trace_id"].as_str().unwrap()).collect();
     let found = || {
         let query = r#"trimtab_outcomes_total{status="done"}"#;
@@ -139,7 +144,7 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
     eventually!("an exemplar was taken", found(), |ids| !ids.is_empty());
     assert!(found().iter().all(|id| traces.contains(id.as_str())), "{:?} {traces:?}", found());
 
-    // Whoever is sent the metrics has the same ones.
+    // OTLP exports the same metrics.
     let sent = || otlp.metrics();
     let names = || {
         let sent: BTreeSet<String> = sent().keys().cloned().collect();
@@ -156,7 +161,7 @@ fn a_real_prometheus_has_the_numbers_that_the_record_has() {
     assert!(process.stop().unwrap().success());
 }
 
-/// The rules without what is written for people, which a test of them would have to repeat.
+/// The rules without annotations, which a rule test would otherwise have to repeat.
 fn bare_rules() -> String {
     let mut rules: Value = serde_yaml_ng::from_str(&super::read("deploy/prometheus/rules.yml")).unwrap();
     for group in rules["groups"].as_array_mut().unwrap() {
@@ -171,11 +176,11 @@ fn bare_rules() -> String {
 #[ignore = "needs Prometheus"]
 fn each_alert_fires_in_its_case_and_not_before() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/prometheus");
-    let (content, said) = promtool(&root(), &["check", "rules", "deploy/prometheus/rules.yml"], "").unwrap();
-    assert!(content, "{said}");
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("rules.yml"), bare_rules()).unwrap();
-    // By name: whether it fired in some case, and whether it kept quiet in another.
+    let (passed, output) = promtool(&root(), &["check", "rules", "deploy/prometheus/rules.yml"], "").unwrap();
+    assert!(passed, "{output}");
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("rules.yml"), bare_rules()).unwrap();
+    // For each alert: whether it fires in some case, and whether it stays inactive in another.
     let mut cases: BTreeMap<String, (bool, bool)> = BTreeMap::new();
     for name in ["alerts.yml", "alerts-of-days.yml"] {
         let text = std::fs::read_to_string(data.join(name)).unwrap();
@@ -187,16 +192,16 @@ fn each_alert_fires_in_its_case_and_not_before() {
             let fires = case["exp_alerts"].as_array().is_some_and(|alerts| !alerts.is_empty());
             *if fires { fired } else { quiet } = true;
         }
-        std::fs::write(folder.path().join(name), text).unwrap();
-        let (content, said) = promtool(folder.path(), &["test", "rules", name], "").unwrap();
-        assert!(content, "{said}");
+        std::fs::write(directory.path().join(name), text).unwrap();
+        let (passed, output) = promtool(directory.path(), &["test", "rules", name], "").unwrap();
+        assert!(passed, "{output}");
     }
     let all: BTreeMap<String, (bool, bool)> = alerts().into_keys().map(|name| (name, (true, true))).collect();
-    assert_eq!(cases, all, "fired, and kept quiet");
+    assert_eq!(cases, all, "every alert needs a firing case and an inactive case");
 
-    // And a wrong one is found.
+    // Control: promtool fails a wrong expectation.
     let wrong = json!({ "rule_files": ["rules.yml"], "tests": [{ "input_series": [], "alert_rule_test": [
         { "eval_time": "5m", "alertname": "TrimtabAbsent", "exp_alerts": [{ "exp_labels": { "severity": "warning" } }] }] }] });
-    std::fs::write(folder.path().join("wrong.yml"), wrong.to_string()).unwrap();
-    assert!(!promtool(folder.path(), &["test", "rules", "wrong.yml"], "").unwrap().0);
+    std::fs::write(directory.path().join("wrong.yml"), wrong.to_string()).unwrap();
+    assert!(!promtool(directory.path(), &["test", "rules", "wrong.yml"], "").unwrap().0);
 }

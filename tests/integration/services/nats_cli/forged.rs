@@ -1,5 +1,6 @@
-//! Forged decisions and outcomes, stored by every trick there is, before a real executor and a real audit: none is obeyed or recorded, each
-//! lies in the dead letters with the reason. Between them the decider's key is rotated, and no decision is lost or refused by that.
+//! Forged decisions and outcomes are delivered to a real executor and audit worker in every known way. None is executed
+//! or recorded, and each is dead-lettered with its reason. The decider's key is rotated in between without losing or
+//! rejecting a decision.
 
 use std::path::Path;
 
@@ -14,7 +15,7 @@ use trimtab_tests::nats::NatsRig;
 use trimtab_tests::process::Process;
 use trimtab_tests::trimtab::run;
 
-use super::shipped::{Shipped, new_key};
+use super::shipped::{ShippedServer, new_key};
 
 const RULES: &str = r#"
 system = "jetstream"
@@ -32,7 +33,7 @@ grace = "0s"
 allow_unguarded = true
 "#;
 
-/// Users of the servers that are cleaned: who looks may not act.
+/// Users of the target server. The user `look` is read-only.
 const TARGET: &str = r#"accounts { APP { jetstream: enabled, users: [
     { user: app, password: app }
     { user: look, password: look, permissions: {
@@ -43,25 +44,25 @@ const TARGET: &str = r#"accounts { APP { jetstream: enabled, users: [
                   "$JS.API.CONSUMER.PAUSE.*.*", "$JS.API.CONSUMER.RESET.*.*"]
         subscribe: ["_INBOX_act.>", "$JS.API.CONSUMER.MSG.NEXT.*.*", "$JS.ACK.>"] } } ] } }"#;
 
-/// A message as a stream has it.
+/// A message as stored in a stream.
 #[derive(Debug, Clone)]
 struct Stored {
     headers: String,
     data: Vec<u8>,
 }
 
-pub(crate) struct World {
-    pub(crate) shipped: Shipped,
+pub(crate) struct Deployment {
+    pub(crate) shipped: ShippedServer,
     pub(crate) target: NatsRig,
     app: Client,
     admin: Client,
 }
 
-impl World {
-    pub(crate) async fn new() -> World {
+impl Deployment {
+    pub(crate) async fn new() -> Deployment {
         let (shipped, target) = tokio::task::spawn_blocking(|| {
             (
-                Shipped::set_up(),
+                ShippedServer::set_up(),
                 NatsRig::builder().sync_interval("2m").extra_config(TARGET).start().expect("nats-server"),
             )
         })
@@ -70,26 +71,27 @@ impl World {
         let options = async_nats::ConnectOptions::with_user_and_password("app".to_owned(), "app".to_owned());
         let app = options.connect(target.url()).await.expect("connected");
         let admin = shipped.client("admin").await;
-        let world = World { shipped, target, app, admin };
+        let deployment = Deployment { shipped, target, app, admin };
         for stream in ["A", "B"] {
             let subjects = [format!("{}.>", stream.to_lowercase())];
             let config = json!({ "name": stream, "subjects": subjects, "retention": "interest", "storage": "file" });
-            let _ = api(&world.app, &format!("STREAM.CREATE.{stream}"), &config).await;
+            let _ = api(&deployment.app, &format!("STREAM.CREATE.{stream}"), &config).await;
             let config = json!({ "durable_name": "old", "ack_policy": "explicit" });
             let request = json!({ "stream_name": stream, "config": config });
-            let _ = api(&world.app, &format!("CONSUMER.DURABLE.CREATE.{stream}.old"), &request).await;
+            let _ = api(&deployment.app, &format!("CONSUMER.DURABLE.CREATE.{stream}.old"), &request).await;
             for _ in 0..20 {
-                let _ = world.app.request(format!("{}.x", stream.to_lowercase()), "x".into()).await.expect("stored");
+                let _ =
+                    deployment.app.request(format!("{}.x", stream.to_lowercase()), "x".into()).await.expect("stored");
             }
         }
-        world
+        deployment
     }
 
-    /// The configuration of a role: only scanners and executors know the target, and each with a user of its own.
+    /// Writes a role's configuration. Only roles with a `user` get access to the target.
     fn config(&self, role: &str, user: Option<&str>) -> String {
-        let file = self.shipped.folder(role).join("trimtab.toml");
+        let file = self.shipped.state_dir(role).join("trimtab.toml");
         let access = user.map_or_else(String::new, |user| {
-            let password = self.shipped.folder(role).join("target.password");
+            let password = self.shipped.state_dir(role).join("target.password");
             std::fs::write(&password, user).expect("written");
             let (url, file) = (self.target.url(), password.display());
             let who = format!(
@@ -150,21 +152,21 @@ impl World {
         assert_eq!(answer["success"], true, "{answer}");
     }
 
-    /// What holds storage in the target: messages of the stream.
+    /// The number of messages in a stream of the target.
     pub(crate) async fn held(&self, stream: &str) -> u64 {
         api(&self.app, &format!("STREAM.INFO.{stream}"), &json!({})).await["state"]["messages"]
             .as_u64()
             .expect("a number")
     }
 
-    /// Scans until there is a decision about each of the streams; takes both out of their queue.
+    /// Scans until each stream has a decision, then removes both decisions from the queue and returns them.
     pub(crate) async fn decisions(&self) -> [(String, Event); 2] {
         let scan = async || {
             let ended = tokio::task::block_in_place(|| {
                 self.shipped.run("operator", &["scan", "--config", &self.config("operator", None), "--wait"])
             });
             assert!([0, 4].contains(&ended.code), "{ended:?}");
-            // The decider is not waited for by a scan.
+            // `scan --wait` does not wait for the decider.
             (self.messages("TT_DEC").await, ended)
         };
         eventually!(async "two decisions", scan().await, |(decisions, _)| *decisions == 2);
@@ -187,16 +189,16 @@ impl World {
         found.try_into().expect("two decisions")
     }
 
-    /// Waits for the next dead letter: this event, given up by this role, for this reason.
-    async fn buried(&self, before: u64, role: &str, what: &str, bytes: Option<&[u8]>, why: &str) {
+    /// Waits for the next dead letter, and checks its role, reason and content.
+    async fn expect_dead_letter(&self, before: u64, role: &str, what: &str, bytes: Option<&[u8]>, why: &str) {
         eventually!(async format!("{what}: a dead letter"), self.messages("TT_DLQ").await, |count| *count > before);
-        // The letter comes first; until the event itself is gone nothing else fits under its subject.
+        // The dead letter is written first. The subject accepts no other event until the original is removed.
         eventually!(
             async format!("{what}: an empty queue"),
             self.messages("TT_DEC").await,
             |count| role != "executor" || *count == 0
         );
-        let letter = self.last("TT_DLQ", &format!("trimtab.dlq.{role}.*")).await.expect("a letter");
+        let letter = self.last("TT_DLQ", &format!("trimtab.dlq.{role}.*")).await.expect("a dead letter");
         assert!(letter.headers.contains(&format!("Trimtab-Role: {role}")), "{what}: {letter:?}");
         assert!(letter.headers.contains(why), "{what}: {}, wanted {why:?}", letter.headers);
         if let Some(bytes) = bytes {
@@ -204,43 +206,52 @@ impl World {
         }
     }
 
-    /// Publishes as this user, and waits until it is given up.
-    pub(crate) async fn refused(&self, user: &Client, role: &str, subject: &str, what: &str, event: &Event, why: &str) {
-        let bytes = event.to_bytes().expect("small");
+    /// Publishes an event as `user`, and waits until it is dead-lettered.
+    pub(crate) async fn assert_rejected(
+        &self,
+        user: &Client,
+        role: &str,
+        subject: &str,
+        what: &str,
+        event: &Event,
+        why: &str,
+    ) {
+        let bytes = event.to_bytes().expect("event within the size limit");
         let before = self.messages("TT_DLQ").await;
         user.publish(subject.to_owned(), bytes.clone().into()).await.expect("sent");
-        self.buried(before, role, what, Some(&bytes), why).await;
+        self.expect_dead_letter(before, role, what, Some(&bytes), why).await;
     }
 
-    /// Has the servers themselves store something under a subject, by naming it as where an answer goes: once by each thing that answers.
-    async fn placed(&self, role: &str, subject: &str, genuine: &Event, forged: &Event) {
+    /// Makes the server store messages under `subject` by using it as the reply subject of each kind of request.
+    async fn assert_reply_injection_rejected(&self, role: &str, subject: &str, genuine: &Event, forged: &Event) {
         let (scanner, operator) = (self.shipped.client("scanner").await, self.shipped.client("operator").await);
         let place = async |who: &Client, ask: &str, body: Vec<u8>| {
             let before = self.messages("TT_DLQ").await;
             who.publish_with_reply(ask.to_owned(), subject.to_owned(), body.into()).await.expect("sent");
             before
         };
-        // What a read says of a document. The event is in it, in base64.
+        // The reply to a document read, which contains the event in base64.
         let key = "$KV.tt_own.forged";
-        scanner.publish(key, genuine.to_bytes().expect("small").into()).await.expect("sent");
+        scanner.publish(key, genuine.to_bytes().expect("event within the size limit").into()).await.expect("sent");
         let wanted = json!({ "last_by_subj": key }).to_string();
         eventually!(async "the document is stored", self.last("KV_tt_own", key).await, |last| last.is_some());
         let before = place(&scanner, "$JS.API.STREAM.MSG.GET.KV_tt_own", wanted.into_bytes()).await;
-        self.buried(before, role, "the answer to MSG.GET", None, "not an event").await;
-        // That a publish is stored.
+        self.expect_dead_letter(before, role, "the answer to MSG.GET", None, "not an event").await;
+        // A publish acknowledgement.
         let before = place(&scanner, "$KV.tt_own.other", b"{}".to_vec()).await;
-        self.buried(before, role, "the answer to a publish", None, "not an event").await;
-        // That a request is refused.
+        self.expect_dead_letter(before, role, "the answer to a publish", None, "not an event").await;
+        // An error reply.
         let before = place(&scanner, "$JS.API.CONSUMER.INFO.TT_REQ.scanner", b"{".to_vec()).await;
-        self.buried(before, role, "what is said of a consumer", None, "not an event").await;
-        // What a process says of itself when it is asked, and an executor may answer.
+        self.expect_dead_letter(before, role, "the answer to CONSUMER.INFO", None, "not an event").await;
+        // Service information and status, which an executor replies with.
         for ask in ["$SRV.INFO.trimtab-executor", "trimtab.status.executor"] {
             let before = place(&operator, ask, Vec::new()).await;
-            self.buried(before, role, "what a process says of itself", None, "not an event").await;
+            self.expect_dead_letter(before, role, "a status reply", None, "not an event").await;
         }
-        // A message that waits for oneself, put there by oneself: the servers hand it out as it is. Its signature remains what it was.
-        let bytes = forged.to_bytes().expect("small");
-        // The scanner was stopped before it looked once more at what it had done.
+        // A user publishes to its own queue and pulls the message, which the server delivers unchanged, with its
+        // signature.
+        let bytes = forged.to_bytes().expect("event within the size limit");
+        // The stopped scanner left a follow-up request in its queue.
         self.purge("TT_REQ").await;
         scanner.publish("trimtab.req.forged", bytes.clone().into()).await.expect("sent");
         let before = place(
@@ -249,23 +260,29 @@ impl World {
             br#"{"batch":1,"expires":5000000000}"#.to_vec(),
         )
         .await;
-        self.buried(before, role, "a message that was taken", Some(&bytes), "is not trusted here").await;
+        self.expect_dead_letter(before, role, "a message that was taken", Some(&bytes), "is not trusted here").await;
         self.purge("TT_REQ").await;
-        // Copies of the true one, by who may make streams: read raw, and published again by a stream.
-        let bytes = genuine.to_bytes().expect("small");
+        // Copies of the genuine event, made by a user who may create streams: by a direct get, and by republishing.
+        let bytes = genuine.to_bytes().expect("event within the size limit");
         let copy = json!({ "name": "COPY", "subjects": ["$SRV.COPY"], "allow_direct": true, "storage": "file" });
         let _ = api(&self.admin, "STREAM.CREATE.COPY", &copy).await;
         operator.publish("$SRV.COPY", bytes.clone().into()).await.expect("sent");
         eventually!(async "the copy is stored", self.messages("COPY").await, |count| *count > 0);
         let before = place(&self.admin, "$JS.API.DIRECT.GET.COPY", br#"{"seq":1}"#.to_vec()).await;
-        self.buried(before, role, "a copy by DIRECT.GET", Some(&bytes), "copy out of stream COPY").await;
+        self.expect_dead_letter(before, role, "a copy by DIRECT.GET", Some(&bytes), "copy out of stream COPY").await;
         let republish = json!({ "src": "$SRV.AGAIN", "dest": subject });
         let again = json!({ "name": "AGAIN", "subjects": ["$SRV.AGAIN"], "republish": republish, "storage": "file" });
         let _ = api(&self.admin, "STREAM.CREATE.AGAIN", &again).await;
         let before = self.messages("TT_DLQ").await;
         operator.publish("$SRV.AGAIN", bytes.clone().into()).await.expect("sent");
-        self.buried(before, role, "a copy by a stream that publishes again", Some(&bytes), "copy out of stream AGAIN")
-            .await;
+        self.expect_dead_letter(
+            before,
+            role,
+            "a copy by a republishing stream",
+            Some(&bytes),
+            "copy out of stream AGAIN",
+        )
+        .await;
         for stream in ["COPY", "AGAIN"] {
             let _ = api(&self.admin, &format!("STREAM.DELETE.{stream}"), &json!({})).await;
         }
@@ -287,7 +304,7 @@ pub(crate) fn decision_of(event: &Event) -> Decision {
     }
 }
 
-/// The same with other data, and the signature that it had.
+/// Replaces an event's data and keeps its signature.
 fn with_data(event: &Event, body: impl Into<Value>) -> Event {
     let text = body.into().to_string();
     Event { data: serde_json::value::RawValue::from_string(text).expect("JSON").into(), ..event.clone() }
@@ -299,7 +316,7 @@ pub(crate) fn signed(event: &Event, by: &Signer) -> Event {
     event
 }
 
-/// What every kind of event is tried with, and the reason that is given for refusing it.
+/// Forged variants of an event: a description, the event and the expected rejection reason.
 fn forgeries(genuine: &Event, other: &Event, wrong_role: &Signer) -> Vec<(&'static str, Event, &'static str)> {
     let mut unsigned = genuine.clone();
     (unsigned.signer, unsigned.signature, unsigned.proof) = (None, None, None);
@@ -316,27 +333,27 @@ fn forgeries(genuine: &Event, other: &Event, wrong_role: &Signer) -> Vec<(&'stat
     data["freed_bytes"].is_number().then(|| data["freed_bytes"] = json!(1_u64 << 40));
     vec![
         ("without a signature", unsigned, "is not signed"),
-        ("signed by nobody who is known", signed(genuine, &Signer::ephemeral()), "is not trusted here"),
+        ("signed by an unknown key", signed(genuine, &Signer::ephemeral()), "is not trusted here"),
         ("signed by the other role's key", signed(genuine, wrong_role), "is not trusted here"),
         ("with the signature of another event", pasted, "signature does not match"),
         ("with another proof", Event { proof: Some(BASE64.encode(proof)), ..genuine.clone() }, "does not match"),
         (
-            "with a proof that is none",
+            "with a malformed proof",
             Event { proof: Some("AAAA".to_owned()), ..genuine.clone() },
             "Merkle proof is malformed",
         ),
-        ("with a signature that is none", Event { signature: Some("%".to_owned()), ..genuine.clone() }, "base64"),
+        ("with a malformed signature", Event { signature: Some("%".to_owned()), ..genuine.clone() }, "base64"),
         (
-            "under another name of its signer",
+            "with another signer name",
             Event { signer: Some(wrong_role.public_key()), ..genuine.clone() },
             "is not trusted",
         ),
         ("with other data", with_data(genuine, data), "signature does not match"),
         ("with another id", Event { id: "x".to_owned(), ..genuine.clone() }, "signature does not match"),
-        ("about something else outside", Event { subject: other.subject.clone(), ..genuine.clone() }, "subject"),
-        ("for another target outside", Event { target: "other".to_owned(), ..genuine.clone() }, "target"),
+        ("with another envelope subject", Event { subject: other.subject.clone(), ..genuine.clone() }, "subject"),
+        ("with another envelope target", Event { target: "other".to_owned(), ..genuine.clone() }, "target"),
         ("under another key", Event { key: "k".to_owned(), ..genuine.clone() }, "key"),
-        ("to do something else outside", Event { action: "x".to_owned(), ..genuine.clone() }, "action"),
+        ("with another envelope action", Event { action: "x".to_owned(), ..genuine.clone() }, "action"),
     ]
 }
 
@@ -352,35 +369,35 @@ fn records(state: &Path) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs nats-server"]
-async fn what_is_forged_is_never_obeyed_nor_recorded_and_a_key_is_rotated_without_loss() {
-    let world = World::new().await;
-    let state = world.shipped.state.path();
-    let [old, new, acts] =
+async fn forged_events_are_rejected_and_key_rotation_loses_nothing() {
+    let deployment = Deployment::new().await;
+    let state = deployment.shipped.state.path();
+    let [old, new, executor_keys] =
         ["decider-old", "decider-new", "executor"].map(|name| new_key(state, &format!("{name}.seed")));
-    let executor_key = Signer::from_file(Path::new(&acts.0)).expect("a key");
+    let executor_key = Signer::from_file(Path::new(&executor_keys.0)).expect("a key");
     let decider_key = Signer::from_file(Path::new(&old.0)).expect("a key");
-    // Each of these works with what it is given: no decider and no audit knows how to reach the target.
-    let mut scanner = world.start("scanner", Some("look"), &["--max-share", "1"]);
-    let mut decider = world.start("decider", None, &["--seed-file", &old.0]);
-    let audit = world.start("audit", None, &["--trust-executor", &acts.1]);
+    // Each role has minimal access: the decider and the audit worker cannot reach the target.
+    let mut scanner = deployment.start("scanner", Some("look"), &["--max-share", "1"]);
+    let mut decider = deployment.start("decider", None, &["--seed-file", &old.0]);
+    let audit = deployment.start("audit", None, &["--trust-executor", &executor_keys.1]);
 
-    let by_old = world.decisions().await;
-    // The decider's key is rotated while decisions of the old one are on their way.
+    let by_old = deployment.decisions().await;
+    // Rotates the decider's key while decisions signed with the old key are pending.
     decider.stop().expect("stopped");
-    let _decider = world.start("decider", None, &["--seed-file", &new.0]);
-    let by_new = world.decisions().await;
-    // From here on it is in the hands of somebody else.
+    let _decider = deployment.start("decider", None, &["--seed-file", &new.0]);
+    let by_new = deployment.decisions().await;
+    // From here on, the test uses the scanner's credentials.
     scanner.stop().expect("stopped");
     let [(_, old_a), (at_b, old_b)] = &by_old;
     assert_eq!((old_a.signer.as_ref(), by_new[0].1.signer.as_ref()), (Some(&old.1), Some(&new.1)));
 
-    let both = ["--apply", "--seed-file", &acts.0, "--trust-decider", &old.1, "--trust-decider", &new.1];
-    let mut executor = world.start("executor", Some("act"), &both);
-    let user = world.shipped.client("decider").await;
+    let both = ["--apply", "--seed-file", &executor_keys.0, "--trust-decider", &old.1, "--trust-decider", &new.1];
+    let mut executor = deployment.start("executor", Some("act"), &both);
+    let user = deployment.shipped.client("decider").await;
     for (what, forged, why) in forgeries(old_b, old_a, &executor_key) {
-        world.refused(&user, "executor", at_b, what, &forged, why).await;
+        deployment.assert_rejected(&user, "executor", at_b, what, &forged, why).await;
     }
-    // Consistent in itself, about something else or to go further, with the signature of another.
+    // Internally consistent events with another subject, position or target, and a copied signature.
     let mut about = decision_of(old_b);
     about.subject = format!("{}x", about.subject);
     let mut further = decision_of(old_b);
@@ -393,53 +410,55 @@ async fn what_is_forged_is_never_obeyed_nor_recorded_and_a_key_is_rotated_withou
         [("about something else", about), ("to go further", further), ("for another target", target)]
     {
         let target = decision.target.clone();
-        let anew =
-            Event::new(&*old_b.id, &old_b.source, &target, old_b.time, Trace::default(), decision).expect("small");
+        let rebuilt = Event::new(&*old_b.id, &old_b.source, &target, old_b.time, Trace::default(), decision)
+            .expect("event within the size limit");
         let (signer, signature, proof) = (old_b.signer.clone(), old_b.signature.clone(), old_b.proof.clone());
-        let forged = Event { signer, signature, proof, ..anew };
-        world.refused(&user, "executor", at_b, what, &forged, "signature does not match").await;
+        let forged = Event { signer, signature, proof, ..rebuilt };
+        deployment.assert_rejected(&user, "executor", at_b, what, &forged, "signature does not match").await;
     }
     let unknown = signed(old_b, &Signer::ephemeral());
-    world.placed("executor", at_b, old_b, &unknown).await;
-    assert_eq!((world.held("A").await, world.held("B").await), (20, 20), "the target is as it was");
-    assert!(records(&world.shipped.folder("executor")).is_empty(), "nothing was begun");
-    assert!(records(&world.shipped.folder("audit")).is_empty());
+    deployment.assert_reply_injection_rejected("executor", at_b, old_b, &unknown).await;
+    assert_eq!((deployment.held("A").await, deployment.held("B").await), (20, 20), "the target is unchanged");
+    assert!(records(&deployment.shipped.state_dir("executor")).is_empty(), "no action was started");
+    assert!(records(&deployment.shipped.state_dir("audit")).is_empty());
 
-    // That nothing else was wrong: the true one is obeyed, though its decider signs with another key by now.
-    let obeyed = async |(subject, event): &(String, Event), stream: &str| {
-        user.publish(subject.clone(), event.to_bytes().expect("small").into()).await.expect("sent");
-        eventually!(async format!("{stream} is empty"), world.held(stream).await, |held| *held == 0);
+    // Control: the genuine decision is executed, although the decider now uses another key.
+    let assert_executed = async |(subject, event): &(String, Event), stream: &str| {
+        user.publish(subject.clone(), event.to_bytes().expect("event within the size limit").into())
+            .await
+            .expect("sent");
+        eventually!(async format!("{stream} is empty"), deployment.held(stream).await, |held| *held == 0);
     };
-    obeyed(&by_old[0], "A").await;
-    assert_eq!(world.held("B").await, 20);
-    // The old key is taken away: what it signed is refused from now on, and what the new one signs goes on.
+    assert_executed(&by_old[0], "A").await;
+    assert_eq!(deployment.held("B").await, 20);
+    // Once the old key is no longer trusted, its decisions are rejected and those of the new key are executed.
     executor.stop().expect("stopped");
-    let only_new = ["--apply", "--seed-file", &acts.0, "--trust-decider", &new.1];
-    let _executor = world.start("executor", Some("act"), &only_new);
-    world.refused(&user, "executor", at_b, "signed by a key that was taken away", old_b, "is not trusted here").await;
-    assert_eq!(world.held("B").await, 20);
-    obeyed(&by_new[1], "B").await;
+    let only_new = ["--apply", "--seed-file", &executor_keys.0, "--trust-decider", &new.1];
+    let _executor = deployment.start("executor", Some("act"), &only_new);
+    deployment.assert_rejected(&user, "executor", at_b, "signed by a revoked key", old_b, "is not trusted here").await;
+    assert_eq!(deployment.held("B").await, 20);
+    assert_executed(&by_new[1], "B").await;
 
     let recorded = async |count: usize| {
         let what = format!("the audit has recorded {count} outcomes; {}", audit.tail());
-        eventually!(async what, records(&world.shipped.folder("audit")), |records| records.len() >= count)
+        eventually!(async what, records(&deployment.shipped.state_dir("audit")), |records| records.len() >= count)
     };
     let before = recorded(2).await;
-    // Outcomes, as a process with the executor's user could publish them.
+    // Forged outcomes, published with the executor's NATS user.
     let outcome = |of: Option<Stored>| Event::from_bytes(&of.expect("an outcome").data).expect("an event");
-    let genuine = outcome(world.last("TT_RES", "trimtab.res.jetstream.done").await);
+    let genuine = outcome(deployment.last("TT_RES", "trimtab.res.jetstream.done").await);
     let other = signed(&Event { id: "other".to_owned(), ..genuine.clone() }, &executor_key);
-    let user = world.shipped.client("executor").await;
+    let user = deployment.shipped.client("executor").await;
     let at = "trimtab.res.jetstream.done";
     for (what, forged, why) in forgeries(&genuine, &other, &decider_key) {
-        // This one has the subject of the same thing.
-        if what != "about something else outside" {
-            world.refused(&user, "audit", at, what, &forged, why).await;
+        // Both outcomes have the same subject, so this variant is not a forgery.
+        if what != "with another envelope subject" {
+            deployment.assert_rejected(&user, "audit", at, what, &forged, why).await;
         }
     }
-    world.refused(&user, "audit", at, "a decision as an outcome", old_b, "accepts only outcomes").await;
+    deployment.assert_rejected(&user, "audit", at, "a decision as an outcome", old_b, "accepts only outcomes").await;
     let unknown = signed(&genuine, &Signer::ephemeral());
-    world.placed("audit", at, &genuine, &unknown).await;
-    assert_eq!(recorded(2).await, before, "nothing was added to the record");
-    let _ = run(&world.shipped.folder("audit"), &["audit", "verify"]).exits(0);
+    deployment.assert_reply_injection_rejected("audit", at, &genuine, &unknown).await;
+    assert_eq!(recorded(2).await, before, "nothing was added to the audit log");
+    let _ = run(&deployment.shipped.state_dir("audit"), &["audit", "verify"]).exits(0);
 }

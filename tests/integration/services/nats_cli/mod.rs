@@ -1,8 +1,8 @@
-//! The commands that look after what is on NATS, and workers that come and go there: the real binary and a real server.
+//! The `nats` and `dead` commands and the lifecycle of workers, with the real binary and a real server.
 
 mod doctor;
 mod forged;
-mod habits;
+mod lifecycle;
 mod pages;
 mod rights;
 mod shipped;
@@ -21,27 +21,27 @@ use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::trimtab::{run, start};
 
-/// Longer than anything here takes on the slowest machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Longer than any step takes on the slowest machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Ground {
+struct Fixture {
     nats: NatsRig,
     runtime: Runtime,
     state: tempfile::TempDir,
 }
 
-impl Ground {
-    fn new() -> Ground {
+impl Fixture {
+    fn new() -> Fixture {
         let nats = NatsRig::single().expect("nats-server");
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
-        Ground { nats, runtime, state: tempfile::tempdir().expect("a folder") }
+        Fixture { nats, runtime, state: tempfile::tempdir().expect("directory created") }
     }
 
     fn state(&self) -> &Path {
         self.state.path()
     }
 
-    /// One request to the server's own interface.
+    /// Sends one JetStream API request.
     fn api(&self, subject: &str, request: &Value) -> Value {
         self.runtime.block_on(async {
             let client = async_nats::connect(self.nats.url()).await.expect("connected");
@@ -72,7 +72,7 @@ impl Ground {
         file
     }
 
-    fn letters(&self) -> Vec<Value> {
+    fn dead_letters(&self) -> Vec<Value> {
         let listed = run(self.state(), &["dead", "list", "--nats", &self.nats.url(), "--output", "json"]).exits(0);
         listed.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
@@ -80,14 +80,14 @@ impl Ground {
 
 #[test]
 #[ignore = "needs nats-server"]
-fn an_administrator_can_make_everything_from_what_is_printed() {
-    let ground = Ground::new();
-    let url = ground.nats.url();
-    let folder = ground.state().join("definitions");
-    let printed = run(ground.state(), &["nats", "setup", "--print", &folder.display().to_string()]).exits(0);
-    // Nothing was made, and no server asked.
-    assert_eq!(ground.consumers(), BTreeMap::new());
-    let _ = run(ground.state(), &["nats", "check", "--nats", &url]).exits(1);
+fn printed_definitions_create_a_complete_setup() {
+    let fixture = Fixture::new();
+    let url = fixture.nats.url();
+    let directory = fixture.state().join("definitions");
+    let printed = run(fixture.state(), &["nats", "setup", "--print", &directory.display().to_string()]).exits(0);
+    // `--print` creates nothing and contacts no server.
+    assert_eq!(fixture.consumers(), BTreeMap::new());
+    let _ = run(fixture.state(), &["nats", "check", "--nats", &url]).exits(1);
     let mut made = 0;
     for line in printed.out.lines() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -103,37 +103,37 @@ fn an_administrator_can_make_everything_from_what_is_printed() {
             }
             _ => panic!("{line}"),
         };
-        let answer = ground.api(&subject, &request);
+        let answer = fixture.api(&subject, &request);
         assert_eq!(answer["error"], Value::Null, "{line}: {answer}");
         made += 1;
     }
-    assert_eq!(made, std::fs::read_dir(&folder).unwrap().count());
-    // Not only good enough: setting up finds nothing to make, and no difference.
-    let before = ground.consumers();
-    let _ = run(ground.state(), &["nats", "check", "--nats", &url]).exits(0);
-    let _ = run(ground.state(), &["nats", "setup", "--nats", &url]).exits(0);
-    assert_eq!(ground.consumers(), before);
+    assert_eq!(made, std::fs::read_dir(&directory).unwrap().count());
+    // The definitions match exactly: setup finds nothing to create and no difference.
+    let before = fixture.consumers();
+    let _ = run(fixture.state(), &["nats", "check", "--nats", &url]).exits(0);
+    let _ = run(fixture.state(), &["nats", "setup", "--nats", &url]).exits(0);
+    assert_eq!(fixture.consumers(), before);
 }
 
 #[test]
 #[ignore = "needs nats-server"]
 fn workers_that_start_and_die_leave_no_consumers() {
     const ROUNDS: usize = 10;
-    let ground = Ground::new();
-    let url = ground.nats.url();
-    let _ = run(ground.state(), &["nats", "setup", "--nats", &url]).exits(0);
-    let before = ground.consumers();
+    let fixture = Fixture::new();
+    let url = fixture.nats.url();
+    let _ = run(fixture.state(), &["nats", "setup", "--nats", &url]).exits(0);
+    let before = fixture.consumers();
     assert_eq!(before["TT_CAND"], 1, "{before:?}");
-    let (seed, key) = (ground.seed(), run(ground.state(), &["keys", "public", &ground.seed()]).exits(0).out);
+    let (seed, key) = (fixture.seed(), run(fixture.state(), &["keys", "public", &fixture.seed()]).exits(0).out);
     let key = key.trim();
-    // What scanners and executors work on: the same server, which has nothing of anybody else.
-    let config = ground.state().join("config.toml").display().to_string();
+    // The target of scanners and executors is the same server, which has no other streams.
+    let config = fixture.state().join("config.toml").display().to_string();
     std::fs::write(&config, "system = \"jetstream\"\n").unwrap();
     for round in 0..ROUNDS {
         let mut workers: Vec<_> = (0..5)
             .map(|number| {
                 let name = format!("worker-{round}-{number}");
-                let state = ground.state().join(&name);
+                let state = fixture.state().join(&name);
                 std::fs::create_dir_all(&state).unwrap();
                 let work = ["--from", &url, "--config", &config];
                 let args = match number {
@@ -154,25 +154,25 @@ fn workers_that_start_and_die_leave_no_consumers() {
             worker.kill9().unwrap();
         }
     }
-    assert_eq!(ground.consumers(), before, "{} workers", ROUNDS * 5);
+    assert_eq!(fixture.consumers(), before, "{} workers", ROUNDS * 5);
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn what_was_given_up_is_listed_shown_put_back_and_dropped() {
-    let ground = Ground::new();
-    let url = ground.nats.url();
-    let _ = run(ground.state(), &["nats", "setup", "--nats", &url]).exits(0);
-    let bus = ground.bus();
+fn dead_letters_can_be_listed_shown_retried_and_dropped() {
+    let fixture = Fixture::new();
+    let url = fixture.nats.url();
+    let _ = run(fixture.state(), &["nats", "setup", "--nats", &url]).exits(0);
+    let bus = fixture.bus();
     let sent = [event(Role::Decider, "a", "x"), event(Role::Decider, "b", "y")];
     for event in &sent {
-        ground.runtime.block_on(bus.publish(event)).unwrap();
+        fixture.runtime.block_on(bus.publish(event)).unwrap();
     }
-    let seed = ground.seed();
+    let seed = fixture.seed();
     let decide = ["decider", "--nats", &url, "--seed-file", &seed, "--exit-when-idle", "1s"];
-    // They do not fit their schema. Afterwards there is nothing to do, and it ends by itself.
-    let _ = run(ground.state(), &decide).exits(0);
-    let letters = ground.letters();
+    // The events do not match their schema. The decider dead-letters them and exits when idle.
+    let _ = run(fixture.state(), &decide).exits(0);
+    let letters = fixture.dead_letters();
     assert_eq!(letters.len(), 2, "{letters:?}");
     let number = |letter: &Value| letter["id"].as_str().unwrap().to_owned();
     for letter in &letters {
@@ -183,59 +183,60 @@ fn what_was_given_up_is_listed_shown_put_back_and_dropped() {
     let mut kept: Vec<&str> = letters.iter().map(|letter| letter["event"].as_str().unwrap()).collect();
     kept.sort_unstable();
     assert_eq!(kept, [bytes(0), bytes(1)]);
-    let shown = run(ground.state(), &["dead", "show", &number(&letters[0]), "--nats", &url]).exits(0).out;
+    let shown = run(fixture.state(), &["dead", "show", &number(&letters[0]), "--nats", &url]).exits(0).out;
     assert!(shown.contains("role    decider") && shown.contains("\"specversion\": \"1.0\""), "{shown}");
-    let table = run(ground.state(), &["dead", "list", "--nats", &url]).exits(0).out;
+    let table = run(fixture.state(), &["dead", "list", "--nats", &url]).exits(0).out;
     assert!(table.lines().count() == 3 && table.contains("decider"), "{table}");
-    // Put back at once, though de-duplication remembers it; handled, and given up, anew.
-    let _ = run(ground.state(), &["dead", "retry", &number(&letters[0]), "--nats", &url]).exits(0);
-    assert_eq!(ground.runtime.block_on(bus.depth(Role::Decider)).unwrap(), 1);
-    let _ = run(ground.state(), &decide).exits(0);
-    let again = ground.letters();
+    // A retry is queued immediately despite deduplication, and is dead-lettered again.
+    let _ = run(fixture.state(), &["dead", "retry", &number(&letters[0]), "--nats", &url]).exits(0);
+    assert_eq!(fixture.runtime.block_on(bus.depth(Role::Decider)).unwrap(), 1);
+    let _ = run(fixture.state(), &decide).exits(0);
+    let again = fixture.dead_letters();
     assert_eq!((again.len(), &again[0], &again[1]["event"]), (2, &letters[1], &letters[0]["event"]));
-    // One that is there and one that is not; then none.
+    // Drops 1 missing and 1 existing dead letter, then only a missing one.
     let (gone, there) = (number(&letters[0]), number(&letters[1]));
-    let _ = run(ground.state(), &["dead", "drop", &gone, &there, "--nats", &url]).exits(4);
-    let _ = run(ground.state(), &["dead", "drop", &there, "--nats", &url]).exits(1);
-    let _ = run(ground.state(), &["dead", "retry", &there, "--nats", &url]).exits(1);
-    let _ = run(ground.state(), &["dead", "show", &there, "--nats", &url]).exits(2);
-    assert_eq!(ground.letters(), again[1..]);
+    let _ = run(fixture.state(), &["dead", "drop", &gone, &there, "--nats", &url]).exits(4);
+    let _ = run(fixture.state(), &["dead", "drop", &there, "--nats", &url]).exits(1);
+    let _ = run(fixture.state(), &["dead", "retry", &there, "--nats", &url]).exits(1);
+    let _ = run(fixture.state(), &["dead", "show", &there, "--nats", &url]).exits(2);
+    assert_eq!(fixture.dead_letters(), again[1..]);
 }
 
-/// What ends each process that takes it is left lying by the server some day, and blocks its topic; until somebody moves it away.
+/// The server eventually stops delivering an event that crashes every worker. The event then blocks its topic until
+/// `nats bury` moves it.
 #[test]
 #[ignore = "needs nats-server"]
-fn what_nobody_settled_is_buried() {
-    let ground = Ground::new();
-    let url = ground.nats.url();
-    let _ = run(ground.state(), &["nats", "setup", "--nats", &url]).exits(0);
-    let bus = ground.bus();
+fn bury_dead_letters_event_with_exhausted_deliveries() {
+    let fixture = Fixture::new();
+    let url = fixture.nats.url();
+    let _ = run(fixture.state(), &["nats", "setup", "--nats", &url]).exits(0);
+    let bus = fixture.bus();
     let sent = event(Role::Executor, "poison", "x");
-    ground.runtime.block_on(bus.publish(&sent)).unwrap();
-    // After four deliveries, not a thousand and three.
-    let mut config = ground.api("CONSUMER.INFO.TT_DEC.executor", &json!({}))["config"].clone();
+    fixture.runtime.block_on(bus.publish(&sent)).unwrap();
+    // Lowers the delivery limit from 1,003 to 4.
+    let mut config = fixture.api("CONSUMER.INFO.TT_DEC.executor", &json!({}))["config"].clone();
     config["max_deliver"] = json!(4);
     let request = json!({ "stream_name": "TT_DEC", "config": config, "action": "update" });
-    let answer = ground.api("CONSUMER.DURABLE.CREATE.TT_DEC.executor", &request);
+    let answer = fixture.api("CONSUMER.DURABLE.CREATE.TT_DEC.executor", &request);
     assert_eq!(answer["error"], Value::Null, "{answer}");
-    let nothing = run(ground.state(), &["nats", "bury", "--nats", &url]).exits(0);
+    let nothing = run(fixture.state(), &["nats", "bury", "--nats", &url]).exits(0);
     assert!(nothing.out.starts_with("0 events"), "{}", nothing.out);
-    // Given back each time, since a process that is killed would keep it for a minute.
-    let deliveries = ground.runtime.block_on(async {
+    // Naks each delivery, because an unacknowledged event would be redelivered only after 60 s.
+    let deliveries = fixture.runtime.block_on(async {
         let client = async_nats::connect(&url).await.expect("connected");
         let mut exhausted = client.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>").await.expect("subscribed");
         let consumer: async_nats::jetstream::consumer::PullConsumer =
-            async_nats::jetstream::new(client).get_consumer_from_stream("executor", "TT_DEC").await.expect("there");
+            async_nats::jetstream::new(client).get_consumer_from_stream("executor", "TT_DEC").await.expect("exists");
         let (mut deliveries, mut messages) = (0, consumer.messages().await.expect("pulling"));
         // The advisory proves that no further delivery follows.
         loop {
             tokio::select! {
                 Some(message) = messages.next() => {
                     let nak = async_nats::jetstream::AckKind::Nak(None);
-                    message.expect("a message").ack_with(nak).await.expect("given back");
+                    message.expect("a message").ack_with(nak).await.expect("nak sent");
                     deliveries += 1;
                 }
-                advisory = tokio::time::timeout(PATIENCE, exhausted.next()) => {
+                advisory = tokio::time::timeout(TIMEOUT, exhausted.next()) => {
                     advisory.expect("the server stops delivering");
                     break deliveries;
                 }
@@ -243,71 +244,71 @@ fn what_nobody_settled_is_buried() {
         }
     });
     assert_eq!(deliveries, 4);
-    assert_eq!(ground.letters(), [] as [Value; 0]);
+    assert_eq!(fixture.dead_letters(), [] as [Value; 0]);
     eventually!(
         "the event becomes a dead letter",
-        run(ground.state(), &["nats", "bury", "--nats", &url]).exits(0).out,
+        run(fixture.state(), &["nats", "bury", "--nats", &url]).exits(0).out,
         |out| out.starts_with("1 events")
     );
-    let letters = ground.letters();
+    let letters = fixture.dead_letters();
     assert_eq!((letters.len(), &letters[0]["role"], &letters[0]["tries"]), (1, &json!("executor"), &json!(deliveries)));
-    assert_eq!(ground.runtime.block_on(bus.publish(&sent)).unwrap(), Published::Stored, "its key is free");
+    assert_eq!(fixture.runtime.block_on(bus.publish(&sent)).unwrap(), Published::Stored, "its key is free");
 }
 
-/// A worker does not end while there is something to do, by others or later.
+/// A worker is not idle while its queue has an unacknowledged event, even if another process holds that event.
 #[test]
 #[ignore = "needs nats-server"]
-fn a_worker_ends_when_idle_and_not_before() {
-    let ground = Ground::new();
-    let url = ground.nats.url();
-    let _ = run(ground.state(), &["nats", "setup", "--nats", &url]).exits(0);
-    let bus = ground.bus();
-    ground.runtime.block_on(bus.publish(&event(Role::Decider, "a", "x"))).unwrap();
-    // Somebody else has it.
-    let taken = ground.runtime.block_on(bus.take(Role::Decider)).unwrap();
-    let seed = ground.seed();
-    let state = ground.state().join("idle");
+fn exit_when_idle_waits_for_unacknowledged_events() {
+    let fixture = Fixture::new();
+    let url = fixture.nats.url();
+    let _ = run(fixture.state(), &["nats", "setup", "--nats", &url]).exits(0);
+    let bus = fixture.bus();
+    fixture.runtime.block_on(bus.publish(&event(Role::Decider, "a", "x"))).unwrap();
+    // The test holds the event.
+    let taken = fixture.runtime.block_on(bus.take(Role::Decider)).unwrap();
+    let seed = fixture.seed();
+    let state = fixture.state().join("idle");
     std::fs::create_dir_all(&state).unwrap();
     let args = ["decider", "--nats", &url, "--seed-file", &seed, "--exit-when-idle", "200ms"];
     let mut worker = trimtab_tests::trimtab::begin(&state, &args, &[]);
-    let pulls = || ground.api("CONSUMER.INFO.TT_CAND.decider", &json!({}))["num_waiting"].as_u64().unwrap();
+    let pulls = || fixture.api("CONSUMER.INFO.TT_CAND.decider", &json!({}))["num_waiting"].as_u64().unwrap();
     eventually!("the worker asks for events", pulls(), |pulls| *pulls > 0);
     // Ten times the idle limit.
     std::thread::sleep(Duration::from_secs(2));
     assert!(worker.runs(), "{:?}", worker.wait());
-    ground.runtime.block_on(taken.settle.done()).unwrap();
+    fixture.runtime.block_on(taken.settle.done()).unwrap();
     assert_eq!(worker.wait().code, 0);
 }
 
-/// Prints how long a worker takes from its start until the first event is settled; with `--release`, as docs/safety.md has it.
+/// Prints the time from starting a worker until it acknowledges its first event. Use a release build to measure it.
 #[test]
 #[ignore = "needs nats-server"]
-fn from_the_start_of_a_worker_to_its_first_event() {
+fn measure_worker_startup_latency() {
     use futures::StreamExt as _;
     const ROUNDS: usize = 11;
-    let ground = Ground::new();
-    let url = ground.nats.url();
-    let _ = run(ground.state(), &["nats", "setup", "--nats", &url]).exits(0);
-    let (bus, seed) = (ground.bus(), ground.seed());
-    let mut settled = ground.runtime.block_on(async {
-        let client = async_nats::connect(ground.nats.url()).await.expect("connected");
+    let fixture = Fixture::new();
+    let url = fixture.nats.url();
+    let _ = run(fixture.state(), &["nats", "setup", "--nats", &url]).exits(0);
+    let (bus, seed) = (fixture.bus(), fixture.seed());
+    let mut settled = fixture.runtime.block_on(async {
+        let client = async_nats::connect(fixture.nats.url()).await.expect("connected");
         let settled = client.subscribe("$JS.ACK.>").await.expect("subscribed");
         client.flush().await.expect("sent");
         settled
     });
     let mut took: Vec<u128> = (0..ROUNDS)
         .map(|round| {
-            ground.runtime.block_on(bus.publish(&event(Role::Decider, &round.to_string(), "x"))).unwrap();
+            fixture.runtime.block_on(bus.publish(&event(Role::Decider, &round.to_string(), "x"))).unwrap();
             let begun = Instant::now();
             let args = ["decider", "--nats", &url, "--seed-file", &seed];
-            let mut worker = start(&format!("worker-{round}"), ground.state(), &args, &[]).unwrap();
-            let settled = async { tokio::time::timeout(PATIENCE, settled.next()).await };
-            ground.runtime.block_on(settled).expect("settled in time").expect("a settlement");
+            let mut worker = start(&format!("worker-{round}"), fixture.state(), &args, &[]).unwrap();
+            let settled = async { tokio::time::timeout(TIMEOUT, settled.next()).await };
+            fixture.runtime.block_on(settled).expect("acknowledged in time").expect("an acknowledgement");
             let took = begun.elapsed().as_millis();
             worker.kill9().unwrap();
             took
         })
         .collect();
     took.sort_unstable();
-    println!("from start to the first event settled: median {} ms of {took:?}", took[ROUNDS / 2]);
+    println!("from start to the first acknowledged event: median {} ms of {took:?}", took[ROUNDS / 2]);
 }

@@ -1,4 +1,5 @@
-//! The console over NATS, as the users that the shipped configuration has for it: every page, every action, and what executors elsewhere say.
+//! The console over NATS, as the users of the shipped configuration: every page, every form, and outcomes from remote
+//! executors.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,29 +13,29 @@ use trimtab_tests::http::percent_encoded;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
 
-use super::forged::{World, decision_of, signed};
+use super::forged::{Deployment, decision_of, signed};
 use super::shipped::new_key;
 
-const EVERY_ANSWER: [&str; 9] =
+const API_ROUTES: [&str; 9] =
     ["overview", "plan", "plan/items", "acts", "limits", "marks", "dead-letters", "recoveries", "record"];
 
-/// A console in a process of its own, and a browser before it.
-struct Page {
+/// A console process and an HTTP client for it.
+struct ConsoleProcess {
     process: Process,
     port: Port,
     client: reqwest::Client,
 }
 
-impl Page {
-    /// Starts it as this user of NATS.
-    async fn start(world: &World, user: &str, args: &[&str]) -> Page {
+impl ConsoleProcess {
+    /// Starts a console as this NATS user.
+    async fn start(deployment: &Deployment, user: &str, args: &[&str]) -> ConsoleProcess {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let port = Port::take().expect("a port");
         let address = port.address();
         let args = [&["--max-share", "1", "--http", &address], args].concat();
-        let process = tokio::task::block_in_place(|| world.console(user, &args));
+        let process = tokio::task::block_in_place(|| deployment.console(user, &args));
         let client = reqwest::Client::builder().redirect(Policy::none()).build().expect("a client");
-        let page = Page { process, port, client };
+        let page = ConsoleProcess { process, port, client };
         page.until("/api/v1/plan", |status, _| status == 200).await;
         page
     }
@@ -54,12 +55,12 @@ impl Page {
         serde_json::from_str(&body).expect("JSON")
     }
 
-    /// Asks until the answer is as wanted.
+    /// Polls `path` until `wanted` accepts the response.
     async fn until(&self, path: &str, wanted: impl Fn(u16, &str) -> bool) -> String {
         eventually!(async path, self.get(path).await, |(status, body)| wanted(*status, body)).1
     }
 
-    /// Sends a form as a page has it: where it leads to, or why it was refused.
+    /// Submits a form as a browser would. Returns the redirect location, or the status and body of the refusal.
     async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Result<String, (u16, String)> {
         let form = field(&self.get("/marks").await.1, "form");
         let all = [&[("form", form.as_str())], fields].concat();
@@ -74,7 +75,7 @@ impl Page {
         }
     }
 
-    /// Approves the plan but for what is about `without`.
+    /// Approves the plan, except for items whose subject contains `without`.
     async fn approve(&self, without: Option<&str>) {
         let list = self.json("plan/items?acts=true").await;
         let plan = list["plan"].as_str().expect("an id").to_owned();
@@ -93,21 +94,21 @@ impl Page {
         assert_eq!(done.as_deref(), Ok("/acts?done=approved"), "{page}");
     }
 
-    /// Everything that is pushed to a browser that watches, from now on.
+    /// Collects all live updates from now on.
     async fn watch(&self) -> Arc<Mutex<String>> {
         let mut answer = self.client.get(self.url("/live")).send().await.expect("answered");
-        let heard = Arc::new(Mutex::new(String::new()));
-        let to = heard.clone();
+        let updates = Arc::new(Mutex::new(String::new()));
+        let to = updates.clone();
         tokio::spawn(async move {
             while let Ok(Some(chunk)) = answer.chunk().await {
                 to.lock().unwrap_or_else(PoisonError::into_inner).push_str(&String::from_utf8_lossy(&chunk));
             }
         });
-        heard
+        updates
     }
 
-    /// No page and no action asks NATS for what it may not.
-    fn never_refused(&self) {
+    /// Asserts that the console made no request that its NATS user is not permitted to make.
+    fn assert_no_permission_errors(&self) {
         let log = std::fs::read_to_string(self.process.log()).expect("a log");
         assert!(log.contains("running") && !log.contains("NATS refuses something"), "{log}");
     }
@@ -118,10 +119,10 @@ fn field(page: &str, name: &str) -> String {
     after.split('"').next().expect("a value").to_owned()
 }
 
-/// How many rows about a stream, with a status, were pushed.
-fn pushed(heard: &Mutex<String>, status: &str, stream: &str) -> usize {
-    let heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
-    let rows = heard.split("\n\n").filter(|event| event.contains("event: act"));
+/// The number of live updates for a stream with this status.
+fn pushed(updates: &Mutex<String>, status: &str, stream: &str) -> usize {
+    let updates = updates.lock().unwrap_or_else(PoisonError::into_inner);
+    let rows = updates.split("\n\n").filter(|event| event.contains("event: act"));
     rows.filter(|row| row.contains(&format!(">{status}<")) && row.contains(&format!("/{stream}?"))).count()
 }
 
@@ -132,68 +133,76 @@ fn acts_about<'a>(acts: &'a Value, stream: &str) -> Vec<&'a Value> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs nats-server"]
-async fn the_console_shows_and_does_everything_with_its_users_rights_and_no_more() {
-    let mut world = World::new().await;
-    let state = world.shipped.state.path().to_owned();
-    let [decides, acts, approves] =
+async fn console_works_within_the_permissions_of_its_nats_user() {
+    let mut deployment = Deployment::new().await;
+    let state = deployment.shipped.state.path().to_owned();
+    let [decider_keys, acts, approver_keys] =
         ["decider", "executor", "approver"].map(|name| new_key(&state, &format!("{name}.seed")));
-    let _scanner = world.start("scanner", Some("look"), &["--max-share", "1"]);
-    let _decider = world.start("decider", None, &["--seed-file", &decides.0]);
-    let _audit = world.start("audit", None, &["--trust-executor", &acts.1]);
-    // Scanned until both streams have something to be given back; what was decided about them is thrown away.
-    let decisions = world.decisions().await;
-    let both = ["--apply", "--seed-file", &acts.0, "--trust-decider", &decides.1, "--trust-decider", &approves.1];
-    let _executor = world.start("executor", Some("act"), &both);
-    let consumers = world.consumers("TT_RES").await;
+    let _scanner = deployment.start("scanner", Some("look"), &["--max-share", "1"]);
+    let _decider = deployment.start("decider", None, &["--seed-file", &decider_keys.0]);
+    let _audit = deployment.start("audit", None, &["--trust-executor", &acts.1]);
+    // Scans until both streams have reclaimable data, and discards the decisions.
+    let decisions = deployment.decisions().await;
+    let both =
+        ["--apply", "--seed-file", &acts.0, "--trust-decider", &decider_keys.1, "--trust-decider", &approver_keys.1];
+    let _executor = deployment.start("executor", Some("act"), &both);
+    let consumers = deployment.consumers("TT_RES").await;
 
-    let args = ["--apply", "--seed-file", &approves.0, "--trust-executor", &acts.1];
-    let mut page = Page::start(&world, "approver", &args).await;
-    // Each has something on it. A letter: a decision that nobody signed.
+    let args = ["--apply", "--seed-file", &approver_keys.0, "--trust-executor", &acts.1];
+    let mut page = ConsoleProcess::start(&deployment, "approver", &args).await;
+    // An unsigned decision provides a dead letter, so that every page has content.
     let subject = decision_of(&decisions[0].1).subject;
     let mut unsigned = decisions[0].1.clone();
     (unsigned.signer, unsigned.signature, unsigned.proof) = (None, None, None);
-    let user = world.shipped.client("decider").await;
-    world.refused(&user, "executor", &decisions[0].0, "unsigned", &unsigned, "is not signed").await;
-    let reader = Page::start(&world, "console", &["--trust-executor", &acts.1]).await;
+    let user = deployment.shipped.client("decider").await;
+    deployment.assert_rejected(&user, "executor", &decisions[0].0, "unsigned", &unsigned, "is not signed").await;
+    let reader = ConsoleProcess::start(&deployment, "console", &["--trust-executor", &acts.1]).await;
     for page in [&page, &reader] {
-        all_is_shown(page).await;
+        check_all_routes(page).await;
     }
-    only_looks(&reader, &subject).await;
+    check_read_only(&reader, &subject).await;
 
-    wishes_gates_and_letters(&page, &subject).await;
-    let heard = page.watch().await;
+    check_operator_forms(&page, &subject).await;
+    let updates = page.watch().await;
     page.approve(Some("/B?")).await;
     let done = |body: &str, stream: &str| {
         let acts: Value = serde_json::from_str(body).expect("JSON");
         acts_about(&acts, stream).iter().any(|act| act["status"] == "done")
     };
     let _ = page.until("/api/v1/acts", |_, body| done(body, "A")).await;
-    assert_eq!((world.held("A").await, world.held("B").await), (0, 20), "what was left out is left alone");
-    let story = page.json(&format!("stories?about={}", percent_encoded(&subject))).await;
-    let steps: Vec<&str> =
-        story["steps"].as_array().expect("steps").iter().map(|step| step["step"].as_str().expect("a name")).collect();
+    assert_eq!((deployment.held("A").await, deployment.held("B").await), (0, 20), "the deselected stream is unchanged");
+    let timeline = page.json(&format!("stories?about={}", percent_encoded(&subject))).await;
+    let steps: Vec<&str> = timeline["steps"]
+        .as_array()
+        .expect("steps")
+        .iter()
+        .map(|step| step["step"].as_str().expect("a name"))
+        .collect();
     for step in ["approved", "called", "verified", "freed"] {
         assert!(steps.contains(&step), "{step}: {steps:?}");
     }
-    assert!(story.to_string().contains("heard over the bus"), "{story}");
+    assert!(timeline.to_string().contains("heard over the bus"), "{timeline}");
 
-    // What an executor's user can say without an executor's key.
-    let genuine = Event::from_bytes(&world.result("trimtab.res.jetstream.done").await).expect("an event");
+    // An outcome published with the executor's NATS user but without its signing key.
+    let genuine = Event::from_bytes(&deployment.result("trimtab.res.jetstream.done").await).expect("an event");
     let forged = signed(&Event { id: "forged".to_owned(), ..genuine.clone() }, &Signer::ephemeral());
-    let executor = world.shipped.client("executor").await;
-    executor.publish("trimtab.res.jetstream.done", forged.to_bytes().expect("small").into()).await.expect("sent");
+    let executor = deployment.shipped.client("executor").await;
+    executor
+        .publish("trimtab.res.jetstream.done", forged.to_bytes().expect("event within the size limit").into())
+        .await
+        .expect("sent");
     let overview = page.until("/api/v1/overview", |_, body| body.contains("\"unsigned\":1")).await;
     let overview: Value = serde_json::from_str(&overview).expect("JSON");
     assert_eq!(overview["hearing"]["failed"], Value::Null, "{overview}");
     assert!(page.get("/acts").await.1.contains("1 outcome is not shown"));
 
-    // The server dies and comes back: what is done then is heard, once, and nothing of before again.
+    // After a server restart, each new outcome is received once and earlier ones are not repeated.
     tokio::task::block_in_place(|| {
-        world.shipped.rig.kill9(0).expect("killed");
-        world.shipped.rig.start(0).expect("started");
+        deployment.shipped.rig.kill9(0).expect("killed");
+        deployment.shipped.rig.start(0).expect("started");
     });
     page.until("/readyz", |status, _| status == 200).await;
-    let _ = page.post("/look", &[]).await.expect("looking");
+    let _ = page.post("/look", &[]).await.expect("new plan requested");
     let left = |body: &str| {
         let list: Value = serde_json::from_str(body).expect("JSON");
         list["items"].as_array().is_some_and(|items| items.len() == 1 && items[0]["left_out"] == false)
@@ -201,62 +210,65 @@ async fn the_console_shows_and_does_everything_with_its_users_rights_and_no_more
     let _ = page.until("/api/v1/plan/items?acts=true", |_, body| left(body)).await;
     page.approve(None).await;
     let _ = page.until("/api/v1/acts", |_, body| done(body, "B")).await;
-    assert_eq!(world.held("B").await, 0);
+    assert_eq!(deployment.held("B").await, 0);
     for stream in ["A", "B"] {
         let acts = page.json("acts").await;
         assert_eq!(acts_about(&acts, stream).len(), 1, "{stream}: {acts}");
-        eventually!(async format!("an update for {stream}"), &heard, |heard| pushed(heard, "done", stream) > 0);
-        assert_eq!(pushed(&heard, "done", stream), 1, "{stream}: {:?}", heard.lock());
+        eventually!(async format!("an update for {stream}"), &updates, |updates| pushed(updates, "done", stream) > 0);
+        assert_eq!(pushed(&updates, "done", stream), 1, "{stream}: {:?}", updates.lock());
     }
-    // A recovery, as its own user: how far it was, and what came of it.
+    // A recovery under its own user reports its progress and result.
     let dir = state.join("kafka");
-    std::fs::create_dir(&dir).expect("a folder");
+    std::fs::create_dir(&dir).expect("directory created");
     let meta = "version=1\nnode.id=1\ncluster.id=c\ndirectory.id=d\n";
     std::fs::write(dir.join("meta.properties"), meta).expect("written");
-    let (dir, url) = (dir.display().to_string(), world.shipped.rig.url());
+    let (dir, url) = (dir.display().to_string(), deployment.shipped.rig.url());
     let recover = ["recover", &dir, "--nats", &url, "--seed-file", &acts.0, "--trust-worker", &acts.1];
-    let _ = tokio::task::block_in_place(|| world.shipped.run("recover", &recover)).exits(0);
-    let told = |body: &str| body.contains("\"state\":\"recovered\"") && body.contains("\"phase\":\"done\"");
+    let _ = tokio::task::block_in_place(|| deployment.shipped.run("recover", &recover)).exits(0);
+    let is_recovered = |body: &str| body.contains("\"state\":\"recovered\"") && body.contains("\"phase\":\"done\"");
     for page in [&page, &reader] {
-        let _ = page.until("/api/v1/recoveries", |_, body| told(body)).await;
+        let _ = page.until("/api/v1/recoveries", |_, body| is_recovered(body)).await;
     }
-    // What it plans from now knows what was done.
-    let _ = reader.post("/look", &[]).await.expect("looking");
+    // A new plan reflects the executed actions.
+    let _ = reader.post("/look", &[]).await.expect("new plan requested");
     let none = |body: &str| body.contains("\"items\":[]");
     let _ = reader.until("/api/v1/plan/items?acts=true", |_, body| none(body)).await;
     assert_eq!(reader.json("overview").await["looking"]["failed"], Value::Null);
     let hearing = page.json("overview").await["hearing"].clone();
     assert_eq!((&hearing["failed"], &hearing["missed"]), (&Value::Null, &json!(0)));
-    page.never_refused();
-    // Nothing of it is left on the server, however it ends.
-    assert_eq!(world.consumers("TT_RES").await, consumers);
+    page.assert_no_permission_errors();
+    // The console leaves no consumer on the server, even when it is killed.
+    assert_eq!(deployment.consumers("TT_RES").await, consumers);
     page.process.kill9().expect("killed");
-    assert_eq!(world.consumers("TT_RES").await, consumers);
-    // Started anew, it reads what there is from the beginning; who only looks has seen the same.
-    let anew = Page::start(&world, "approver", &args).await;
-    for page in [&anew, &reader] {
+    assert_eq!(deployment.consumers("TT_RES").await, consumers);
+    // A restarted console reads all outcomes from the start, and agrees with the read-only console.
+    let restarted = ConsoleProcess::start(&deployment, "approver", &args).await;
+    for page in [&restarted, &reader] {
         let acts = page.until("/api/v1/acts", |_, body| done(body, "A") && done(body, "B")).await;
         assert_eq!(serde_json::from_str::<Value>(&acts).expect("JSON")["acts"].as_array().map(Vec::len), Some(2));
     }
     let unsigned = |page: Value| page["hearing"]["unsigned"].clone();
-    assert_eq!((unsigned(reader.json("overview").await), unsigned(anew.json("overview").await)), (1.into(), 1.into()));
+    assert_eq!(
+        (unsigned(reader.json("overview").await), unsigned(restarted.json("overview").await)),
+        (1.into(), 1.into())
+    );
 }
 
-/// Every page and every answer is there.
-async fn all_is_shown(page: &Page) {
+/// Asserts that every page and API route responds.
+async fn check_all_routes(page: &ConsoleProcess) {
     for path in PAGES.into_iter().chain(["/story?about=x"]) {
         let (status, body) = page.get(path).await;
         assert_eq!(status, 200, "{path}: {body}");
     }
-    for path in EVERY_ANSWER {
+    for path in API_ROUTES {
         let _ = page.json(path).await;
     }
 }
 
-/// All that people do on it but approve.
-async fn wishes_gates_and_letters(page: &Page, subject: &str) {
-    let wish = [("subject", subject), ("until", "")];
-    assert_eq!(page.post("/protect", &wish).await.as_deref(), Ok("/marks?done=protected"));
+/// Exercises every form except approval.
+async fn check_operator_forms(page: &ConsoleProcess, subject: &str) {
+    let protection = [("subject", subject), ("until", "")];
+    assert_eq!(page.post("/protect", &protection).await.as_deref(), Ok("/marks?done=protected"));
     assert_eq!(page.json("marks").await["protections"][0]["subject"], subject);
     let remove = [("subject", subject), ("remove", "yes")];
     assert_eq!(page.post("/protect", &remove).await.as_deref(), Ok("/marks?done=unprotected"));
@@ -272,35 +284,35 @@ async fn wishes_gates_and_letters(page: &Page, subject: &str) {
     assert_eq!(page.post("/scans/confirm", &confirm).await.as_deref(), Ok("/limits?done=confirmed"));
     assert_eq!(page.json("limits").await["scans"][0]["state"], "confirmed");
 
-    let letter = page.json("dead-letters").await[0]["id"].as_str().expect("a letter").to_owned();
+    let letter = page.json("dead-letters").await[0]["id"].as_str().expect("a dead letter").to_owned();
     assert_eq!(page.post("/dead/retry", &[("id", &letter)]).await.as_deref(), Ok("/dead?done=retried"));
-    // It is no better than it was.
+    // The decision is still unsigned, so it is dead-lettered again.
     let again = page.until("/api/v1/dead-letters", |_, body| {
         let letters: Value = serde_json::from_str(body).expect("JSON");
         letters[0]["id"].as_str().is_some_and(|id| id != letter)
     });
     let again: Value = serde_json::from_str(&again.await).expect("JSON");
-    let again = again[0]["id"].as_str().expect("a letter").to_owned();
+    let again = again[0]["id"].as_str().expect("a dead letter").to_owned();
     assert_eq!(page.post("/dead/drop", &[("id", &again)]).await.as_deref(), Ok("/dead?done=dropped"));
     assert_eq!(page.json("dead-letters").await, json!([]));
 }
 
-/// Who presses a button all the same is told why nothing comes of it.
-async fn only_looks(page: &Page, subject: &str) {
-    page.never_refused();
+/// A read-only console refuses every form and explains why.
+async fn check_read_only(page: &ConsoleProcess, subject: &str) {
+    page.assert_no_permission_errors();
     let scan = page.json("limits").await["scans"].clone();
     let open = scan.as_array().expect("scans").iter().find(|scan| scan["state"] != "stopped").expect("an open one");
     let id = open["id"].as_str().expect("an id").to_owned();
     let letters = page.json("dead-letters").await;
-    let letter = letters[0]["id"].as_str().expect("a letter");
-    let wish = [("subject", subject), ("until", "")];
+    let letter = letters[0]["id"].as_str().expect("a dead letter");
+    let protection = [("subject", subject), ("until", "")];
     for (path, fields) in [
-        ("/protect", &wish[..]),
+        ("/protect", &protection[..]),
         ("/scans/stop", &[("id", &id)]),
         ("/dead/retry", &[("id", letter)]),
         ("/dead/drop", &[("id", letter)]),
     ] {
-        let (status, body) = page.post(path, fields).await.expect_err("it may not");
+        let (status, body) = page.post(path, fields).await.expect_err("the form is refused");
         assert_eq!(status, 403, "{path}: {body}");
         assert!(body.contains("use the user of another role"), "{path}: {body}");
     }

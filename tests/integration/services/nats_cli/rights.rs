@@ -1,4 +1,5 @@
-//! Each user of the shipped configuration against every operation, on a real server: its own pass, every other is refused.
+//! Tries every operation as each user of the shipped configuration, on a real server. Only the role's own operations
+//! may succeed.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -10,19 +11,19 @@ use nkeys::KeyPair;
 use serde_json::{Value, json};
 use trimtab_tests::nats::ROLES;
 
-use super::shipped::Shipped;
+use super::shipped::ShippedServer;
 
-/// What is published or listened to, and who may.
+/// A subject, and the users that may publish or subscribe to it.
 struct Operation {
     subject: String,
-    who: BTreeSet<&'static str>,
+    allowed: BTreeSet<&'static str>,
 }
 
-fn op(all: &mut Vec<Operation>, subject: impl Into<String>, who: &[&'static str]) {
-    all.push(Operation { subject: subject.into(), who: who.iter().copied().collect() });
+fn op(all: &mut Vec<Operation>, subject: impl Into<String>, allowed: &[&'static str]) {
+    all.push(Operation { subject: subject.into(), allowed: allowed.iter().copied().collect() });
 }
 
-/// Queues: whose consumer reads which stream.
+/// The role, stream and consumer of each queue.
 const QUEUES: [(&str, &str, &str); 6] = [
     ("scanner", "TT_REQ", "scanner"),
     ("decider", "TT_CAND", "decider"),
@@ -32,7 +33,7 @@ const QUEUES: [(&str, &str, &str); 6] = [
     ("recovery", "TT_JOB", "recovery-lane"),
 ];
 
-/// A console that only looks, and one on which people act.
+/// The read-only console, and the console that can approve plans.
 const CONSOLES: [&str; 2] = ["console", "approver"];
 
 const STREAMS: [&str; 17] = [
@@ -55,7 +56,7 @@ const STREAMS: [&str; 17] = [
     "KV_tt_sightings",
 ];
 
-/// Every family of subjects there is, as the parts of docs/security.md have them.
+/// Every family of subjects, in the order of docs/security.md.
 fn publishes() -> Vec<Operation> {
     let mut all = Vec::new();
     // Events.
@@ -68,8 +69,8 @@ fn publishes() -> Vec<Operation> {
     for status in ["skipped", "failed"] {
         op(&mut all, format!("trimtab.res.t.{status}"), &["executor", "recover", "operator", "approver"]);
     }
-    for said in ["report", "cleared"] {
-        op(&mut all, format!("trimtab.res.t.{said}"), &["scanner", "operator", "approver"]);
+    for kind in ["report", "cleared"] {
+        op(&mut all, format!("trimtab.res.t.{kind}"), &["scanner", "operator", "approver"]);
     }
     op(&mut all, "trimtab.res.lane.recovered", &["recover", "operator", "approver"]);
     op(&mut all, "trimtab.job.lane.0.k", &["recover", "operator", "approver"]);
@@ -85,7 +86,7 @@ fn publishes() -> Vec<Operation> {
     ] {
         op(&mut all, format!("trimtab.dlq.{stage}.t"), &[role, "admin"]);
     }
-    // Answers to somebody else, and what nobody has a use for.
+    // Replies to other users, and unused subjects.
     for subject in
         ["_INBOX.x.1", "_INBOX_executor.x.1", "trimtab", "trimtab.x", "a", "$SYS.REQ.SERVER.PING", "$JS.FC.x"]
     {
@@ -96,7 +97,7 @@ fn publishes() -> Vec<Operation> {
     }
     op(&mut all, "trimtab.status.executor", &["operator", "observer"]);
     // Documents.
-    for (key, who) in [
+    for (key, allowed) in [
         ("lease.scan=t", &["scanner"][..]),
         ("scans.leader.t", &["scanner"]),
         ("scans.progress.x", &["scanner"]),
@@ -117,20 +118,20 @@ fn publishes() -> Vec<Operation> {
         ("recoveries.x", &["recover"]),
         ("other.x", &[]),
     ] {
-        op(&mut all, format!("$KV.tt_{key}"), who);
+        op(&mut all, format!("$KV.tt_{key}"), allowed);
     }
     // Queues.
     for (role, stream, consumer) in QUEUES {
         op(&mut all, format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{consumer}"), &[role, "admin"]);
         op(&mut all, format!("$JS.ACK.{stream}.{consumer}.1.1.1.1.1"), &[role]);
         op(&mut all, format!("$JS.ACK._.x.{stream}.{consumer}.1.1.1.1.1"), &[role]);
-        let mut looks = vec![role, "admin", "operator", "observer"];
-        looks.extend(CONSOLES.iter().filter(|_| consumer == "audit"));
-        op(&mut all, format!("$JS.API.CONSUMER.INFO.{stream}.{consumer}"), &looks);
+        let mut info_users = vec![role, "admin", "operator", "observer"];
+        info_users.extend(CONSOLES.iter().filter(|_| consumer == "audit"));
+        op(&mut all, format!("$JS.API.CONSUMER.INFO.{stream}.{consumer}"), &info_users);
         let lane = consumer.ends_with("-lane");
         let subject = format!("trimtab.{}.lane.>", stream.trim_start_matches("TT_").to_lowercase());
-        let makes: &[&str] = if lane { &[role, "admin"] } else { &["admin"] };
-        op(&mut all, format!("$JS.API.CONSUMER.CREATE.{stream}.{consumer}.{subject}"), makes);
+        let creators: &[&str] = if lane { &[role, "admin"] } else { &["admin"] };
+        op(&mut all, format!("$JS.API.CONSUMER.CREATE.{stream}.{consumer}.{subject}"), creators);
         for call in ["DURABLE.CREATE", "DELETE", "PAUSE", "RESET", "UNPIN", "LEADER.STEPDOWN"] {
             op(&mut all, format!("$JS.API.CONSUMER.{call}.{stream}.{consumer}"), &["admin"]);
         }
@@ -144,12 +145,12 @@ fn publishes() -> Vec<Operation> {
         for call in ["CREATE", "UPDATE", "DELETE", "PURGE", "SNAPSHOT", "RESTORE", "LEADER.STEPDOWN"] {
             op(&mut all, format!("$JS.API.STREAM.{call}.{stream}"), &["admin"]);
         }
-        let takes: &[&str] = if stream == "TT_DLQ" { &["admin", "operator", "approver"] } else { &["admin"] };
-        op(&mut all, format!("$JS.API.STREAM.MSG.DELETE.{stream}"), takes);
-        // A read by this way is answered raw, to any subject: nobody has it.
+        let deleters: &[&str] = if stream == "TT_DLQ" { &["admin", "operator", "approver"] } else { &["admin"] };
+        op(&mut all, format!("$JS.API.STREAM.MSG.DELETE.{stream}"), deleters);
+        // A direct get sends the raw message to any reply subject, so only the administrator may use it.
         op(&mut all, format!("$JS.API.DIRECT.GET.{stream}"), &["admin"]);
         op(&mut all, format!("$JS.API.DIRECT.GET.{stream}.x"), &["admin"]);
-        let (mut reads, mut looks) = (vec!["admin"], vec!["admin", "observer"]);
+        let (mut readers, mut info_users) = (vec!["admin"], vec!["admin", "observer"]);
         let also: (&[&str], &[&str]) = match stream {
             "TT_DLQ" => (&["operator"], &["operator"]),
             "TT_REP" => (&[], &["recover"]),
@@ -163,15 +164,15 @@ fn publishes() -> Vec<Operation> {
             "KV_tt_lease" => (&["scanner"], &[]),
             _ => (&[], &[]),
         };
-        reads.extend(also.0);
-        looks.extend(also.1);
-        // Everything that is on a page, and nothing that waits for somebody.
+        readers.extend(also.0);
+        info_users.extend(also.1);
+        // Consoles may read what their pages show, but no work queue.
         let shown = ["TT_RES", "TT_DLQ"].contains(&stream) || stream.starts_with("KV_") && stream != "KV_tt_lease";
-        reads.extend(CONSOLES.iter().filter(|_| shown));
+        readers.extend(CONSOLES.iter().filter(|_| shown));
         let listed = !["KV_tt_limits", "KV_tt_history", "KV_tt_sightings"].contains(&stream);
-        looks.extend(CONSOLES.iter().filter(|_| shown && listed));
-        op(&mut all, format!("$JS.API.STREAM.MSG.GET.{stream}"), &reads);
-        op(&mut all, format!("$JS.API.STREAM.INFO.{stream}"), &looks);
+        info_users.extend(CONSOLES.iter().filter(|_| shown && listed));
+        op(&mut all, format!("$JS.API.STREAM.MSG.GET.{stream}"), &readers);
+        op(&mut all, format!("$JS.API.STREAM.INFO.{stream}"), &info_users);
     }
     for call in ["INFO", "STREAM.NAMES", "STREAM.LIST", "CONSUMER.NAMES.TT_DEC", "CONSUMER.LIST.TT_DEC"] {
         op(&mut all, format!("$JS.API.{call}"), &["admin", "observer"]);
@@ -188,19 +189,19 @@ fn publishes() -> Vec<Operation> {
     all
 }
 
-/// What may be listened to. Nobody hears events, documents, acknowledgements, or the answers to another.
+/// Permitted subscriptions. No user may subscribe to events, documents, acknowledgements or another user's replies.
 fn subscriptions() -> Vec<Operation> {
     let mut all = Vec::new();
     for role in ROLES {
         op(&mut all, format!("_INBOX_{role}.x.*"), &[role]);
     }
-    let works = ["scanner", "decider", "executor", "audit", "recovery", "console", "approver"];
-    op(&mut all, "$SRV.PING", &works);
-    op(&mut all, "$SRV.INFO.trimtab-decider.x", &works);
-    for role in works.into_iter().filter(|role| !CONSOLES.contains(role)) {
+    let workers = ["scanner", "decider", "executor", "audit", "recovery", "console", "approver"];
+    op(&mut all, "$SRV.PING", &workers);
+    op(&mut all, "$SRV.INFO.trimtab-decider.x", &workers);
+    for role in workers.into_iter().filter(|role| !CONSOLES.contains(role)) {
         op(&mut all, format!("trimtab.status.{role}"), &[role]);
     }
-    // What a console is does not depend on what people may do on it.
+    // Both kinds of console use the same status subject.
     op(&mut all, "trimtab.status.console", &CONSOLES);
     op(&mut all, "trimtab.scan.request", &["scanner"]);
     op(&mut all, "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>", &["observer"]);
@@ -228,16 +229,16 @@ fn subscriptions() -> Vec<Operation> {
     all
 }
 
-/// A connection that says each word of the protocol itself, so that the server's refusals are heard in order.
-struct Wire {
+/// A raw protocol connection, which receives the server's permission errors in order.
+struct RawConnection {
     stream: BufReader<TcpStream>,
 }
 
-impl Wire {
-    fn open(shipped: &Shipped, role: &str) -> Wire {
+impl RawConnection {
+    fn open(shipped: &ShippedServer, role: &str) -> RawConnection {
         let address = shipped.rig.url().trim_start_matches("nats://").to_owned();
         let mut stream = BufReader::new(TcpStream::connect(address).expect("connected"));
-        stream.get_ref().set_read_timeout(Some(super::PATIENCE)).expect("set");
+        stream.get_ref().set_read_timeout(Some(super::TIMEOUT)).expect("set");
         let mut line = String::new();
         let _ = stream.read_line(&mut line).expect("read");
         let info: Value = serde_json::from_str(line.strip_prefix("INFO ").expect("INFO")).expect("JSON");
@@ -248,26 +249,26 @@ impl Wire {
             "verbose": false, "pedantic": false, "lang": "test", "version": "1", "protocol": 1, "headers": true, "no_responders": true,
             "nkey": pair.public_key(), "sig": URL_SAFE_NO_PAD.encode(signature),
         });
-        let mut wire = Wire { stream };
-        wire.say(&format!("CONNECT {hello}\r\n"));
-        assert_eq!(wire.refused(), Vec::<String>::new(), "{role} gets in");
-        wire
+        let mut connection = RawConnection { stream };
+        connection.send(&format!("CONNECT {hello}\r\n"));
+        assert_eq!(connection.refused(), Vec::<String>::new(), "{role} can log in");
+        connection
     }
 
-    fn say(&mut self, text: &str) {
+    fn send(&mut self, text: &str) {
         self.stream.get_mut().write_all(text.as_bytes()).expect("sent");
     }
 
-    /// What was refused since the last time: the server answers in the order in which it was asked.
+    /// The errors since the last call. The server replies in request order, so they all precede the PONG.
     fn refused(&mut self) -> Vec<String> {
-        self.say("PING\r\n");
+        self.send("PING\r\n");
         let mut refused = Vec::new();
         loop {
             let mut line = String::new();
             assert!(self.stream.read_line(&mut line).expect("read") > 0, "the server hung up: {refused:?}");
             match line.trim_end() {
                 "PONG" => return refused,
-                "PING" => self.say("PONG\r\n"),
+                "PING" => self.send("PONG\r\n"),
                 line if line.starts_with("-ERR") => refused.push(line.to_owned()),
                 _ => {}
             }
@@ -277,14 +278,14 @@ impl Wire {
 
 #[test]
 #[ignore = "needs nats-server"]
-fn each_user_may_do_what_its_role_needs_and_nothing_else() {
-    // No streams yet, so that nothing that is allowed has an effect.
-    let shipped = Shipped::new();
+fn each_user_has_exactly_the_permissions_of_its_role() {
+    // No streams exist yet, so permitted operations have no effect.
+    let shipped = ShippedServer::new();
     let (publishes, subscriptions) = (publishes(), subscriptions());
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut checked = 0;
     for role in ROLES {
-        let mut wire = Wire::open(&shipped, role);
+        let mut connection = RawConnection::open(&shipped, role);
         for (operations, verb) in [(&publishes, "Publish"), (&subscriptions, "Subscription")] {
             let asked: String = operations
                 .iter()
@@ -294,30 +295,29 @@ fn each_user_may_do_what_its_role_needs_and_nothing_else() {
                     _ => format!("SUB {subject} {number}\r\n"),
                 })
                 .collect();
-            wire.say(&asked);
-            let refused = wire.refused();
+            connection.send(&asked);
+            let refused = connection.refused();
             let line = |subject: &str| format!("-ERR 'Permissions Violation for {verb} to \"{subject}\"'");
             let wanted: Vec<String> = operations
                 .iter()
-                .filter(|Operation { who, .. }| !who.contains(role))
+                .filter(|Operation { allowed, .. }| !allowed.contains(role))
                 .map(|Operation { subject, .. }| line(subject))
                 .collect();
-            let (is, should): (BTreeSet<&String>, BTreeSet<&String>) =
+            let (actual, expected): (BTreeSet<&String>, BTreeSet<&String>) =
                 (refused.iter().collect(), wanted.iter().collect());
-            wrong.extend(should.difference(&is).map(|line| format!("{role} is not refused: {line}")));
-            wrong.extend(is.difference(&should).map(|line| format!("{role} is refused: {line}")));
+            mismatches.extend(expected.difference(&actual).map(|line| format!("{role} is not refused: {line}")));
+            mismatches.extend(actual.difference(&expected).map(|line| format!("{role} is refused: {line}")));
             checked += operations.len();
         }
     }
-    assert!(wrong.is_empty(), "{} of {checked}:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} of {checked}:\n{}", mismatches.len(), mismatches.join("\n"));
     println!("{checked} pairs of a user and an operation");
 }
 
-/// Nobody without a key, and nobody with another one.
 #[test]
 #[ignore = "needs nats-server"]
-fn strangers_are_not_let_in() {
-    let shipped = Shipped::new();
+fn missing_or_unknown_nkey_is_refused() {
+    let shipped = ShippedServer::new();
     let url = shipped.rig.url();
     let refused = trimtab_tests::trimtab::run(shipped.state.path(), &["nats", "check", "--nats", &url]).exits(1);
     assert!(refused.err.to_lowercase().contains("authorization"), "{refused:?}");

@@ -8,33 +8,33 @@ use trimtab_tests::process::Process;
 use trimtab_tests::trimtab::{Ended, begin, run, start};
 
 /// The server, and the seeds of its users.
-pub(crate) struct Shipped {
+pub(crate) struct ShippedServer {
     pub(crate) rig: NatsRig,
     pub(crate) state: tempfile::TempDir,
     keys: BTreeMap<&'static str, (String, String)>,
 }
 
-impl Shipped {
-    pub(crate) fn new() -> Shipped {
-        let state = tempfile::tempdir().expect("a folder");
+impl ShippedServer {
+    pub(crate) fn new() -> ShippedServer {
+        let state = tempfile::tempdir().expect("directory created");
         let keys: BTreeMap<_, _> =
             ROLES.iter().map(|role| (*role, new_key(state.path(), &format!("{role}.nkey")))).collect();
         let public: Vec<(&str, &str)> = keys.iter().map(|(role, (_, public))| (*role, public.as_str())).collect();
         let rig = NatsRig::builder().shipped(&public).start().expect("nats-server with the shipped configuration");
-        Shipped { rig, state, keys }
+        ShippedServer { rig, state, keys }
     }
 
-    /// With the streams, consumers and buckets.
-    pub(crate) fn set_up() -> Shipped {
-        let shipped = Shipped::new();
+    /// Also creates the streams, consumers and buckets.
+    pub(crate) fn set_up() -> ShippedServer {
+        let shipped = ShippedServer::new();
         let _ = shipped.run("admin", &["nats", "setup"]).exits(0);
         shipped
     }
 
-    pub(crate) fn folder(&self, name: &str) -> PathBuf {
-        let folder = self.state.path().join(name);
-        std::fs::create_dir_all(&folder).expect("a folder");
-        folder
+    pub(crate) fn state_dir(&self, name: &str) -> PathBuf {
+        let directory = self.state.path().join(name);
+        std::fs::create_dir_all(&directory).expect("directory created");
+        directory
     }
 
     /// The file with a user's seed.
@@ -42,7 +42,7 @@ impl Shipped {
         &self.keys[role].0
     }
 
-    /// What a process of a role is told about NATS, and all it is told.
+    /// The complete NATS settings of a role's process.
     fn env(&self, role: &str) -> Vec<(&'static str, String)> {
         vec![
             ("TRIMTAB_NATS__URL", self.rig.url()),
@@ -52,23 +52,23 @@ impl Shipped {
         ]
     }
 
-    /// Runs a command to its end as this role's user.
+    /// Runs a command to completion as this role's user.
     pub(crate) fn run(&self, role: &str, args: &[&str]) -> Ended {
         let env = self.env(role);
         let env: Vec<(&str, &str)> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        begin(&self.folder(role), args, &env).wait()
+        begin(&self.state_dir(role), args, &env).wait()
     }
 
     /// Starts a process of this role as its user, and waits until it runs.
     pub(crate) fn start(&self, role: &str, name: &str, args: &[&str]) -> Process {
         let env = self.env(role);
         let env: Vec<(&str, &str)> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let log = self.folder(name).join(format!("{name}.log"));
-        // It is appended to, by one process after the other.
+        let log = self.state_dir(name).join(format!("{name}.log"));
+        // Successive processes append to the same log.
         let runs = || std::fs::read_to_string(&log).unwrap_or_default().matches("\"running\"").count();
         let before = runs();
-        let mut process = start(name, &self.folder(name), args, &env).expect("started");
-        process.wait_until(super::PATIENCE, || runs() > before).expect("it runs");
+        let mut process = start(name, &self.state_dir(name), args, &env).expect("started");
+        process.wait_until(super::TIMEOUT, || runs() > before).expect("process is running");
         process
     }
 
@@ -79,9 +79,9 @@ impl Shipped {
     }
 }
 
-/// A new key: the file with its seed, and its public half.
-pub(crate) fn new_key(folder: &Path, name: &str) -> (String, String) {
-    let file = folder.join(name).display().to_string();
-    let public = run(folder, &["keys", "new", &file]).exits(0).out.trim().to_owned();
+/// Generates a key, and returns the path of its seed file and its public key.
+pub(crate) fn new_key(directory: &Path, name: &str) -> (String, String) {
+    let file = directory.join(name).display().to_string();
+    let public = run(directory, &["keys", "new", &file]).exits(0).out.trim().to_owned();
     (file, public)
 }

@@ -1,6 +1,6 @@
-//! A cleanup during which workers, servers and connections go away again and again. What must hold whatever happens: nothing is freed that
-//! was not due, no broker is called before the record says so, no act is begun twice by one executor nor counted twice, and in the end
-//! everything that was due is gone.
+//! Chaos tests: workers, servers and connections fail repeatedly during a cleanup. Only due data may be deleted, no
+//! broker may be called before the intent is logged, no action may be started twice by one executor or counted twice,
+//! and all due data must be deleted in the end.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -20,35 +20,35 @@ use trimtab_tests::trimtab::run;
 use trimtab_tests::zk_proxy::ZkProxy;
 use wiremock::{Request, Respond, ResponseTemplate};
 
-use super::crew::{settings, still_due, to_keep};
-use super::ground::{Broker, Ground, LEDGERS, Stage, Trims};
+use super::fixture::{Fixture, LEDGERS, MockBroker, MockBrokers, TrimResponder};
+use super::support::{count_due_topics, ledgers_to_keep, settings};
 
 const EXECUTORS: [Name; 2] = [(Role::Executor, "a"), (Role::Executor, "b")];
 const SCANNERS: [Name; 2] = [(Role::Scanner, "a"), (Role::Scanner, "b")];
 const DECIDERS: [Name; 2] = [(Role::Decider, "a"), (Role::Decider, "b")];
 const AUDIT: Name = (Role::Audit, "one");
 
-/// So that the work lasts as long as the test needs it: ten acts a second, of three calls each.
+/// Limits the rate to 10 actions per second (3 calls each), so that the cleanup lasts long enough.
 const CONFIG: &str = "[limits]\nmetadata_rate = 0.0\nbroker_rate = 30.0\n[caps]\nmax_acts = 100000\n";
 
-/// How often something is done: in CI, or as often as the environment says.
+/// The number of rounds from the environment variable `name`, or the default for CI.
 fn rounds(name: &str, in_ci: usize) -> usize {
     std::env::var(name).map_or(in_ci, |text| text.parse().unwrap())
 }
 
-/// Trims what was recorded before; takes down what was not.
-struct Witness {
-    trims: Trims,
+/// Trims topics, and records any trim whose intent is not in an audit log.
+struct IntentChecker {
+    trims: TrimResponder,
     records: Vec<PathBuf>,
     unrecorded: Arc<Mutex<Vec<String>>>,
 }
 
-impl Respond for Witness {
+impl Respond for IntentChecker {
     fn respond(&self, request: &Request) -> ResponseTemplate {
         let name = request.url.path().strip_prefix("/admin/v2/persistent/").unwrap().strip_suffix("/trim").unwrap();
         let subject = format!("\"persistent://{name}\"");
         let recorded =
-            |file: &PathBuf| end_of(file).lines().any(|line| line.contains("\"intent\"") && line.contains(&subject));
+            |file: &PathBuf| read_tail(file).lines().any(|line| line.contains("\"intent\"") && line.contains(&subject));
         if !self.records.iter().any(recorded) {
             self.unrecorded.lock().unwrap().push(subject);
         }
@@ -56,8 +56,8 @@ impl Respond for Witness {
     }
 }
 
-/// The end of a record: more than was written since any act that is under way was begun.
-fn end_of(file: &Path) -> String {
+/// The last 1 MiB of an audit log, which covers every action in flight.
+fn read_tail(file: &Path) -> String {
     let Ok(mut file) = File::open(file) else { return String::new() };
     let length = file.metadata().unwrap().len();
     file.seek(SeekFrom::Start(length.saturating_sub(1 << 20))).unwrap();
@@ -66,53 +66,61 @@ fn end_of(file: &Path) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-struct Fire<'a> {
-    ground: &'a Ground,
-    broker: Broker<'a>,
-    crew: Crew,
+struct ChaosRun<'a> {
+    fixture: &'a Fixture,
+    broker: MockBroker<'a>,
+    workers: Crew,
     topics: usize,
     unrecorded: Arc<Mutex<Vec<String>>>,
     begun: Instant,
 }
 
-impl<'a> Fire<'a> {
-    /// Two of each role, and two requests for the same at once. The first acts have begun.
-    fn lit(ground: &'a Ground, stage: &'a Stage, topics: usize, nats: &str, zk: &str, config: &str) -> Fire<'a> {
-        let config = ground.file("config.toml", &format!("{CONFIG}{config}"));
-        let broker = stage.bare();
-        let crew = Crew::new(&ground.state("crew"), settings(nats, &format!("zk://{zk}"), &broker, &config));
-        let record = |(role, name): Name| crew.folder((role, name)).join(format!("audit/executor-{name}.jsonl"));
+impl<'a> ChaosRun<'a> {
+    /// Starts 2 scanners, 2 deciders, 2 executors and an audit worker, requests 2 identical scans, and waits for the
+    /// first action.
+    fn start(
+        fixture: &'a Fixture,
+        mocks: &'a MockBrokers,
+        topics: usize,
+        nats: &str,
+        zk: &str,
+        config: &str,
+    ) -> ChaosRun<'a> {
+        let config = fixture.file("config.toml", &format!("{CONFIG}{config}"));
+        let broker = mocks.bare_broker();
+        let workers = Crew::new(&fixture.state("crew"), settings(nats, &format!("zk://{zk}"), &broker, &config));
+        let record = |(role, name): Name| workers.folder((role, name)).join(format!("audit/executor-{name}.jsonl"));
         let unrecorded = Arc::default();
-        let witness = Witness {
-            trims: Trims::of(ground),
+        let checker = IntentChecker {
+            trims: TrimResponder::new(fixture),
             records: EXECUTORS.map(record).to_vec(),
             unrecorded: Arc::clone(&unrecorded),
         };
-        broker.on("POST", "/trim$", witness);
-        let nobody = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
-        broker.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(nobody));
+        broker.on("POST", "/trim$", checker);
+        let no_clients = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
+        broker.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(no_clients));
         broker.on("PUT", "/unload$", ResponseTemplate::new(204));
-        let mut fire = Fire { ground, broker, crew, topics, unrecorded, begun: Instant::now() };
-        for worker in Fire::everybody() {
-            fire.crew.start(worker);
+        let mut chaos = ChaosRun { fixture, broker, workers, topics, unrecorded, begun: Instant::now() };
+        for worker in ChaosRun::all_workers() {
+            chaos.workers.start(worker);
         }
-        fire.crew.scan();
-        fire.crew.scan();
-        eventually!("an action has started", fire.crew.acts("intent", &EXECUTORS).len(), |intents| *intents > 0);
-        fire
+        chaos.workers.scan();
+        chaos.workers.scan();
+        eventually!("an action has started", chaos.workers.acts("intent", &EXECUTORS).len(), |intents| *intents > 0);
+        chaos
     }
 
-    fn everybody() -> Vec<Name> {
+    fn all_workers() -> Vec<Name> {
         [&[AUDIT], &DECIDERS[..], &EXECUTORS, &SCANNERS].concat()
     }
 
-    /// How many acts were begun and have not ended.
+    /// The number of actions that have an intent and no outcome.
     fn open(&self) -> usize {
-        self.crew.open(&EXECUTORS).len()
+        self.workers.open(&EXECUTORS).len()
     }
 
-    /// Lets the work come to its end, asking for further scans as a timer would, and checks everything.
-    fn burnt_out(mut self, what: &str) {
+    /// Waits for the cleanup to finish, requesting scans as a timer would, and checks all invariants.
+    fn finish_and_verify(mut self, what: &str) {
         // The time limit applies to each step of progress, because the amount of work varies.
         let mut left = usize::MAX;
         while left > 0 {
@@ -120,37 +128,41 @@ impl<'a> Fire<'a> {
             let mut count_due = || {
                 if requested.elapsed() > Duration::from_secs(15) {
                     requested = Instant::now();
-                    self.crew.scan();
+                    self.workers.scan();
                 }
-                still_due(self.ground, self.topics)
+                count_due_topics(self.fixture, self.topics)
             };
             left = eventually!("fewer topics are due", count_due(), |due| *due <= left.saturating_sub(50));
         }
-        eventually!("every action has an outcome", self.crew.open(&EXECUTORS), |open| open.is_empty());
-        for worker in Fire::everybody() {
-            assert!(self.crew.worker(worker).stop().unwrap().success(), "{worker:?}");
+        eventually!("every action has an outcome", self.workers.open(&EXECUTORS), |open| open.is_empty());
+        for worker in ChaosRun::all_workers() {
+            assert!(self.workers.worker(worker).stop().unwrap().success(), "{worker:?}");
         }
-        assert_eq!(still_due(self.ground, self.topics), 0);
-        assert_eq!(*self.unrecorded.lock().unwrap(), Vec::<String>::new(), "called before it was recorded");
+        assert_eq!(count_due_topics(self.fixture, self.topics), 0);
+        assert_eq!(
+            *self.unrecorded.lock().unwrap(),
+            Vec::<String>::new(),
+            "the broker was called before the intent was logged"
+        );
         let due: BTreeSet<String> = (0..self.topics)
-            .filter(|number| to_keep(*number) < LEDGERS)
-            .map(|number| self.ground.topic(number).replacen("://", "/", 1))
+            .filter(|number| ledgers_to_keep(*number) < LEDGERS)
+            .map(|number| self.fixture.topic(number).replacen("://", "/", 1))
             .collect();
         for request in self.broker.requests() {
             let topic = request.url.path().strip_prefix("/admin/v2/").unwrap().rsplit_once('/').unwrap().0.to_owned();
-            assert!(due.contains(&topic), "{} was called about", request.url);
+            assert!(due.contains(&topic), "request for a topic that is not due: {}", request.url);
         }
         for executor in EXECUTORS {
-            self.crew.begun_once(&[executor]);
-            let _ = run(&self.crew.folder(executor), &["audit", "verify"]).exits(0);
+            self.workers.begun_once(&[executor]);
+            let _ = run(&self.workers.folder(executor), &["audit", "verify"]).exits(0);
         }
-        let freed = self.crew.freed_once(&EXECUTORS);
-        // What somebody else saw freed was still freed by one of the acts: the record has every ledger.
-        assert_eq!(freed, due.len() * (LEDGERS - 1), "ledgers that outcomes say are freed");
-        let dead = self.crew.run(&["dead", "list", "--output", "json"]).exits(0);
+        let freed = self.workers.freed_once(&EXECUTORS);
+        // The outcomes list every deleted ledger, even if another executor observed the deletion.
+        assert_eq!(freed, due.len() * (LEDGERS - 1), "ledgers listed as freed in outcomes");
+        let dead = self.workers.run(&["dead", "list", "--output", "json"]).exits(0);
         assert!(!dead.out.contains("decision"), "{dead:?}");
-        let acts = self.crew.acts("intent", &EXECUTORS).len();
-        println!("{what}: {} topics, {acts} acts, {} s", due.len(), self.begun.elapsed().as_secs());
+        let acts = self.workers.acts("intent", &EXECUTORS).len();
+        println!("{what}: {} topics, {acts} actions, {} s", due.len(), self.begun.elapsed().as_secs());
     }
 }
 
@@ -159,45 +171,46 @@ impl<'a> Fire<'a> {
 fn workers_are_killed() {
     let rounds = rounds("TRIMTAB_KILL_ROUNDS", 50);
     let (nats, topics) = (NatsRig::single().unwrap(), 280 + rounds * 4);
-    let (ground, stage, mut dice) = (Ground::new("fire", topics), Stage::new(), Dice::new());
-    let mut fire = Fire::lit(&ground, &stage, topics, &nats.url(), &ground.rig.zk(), "");
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
+    let mut chaos = ChaosRun::start(&fixture, &mocks, topics, &nats.url(), &fixture.rig.zk(), "");
     let (mut interrupted, mut killed) = (0, std::collections::BTreeMap::<&str, usize>::new());
-    // One at least meets an act, whatever the dice say: while a scan goes on that was killed, too, executors wait.
+    // Ensures that at least 1 kill interrupts an action. Random kills might not, because executors wait while a killed
+    // scan resumes.
     eventually!(
         "a kill interrupts an action",
         {
-            eventually!("an action is running", fire.open(), |open| *open > 0);
-            fire.crew.worker(EXECUTORS[0]).kill9().unwrap();
-            interrupted += fire.open();
-            fire.crew.start(EXECUTORS[0]);
+            eventually!("an action is running", chaos.open(), |open| *open > 0);
+            chaos.workers.worker(EXECUTORS[0]).kill9().unwrap();
+            interrupted += chaos.open();
+            chaos.workers.start(EXECUTORS[0]);
             interrupted
         },
         |count| *count > 0
     );
     for round in 0..rounds {
         dice.sleep(500);
-        let all = Fire::everybody();
-        // Every second time one that acts.
+        let all = ChaosRun::all_workers();
+        // Half of the rounds target an executor.
         let victim = match dice.below(2) {
             0 => EXECUTORS[dice.below(2) as usize],
             _ => all[dice.below(all.len() as u64) as usize],
         };
-        fire.crew.worker(victim).kill9().unwrap();
+        chaos.workers.worker(victim).kill9().unwrap();
         *killed.entry(victim.0.name()).or_default() += 1;
-        // The records are read for that, and grow.
+        // Sampled, because this reads the growing audit logs.
         if round % (rounds / 50).max(1) == 0 {
-            interrupted += fire.open();
+            interrupted += chaos.open();
         }
-        fire.crew.start(victim);
+        chaos.workers.start(victim);
         if round % 50 == 45 {
-            fire.crew.scan();
+            chaos.workers.scan();
         }
     }
-    println!("{rounds} kills {killed:?}; {interrupted} acts were under way at {} of them", rounds.min(50));
-    fire.burnt_out("workers killed");
+    println!("{rounds} kills {killed:?}; {interrupted} actions were in flight at {} of them", rounds.min(50));
+    chaos.finish_and_verify("workers killed");
 }
 
-/// A copy of a folder and everything in it.
+/// Replaces the directory `to` with a copy of `from`.
 fn copy(from: &Path, to: &Path) {
     std::fs::remove_dir_all(to).ok();
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap();
@@ -206,14 +219,14 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
-fn the_nats_server_is_killed_and_loses_what_came_last() {
+fn the_nats_server_is_killed_and_loses_recent_writes() {
     let rounds = rounds("TRIMTAB_SERVER_ROUNDS", 10);
     let (mut nats, topics) = (NatsRig::single().unwrap(), 200 + rounds * 16);
-    let (ground, stage, mut dice) = (Ground::new("fire", topics), Stage::new(), Dice::new());
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
     let url = nats.url();
-    let fire = Fire::lit(&ground, &stage, topics, &url, &ground.rig.zk(), "");
+    let chaos = ChaosRun::start(&fixture, &mocks, topics, &url, &fixture.rig.zk(), "");
     let (store, kept) = (nats.store(0), nats.folder().join("kept"));
-    let mut cut_back = 0;
+    let mut rollbacks = 0;
     for round in 0..rounds {
         dice.sleep(1500);
         nats.kill9(0).unwrap();
@@ -221,47 +234,47 @@ fn the_nats_server_is_killed_and_loses_what_came_last() {
             0 => copy(&store, &kept),
             2 => {
                 copy(&kept, &store);
-                cut_back += 1;
+                rollbacks += 1;
             }
             _ => {}
         }
         nats.start(0).unwrap();
     }
-    println!("{rounds} kills of the server, {cut_back} with its store put back to an earlier kill's");
-    fire.burnt_out("server killed");
+    println!("{rounds} server kills, {rollbacks} with the store rolled back to an earlier kill");
+    chaos.finish_and_verify("server killed");
 }
 
-/// A server whose disk is full ends JetStream until it is started again; who restarts it while there is no room gets no further.
+/// A full disk disables JetStream until the server is restarted with free space.
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
-fn the_disk_of_the_nats_server_is_full() {
+fn cleanup_survives_full_nats_disk() {
     const ROUNDS: usize = 2;
     let (mut nats, topics) = (NatsRig::builder().disk(48).start().unwrap(), 200);
-    let (ground, stage, mut dice) = (Ground::new("fire", topics), Stage::new(), Dice::new());
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
     let url = nats.url();
-    let fire = Fire::lit(&ground, &stage, topics, &url, &ground.rig.zk(), "");
+    let chaos = ChaosRun::start(&fixture, &mocks, topics, &url, &fixture.rig.zk(), "");
     for _ in 0..ROUNDS {
         dice.sleep(2000);
         let filler = nats.fill_disk().unwrap();
-        let begun = fire.crew.acts("intent", &EXECUTORS).len();
+        let begun = chaos.workers.acts("intent", &EXECUTORS).len();
         // The length of the outage.
         std::thread::sleep(Duration::from_secs(8));
-        let meanwhile = fire.crew.acts("intent", &EXECUTORS).len() - begun;
+        let meanwhile = chaos.workers.acts("intent", &EXECUTORS).len() - begun;
         println!("{meanwhile} actions started while the disk was full");
         std::fs::remove_file(&filler).unwrap();
         nats.restart(0).unwrap();
     }
-    fire.burnt_out("a full disk");
+    chaos.finish_and_verify("a full disk");
 }
 
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
-fn a_cluster_loses_its_leaders() {
+fn cleanup_survives_nats_leader_loss() {
     const ROUNDS: usize = 4;
     let (mut nats, topics) = (NatsRig::builder().cluster().start().unwrap(), 240);
-    let (ground, stage, mut dice) = (Ground::new("fire", topics), Stage::new(), Dice::new());
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
     let url = nats.url();
-    let fire = Fire::lit(&ground, &stage, topics, &url, &ground.rig.zk(), "[nats]\nreplicas = 3\n");
+    let chaos = ChaosRun::start(&fixture, &mocks, topics, &url, &fixture.rig.zk(), "[nats]\nreplicas = 3\n");
     let leader = |url: &str, stream: &str| -> Option<usize> {
         let answer: Value = tokio::runtime::Runtime::new().unwrap().block_on(async {
             let client = async_nats::connect(url.split(',').collect::<Vec<_>>()).await.ok()?;
@@ -279,19 +292,19 @@ fn a_cluster_loses_its_leaders() {
         dice.sleep(2000);
         nats.rejoin(led).unwrap();
     }
-    fire.burnt_out("cluster without its leader");
+    chaos.finish_and_verify("cluster without its leader");
 }
 
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
-fn networks_stall_and_sessions_end() {
+fn cleanup_survives_network_stalls_and_session_expiry() {
     const ROUNDS: usize = 3;
     let (nats, topics) = (NatsRig::single().unwrap(), 320);
-    let (ground, stage) = (Ground::new("fire", topics), Stage::new());
+    let (fixture, mocks) = (Fixture::new("fire", topics), MockBrokers::new());
     let to_nats = Proxy::start(nats.url().strip_prefix("nats://").unwrap(), || |_: &[u8]| {}).unwrap();
-    let to_zk = ZkProxy::start(&ground.rig.zk()).unwrap();
+    let to_zk = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let url = format!("nats://{}", to_nats.address());
-    let fire = Fire::lit(&ground, &stage, topics, &url, to_zk.address(), "");
+    let chaos = ChaosRun::start(&fixture, &mocks, topics, &url, to_zk.address(), "");
     let stall = |proxy: &Proxy, seconds| {
         proxy.stall();
         std::thread::sleep(Duration::from_secs(seconds));
@@ -301,11 +314,11 @@ fn networks_stall_and_sessions_end() {
     for _ in 0..ROUNDS {
         stall(&to_nats, 3);
         stall(to_zk.proxy(), 3);
-        // Every session ends at once, and not only when its time is up.
+        // Expires every session immediately instead of waiting for its timeout.
         to_zk.record().bury(true);
         to_zk.proxy().drop_connections();
         std::thread::sleep(Duration::from_millis(500));
         to_zk.record().bury(false);
     }
-    fire.burnt_out("networks that stall");
+    chaos.finish_and_verify("networks that stall");
 }

@@ -1,4 +1,4 @@
-//! Limits that all workers of a cluster keep together while they join, leave and die, measured at the servers.
+//! Rate limits that all workers share while workers join, leave and crash, measured at the servers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,12 +11,12 @@ use trimtab_tests::roles::{Crew, Name, Role};
 use trimtab_tests::zk_proxy::ZkProxy;
 use wiremock::{Request, Respond, ResponseTemplate};
 
-use super::crew::{settings, still_due};
-use super::ground::{Ground, Stage, Trims, answer_confirmation};
+use super::fixture::{Fixture, MockBrokers, TrimResponder, answer_confirmation};
+use super::support::{count_due_topics, settings};
 
 const TOPICS: usize = 240;
-/// How long a call takes.
-const TAKES: Duration = Duration::from_millis(100);
+/// The duration of a broker call.
+const CALL_DURATION: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 /// The window in which a rate is checked. In a shorter one, a worker that the scheduler delays looks like a burst.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const DECIDER: Name = (Role::Decider, "one");
 const SCANNER: Name = (Role::Scanner, "one");
 const EXECUTORS: [Name; 3] = [(Role::Executor, "a"), (Role::Executor, "b"), (Role::Executor, "c")];
 
-/// When calls came.
+/// The arrival times of calls.
 #[derive(Clone, Default)]
 struct Calls(Arc<Mutex<Vec<Instant>>>);
 
@@ -38,32 +38,33 @@ impl Calls {
         all
     }
 
-    /// The most that were under way at once: each takes at least so long, for whoever waits for its answer.
-    fn most_at_once(&self) -> usize {
+    /// The peak number of concurrent calls. Each lasts at least `CALL_DURATION` for its caller.
+    fn peak_concurrency(&self) -> usize {
         let all = self.all();
-        let under_way = |at: &Instant| all.iter().filter(|begun| **begun <= *at && *at < **begun + TAKES).count();
-        all.iter().map(under_way).max().unwrap_or(0)
+        let in_flight =
+            |at: &Instant| all.iter().filter(|begun| **begun <= *at && *at < **begun + CALL_DURATION).count();
+        all.iter().map(in_flight).max().unwrap_or(0)
     }
 }
 
-/// Takes down when a call came, and answers it after a while.
-struct Noted<R>(Calls, R);
+/// Records the arrival time of a call, and delays the response.
+struct Timed<R>(Calls, R);
 
-impl<R: Respond> Respond for Noted<R> {
+impl<R: Respond> Respond for Timed<R> {
     fn respond(&self, request: &Request) -> ResponseTemplate {
         self.0.0.lock().unwrap().push(Instant::now());
-        self.1.respond(request).set_delay(TAKES)
+        self.1.respond(request).set_delay(CALL_DURATION)
     }
 }
 
-/// The longest that this process was not let run: as much may come late, all at once.
-struct Pauses {
+/// Measures the longest scheduling pause of this process. Calls that arrive during a pause are recorded as a burst.
+struct PauseMonitor {
     longest: Arc<Mutex<Duration>>,
     over: Arc<AtomicBool>,
 }
 
-impl Pauses {
-    fn watch() -> Pauses {
+impl PauseMonitor {
+    fn watch() -> PauseMonitor {
         let (longest, over) = (Arc::new(Mutex::new(Duration::ZERO)), Arc::new(AtomicBool::new(false)));
         let (note, stop) = (longest.clone(), over.clone());
         std::thread::spawn(move || {
@@ -75,7 +76,7 @@ impl Pauses {
                 last = Instant::now();
             }
         });
-        Pauses { longest, over }
+        PauseMonitor { longest, over }
     }
 
     fn longest(&self) -> Duration {
@@ -83,13 +84,13 @@ impl Pauses {
     }
 }
 
-impl Drop for Pauses {
+impl Drop for PauseMonitor {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Relaxed);
     }
 }
 
-/// The most of these within any window of this length.
+/// The highest number of calls within any window of this length.
 fn peak(all: &[Instant], window: Duration) -> usize {
     let mut first = 0;
     let mut most = 0;
@@ -102,92 +103,93 @@ fn peak(all: &[Instant], window: Duration) -> usize {
     most
 }
 
-/// Three executors: the second and the third join, the first is killed, the second leaves, while the work goes on. `used` is how much of
-/// the limit some three seconds saw since a moment, counted where it is measured.
-fn come_and_go(ground: &Ground, crew: &mut Crew, used: &dyn Fn(Instant) -> f64) {
+/// During a cleanup, a second and a third executor join, the first is killed and the second stops. `used` returns the
+/// peak share of the limit in any 3 s since a given time, as measured at the server.
+fn churn_executors(fixture: &Fixture, workers: &mut Crew, used: &dyn Fn(Instant) -> f64) {
     let [a, b, c] = EXECUTORS;
     for worker in [DECIDER, SCANNER, a] {
-        crew.start(worker);
+        workers.start(worker);
     }
-    crew.runs(SCANNER, 1);
-    crew.scan();
+    workers.runs(SCANNER, 1);
+    workers.scan();
     let since = Instant::now();
     let full = |what: &str, since: Instant| {
         eventually!(format!("the limit is used {what}"), used(since), |share| *share > 0.75)
     };
-    let acted = |crew: &Crew, worker: Name| crew.acts("outcome", &[worker]).len();
+    let outcome_count = |workers: &Crew, worker: Name| workers.acts("outcome", &[worker]).len();
     full("by one executor", since);
-    crew.start(b);
-    eventually!("the second executor acts", acted(crew, b), |count| *count > 0);
-    crew.start(c);
-    crew.runs(c, 1);
+    workers.start(b);
+    eventually!("the second executor acts", outcome_count(workers, b), |count| *count > 0);
+    workers.start(c);
+    workers.runs(c, 1);
     full("by three", Instant::now());
-    crew.worker(a).kill9().unwrap();
+    workers.worker(a).kill9().unwrap();
     let killed = Instant::now();
-    eventually!("the third executor acts", acted(crew, c), |count| *count > 0);
-    assert!(still_due(ground, TOPICS) > 0, "the work was done before anything happened");
+    eventually!("the third executor acts", outcome_count(workers, c), |count| *count > 0);
+    assert!(count_due_topics(fixture, TOPICS) > 0, "the cleanup finished before the kill");
     full("by the two that are left", killed);
-    assert!(crew.worker(b).stop().unwrap().success());
-    // What the first had in hand is another's, once the bus gives it up; or the next scan finds it.
-    crew.start(a);
+    assert!(workers.worker(b).stop().unwrap().success());
+    // The killed executor's decisions are redelivered, or the next scan proposes them again.
+    workers.start(a);
     let mut asked = Instant::now();
     let mut count_due = || {
         if asked.elapsed() > Duration::from_secs(40) {
-            crew.scan();
+            workers.scan();
             asked = Instant::now();
         }
-        still_due(ground, TOPICS)
+        count_due_topics(fixture, TOPICS)
     };
     eventually!("no topic is due", count_due(), |due| *due == 0, within = 2 * LIMIT);
-    EXECUTORS.iter().for_each(|executor| crew.begun_once(&[*executor]));
-    crew.freed_once(&EXECUTORS);
+    EXECUTORS.iter().for_each(|executor| workers.begun_once(&[*executor]));
+    workers.freed_once(&EXECUTORS);
 }
 
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
-fn calls_to_a_broker_keep_one_limit_over_all_executors() {
+fn executors_share_one_broker_rate_limit() {
     const RATE: f64 = 15.0;
-    const AT_ONCE: usize = 2;
-    let (nats, ground, stage) = (NatsRig::single().unwrap(), Ground::new("limits", TOPICS), Stage::new());
+    const CONCURRENCY: usize = 2;
+    let (nats, fixture, mocks) = (NatsRig::single().unwrap(), Fixture::new("limits", TOPICS), MockBrokers::new());
     let calls = Calls::default();
-    let broker = stage.confirming_with(Noted(calls.clone(), answer_confirmation));
-    let nobody = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
-    broker.on("POST", "/trim$", Noted(calls.clone(), Trims::of(&ground)));
-    broker.on("GET", "/stats$", Noted(calls.clone(), ResponseTemplate::new(200).set_body_json(nobody)));
-    broker.on("PUT", "/unload$", Noted(calls.clone(), ResponseTemplate::new(204)));
-    let config = format!("[limits]\nmetadata_rate = 0.0\nbroker_rate = {RATE}\nbroker_concurrency = {AT_ONCE}\n");
-    let config = ground.file("config.toml", &config);
-    let mut crew = Crew::new(&ground.state("crew"), settings(&nats.url(), &ground.from(), &broker, &config));
-    let pauses = Pauses::watch();
+    let broker = mocks.confirming_with(Timed(calls.clone(), answer_confirmation));
+    let no_clients = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
+    broker.on("POST", "/trim$", Timed(calls.clone(), TrimResponder::new(&fixture)));
+    broker.on("GET", "/stats$", Timed(calls.clone(), ResponseTemplate::new(200).set_body_json(no_clients)));
+    broker.on("PUT", "/unload$", Timed(calls.clone(), ResponseTemplate::new(204)));
+    let config = format!("[limits]\nmetadata_rate = 0.0\nbroker_rate = {RATE}\nbroker_concurrency = {CONCURRENCY}\n");
+    let config = fixture.file("config.toml", &config);
+    let mut workers =
+        Crew::new(&fixture.state("crew"), settings(&nats.url(), &fixture.metadata_url(), &broker, &config));
+    let pauses = PauseMonitor::watch();
     let used = |since: Instant| {
         let all: Vec<Instant> = calls.all().into_iter().filter(|at| *at > since).collect();
         peak(&all, 3 * SECOND) as f64 / (3.0 * RATE)
     };
-    come_and_go(&ground, &mut crew, &used);
-    let (most, at_once) = (peak(&calls.all(), WINDOW), calls.most_at_once());
+    churn_executors(&fixture, &mut workers, &used);
+    let (most, at_once) = (peak(&calls.all(), WINDOW), calls.peak_concurrency());
     println!(
-        "calls: most in {WINDOW:?} {most} at {RATE}/s, at once {at_once} of {AT_ONCE}, in all {}",
+        "calls: peak in {WINDOW:?} {most} at {RATE}/s, concurrent {at_once} of {CONCURRENCY}, total {}",
         calls.all().len()
     );
-    // Each member may have one call saved up; what this process did not take in time came all at once.
+    // Each executor may have 1 call saved up, and a pause of this process looks like a burst.
     let bound = RATE * (WINDOW + WORKER_DELAY + pauses.longest()).as_secs_f64() + EXECUTORS.len() as f64 + 1.0;
-    assert!(most as f64 <= bound, "{most} calls in {WINDOW:?}, and at most {bound} may be");
-    assert!(at_once <= AT_ONCE, "{at_once} calls at once");
+    assert!(most as f64 <= bound, "{most} calls in {WINDOW:?}, above the bound of {bound}");
+    assert!(at_once <= CONCURRENCY, "{at_once} concurrent calls");
 }
 
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
-fn metadata_operations_keep_one_limit_over_all_workers() {
+fn workers_share_one_metadata_rate_limit() {
     const RATE: f64 = 60.0;
-    let (nats, ground, stage) = (NatsRig::single().unwrap(), Ground::new("limits", TOPICS), Stage::new());
-    let proxy = ZkProxy::start(&ground.rig.zk()).unwrap();
+    let (nats, fixture, mocks) = (NatsRig::single().unwrap(), Fixture::new("limits", TOPICS), MockBrokers::new());
+    let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let begun = Instant::now();
-    let broker = stage.broker(Trims::of(&ground));
+    let broker = mocks.broker(TrimResponder::new(&fixture));
     let config = format!("[limits]\nmetadata_rate = {RATE}\nbroker_rate = 0.0\nbroker_concurrency = 64\n");
-    let config = ground.file("config.toml", &config);
+    let config = fixture.file("config.toml", &config);
     let from = format!("zk://{}", proxy.address());
-    let mut crew = Crew::new(&ground.state("crew"), settings(&nats.url(), &from, &broker, &config));
-    let pauses = Pauses::watch();
+    let mut workers = Crew::new(&fixture.state("crew"), settings(&nats.url(), &from, &broker, &config));
+    let pauses = PauseMonitor::watch();
     let operations = || -> Vec<Instant> {
         let all = proxy.record().requests().into_iter().filter(|request| !request.op.housekeeping());
         let each =
@@ -200,14 +202,11 @@ fn metadata_operations_keep_one_limit_over_all_workers() {
         let all: Vec<Instant> = operations().into_iter().filter(|at| *at > since).collect();
         peak(&all, 3 * SECOND) as f64 / (3.0 * RATE)
     };
-    come_and_go(&ground, &mut crew, &used);
+    churn_executors(&fixture, &mut workers, &used);
     let (most, in_a_second) = (peak(&operations(), WINDOW), peak(&operations(), SECOND));
-    println!(
-        "metadata: most in {WINDOW:?} {most}, in a second {in_a_second}, at {RATE}/s, in all {}",
-        operations().len()
-    );
-    // A burst has a twentieth of a second's operations, and at least one for each member.
+    println!("metadata: peak in {WINDOW:?} {most}, in 1 s {in_a_second}, at {RATE}/s, total {}", operations().len());
+    // A burst is 50 ms worth of operations, and at least 1 per worker.
     let members = EXECUTORS.len() as f64 + 1.0;
     let bound = RATE * (0.05 + (WINDOW + WORKER_DELAY + pauses.longest()).as_secs_f64()) + 2.0 * members;
-    assert!(most as f64 <= bound, "{most} operations in {WINDOW:?}, and at most {bound} may be");
+    assert!(most as f64 <= bound, "{most} operations in {WINDOW:?}, above the bound of {bound}");
 }

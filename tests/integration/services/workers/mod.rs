@@ -1,11 +1,11 @@
-//! Many workers, any of which may die, on a real nats-server and a real ZooKeeper, against brokers that are only played: limits that all
-//! keep together, scanners that are paused, queues that are full, servers that are killed. The oracle is the test's own: which ledgers
-//! were due.
+//! Many worker processes on a real nats-server and a real ZooKeeper, with mock brokers: shared rate limits, paused
+//! scanners, full queues, and killed workers and servers. The tests compute independently which ledgers are due.
 
-mod crew;
 mod deferrals;
 mod fire;
-use crate::faults::ground;
 mod limits;
 mod paused;
 mod pressure;
+mod support;
+
+use crate::faults::fixture;

@@ -1,4 +1,5 @@
-//! Scanners that are killed, or paused for longer than their leases, in the middle of shards, while another reads those and ends the scan.
+//! Scanners are killed, or paused beyond their leases, while reading shards. Another scanner reads those shards and
+//! finishes the scan.
 
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -9,16 +10,16 @@ use trimtab_tests::nats::NatsRig;
 use trimtab_tests::roles::{Crew, Name, Role, Settings};
 use trimtab_tests::zk_proxy::ZkProxy;
 
-use super::crew::{settings, still_due};
-use super::ground::{Ground, Stage, Trims};
+use super::fixture::{Fixture, MockBrokers, TrimResponder};
+use super::support::{count_due_topics, settings};
 
-/// A namespace of a thousand, and another.
+/// 2 namespaces, the first with 1,000 topics.
 const TOPICS: usize = 1_240;
 const STARTED: [Name; 2] = [(Role::Scanner, "a"), (Role::Scanner, "b")];
 const SECOND: Name = (Role::Scanner, "second");
 const EXECUTORS: [Name; 2] = [(Role::Executor, "a"), (Role::Executor, "b")];
 
-/// What scanners agree on, as it is stored: value and revision.
+/// Reads the scanners' shared documents with their revisions.
 struct Documents {
     runtime: Runtime,
     store: Box<dyn Store>,
@@ -55,71 +56,71 @@ fn fence(document: &Option<(Value, u64)>) -> u64 {
 
 #[test]
 #[ignore = "needs ZooKeeper, nats-server"]
-fn scanners_that_were_killed_or_paused_leave_their_shards_to_another() {
-    let (nats, ground, stage) = (NatsRig::single().unwrap(), Ground::new("paused", TOPICS), Stage::new());
-    let proxy = ZkProxy::start(&ground.rig.zk()).unwrap();
-    let broker = stage.broker(Trims::of(&ground));
+fn scanner_takes_over_shards_of_killed_and_paused_scanners() {
+    let (nats, fixture, mocks) = (NatsRig::single().unwrap(), Fixture::new("paused", TOPICS), MockBrokers::new());
+    let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
+    let broker = mocks.broker(TrimResponder::new(&fixture));
     let config = "[limits]\nmetadata_rate = 300.0\nbroker_rate = 0.0\nbroker_concurrency = 64\nacts_at_once = 16\n";
-    let config = ground.file("config.toml", config);
+    let config = fixture.file("config.toml", config);
     let from = format!("zk://{}", proxy.address());
     // This is the failover test that runs with the default timers.
     let settings = Settings { env: &[], ..settings(&nats.url(), &from, &broker, &config) };
-    let mut crew = Crew::new(&ground.state("crew"), settings);
+    let mut workers = Crew::new(&fixture.state("crew"), settings);
     let documents = Documents::of(&nats);
     for scanner in STARTED {
-        crew.start(scanner);
-        crew.runs(scanner, 1);
+        workers.start(scanner);
+        workers.runs(scanner, 1);
     }
-    crew.start((Role::Decider, "one"));
-    let scan = crew.scan();
-    // Each of the two shards is being read, or waits for one of these.
-    let inside = format!("{}/", ground.node(1000).rsplit_once('/').unwrap().0);
+    workers.start((Role::Decider, "one"));
+    let scan = workers.scan();
+    // Each of the 2 shards is being read or is waiting for one of these scanners.
+    let inside = format!("{}/", fixture.node(1000).rsplit_once('/').unwrap().0);
     let read =
         || proxy.record().requests().iter().filter(|r| r.paths.iter().any(|path| path.starts_with(&inside))).count();
     eventually!("the second shard is being read", read(), |reads| *reads > 20);
     for scanner in STARTED {
-        crew.worker(scanner).freeze().unwrap();
+        workers.worker(scanner).freeze().unwrap();
     }
     // One scanner can have taken both shards. The one that wakes up later must have a shard to lose.
     let holders = documents.runtime.block_on(lease_holders(&nats.url()));
     let [a, b] = STARTED;
     let (paused, killed) = if holders.iter().any(|holder| holder == a.1) { (a, b) } else { (b, a) };
     assert!(holders.iter().any(|holder| holder == paused.1), "{holders:?}");
-    crew.worker(killed).kill9().unwrap();
+    workers.worker(killed).kill9().unwrap();
     let leader = documents.get("leader/pulsar");
     assert_eq!(leader.as_ref().map(|(leader, _)| leader["ended"].clone()), Some(false.into()), "{leader:?}");
-    assert_eq!(documents.get(&format!("gate/{scan}")), None, "it ended before it was paused");
-    crew.start(SECOND);
+    assert_eq!(documents.get(&format!("gate/{scan}")), None, "the scan ended before the pause");
+    workers.start(SECOND);
     for executor in EXECUTORS {
-        crew.start_with(executor, &["--metadata-rate", "0"]);
+        workers.start_with(executor, &["--metadata-rate", "0"]);
     }
 
-    // Another takes the shards once their leases have run out and the bus gives them up. Whatever was read of them before, and by whomever:
-    // each counts once.
+    // The new scanner takes the shards after their leases expire and their events are redelivered. Each shard counts
+    // once, regardless of earlier partial reads.
     let gate = format!("gate/{scan}");
     eventually!("another scanner ends the scan", documents.get(&gate), |gate| gate.is_some(), within = 2 * LIMIT);
     let proposed = documents.get(&gate).unwrap().0["proposed"]["acts"].as_u64();
     assert_eq!(proposed, Some(TOPICS as u64 / 8 * 6));
     assert!(fence(&documents.get(&gate)) > fence(&leader));
-    // Executors are in the middle of what it led to. Now the paused scanner wakes up, in the middle of what it was at.
-    eventually!("an action has finished", crew.acts("outcome", &EXECUTORS).len(), |count| *count > 0);
+    // The paused scanner resumes its shard while the executors work on the scan's decisions.
+    eventually!("an action has finished", workers.acts("outcome", &EXECUTORS).len(), |count| *count > 0);
     eventually!("the leader has ended", documents.get("leader/pulsar").unwrap().0, |leader| leader["ended"] == true);
     eventually!("the progress is deleted", documents.get(&format!("progress/{scan}")), |progress| progress.is_none());
     let before = [documents.get(&gate), documents.get("leader/pulsar")];
-    assert!(still_due(&ground, TOPICS) > 0, "everything was done before it woke up");
-    crew.worker(paused).thaw().unwrap();
-    // By the lease of the shard that it reads, or by the scan's end: which it meets first is chance.
-    eventually!("the scanner notices that it lost its shard", crew.log(paused), |log| log.contains("was lost")
+    assert!(count_due_topics(&fixture, TOPICS) > 0, "the cleanup finished before the scanner resumed");
+    workers.worker(paused).thaw().unwrap();
+    // The scanner notices either the lost lease or the finished scan, whichever comes first.
+    eventually!("the scanner notices that it lost its shard", workers.log(paused), |log| log.contains("was lost")
         || log.contains("discarding the results of a shard"));
-    eventually!("no topic is due", still_due(&ground, TOPICS), |due| *due == 0, within = 2 * LIMIT);
+    eventually!("no topic is due", count_due_topics(&fixture, TOPICS), |due| *due == 0, within = 2 * LIMIT);
     assert_eq!([documents.get(&gate), documents.get("leader/pulsar")], before);
-    crew.acted_once(&EXECUTORS);
+    workers.acted_once(&EXECUTORS);
 
-    // Whichever of the two takes it: a later scan finds nothing that was missed, and both still work.
-    let again = crew.scan_and_wait();
+    // A later scan by either scanner finds nothing that was missed, and all workers stop cleanly.
+    let again = workers.scan_and_wait();
     assert_eq!((again["proposed"]["acts"].as_u64(), again["incomplete"].as_bool()), (Some(0), Some(false)), "{again}");
     for worker in [paused, SECOND, EXECUTORS[0], EXECUTORS[1]] {
-        assert!(crew.worker(worker).stop().unwrap().success(), "{worker:?}");
+        assert!(workers.worker(worker).stop().unwrap().success(), "{worker:?}");
     }
-    crew.acted_once(&EXECUTORS);
+    workers.acted_once(&EXECUTORS);
 }

@@ -1,4 +1,4 @@
-//! A ZooKeeper with topics that no broker ever saw, and brokers that are only played.
+//! A real ZooKeeper with seeded topics, and mock brokers.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -15,27 +15,27 @@ use trimtab_tests::trimtab::{Ended, run};
 use wiremock::matchers::{any, method, path_regex};
 use wiremock::{Mock, MockServer, Request, Respond, ResponseTemplate};
 
-/// Ledgers of each topic: three closed ones that are due, and the last.
+/// Ledgers per topic: 3 closed ones that are due, and the last ledger.
 pub(crate) const LEDGERS: usize = 4;
 
-pub(crate) struct Ground {
+pub(crate) struct Fixture {
     pub(crate) rig: PulsarRig,
     pub(crate) client: Arc<Mutex<JavaClient>>,
-    pub(crate) folder: TempDir,
+    pub(crate) directory: TempDir,
     tenant: &'static str,
 }
 
-impl Ground {
-    /// Topics below `tenant`, as `Filler` makes them: of each eight, the first five are due.
-    pub(crate) fn new(tenant: &'static str, topics: usize) -> Ground {
+impl Fixture {
+    /// Seeds topics under `tenant` with `Filler`. The first 5 of every 8 are due for a trim.
+    pub(crate) fn new(tenant: &'static str, topics: usize) -> Fixture {
         let rig = PulsarRig::builder().null_metadata().start().unwrap();
         let mut client = rig.client().unwrap();
         client.run(&format!("fill {tenant} {topics} {LEDGERS}")).unwrap();
         let client = Arc::new(Mutex::new(client));
-        Ground { rig, client, folder: tempfile::tempdir().unwrap(), tenant }
+        Fixture { rig, client, directory: tempfile::tempdir().unwrap(), tenant }
     }
 
-    pub(crate) fn from(&self) -> String {
+    pub(crate) fn metadata_url(&self) -> String {
         format!("zk://{}", self.rig.zk())
     }
 
@@ -47,7 +47,7 @@ impl Ground {
         format!("/managed-ledgers/{}/n{:04}/persistent/t{number:05}", self.tenant, number / 1000)
     }
 
-    pub(crate) fn ids(&self, number: usize) -> Vec<i64> {
+    pub(crate) fn ledger_ids(&self, number: usize) -> Vec<i64> {
         let raw = self.client.lock().unwrap().get(&self.node(number)).unwrap();
         managed_ledger_info(&raw).unwrap().ledgers.iter().map(|info| info.id).collect()
     }
@@ -56,37 +56,37 @@ impl Ground {
         self.client.lock().unwrap().put(path, value).unwrap();
     }
 
-    /// A new, empty state folder.
+    /// Returns the state directory with this name, creating it if necessary.
     pub(crate) fn state(&self, name: &str) -> PathBuf {
-        let state = self.folder.path().join(name);
+        let state = self.directory.path().join(name);
         std::fs::create_dir_all(&state).unwrap();
         state
     }
 
     pub(crate) fn file(&self, name: &str, text: &str) -> String {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         std::fs::write(&path, text).unwrap();
         path.display().to_string()
     }
 }
 
-/// Answers a trim at once, and changes the list of ledgers only later.
+/// Replies to a trim request immediately, and updates the ledger list after a delay.
 #[derive(Clone)]
-pub(crate) struct Trims {
+pub(crate) struct TrimResponder {
     pub(crate) client: Arc<Mutex<JavaClient>>,
     pub(crate) after: Duration,
     pub(crate) ledgers: usize,
     pub(crate) answer: u16,
 }
 
-impl Trims {
-    pub(crate) fn of(ground: &Ground) -> Trims {
-        Trims { client: ground.client.clone(), after: Duration::ZERO, ledgers: LEDGERS - 1, answer: 204 }
+impl TrimResponder {
+    pub(crate) fn new(fixture: &Fixture) -> TrimResponder {
+        TrimResponder { client: fixture.client.clone(), after: Duration::ZERO, ledgers: LEDGERS - 1, answer: 204 }
     }
 }
 
-impl Trims {
-    /// Trims the topic of this path, as a broker does.
+impl TrimResponder {
+    /// Trims the topic in this request path, as a broker would.
     pub(crate) fn trim(&self, path: &str) {
         let name = path.strip_prefix("/admin/v2/persistent/").unwrap().strip_suffix("/trim").unwrap();
         let (namespace, topic) = name.rsplit_once('/').unwrap();
@@ -99,7 +99,7 @@ impl Trims {
     }
 }
 
-impl Respond for Trims {
+impl Respond for TrimResponder {
     fn respond(&self, request: &Request) -> ResponseTemplate {
         let (this, path) = (self.clone(), request.url.path().to_owned());
         std::thread::spawn(move || {
@@ -110,36 +110,36 @@ impl Respond for Trims {
     }
 }
 
-/// Brokers that are only played.
-pub(crate) struct Stage {
+/// Creates mock brokers and owns their runtime.
+pub(crate) struct MockBrokers {
     runtime: Runtime,
 }
 
-impl Stage {
-    pub(crate) fn new() -> Stage {
-        Stage { runtime: Runtime::new().unwrap() }
+impl MockBrokers {
+    pub(crate) fn new() -> MockBrokers {
+        MockBrokers { runtime: Runtime::new().unwrap() }
     }
 
-    /// A broker on which nobody is connected, that closes topics when asked to, and does `trim` when it is to trim.
-    pub(crate) fn broker(&self, trim: impl Respond + 'static) -> Broker<'_> {
-        let broker = self.bare();
+    /// A broker without clients that accepts unload requests and answers trim requests with `trim`.
+    pub(crate) fn broker(&self, trim: impl Respond + 'static) -> MockBroker<'_> {
+        let broker = self.bare_broker();
         broker.on("POST", "/trim$", trim);
-        let nobody = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
-        broker.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(nobody));
+        let no_clients = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
+        broker.on("GET", "/stats$", ResponseTemplate::new(200).set_body_json(no_clients));
         broker.on("PUT", "/unload$", ResponseTemplate::new(204));
         broker
     }
 
     /// A broker with default settings that answers 404 to everything else.
-    pub(crate) fn bare(&self) -> Broker<'_> {
+    pub(crate) fn bare_broker(&self) -> MockBroker<'_> {
         self.confirming_with(answer_confirmation)
     }
 
-    /// As [`Stage::bare`], with other answers to the requests that precede an action.
-    pub(crate) fn confirming_with(&self, answer: impl Respond + 'static) -> Broker<'_> {
+    /// Like [`MockBrokers::bare_broker`], with custom answers to the requests that precede an action.
+    pub(crate) fn confirming_with(&self, answer: impl Respond + 'static) -> MockBroker<'_> {
         let server = self.runtime.block_on(MockServer::start());
         self.runtime.block_on(Mock::given(is_confirmation).respond_with(answer).mount(&server));
-        Broker { server, stage: self }
+        MockBroker { server, mocks: self }
     }
 }
 
@@ -158,12 +158,12 @@ fn is_confirmation(request: &Request) -> bool {
         .any(|part| path.contains(part))
 }
 
-pub(crate) struct Broker<'a> {
+pub(crate) struct MockBroker<'a> {
     server: MockServer,
-    stage: &'a Stage,
+    mocks: &'a MockBrokers,
 }
 
-impl Broker<'_> {
+impl MockBroker<'_> {
     pub(crate) fn url(&self) -> String {
         self.server.uri()
     }
@@ -174,38 +174,38 @@ impl Broker<'_> {
 
     pub(crate) fn on(&self, verb: &str, path: &str, answer: impl Respond + 'static) {
         let mock = Mock::given(method(verb)).and(path_regex(path)).respond_with(answer);
-        self.stage.runtime.block_on(mock.mount(&self.server));
+        self.mocks.runtime.block_on(mock.mount(&self.server));
     }
 
-    /// Whatever is asked for.
+    /// Answers every request with `answer`.
     pub(crate) fn on_anything(&self, answer: impl Respond + 'static) {
         let mock = Mock::given(any()).respond_with(answer);
-        self.stage.runtime.block_on(mock.mount(&self.server));
+        self.mocks.runtime.block_on(mock.mount(&self.server));
     }
 
     /// All requests except confirmations.
     pub(crate) fn requests(&self) -> Vec<Request> {
-        let all = self.stage.runtime.block_on(self.server.received_requests()).unwrap();
+        let all = self.mocks.runtime.block_on(self.server.received_requests()).unwrap();
         all.into_iter().filter(|request| !is_confirmation(request)).collect()
     }
 
-    /// What was asked for: the last part of each path, in order.
+    /// The last path segment of each request, in order.
     pub(crate) fn calls(&self) -> Vec<String> {
         let last = |request: &Request| request.url.path().rsplit('/').next().unwrap().to_owned();
         self.requests().iter().map(last).collect()
     }
 }
 
-/// What was recorded of one topic's act.
+/// The command's result and the audit records of an action on one topic.
 #[derive(Debug)]
-pub(crate) struct Acted {
+pub(crate) struct ActionResult {
     pub(crate) ended: Ended,
     pub(crate) intents: usize,
     pub(crate) outcome: Value,
 }
 
-impl Acted {
-    pub(crate) fn says(&self) -> String {
+impl ActionResult {
+    pub(crate) fn reasons_text(&self) -> String {
         let reasons = self.outcome["reasons"].as_array().into_iter().flatten();
         reasons.map(|reason| reason["says"].as_str().unwrap()).collect::<Vec<_>>().join("; ")
     }
@@ -216,16 +216,22 @@ impl Acted {
 }
 
 /// Runs one topic through the whole pipeline against these brokers.
-pub(crate) fn act_on(ground: &Ground, number: usize, config: &str, brokers: &[String], more: &[&str]) -> Acted {
-    let state = ground.state(&format!("topic-{number}"));
-    let (topic, from) = (ground.topic(number), ground.from());
+pub(crate) fn run_action(
+    fixture: &Fixture,
+    number: usize,
+    config: &str,
+    brokers: &[String],
+    more: &[&str],
+) -> ActionResult {
+    let state = fixture.state(&format!("topic-{number}"));
+    let (topic, from) = (fixture.topic(number), fixture.metadata_url());
     let mut args = vec!["run", "--apply", "--from", &from, "--topic", &topic, "--config", config, "--output", "json"];
     args.extend(brokers.iter().flat_map(|url| ["--admin", url.as_str()]));
     args.extend(more);
     let ended = run(&state, &args);
-    let story = run(&state, &["audit", "show", &topic, "--output", "json"]);
-    let records: Vec<Value> = story.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let shown = run(&state, &["audit", "show", &topic, "--output", "json"]);
+    let records: Vec<Value> = shown.out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let of = |kind: &str| records.iter().filter(|record| record["kind"] == kind).cloned().collect::<Vec<_>>();
     let outcome = of("outcome").pop().map_or(Value::Null, |record| record["body"].clone());
-    Acted { ended, intents: of("intent").len(), outcome }
+    ActionResult { ended, intents: of("intent").len(), outcome }
 }

@@ -1,5 +1,5 @@
-//! Places at which a call can be made to fail: the n-th of each kind, before or after it took effect, or with the end of the
-//! process. Around the bus, the store and the record's disk; the model of a cluster has its own.
+//! Fault injection: the nth call of a kind fails before or after taking effect, or crashes the process. This module
+//! wraps the bus, the store and the audit log's disk. The cluster model adds its own points.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,20 +13,20 @@ use trimtab_bus::{Bus, BusError, DeadLetter, Delivery, Document, Expect, Lease, 
 use trimtab_events::Event;
 use trimtab_runtime::journal::Disk;
 
-/// How a call goes wrong.
+/// The fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// It fails for a reason that may pass, and did nothing.
+    /// A transient error. The call has no effect.
     Fail,
-    /// It is refused.
+    /// The call is refused.
     Refuse,
-    /// It did what it was to do, and the answer was lost.
+    /// The call takes effect, but its response is lost.
     TimeOut,
-    /// The process ends right before it.
+    /// The process crashes before the call.
     CrashBefore,
-    /// The process ends right after it.
+    /// The process crashes after the call.
     CrashAfter,
-    /// It goes well, and from then on the clock of the process is ahead by so many milliseconds more.
+    /// The call succeeds, and the process's clock then jumps forward by this many milliseconds.
     Step(i64),
 }
 
@@ -38,38 +38,38 @@ impl Mode {
     }
 }
 
-/// One call: the n-th of its kind, from 0.
+/// The nth call with a label, counted from 0.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Point {
+pub(crate) struct InjectionPoint {
     pub(crate) label: String,
     pub(crate) number: u32,
 }
 
-/// Counts the calls of one process, and has one of them go wrong.
+/// Counts the calls of one process, and injects a fault into one of them.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Points(Arc<Inner>);
+pub(crate) struct Injector(Arc<Inner>);
 
 #[derive(Default, Debug)]
 struct Inner {
     seen: Mutex<BTreeMap<String, u32>>,
-    wrong: Option<(Point, Mode)>,
-    /// How far the clock was put forward.
+    fault: Option<(InjectionPoint, Mode)>,
+    /// The sum of the clock jumps.
     stepped_ms: AtomicI64,
-    /// The call was made.
+    /// Cancelled when the faulty call is made.
     reached: CancellationToken,
-    /// The process has ended.
+    /// Cancelled when the process crashes.
     crashed: CancellationToken,
-    /// Nothing of the process is left that could go on.
-    gone: (Mutex<bool>, Condvar),
+    /// Set once the process's runtime is dropped.
+    exited: (Mutex<bool>, Condvar),
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Points {
-    pub(crate) fn with(point: Point, mode: Mode) -> Points {
-        Points(Arc::new(Inner { wrong: Some((point, mode)), ..Inner::default() }))
+impl Injector {
+    pub(crate) fn with(point: InjectionPoint, mode: Mode) -> Injector {
+        Injector(Arc::new(Inner { fault: Some((point, mode)), ..Inner::default() }))
     }
 
     /// How often each kind of call was made.
@@ -81,23 +81,23 @@ impl Points {
         self.0.reached.is_cancelled()
     }
 
-    /// Ends when the process is to end.
+    /// Completes when the process crashes.
     pub(crate) async fn crashed(&self) {
         self.0.crashed.cancelled().await;
     }
 
-    /// Whether the process is to end.
+    /// Whether the process has crashed.
     pub(crate) fn crashes(&self) -> bool {
         self.0.crashed.is_cancelled()
     }
 
-    /// Says that nothing of the process goes on any more: what blocks a thread may end.
-    pub(crate) fn gone(&self) {
-        *lock(&self.0.gone.0) = true;
-        self.0.gone.1.notify_all();
+    /// Releases the threads that a crash has blocked. Call this after dropping the process's runtime.
+    pub(crate) fn release_threads(&self) {
+        *lock(&self.0.exited.0) = true;
+        self.0.exited.1.notify_all();
     }
 
-    /// How far the clock of the process was put forward while it ran.
+    /// How far the process's clock has jumped forward.
     pub(crate) fn stepped_ms(&self) -> i64 {
         self.0.stepped_ms.load(Ordering::Relaxed)
     }
@@ -118,7 +118,7 @@ impl Points {
                 0
             }
         };
-        let (point, mode) = self.0.wrong.as_ref()?;
+        let (point, mode) = self.0.fault.as_ref()?;
         if point.label != label || point.number != number {
             return None;
         }
@@ -126,7 +126,7 @@ impl Points {
         Some(*mode)
     }
 
-    /// Makes a call, which may go wrong.
+    /// Runs `work`, injecting the fault if this is the chosen call.
     pub(crate) async fn call<T, E>(
         &self,
         label: &str,
@@ -134,7 +134,7 @@ impl Points {
         error: impl Fn(Mode) -> E,
     ) -> Result<T, E> {
         if self.0.crashed.is_cancelled() {
-            // The rest of the process has not noticed yet that it is over.
+            // The process has crashed, but its other tasks have not been dropped yet.
             return std::future::pending().await;
         }
         match self.hit(label) {
@@ -164,9 +164,9 @@ impl Points {
 
     fn crash_blocking(&self) -> std::io::Error {
         self.0.crashed.cancel();
-        let mut gone = lock(&self.0.gone.0);
-        while !*gone {
-            gone = self.0.gone.1.wait(gone).unwrap_or_else(PoisonError::into_inner);
+        let mut exited = lock(&self.0.exited.0);
+        while !*exited {
+            exited = self.0.exited.1.wait(exited).unwrap_or_else(PoisonError::into_inner);
         }
         std::io::Error::other("the process has ended")
     }
@@ -180,10 +180,10 @@ fn failed(label: &str, mode: Mode) -> BusError {
     }
 }
 
-/// A bus whose calls may go wrong.
+/// A bus with fault injection.
 pub(crate) struct FaultyBus {
     pub(crate) bus: Arc<dyn Bus>,
-    pub(crate) points: Points,
+    pub(crate) points: Injector,
 }
 
 impl FaultyBus {
@@ -243,7 +243,7 @@ impl Bus for FaultyBus {
 struct FaultySettle {
     settle: Box<dyn Settle>,
     role: Role,
-    points: Points,
+    points: Injector,
 }
 
 impl FaultySettle {
@@ -278,10 +278,10 @@ impl Settle for FaultySettle {
     }
 }
 
-/// A store whose calls may go wrong.
+/// A store with fault injection.
 pub(crate) struct FaultyStore {
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) points: Points,
+    pub(crate) points: Injector,
 }
 
 impl FaultyStore {
@@ -291,7 +291,7 @@ impl FaultyStore {
         key: &str,
         work: impl Future<Output = Result<T, BusError>>,
     ) -> Result<T, BusError> {
-        // `gate.<scan>` of every scan is one kind of call.
+        // The `gate.<scan>` keys of all scans share one label.
         let label = format!("store.{verb}.{}", key.split(['.', '/']).next().unwrap_or_default());
         self.points.call(&label, work, |mode| failed(&label, mode)).await
     }
@@ -339,7 +339,7 @@ impl Store for FaultyStore {
         Box::pin(async move {
             let (name, mut renewed) = (lease.name.clone(), lease.clone());
             self.call("renew", &name, self.store.renew(&mut renewed, holder)).await?;
-            // Who was not told the new revision has the old one.
+            // If the response is lost, the caller keeps the old revision.
             *lease = renewed;
             Ok(())
         })
@@ -353,10 +353,10 @@ impl Store for FaultyStore {
     }
 }
 
-/// A disk whose calls may go wrong. Whatever goes wrong with an append leaves a part of it behind, as disks do.
+/// A disk with fault injection. A failed append leaves a partial write, as on a real disk.
 pub(crate) struct FaultyDisk {
     pub(crate) file: File,
-    pub(crate) points: Points,
+    pub(crate) points: Injector,
 }
 
 impl FaultyDisk {
@@ -404,7 +404,7 @@ impl Disk for FaultyDisk {
     }
 
     fn sync(&mut self) -> std::io::Result<()> {
-        // What a test kills is a process, not the machine.
+        // The tests simulate a process crash, not a power loss, so no real sync is needed.
         self.call("disk.sync", |_| (), |_| Ok(()))
     }
 

@@ -1,4 +1,4 @@
-//! Workers that keep their loop waiting: with something that does not come to its end, or by not being ready.
+//! The worker loop with a handler that never finishes, or with a worker that is not ready.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,10 +15,10 @@ use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::worker::{Failure, LoopOptions, Out, Worker, run};
 use trimtab_scanner::triggers::Triggers;
 
-/// Begins, says so, and never ends.
-struct Hangs(Arc<Notify>);
+/// Signals that its handler has started, and never finishes.
+struct HangingWorker(Arc<Notify>);
 
-impl Worker for Hangs {
+impl Worker for HangingWorker {
     fn role(&self) -> Role {
         Role::Scanner
     }
@@ -29,66 +29,66 @@ impl Worker for Hangs {
     }
 }
 
-/// docs/operations.md says 25 s for what was begun, and 30 s in all.
+/// docs/operations.md specifies 25 s for handlers in flight and 30 s for the whole shutdown.
 #[tokio::test(start_paused = true)]
-async fn what_does_not_end_is_cut_off_in_time_and_comes_again() {
+async fn shutdown_cancels_stuck_handler_and_redelivers_event() {
     let bus: Arc<dyn Bus> = Arc::new(InProcess::new(BusOptions::default()));
     let triggers = Triggers::new(bus.clone(), "pulsar", Clock::system(), "test");
     let id = triggers.scan(Scope::default(), Trigger::Cli).await.unwrap();
-    let (begun, stop) = (Arc::new(Notify::new()), CancellationToken::new());
-    let hangs = Arc::new(Hangs(begun.clone()));
+    let (started, stop) = (Arc::new(Notify::new()), CancellationToken::new());
+    let worker = Arc::new(HangingWorker(started.clone()));
     let options = LoopOptions { at_once: 1, ..LoopOptions::default() };
-    let running = tokio::spawn(run(hangs, bus.clone(), options, Arc::new(Metrics::new()), stop.clone()));
-    begun.notified().await;
-    let told = Instant::now();
+    let running = tokio::spawn(run(worker, bus.clone(), options, Arc::new(Metrics::new()), stop.clone()));
+    started.notified().await;
+    let cancelled_at = Instant::now();
     stop.cancel();
     running.await.unwrap();
-    let took = told.elapsed();
+    let took = cancelled_at.elapsed();
     assert!(took >= Duration::from_secs(25) && took < Duration::from_secs(26), "{took:?}");
     let again = bus.take(Role::Scanner).await.unwrap();
     assert_eq!(again.event.unwrap().id, id.to_string());
 }
 
-/// Is ready once it is told so; what it begins never ends.
+/// Becomes ready when `ready` is set. Its handler never finishes.
 #[derive(Default)]
-struct Waits {
+struct UnreadyWorker {
     ready: AtomicBool,
-    asked: AtomicUsize,
-    begun: AtomicUsize,
+    polls: AtomicUsize,
+    started: AtomicUsize,
 }
 
-impl Worker for Waits {
+impl Worker for UnreadyWorker {
     fn role(&self) -> Role {
         Role::Scanner
     }
 
     fn ready<'a>(&'a self, _: &'a Out) -> BoxFuture<'a, bool> {
-        self.asked.fetch_add(1, Ordering::Relaxed);
+        self.polls.fetch_add(1, Ordering::Relaxed);
         Box::pin(std::future::ready(self.ready.load(Ordering::Relaxed)))
     }
 
     fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
-        self.begun.fetch_add(1, Ordering::Relaxed);
+        self.started.fetch_add(1, Ordering::Relaxed);
         Box::pin(std::future::pending())
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_task_asks_whether_a_worker_is_ready_and_all_begin_once_it_is() {
+async fn one_task_polls_readiness_and_all_start_when_ready() {
     let bus: Arc<dyn Bus> = Arc::new(InProcess::new(BusOptions::default()));
     let triggers = Triggers::new(bus.clone(), "pulsar", Clock::system(), "test");
     for _ in 0..8 {
         triggers.scan(Scope::default(), Trigger::Cli).await.unwrap();
     }
-    let (waits, options) = (Arc::new(Waits::default()), LoopOptions { at_once: 8, ..LoopOptions::default() });
-    tokio::spawn(run(waits.clone(), bus, options, Arc::new(Metrics::new()), CancellationToken::new()));
+    let (worker, options) = (Arc::new(UnreadyWorker::default()), LoopOptions { at_once: 8, ..LoopOptions::default() });
+    tokio::spawn(run(worker.clone(), bus, options, Arc::new(Metrics::new()), CancellationToken::new()));
     tokio::time::sleep(Duration::from_secs(60)).await;
-    let asked = waits.asked.load(Ordering::Relaxed);
-    assert!((120..=130).contains(&asked), "twice a second, and once by each task: {asked}");
-    assert_eq!(waits.begun.load(Ordering::Relaxed), 0);
-    waits.ready.store(true, Ordering::Relaxed);
+    let polls = worker.polls.load(Ordering::Relaxed);
+    assert!((120..=130).contains(&polls), "expected 2 polls per second and 1 per task: {polls}");
+    assert_eq!(worker.started.load(Ordering::Relaxed), 0);
+    worker.ready.store(true, Ordering::Relaxed);
     tokio::time::sleep(Duration::from_millis(600)).await;
-    assert_eq!(waits.begun.load(Ordering::Relaxed), 8);
+    assert_eq!(worker.started.load(Ordering::Relaxed), 8);
 }
 
 #[tokio::test(start_paused = true)]

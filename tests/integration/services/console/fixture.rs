@@ -1,4 +1,4 @@
-//! A console over a captured Pulsar, in this process: its plans are real, its bus and store are those of one process.
+//! An in-process console over a Pulsar snapshot, with real plans and an embedded bus and store.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,15 +22,15 @@ use trimtab_targets::pulsar::snapshot::Snapshot;
 use trimtab_targets::pulsar::{Settings, topic_policies_file};
 use trimtab_tests::eventually;
 
-/// When the captured cluster was.
+/// When the snapshot was taken.
 pub(crate) const NOW_MS: i64 = 1_795_986_124_974;
 
 fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar").join(name)
 }
 
-/// A console that is served, and everything behind it.
-pub(crate) struct Ground {
+/// A running console and its backends.
+pub(crate) struct Fixture {
     pub(crate) bus: Arc<InProcess>,
     pub(crate) scans: Scans,
     pub(crate) activity: Activity,
@@ -39,24 +39,24 @@ pub(crate) struct Ground {
     pub(crate) base: String,
     client: reqwest::Client,
     stop: CancellationToken,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
-impl Drop for Ground {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.stop.cancel();
     }
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|e| panic!("{e}: {}", self.body))
     }
@@ -65,7 +65,7 @@ impl Answer {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 
-    /// What the first form of the page carries.
+    /// The value of the page's first form field with this name.
     pub(crate) fn field(&self, name: &str) -> String {
         let after = self
             .body
@@ -76,9 +76,9 @@ impl Answer {
     }
 }
 
-impl Ground {
-    pub(crate) async fn start() -> Ground {
-        Ground::with(ConsoleConfig::default(), Caps { max_share: 1.0, ..Caps::default() }, |_| {
+impl Fixture {
+    pub(crate) async fn start() -> Fixture {
+        Fixture::with(ConsoleConfig::default(), Caps { max_share: 1.0, ..Caps::default() }, |_| {
             Hands::None("this console only looks".to_owned())
         })
         .await
@@ -88,16 +88,16 @@ impl Ground {
         config: ConsoleConfig,
         caps: Caps,
         hands: impl FnOnce(&Arc<InProcess>) -> Hands,
-    ) -> Ground {
+    ) -> Fixture {
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let text = std::fs::read_to_string(data("topic-policies.json")).unwrap();
         let settings =
             Settings { topic_policies: Some(Arc::new(topic_policies_file(&text).unwrap())), ..Settings::default() };
         let snapshot = Snapshot::open(&data("metadata-small.jsonl.gz"), settings).unwrap();
-        let store = Arc::new(SqliteStore::open(folder.path().join("state.db")).unwrap());
+        let store = Arc::new(SqliteStore::open(directory.path().join("state.db")).unwrap());
         let bus = Arc::new(InProcess::new(BusOptions::default()));
-        let audit = folder.path().join("audit");
+        let audit = directory.path().join("audit");
         let clock = Clock::fixed(NOW_MS);
         let journal = Arc::new(Journal::open(&audit.join("console.jsonl"), clock.clone()).unwrap());
         let planner = Planner {
@@ -119,11 +119,11 @@ impl Ground {
             scope: Scope::default(),
             now_ms: Some(NOW_MS),
             every: None,
-            folder: folder.path().join("console"),
+            folder: directory.path().join("console"),
             audit,
             scans: scans.clone(),
             activity: activity.clone(),
-            recoveries: Place::Folder(folder.path().join("recovery")),
+            recoveries: Place::Folder(directory.path().join("recovery")),
             bus: bus.clone(),
             journal: journal.clone(),
             hands: hands(&bus),
@@ -141,25 +141,25 @@ impl Ground {
             Served { registry, checks: Vec::new(), triggers: None, wishes: None, token: None, console: Some(console) };
         tokio::spawn(serve(listener, served, stop.clone()));
         let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build().unwrap();
-        Ground { bus, scans, activity, journal, tasks, base: format!("http://{got}"), client, stop, folder }
+        Fixture { bus, scans, activity, journal, tasks, base: format!("http://{got}"), client, stop, directory }
     }
 
-    async fn send(&self, request: reqwest::RequestBuilder, headers: &[(&str, &str)]) -> Answer {
+    async fn send(&self, request: reqwest::RequestBuilder, headers: &[(&str, &str)]) -> Response {
         let all = headers.iter().map(|(name, value)| (HeaderName::try_from(*name).unwrap(), value.parse().unwrap()));
         let response = request.headers(all.collect()).send().await.unwrap();
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        Answer { status, headers, body: response.text().await.unwrap() }
+        Response { status, headers, body: response.text().await.unwrap() }
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get(&self, path: &str) -> Response {
         self.get_with(path, &[]).await
     }
 
-    pub(crate) async fn get_with(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
+    pub(crate) async fn get_with(&self, path: &str, headers: &[(&str, &str)]) -> Response {
         self.send(self.client.get(format!("{}{path}", self.base)), headers).await
     }
 
-    pub(crate) async fn post_with(&self, path: &str, fields: &[(&str, &str)], headers: &[(&str, &str)]) -> Answer {
+    pub(crate) async fn post_with(&self, path: &str, fields: &[(&str, &str)], headers: &[(&str, &str)]) -> Response {
         let encoded = |text: &str| -> String {
             text.bytes()
                 .map(|b| if b.is_ascii_alphanumeric() { char::from(b).to_string() } else { format!("%{b:02X}") })
@@ -172,66 +172,66 @@ impl Ground {
         self.send(request, &[&form, headers].concat()).await
     }
 
-    /// As a page's form does it: with what this session's forms carry.
-    pub(crate) async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Answer {
+    /// Submits a form as a browser would, with this session's form token.
+    pub(crate) async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Response {
         let form = self.get("/marks").await.field("form");
         self.post_with(path, &[&[("form", form.as_str())], fields].concat(), &[("sec-fetch-site", "same-origin")]).await
     }
 
-    /// The plan, once there is one.
+    /// Waits for the first plan and returns it.
     pub(crate) async fn plan(&self) -> Value {
-        self.until("/api/v1/plan", |answer| answer.status == 200).await.json()
+        self.poll_until("/api/v1/plan", |response| response.status == 200).await.json()
     }
 
-    /// Asks until the answer is as wanted.
-    pub(crate) async fn until(&self, path: &str, wanted: impl Fn(&Answer) -> bool) -> Answer {
-        eventually!(async path, self.get(path).await, |answer| wanted(answer))
+    /// Polls `path` until `wanted` accepts the response.
+    pub(crate) async fn poll_until(&self, path: &str, wanted: impl Fn(&Response) -> bool) -> Response {
+        eventually!(async path, self.get(path).await, |response| wanted(response))
     }
 
-    /// What is recorded.
+    /// The records in the console's audit log.
     pub(crate) fn recorded(&self) -> Vec<Record> {
         let mut all = Vec::new();
-        journal::read(&self.folder.path().join("audit/console.jsonl"), |record| all.push(record)).unwrap();
+        journal::read(&self.directory.path().join("audit/console.jsonl"), |record| all.push(record)).unwrap();
         all
     }
 
-    /// A recovery of this log dir says how far it is, at the moment that it is here.
-    pub(crate) fn recovering(&self, log_dir: &str) {
-        let folder = self.folder.path().join("recovery");
-        std::fs::create_dir_all(&folder).unwrap();
-        let says = serde_json::json!({
+    /// Writes a current progress report for a recovery of `log_dir`, and a malformed report.
+    pub(crate) fn write_recovery_progress(&self, log_dir: &str) {
+        let directory = self.directory.path().join("recovery");
+        std::fs::create_dir_all(&directory).unwrap();
+        let progress = serde_json::json!({
             "run": "01890000-0000-7000-8000-000000000002", "host": "broker-3", "log_dir": log_dir, "finisher": "broker-3-17",
             "check": false, "phase": "verify", "state": null, "bytes": [412_000_000_000_u64, 1_650_000_000_000_u64],
             "segments": [383, 1_537], "partitions": [101, 412], "failed": 2, "bytes_per_second": 1_212_000_000, "seconds_left": 1_022,
             "errors": [], "started_ms": NOW_MS - 340_000, "at_ms": NOW_MS,
         });
-        std::fs::write(folder.join("one.json"), says.to_string()).unwrap();
-        std::fs::write(folder.join("two.json"), "{").unwrap();
+        std::fs::write(directory.join("one.json"), progress.to_string()).unwrap();
+        std::fs::write(directory.join("two.json"), "{").unwrap();
     }
 
-    /// Changes a byte of what is recorded, as somebody would who wants to be not found out, and adds a record.
-    pub(crate) fn forge(&self) {
-        let path = self.folder.path().join("audit/forged.jsonl");
-        let text = std::fs::read_to_string(self.folder.path().join("audit/console.jsonl")).unwrap();
+    /// Adds a second audit log: a copy of the console's log with 1 byte changed.
+    pub(crate) fn add_forged_log(&self) {
+        let path = self.directory.path().join("audit/forged.jsonl");
+        let text = std::fs::read_to_string(self.directory.path().join("audit/console.jsonl")).unwrap();
         std::fs::write(path, text.replacen("\"freed_bytes\":7", "\"freed_bytes\":8", 1)).unwrap();
     }
 
-    /// Changes the record that the console writes itself, where it was read already; its length stays.
+    /// Modifies the console's own audit log without changing its length.
     pub(crate) fn tamper(&self, from: &str, to: &str) {
         assert_eq!(from.len(), to.len());
-        let path = self.folder.path().join("audit/console.jsonl");
+        let path = self.directory.path().join("audit/console.jsonl");
         let text = std::fs::read_to_string(&path).unwrap();
         assert!(text.contains(from));
         std::fs::write(path, text.replacen(from, to, 1)).unwrap();
     }
 
-    /// Puts the journal of this console in the place of another's.
-    pub(crate) fn copy_record_to(&self, other: &Ground) {
-        let of = |ground: &Ground| ground.folder.path().join("audit/console.jsonl");
+    /// Replaces the audit log of `other` with this console's.
+    pub(crate) fn copy_audit_log_to(&self, other: &Fixture) {
+        let of = |fixture: &Fixture| fixture.directory.path().join("audit/console.jsonl");
         std::fs::copy(of(self), of(other)).unwrap();
     }
 
-    pub(crate) fn kinds(&self) -> Vec<RecordKind> {
+    pub(crate) fn record_kinds(&self) -> Vec<RecordKind> {
         self.recorded().into_iter().map(|record| record.kind).collect()
     }
 }

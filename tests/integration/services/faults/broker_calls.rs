@@ -1,5 +1,5 @@
-//! Each call to a broker goes wrong once in a run of the real binary: an error, a refusal, an answer that never comes although the
-//! call was carried out, or the end of the process right before or after it.
+//! Injects a fault into each broker call of a run of the real binary: an error, a refusal, a timeout after the call
+//! took effect, or a kill just before or after the call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,14 +13,14 @@ use trimtab_tests::eventually;
 use trimtab_tests::trimtab::{begin, run};
 use wiremock::{Request, Respond, ResponseTemplate};
 
-use super::ground::{Ground, LEDGERS, Stage, Trims};
+use super::fixture::{Fixture, LEDGERS, MockBrokers, TrimResponder};
 
 const CONFIG: &str = "[limits]\nbroker_timeout = \"1s\"\nsettle = \"2s\"\nmetadata_rate = 0.0\n";
-/// Topics of each run.
+/// Topics per run.
 const TOPICS: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wrong {
+enum Fault {
     Error,
     Refused,
     Late,
@@ -28,20 +28,20 @@ enum Wrong {
     KilledAfter,
 }
 
-/// A broker whose n-th answer is wrong.
-struct Nth {
-    trims: Trims,
+/// A mock broker that injects a fault into the nth request.
+struct FaultyBroker {
+    trims: TrimResponder,
     number: usize,
-    wrong: Option<Wrong>,
+    fault: Option<Fault>,
     calls: AtomicUsize,
     pid: Arc<AtomicI32>,
     /// Once this is true, requests have no effect. The lock is held while a request is handled.
     closed: Arc<Mutex<bool>>,
 }
 
-impl Nth {
-    /// Does what is asked for, and answers.
-    fn right(&self, request: &Request) -> ResponseTemplate {
+impl FaultyBroker {
+    /// Executes the request and returns the normal response.
+    fn respond_normally(&self, request: &Request) -> ResponseTemplate {
         let path = request.url.path();
         if path.ends_with("/trim") {
             self.trims.trim(path);
@@ -49,8 +49,8 @@ impl Nth {
         if !path.ends_with("/stats") {
             return ResponseTemplate::new(204);
         }
-        let nobody = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
-        ResponseTemplate::new(200).set_body_json(nobody)
+        let no_clients = serde_json::json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
+        ResponseTemplate::new(200).set_body_json(no_clients)
     }
 
     fn kill(&self) {
@@ -60,25 +60,25 @@ impl Nth {
     }
 }
 
-impl Respond for Nth {
+impl Respond for FaultyBroker {
     fn respond(&self, request: &Request) -> ResponseTemplate {
         let closed = self.closed.lock().unwrap();
         if *closed {
             return ResponseTemplate::new(503);
         }
         let number = self.calls.fetch_add(1, Ordering::SeqCst);
-        let because = serde_json::json!({ "reason": "the test says so" });
-        match self.wrong.filter(|_| number == self.number) {
-            None => self.right(request),
-            Some(Wrong::Error) => ResponseTemplate::new(500).set_body_json(because),
-            Some(Wrong::Refused) => ResponseTemplate::new(403).set_body_json(because),
-            Some(Wrong::Late) => self.right(request).set_delay(Duration::from_secs(3)),
-            Some(Wrong::KilledBefore) => {
+        let body = serde_json::json!({ "reason": "the test says so" });
+        match self.fault.filter(|_| number == self.number) {
+            None => self.respond_normally(request),
+            Some(Fault::Error) => ResponseTemplate::new(500).set_body_json(body),
+            Some(Fault::Refused) => ResponseTemplate::new(403).set_body_json(body),
+            Some(Fault::Late) => self.respond_normally(request).set_delay(Duration::from_secs(3)),
+            Some(Fault::KilledBefore) => {
                 self.kill();
                 ResponseTemplate::new(500)
             }
-            Some(Wrong::KilledAfter) => {
-                let answer = self.right(request);
+            Some(Fault::KilledAfter) => {
+                let answer = self.respond_normally(request);
                 self.kill();
                 answer
             }
@@ -86,7 +86,7 @@ impl Respond for Nth {
     }
 }
 
-/// The keys of all records of a kind, `decision/scan`.
+/// The `decision/scan` key of every audit record of a kind.
 fn keys(state: &Path, kind: &str) -> Vec<String> {
     let text = std::fs::read_to_string(state.join("audit/executor.jsonl")).unwrap_or_default();
     let records = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -110,14 +110,14 @@ fn trims(calls: &[Request]) -> BTreeMap<String, usize> {
     trims
 }
 
-/// One run with one wrong answer over the topics of a group, then one without. How many calls the first one made.
-fn trial(ground: &Ground, config: &str, group: usize, number: usize, wrong: Option<Wrong>) -> usize {
-    let stage = Stage::new();
-    let state = ground.state(&format!("calls-{group}"));
-    // The first three of each eight are due.
+/// Runs on one group of topics with a fault, then without. Returns the number of calls in the first run.
+fn trial(fixture: &Fixture, config: &str, group: usize, number: usize, fault: Option<Fault>) -> usize {
+    let mocks = MockBrokers::new();
+    let state = fixture.state(&format!("calls-{group}"));
+    // The first 3 of every 8 topics are due.
     let topics: Vec<usize> = (0..TOPICS).map(|k| group * 8 + k).collect();
-    let globs: Vec<String> = topics.iter().map(|n| ground.topic(*n).replace("persistent://", "")).collect();
-    let from = ground.from();
+    let globs: Vec<String> = topics.iter().map(|n| fixture.topic(*n).replace("persistent://", "")).collect();
+    let from = fixture.metadata_url();
     let args = |url: &str| {
         let mut args = vec!["run", "--apply", "--from", &from, "--config", config, "--max-share", "1"];
         args.extend(globs.iter().flat_map(|glob| ["--include", glob.as_str()]));
@@ -128,11 +128,18 @@ fn trial(ground: &Ground, config: &str, group: usize, number: usize, wrong: Opti
         begin(&state, &args.iter().map(String::as_str).collect::<Vec<_>>(), &[])
     };
 
-    let broker = stage.bare();
+    let broker = mocks.bare_broker();
     let pid = Arc::new(AtomicI32::new(0));
     let (calls, closed) = (AtomicUsize::new(0), Arc::new(Mutex::new(false)));
-    let nth = Nth { trims: Trims::of(ground), number, wrong, calls, pid: pid.clone(), closed: closed.clone() };
-    broker.on_anything(nth);
+    let responder = FaultyBroker {
+        trims: TrimResponder::new(fixture),
+        number,
+        fault,
+        calls,
+        pid: pid.clone(),
+        closed: closed.clone(),
+    };
+    broker.on_anything(responder);
     let running = start(&broker.url());
     pid.store(i32::try_from(running.pid()).unwrap(), Ordering::SeqCst);
     let first = running.wait();
@@ -140,33 +147,40 @@ fn trial(ground: &Ground, config: &str, group: usize, number: usize, wrong: Opti
     *closed.lock().unwrap() = true;
     let calls = broker.requests();
     assert!(trims(&calls).values().all(|count| *count == 1), "a topic was trimmed twice: {calls:?}");
-    let left: Vec<usize> = topics.iter().copied().filter(|n| ground.ids(*n).len() == LEDGERS).collect();
+    let left: Vec<usize> = topics.iter().copied().filter(|n| fixture.ledger_ids(*n).len() == LEDGERS).collect();
     match first.code {
-        0 => assert!(left.is_empty(), "it says that it is done, and {left:?} are left: {first:?}"),
-        -1 => assert!(matches!(wrong, Some(Wrong::KilledBefore | Wrong::KilledAfter)), "{first:?}"),
+        0 => assert!(left.is_empty(), "the run succeeded but left topics {left:?} untrimmed: {first:?}"),
+        -1 => assert!(matches!(fault, Some(Fault::KilledBefore | Fault::KilledAfter)), "{first:?}"),
         1 | 4 => assert!(first.out.contains("persistent://faults/"), "{first:?}"),
         other => panic!("{other}: {first:?}"),
     }
-    if wrong.is_none() {
+    if fault.is_none() {
         assert_eq!(first.code, 0, "{first:?}");
     }
 
-    let good = stage.bare();
+    let good = mocks.bare_broker();
     let closed = Arc::default();
-    let nth = Nth { trims: Trims::of(ground), number: 0, wrong: None, calls: AtomicUsize::new(0), pid, closed };
-    good.on_anything(nth);
+    let responder = FaultyBroker {
+        trims: TrimResponder::new(fixture),
+        number: 0,
+        fault: None,
+        calls: AtomicUsize::new(0),
+        pid,
+        closed,
+    };
+    good.on_anything(responder);
     let second = start(&good.url()).wait();
     assert_eq!(second.code, 0, "{second:?}");
-    assert!(topics.iter().all(|n| ground.ids(*n).len() == 1), "{second:?}");
-    // What was done is not done again, and what was left is.
+    assert!(topics.iter().all(|n| fixture.ledger_ids(*n).len() == 1), "{second:?}");
+    // The second run trims exactly the remaining topics.
     let again: BTreeSet<String> = trims(&good.requests()).into_keys().collect();
     let wanted: BTreeSet<String> = left
         .iter()
-        .map(|n| format!("/admin/v2/persistent/{}/trim", ground.topic(*n).replace("persistent://", "")))
+        .map(|n| format!("/admin/v2/persistent/{}/trim", fixture.topic(*n).replace("persistent://", "")))
         .collect();
     assert_eq!(again, wanted);
     let (intents, outcomes) = (keys(&state, "intent"), keys(&state, "outcome"));
-    assert_eq!(intents.iter().collect::<BTreeSet<_>>().len(), intents.len(), "an act was begun twice");
+    assert_eq!(intents.iter().collect::<BTreeSet<_>>().len(), intents.len(), "an action was started twice");
     for intent in &intents {
         assert_eq!(outcomes.iter().filter(|outcome| *outcome == intent).count(), 1, "outcomes of {intent}");
     }
@@ -176,26 +190,30 @@ fn trial(ground: &Ground, config: &str, group: usize, number: usize, wrong: Opti
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn any_call_to_a_broker_may_go_wrong_once() {
+fn run_recovers_from_a_fault_in_any_broker_call() {
     const CALLS: usize = 3 * TOPICS;
-    let all = [Wrong::Error, Wrong::Refused, Wrong::Late, Wrong::KilledBefore, Wrong::KilledAfter];
-    let trials: Vec<(usize, Wrong)> = (0..CALLS).flat_map(|number| all.map(|wrong| (number, wrong))).collect();
-    let ground = Ground::new("faults", 8 * (trials.len() + 1));
-    let config = ground.file("config.toml", CONFIG);
-    assert_eq!(trial(&ground, &config, trials.len(), 0, None), CALLS, "each topic is trimmed, looked at and closed");
+    let all = [Fault::Error, Fault::Refused, Fault::Late, Fault::KilledBefore, Fault::KilledAfter];
+    let trials: Vec<(usize, Fault)> = (0..CALLS).flat_map(|number| all.map(|fault| (number, fault))).collect();
+    let fixture = Fixture::new("faults", 8 * (trials.len() + 1));
+    let config = fixture.file("config.toml", CONFIG);
+    assert_eq!(
+        trial(&fixture, &config, trials.len(), 0, None),
+        CALLS,
+        "each topic gets a trim, a stats request and an unload"
+    );
     let (next, failures) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
                 loop {
                     let group = next.fetch_add(1, Ordering::SeqCst);
-                    let Some((number, wrong)) = trials.get(group) else { return };
+                    let Some((number, fault)) = trials.get(group) else { return };
                     let tried = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                        trial(&ground, &config, group, *number, Some(*wrong))
+                        trial(&fixture, &config, group, *number, Some(*fault))
                     }));
                     if let Err(why) = tried {
-                        let says = why.downcast_ref::<String>().cloned().unwrap_or_default();
-                        failures.lock().unwrap().push(format!("call {number} {wrong:?}: {says}"));
+                        let message = why.downcast_ref::<String>().cloned().unwrap_or_default();
+                        failures.lock().unwrap().push(format!("call {number} {fault:?}: {message}"));
                     }
                 }
             });
