@@ -59,7 +59,7 @@ async fn approval_dispatches_exactly_the_displayed_actions_once() {
     let (fixture, trusted) = signing_console(caps()).await;
     let plan = fixture.plan().await;
     let id = plan["id"].as_str().unwrap();
-    assert!(fixture.get("/plan/approve").await.body.contains("executors take nothing"), "there was no scan yet");
+    assert!(fixture.get("/plan/approve").await.body.contains("executors accept no decisions"), "there was no scan yet");
     record_finished_scan(&fixture).await;
     let list = fixture.get("/api/v1/plan/items?acts=true").await.json();
     let items = list["items"].as_array().unwrap();
@@ -84,7 +84,7 @@ async fn approval_dispatches_exactly_the_displayed_actions_once() {
     assert_eq!((fixture.record_kinds().len(), fixture.bus.depth(Role::Executor).await.unwrap()), (0, 0));
     let shown = fixture.get("/plan/approve").await;
     // The page names every item, and the confirmation prompt names the deselected ones.
-    let (acted_on, left_out) = shown.body.split_once("<h2>Left out: 2</h2>").unwrap();
+    let (acted_on, left_out) = shown.body.split_once("<h2>Excluded: 2</h2>").unwrap();
     let question = acted_on.split("data-confirm=\"").nth(1).unwrap().split('"').next().unwrap();
     for item in items {
         let subject = item["subject"].as_str().unwrap().replace('&', "&amp;");
@@ -94,7 +94,7 @@ async fn approval_dispatches_exactly_the_displayed_actions_once() {
     }
     let digest = shown.field("digest");
     let approve = [("plan", id), ("digest", digest.as_str())];
-    let outdated = async || fixture.get("/").await.body.contains("its figures are from before that");
+    let outdated = async || fixture.get("/").await.body.contains("the figures below predate its execution");
     assert!(!outdated().await);
     assert_eq!(fixture.post("/plan/approve", &approve).await.header("location"), "/acts?done=approved");
     assert!(outdated().await, "the overview still offers the approved plan as current");
@@ -113,7 +113,7 @@ async fn approval_dispatches_exactly_the_displayed_actions_once() {
     };
     assert_eq!((subjects.len(), subjects), (dispatched.len(), of(ticked)));
     assert_eq!(of(out).len(), 2);
-    assert!(fixture.get("/plan/approve").await.body.contains("approved this plan already"));
+    assert!(fixture.get("/plan/approve").await.body.contains("already approved this plan"));
 }
 
 /// The console shows the progress of an approved plan. A finished plan cannot be stopped.
@@ -126,8 +126,8 @@ async fn approved_plan_is_tracked_until_it_finishes() {
     assert_eq!(fixture.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await.status, 303);
     let dispatched = take_dispatched(&fixture, &trusted).await;
     let acts = fixture.get("/acts").await.body;
-    assert!(acts.contains(&format!("Plan <code>{id}</code>")) && acts.contains("It goes on."), "{acts}");
-    assert!(acts.contains(&format!("{} <span class=\"tag good\">handed on</span>", dispatched.len())), "{acts}");
+    assert!(acts.contains(&format!("Plan <code>{id}</code>")) && acts.contains("The plan is still running."), "{acts}");
+    assert!(acts.contains(&format!("{} <span class=\"tag good\">dispatched</span>", dispatched.len())), "{acts}");
     let state = async || {
         let limits = fixture.get("/api/v1/limits").await.json();
         let scans = limits["scans"].as_array().unwrap();
@@ -145,14 +145,14 @@ async fn approved_plan_is_tracked_until_it_finishes() {
             Entry { kind: RecordKind::Outcome, id, subject: decision.subject.clone(), trace_id: String::new(), body };
         fixture.journal.write(entry).await.unwrap();
     }
-    let page = fixture.poll_until("/acts", |page| page.body.contains("It came to its end.")).await.body;
+    let page = fixture.poll_until("/acts", |page| page.body.contains("The plan has finished.")).await.body;
     assert!(page.contains(&format!("{} <span class=\"tag good\">done</span>", dispatched.len())), "{page}");
     let finished = state().await;
     assert_eq!((&finished["state"], &finished["by"]), (&json!("finished"), &state().await["by"]));
     assert_eq!(finished["outcomes"], json!({"done": dispatched.len()}));
     assert!(!fixture.get("/limits").await.body.contains("action=\"/scans/stop\""));
     let stop = fixture.post("/scans/stop", &[("id", &id)]).await;
-    assert!(stop.status == 409 && stop.body.contains("came to its end already"), "{stop:?}");
+    assert!(stop.status == 409 && stop.body.contains("has already finished"), "{stop:?}");
     assert!(!fixture.record_kinds().contains(&RecordKind::Stop));
 }
 
@@ -168,7 +168,7 @@ async fn tampered_audit_log_prevents_approval() {
     let digest = fixture.get("/plan/approve").await.field("digest");
     fixture.tamper("live/kept", "live/gone");
     let refused = fixture.post("/plan/approve", &[("plan", &id), ("digest", &digest)]).await;
-    assert!(refused.status == 409 && refused.body.contains("the record cannot be believed"), "{refused:?}");
+    assert!(refused.status == 409 && refused.body.contains("the audit log failed verification"), "{refused:?}");
     assert_eq!(fixture.bus.depth(Role::Executor).await.unwrap(), 0);
     assert!(!fixture.get("/plan/approve").await.body.contains("name=\"digest\""));
 }
@@ -222,8 +222,8 @@ async fn stopped_scan_is_confirmed_only_for_the_displayed_reason() {
     for _ in 0..2 {
         assert_eq!(fixture.post("/scans/stop", &[("id", &id)]).await.status, 303);
     }
-    assert!(closed().await.is_some_and(|why| why.contains("stopped it")));
+    assert!(closed().await.is_some_and(|why| why.contains("stopped by ")));
     assert_eq!(fixture.record_kinds(), [RecordKind::Confirm, RecordKind::Stop]);
-    let both = ["confirmed what a limit had stopped", "nothing more of it begins"];
+    let both = ["confirmed the stopped scan", "no further actions start"];
     fixture.poll_until(&format!("/story?about={id}"), |page| both.iter().all(|text| page.body.contains(text))).await;
 }

@@ -137,13 +137,13 @@ async fn actions_update_live_and_forms_work() {
     let (fixture, driver) = (seeded_console().await, Driver::start().await.unwrap());
     let session = driver.open(DESKTOP).await.unwrap();
     session.go(&format!("{}/acts", fixture.base)).await.unwrap();
-    session.says("Live: new acts appear by themselves.").await.unwrap();
+    session.says("Live: new actions appear automatically.").await.unwrap();
     session.says("2 decisions: 1 done 2.0 KiB freed.").await.unwrap();
     session.says("3 records in 1 file").await.unwrap();
     let hostile = "persistent://acme/week/<img src=x onerror=\"window.broken=1\">";
     fixture.journal.write(intent(hostile, "d1")).await.unwrap();
     session.says(hostile).await.unwrap();
-    session.says("under way").await.unwrap();
+    session.says("in progress").await.unwrap();
     fixture.journal.write(outcome(hostile, "d1")).await.unwrap();
     let rows = "return [...document.querySelectorAll('tbody[data-live] tr')].map((row) => row.innerText).filter((text) => text.includes('onerror'))";
     // The outcome updates the action's existing row.
@@ -155,7 +155,7 @@ async fn actions_update_live_and_forms_work() {
     session.says("2 decisions: 2 done 4.0 KiB freed.").await.unwrap();
     session.says("5 records in 1 file").await.unwrap();
     session.click("form[action='/record/check'] button").await.unwrap();
-    session.says("The record was read again").await.unwrap();
+    session.says("The audit log was checked from its first record").await.unwrap();
     // The review button submits the selection. Any other navigation would lose it, so the browser asks first.
     session.go(&format!("{}/plan?acts=true", fixture.base)).await.unwrap();
     let leaves = "const leaving = new Event('beforeunload', {cancelable: true}); window.dispatchEvent(leaving); return leaving.defaultPrevented";
@@ -169,17 +169,17 @@ async fn actions_update_live_and_forms_work() {
     // Protects the resource from its item page.
     session.go(&format!("{}/plan/item/1", fixture.base)).await.unwrap();
     session.click("form[action='/protect'] button").await.unwrap();
-    session.says("It is left alone from now on.").await.unwrap();
+    session.says("Protection added.").await.unwrap();
     assert_eq!(fixture.activity.protections().await.unwrap().len(), 2);
     // An irreversible step needs confirmation, and cancelling has no effect.
     session.go(&format!("{}/limits", fixture.base)).await.unwrap();
     let confirm = "form[action='/scans/confirm'] button";
     session.click(confirm).await.unwrap();
-    assert!(session.answer(false).await.unwrap().contains("although it was stopped"));
+    assert!(session.answer(false).await.unwrap().contains("of this stopped scan?"));
     assert!(!fixture.record_kinds().contains(&RecordKind::Confirm));
     session.click(confirm).await.unwrap();
     session.answer(true).await.unwrap();
-    session.says("Confirmed: its decisions may be carried out.").await.unwrap();
+    session.says("Confirmed: the scan's decisions may now be executed.").await.unwrap();
     assert!(fixture.record_kinds().contains(&RecordKind::Confirm));
     // Keyboard navigation: the first tab stop is the link to the main content.
     session.go(&fixture.base).await.unwrap();

@@ -195,10 +195,10 @@ async fn tampered_audit_log_is_reported() {
     }
     fixture.poll_until("/api/v1/record", |response| response.json()[0]["records"] == 3).await;
     assert_eq!(fixture.get("/api/v1/record").await.json()[0]["damaged"], Value::Null);
-    assert!(fixture.get("/").await.body.contains("found whole at"));
+    assert!(fixture.get("/").await.body.contains("verified intact at"));
     fixture.add_forged_log();
     fixture.poll_until("/api/v1/record", |response| response.body.contains("was changed")).await;
-    assert!(fixture.get("/").await.body.contains("cannot be believed"));
+    assert!(fixture.get("/").await.body.contains("The audit log failed verification"));
     assert_eq!(fixture.get("/api/v1/overview").await.json()["attention"]["damaged"], 1);
 }
 
@@ -222,16 +222,16 @@ async fn recheck_detects_tampering_with_records_already_read() {
     let whole = check(&fixture).await;
     assert_eq!((&whole["damaged"], &whole["checked_ms"]), (&Value::Null, &json!(super::fixture::NOW_MS)));
     let page = fixture.get("/acts?done=checked").await.body;
-    assert!(page.contains("found whole at") && page.contains("read again from its first entry on"), "{page}");
+    assert!(page.contains("verified intact at") && page.contains("The audit log was checked from its first record"), "{page}");
     fixture.tamper("\"freed_bytes\":7", "\"freed_bytes\":8");
     assert!(check(&fixture).await["damaged"].as_str().unwrap().contains("was changed"));
-    assert!(fixture.get("/").await.body.contains("cannot be believed"));
+    assert!(fixture.get("/").await.body.contains("The audit log failed verification"));
     // The log is replaced with different records that form a valid chain.
     let (fixture, other) = (Fixture::start().await, Fixture::start().await);
     write_three_outcomes(&fixture, 7).await;
     write_three_outcomes(&other, 8).await;
     other.copy_audit_log_to(&fixture);
-    assert!(check(&fixture).await["damaged"].as_str().unwrap().contains("others than those"));
+    assert!(check(&fixture).await["damaged"].as_str().unwrap().contains("differ from those read earlier"));
     // The log is replaced with a shorter one.
     let (fixture, other) = (Fixture::start().await, Fixture::start().await);
     write_three_outcomes(&fixture, 7).await;

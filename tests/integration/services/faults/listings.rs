@@ -216,7 +216,7 @@ fn apparent_cluster_shrink_stops_the_run() {
         let decide = move |call: &Call| (call.op == Op::GetChildren2 && call.path == path).then_some(lie);
         let liar = ZkLiar::start(&fixture.rig.zk(), decide).unwrap();
         let ended = scan(liar.address(), &[]).exits(3);
-        assert!(ended.err.contains("max_shrink") && ended.err.contains("stopped before the first act"), "{ended:?}");
+        assert!(ended.err.contains("max_shrink") && ended.err.contains("stopped before the first action"), "{ended:?}");
         // A correct listing is compared with the last accepted scan.
         let _ = scan(&fixture.rig.zk(), &[]).exits(0);
         let _ = scan(liar.address(), &["--max-shrink", "1"]).exits(0);

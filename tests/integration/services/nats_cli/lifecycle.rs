@@ -239,7 +239,7 @@ async fn check_graceful_shutdown(pipeline: &mut Pipeline) {
     };
     eventually!(async "the executor exits", probe(), |log| log.is_none());
     let (status, body) = last_response.expect("the executor answers probes while it finishes the action");
-    assert!(status == 503 && body.contains("it is ending"), "last readiness response: {body}");
+    assert!(status == 503 && body.contains("the process is shutting down"), "last readiness response: {body}");
     let status = ending.stop().expect("ended by itself");
     assert!(signalled_at.elapsed() < Duration::from_secs(30), "{:?}", signalled_at.elapsed());
     assert_eq!(status.code(), Some(0));

@@ -248,7 +248,7 @@ fn bury_dead_letters_event_with_exhausted_deliveries() {
     eventually!(
         "the event becomes a dead letter",
         run(fixture.state(), &["nats", "bury", "--nats", &url]).exits(0).out,
-        |out| out.starts_with("1 events")
+        |out| out.starts_with("1 event moved")
     );
     let letters = fixture.dead_letters();
     assert_eq!((letters.len(), &letters[0]["role"], &letters[0]["tries"]), (1, &json!("executor"), &json!(deliveries)));

@@ -181,7 +181,7 @@ async fn console_works_within_the_permissions_of_its_nats_user() {
     for step in ["approved", "called", "verified", "freed"] {
         assert!(steps.contains(&step), "{step}: {steps:?}");
     }
-    assert!(timeline.to_string().contains("heard over the bus"), "{timeline}");
+    assert!(timeline.to_string().contains("received from the bus"), "{timeline}");
 
     // An outcome published with the executor's NATS user but without its signing key.
     let genuine = Event::from_bytes(&deployment.result("trimtab.res.jetstream.done").await).expect("an event");
