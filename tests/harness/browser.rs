@@ -1,6 +1,7 @@
-//! A real browser: headless Chromium, driven over the WebDriver protocol by its own driver.
+//! Drives headless Chromium through chromedriver and the WebDriver protocol.
 //!
-//! Chromium is one of the system's packages (Debian: `chromium` and `chromium-driver`); the checks of accessibility are axe-core, from npm.
+//! Chromium comes from the system's packages (Debian: `chromium` and `chromium-driver`). The accessibility checks use
+//! axe-core from npm.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -15,13 +16,16 @@ use crate::eventually;
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
-/// The release of axe-core.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Look;
+
+/// The axe-core version.
 pub const AXE: &str = "4.14.1";
 
-/// The text of axe-core.
+/// Returns the source of axe-core.
 ///
 /// # Errors
-/// When it cannot be fetched.
+/// If it cannot be downloaded.
 pub fn axe() -> Result<String> {
     let name = format!("npm/axe-core-{AXE}");
     let file = "package/axe.min.js";
@@ -29,7 +33,7 @@ pub fn axe() -> Result<String> {
         &name,
         |path| path.join(file).is_file(),
         |path| {
-            let need = "Node.js with npm (brings axe-core)";
+            let need = "install Node.js with npm, which downloads axe-core";
             cache::run(
                 Command::new("npm").args(["pack", "--silent", &format!("axe-core@{AXE}")]).current_dir(path),
                 need,
@@ -42,7 +46,7 @@ pub fn axe() -> Result<String> {
     std::fs::read_to_string(entry.join(file)).context("reading axe-core")
 }
 
-/// The console's pages that need nothing but a plan.
+/// The console pages that need only a plan.
 pub const PAGES: [&str; 10] = [
     "/",
     "/plan",
@@ -56,26 +60,26 @@ pub const PAGES: [&str; 10] = [
     "/recovery",
 ];
 
-/// Chromium and its driver.
+/// A running chromedriver.
 #[derive(Debug)]
 pub struct Driver {
     base: String,
     client: reqwest::Client,
     _process: Process,
     _port: Port,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
-/// What a session looks like.
+/// The settings of a browser session.
 #[derive(Debug, Clone, Copy)]
-pub struct Look {
-    /// Dark rather than light.
+pub struct SessionOptions {
+    /// Whether the browser prefers the dark colour scheme.
     pub dark: bool,
     /// Width in pixels.
     pub width: u32,
     /// Height in pixels.
     pub height: u32,
-    /// Without scripts of pages.
+    /// Whether JavaScript is disabled.
     pub no_script: bool,
 }
 
@@ -90,9 +94,9 @@ impl Driver {
     /// Starts the driver.
     ///
     /// # Errors
-    /// When it is not installed or does not start.
+    /// If it is not installed or does not start.
     pub async fn start() -> Result<Driver> {
-        let folder = tempfile::tempdir().context("making a folder for the browser")?;
+        let dir = tempfile::tempdir().context("creating the browser's directory")?;
         let program = std::env::var_os("CHROMEDRIVER").map_or_else(|| PathBuf::from("chromedriver"), PathBuf::from);
         let port = Port::take()?;
         let spec = Spec {
@@ -100,26 +104,27 @@ impl Driver {
             program,
             args: vec![format!("--port={}", port.number())],
             env: Vec::new(),
-            folder: folder.path().to_owned(),
-            log: folder.path().join("chromedriver.log"),
+            folder: dir.path().to_owned(),
+            log: dir.path().join("chromedriver.log"),
         };
         let process =
             Process::start(&spec).context("starting chromedriver (Debian packages chromium and chromium-driver)")?;
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(120)).build().context("making a client")?;
+        let client =
+            reqwest::Client::builder().timeout(Duration::from_secs(120)).build().context("creating the HTTP client")?;
         let base = format!("http://{}", port.address());
-        let driver = Driver { base, client, _process: process, _port: port, folder };
+        let driver = Driver { base, client, _process: process, _port: port, dir };
         let status = format!("{}/status", driver.base);
         eventually!(async "chromedriver answers", driver.client.get(&status).send().await, |reply| reply.is_ok())?;
         Ok(driver)
     }
 
-    /// A new window, of a browser that remembers nothing.
+    /// Opens a window with an empty browser profile.
     ///
     /// # Errors
-    /// When the browser does not start.
-    pub async fn open(&self, look: Look) -> Result<Session<'_>> {
-        let profile = tempfile::tempdir_in(self.folder.path()).context("making a profile")?.keep();
+    /// If the browser does not start.
+    pub async fn open(&self, options: SessionOptions) -> Result<Session<'_>> {
+        let profile = tempfile::tempdir_in(self.dir.path()).context("creating a browser profile")?.keep();
         let args = vec![
             "--headless".to_owned(),
             "--no-sandbox".to_owned(),
@@ -132,38 +137,36 @@ impl Driver {
             "--disable-sync".to_owned(),
             "--hide-scrollbars".to_owned(),
             format!("--user-data-dir={}", profile.display()),
-            format!("--window-size={},{}", look.width, look.height),
+            format!("--window-size={},{}", options.width, options.height),
         ];
-        let mut options = json!({"args": args});
-        if look.no_script {
-            options["prefs"] = json!({"profile.managed_default_content_settings.javascript": 2});
+        let mut chrome_options = json!({"args": args});
+        if options.no_script {
+            chrome_options["prefs"] = json!({"profile.managed_default_content_settings.javascript": 2});
         }
         if let Some(binary) = std::env::var_os("CHROMIUM") {
-            options["binary"] = json!(binary.to_string_lossy());
+            chrome_options["binary"] = json!(binary.to_string_lossy());
         }
-        let wanted = json!({"capabilities": {"alwaysMatch": {"browserName": "chrome", "goog:chromeOptions": options, "unhandledPromptBehavior": "ignore"}}});
-        let answer = self.call("POST", "/session", Some(wanted)).await?;
-        let id = answer["sessionId"].as_str().context("a session has an id")?.to_owned();
+        let capabilities = json!({"capabilities": {"alwaysMatch": {"browserName": "chrome", "goog:chromeOptions": chrome_options, "unhandledPromptBehavior": "ignore"}}});
+        let answer = self.call("POST", "/session", Some(capabilities)).await?;
+        let id = answer["sessionId"].as_str().context("the response has no session id")?.to_owned();
         let session = Session { driver: self, id };
-        let size =
-            json!({"width": look.width, "height": look.height, "deviceScaleFactor": 1, "mobile": look.width < 600});
+        let size = json!({"width": options.width, "height": options.height, "deviceScaleFactor": 1, "mobile": options.width < 600});
         session.devtools("Emulation.setDeviceMetricsOverride", size).await?;
-        let scheme =
-            json!({"features": [{"name": "prefers-color-scheme", "value": if look.dark { "dark" } else { "light" }}]});
+        let scheme = json!({"features": [{"name": "prefers-color-scheme", "value": if options.dark { "dark" } else { "light" }}]});
         session.devtools("Emulation.setEmulatedMedia", scheme).await?;
         Ok(session)
     }
 
     async fn call(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value> {
         let url = format!("{}{path}", self.base);
-        let method = method.parse().context("a method")?;
+        let method = method.parse().context("parsing the HTTP method")?;
         let mut request = self.client.request(method, &url);
         if let Some(body) = body {
             request = request.json(&body);
         }
         let response = request.send().await.with_context(|| format!("calling {url}"))?;
         let status = response.status();
-        let answer: Value = response.json().await.with_context(|| format!("reading the answer of {url}"))?;
+        let answer: Value = response.json().await.with_context(|| format!("reading the response of {url}"))?;
         if !status.is_success() {
             bail!("{path}: {}: {}", answer["value"]["error"], answer["value"]["message"]);
         }
@@ -183,31 +186,31 @@ impl Session<'_> {
     /// Opens a page and waits until it is loaded.
     ///
     /// # Errors
-    /// When it cannot be loaded.
-    pub async fn go(&self, url: &str) -> Result<()> {
+    /// If it cannot be loaded.
+    pub async fn navigate(&self, url: &str) -> Result<()> {
         self.call("POST", "/url", Some(json!({"url": url}))).await.map(|_| ())
     }
 
-    /// What a script returns.
+    /// Runs a script and returns its result.
     ///
     /// # Errors
-    /// When it fails.
+    /// If the script fails.
     pub async fn run(&self, script: &str) -> Result<Value> {
         self.call("POST", "/execute/sync", Some(json!({"script": script, "args": []}))).await
     }
 
-    /// What a script hands to its last argument.
+    /// Runs an asynchronous script and returns the value that it passes to its callback, the last argument.
     ///
     /// # Errors
-    /// When it fails.
+    /// If the script fails.
     pub async fn run_async(&self, script: &str) -> Result<Value> {
         self.call("POST", "/execute/async", Some(json!({"script": script, "args": []}))).await
     }
 
-    /// The text of the whole page, as a person sees it.
+    /// Returns the visible text of the page.
     ///
     /// # Errors
-    /// When there is none.
+    /// If the page has no body.
     pub async fn text(&self) -> Result<String> {
         let body = self.find("body").await?;
         let text = self.call("GET", &format!("/element/{body}/text"), None).await?;
@@ -220,10 +223,10 @@ impl Session<'_> {
         id.map(str::to_owned).with_context(|| format!("no element {css}"))
     }
 
-    /// Clicks, as a person does: what is hidden or covered cannot be.
+    /// Clicks an element as a user would.
     ///
     /// # Errors
-    /// When there is nothing to click.
+    /// If the element is missing, hidden or covered.
     pub async fn click(&self, css: &str) -> Result<()> {
         let element = self.find(css).await?;
         self.call("POST", &format!("/element/{element}/click"), Some(json!({}))).await.map(|_| ())
@@ -232,29 +235,29 @@ impl Session<'_> {
     /// Types into a field.
     ///
     /// # Errors
-    /// When there is none.
-    pub async fn keys(&self, css: &str, text: &str) -> Result<()> {
+    /// If the field does not exist.
+    pub async fn send_keys(&self, css: &str, text: &str) -> Result<()> {
         let element = self.find(css).await?;
         self.call("POST", &format!("/element/{element}/value"), Some(json!({"text": text}))).await.map(|_| ())
     }
 
-    /// Answers a question that the page asks; what it said.
+    /// Accepts or dismisses the open dialog and returns its text.
     ///
     /// # Errors
-    /// When none is asked.
-    pub async fn answer(&self, yes: bool) -> Result<String> {
-        let says = self.call("GET", "/alert/text", None).await?;
+    /// If no dialog is open.
+    pub async fn answer_dialog(&self, yes: bool) -> Result<String> {
+        let text = self.call("GET", "/alert/text", None).await?;
         let path = if yes { "/alert/accept" } else { "/alert/dismiss" };
         self.call("POST", path, Some(json!({}))).await?;
-        Ok(says.as_str().unwrap_or_default().to_owned())
+        Ok(text.as_str().unwrap_or_default().to_owned())
     }
 
-    /// Waits until the page says this.
+    /// Waits until the page contains `text`.
     ///
-    /// # Errors
-    /// When it does not in half a minute.
-    pub async fn says(&self, text: &str) -> Result<()> {
-        // Reading fails between two pages.
+    /// # Panics
+    /// If it does not within [`LIMIT`](crate::eventually::LIMIT).
+    pub async fn wait_for_text(&self, text: &str) -> Result<()> {
+        // Reading the text fails during navigation.
         eventually!(
             async format!("the page shows {text:?}"),
             self.text().await,
@@ -263,19 +266,21 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// A picture of the window, PNG.
+    /// Returns a PNG screenshot of the window.
     ///
     /// # Errors
-    /// When there is none.
-    pub async fn picture(&self) -> Result<Vec<u8>> {
+    /// If the browser returns none.
+    pub async fn screenshot(&self) -> Result<Vec<u8>> {
         let data = self.call("GET", "/screenshot", None).await?;
-        base64::engine::general_purpose::STANDARD.decode(data.as_str().unwrap_or_default()).context("reading a picture")
+        base64::engine::general_purpose::STANDARD
+            .decode(data.as_str().unwrap_or_default())
+            .context("decoding the screenshot")
     }
 
-    /// What axe-core finds wrong with the page: rule and elements.
+    /// Runs axe-core and returns each violated rule with its elements.
     ///
     /// # Errors
-    /// When it cannot be run.
+    /// If the script cannot be run.
     pub async fn axe(&self, axe: &str) -> Result<Vec<String>> {
         self.run(axe).await?;
         let script = "const done = arguments[arguments.length - 1];
@@ -283,13 +288,18 @@ impl Session<'_> {
                 (found) => done(found.violations.map((wrong) => wrong.id + ': ' + wrong.nodes.map((node) => node.target + ' ' + node.failureSummary).join('; '))),
                 (why) => done(['failed: ' + why]))";
         let found = self.run_async(script).await?;
-        Ok(found.as_array().into_iter().flatten().filter_map(|wrong| wrong.as_str().map(str::to_owned)).collect())
+        Ok(found
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|violation| violation.as_str().map(str::to_owned))
+            .collect())
     }
 
     /// Closes the window.
     ///
     /// # Errors
-    /// When it is gone already.
+    /// If it is already closed.
     pub async fn close(self) -> Result<()> {
         self.call("DELETE", "", None).await.map(|_| ())
     }

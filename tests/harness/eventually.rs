@@ -11,8 +11,8 @@ pub const LIMIT: Duration = Duration::from_secs(120);
 
 /// Evaluates an expression until a condition accepts its value, and returns that value.
 ///
-/// The condition gets a reference to the value. After [`LIMIT`], or `within = DURATION`, the macro panics with the last value.
-/// In async code, write `async` before the description. The expression may use `.await` and `?`.
+/// The condition gets a reference to the value. After [`LIMIT`], or `within = DURATION`, the macro panics with the last
+/// value. In async code, write `async` before the description. The expression may use `.await` and `?`.
 ///
 /// ```
 /// let mut numbers = 1..;

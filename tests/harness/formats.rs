@@ -1,14 +1,17 @@
-//! Values of nodes as Pulsar, BookKeeper and Hedwig write them, for trees made up by tests and benchmarks.
+//! Encodes ZooKeeper node values as Pulsar, BookKeeper and Hedwig write them, for synthetic test and benchmark data.
 //!
-//! Sources: `MLDataFormats.proto` and `SchemaStorageFormat.proto` of Pulsar 4.2, `DataFormats.proto` of BookKeeper 4.17,
-//! `PubSubProtocol.proto` of Hedwig 4.3.
+//! Sources: `MLDataFormats.proto` and `SchemaStorageFormat.proto` of Pulsar 4.2, `DataFormats.proto` of BookKeeper
+//! 4.17, `PubSubProtocol.proto` of Hedwig 4.3.
 
-/// Just enough of protobuf.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Stage;
+
+/// A minimal protobuf encoder.
 #[derive(Debug, Clone, Default)]
 pub struct Proto(pub Vec<u8>);
 
 impl Proto {
-    /// A number without a tag.
+    /// Appends a varint without a tag.
     pub fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push((value as u8 & 0x7f) | 0x80);
@@ -17,14 +20,14 @@ impl Proto {
         self.0.push(value as u8);
     }
 
-    /// A field that is a number.
+    /// Appends an integer field.
     pub fn int(mut self, tag: u64, value: i64) -> Proto {
         self.varint(tag << 3);
         self.varint(value as u64);
         self
     }
 
-    /// A field that is a string, bytes or a message.
+    /// Appends a length-delimited field: a string, bytes or a message.
     pub fn bytes(mut self, tag: u64, value: &[u8]) -> Proto {
         self.varint(tag << 3 | 2);
         self.varint(value.len() as u64);
@@ -33,7 +36,7 @@ impl Proto {
     }
 }
 
-/// A topic that lists these ledgers, ten entries each, the last one open.
+/// Encodes a managed ledger that lists these ledgers. The last is open, and the others have 10 entries each.
 pub fn managed_ledger(ledgers: &[i64]) -> Vec<u8> {
     let mut list = Proto::default();
     for (index, id) in ledgers.iter().enumerate() {
@@ -45,7 +48,8 @@ pub fn managed_ledger(ledgers: &[i64]) -> Vec<u8> {
     list.0
 }
 
-/// A list of ledgers without its first ones, as a broker's trim leaves it. Of bytes that are no such list, what could be read.
+/// Removes the first `count` ledgers from an encoded list, as a broker's trim does. Malformed input is cut off at the
+/// first field that cannot be decoded.
 pub fn without_first(list: &[u8], count: usize) -> Vec<u8> {
     let (mut kept, mut rest, mut skipped) = (Vec::new(), list, 0);
     while let Some((tag, after)) = varint(rest) {
@@ -73,14 +77,15 @@ fn varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     }
 }
 
-/// A topic that lists one ledger, with a complete copy in tiered storage, and says that BookKeeper's is gone.
+/// Encodes a managed ledger with one ledger that is fully offloaded and marked as deleted from BookKeeper.
 pub fn tiered_ledger(ledger: i64) -> Vec<u8> {
     let offload = Proto::default().int(1, 1).int(2, 1).int(3, 1).int(4, 1).int(5, 1_700_000_000_000);
     let info = Proto::default().int(1, ledger).int(2, 10).int(3, 1000).int(4, 1_700_000_000_000).bytes(5, &offload.0);
     Proto::default().bytes(1, &info.0).0
 }
 
-/// A cursor with its positions in a ledger (-1: in its node), a compacted form and buckets of delayed messages.
+/// Encodes a cursor. `positions` is its cursor ledger, or -1 if the position is in the node. `compacted` and `buckets`
+/// are the ledgers of the compacted topic and of the delayed message buckets.
 pub fn cursor(positions: i64, compacted: Option<i64>, buckets: &[i64]) -> Vec<u8> {
     let mut cursor = Proto::default().int(1, positions).int(2, 3).int(3, -1);
     if let Some(id) = compacted {
@@ -95,7 +100,7 @@ pub fn cursor(positions: i64, compacted: Option<i64>, buckets: &[i64]) -> Vec<u8
     cursor.0
 }
 
-/// A schema with a version in each of these ledgers.
+/// Encodes a schema locator with one version in each of these ledgers.
 pub fn schema(ledgers: &[i64]) -> Vec<u8> {
     let entry = |version: usize, id: i64| {
         let position = Proto::default().int(1, id).int(2, 0);
@@ -109,26 +114,31 @@ pub fn schema(ledgers: &[i64]) -> Vec<u8> {
     locator.0
 }
 
-/// A Hedwig topic with a range in each of these ledgers.
+/// Encodes the ledger ranges of a Hedwig topic, with one range in each of these ledgers.
 pub fn hedwig_ranges(ledgers: &[i64]) -> Vec<u8> {
     let range = |id: &i64| Proto::default().int(1, *id).int(3, 1).0;
     ledgers.iter().fold(Proto::default(), |ranges, id| ranges.bytes(1, &range(id))).0
 }
 
-/// How far a ledger is.
+/// The state of a ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum LedgerState {
     /// Open.
     Open,
-    /// Closed, with so many entries and bytes.
+    /// Closed, with its number of entries and bytes.
     Closed(i64, i64),
 }
 
-/// A ledger's metadata, version 3, on these bookies, with this custom metadata.
-pub fn ledger(stage: Stage, bookies: &[String], created_ms: Option<i64>, custom: &[(&str, &str)]) -> Vec<u8> {
-    let (entries, length, state) = match stage {
-        Stage::Open => (0, 0, 1),
-        Stage::Closed(entries, bytes) => (entries, bytes, 3),
+/// Encodes ledger metadata in format version 3.
+pub fn ledger(
+    ledger_state: LedgerState,
+    bookies: &[String],
+    created_ms: Option<i64>,
+    custom: &[(&str, &str)],
+) -> Vec<u8> {
+    let (entries, length, state) = match ledger_state {
+        LedgerState::Open => (0, 0, 1),
+        LedgerState::Closed(entries, bytes) => (entries, bytes, 3),
     };
     let copies = bookies.len() as i64;
     let segment =
@@ -147,14 +157,14 @@ pub fn ledger(stage: Stage, bookies: &[String], created_ms: Option<i64>, custom:
     value.0
 }
 
-/// Where a ledger's node is in the usual layout.
+/// The path of a ledger's node in the hierarchical layout.
 pub fn ledger_path(id: i64) -> String {
     let digits = format!("{id:010}");
     format!("/ledgers/{}/{}/L{}", &digits[..2], &digits[2..6], &digits[6..])
 }
 
-/// The ledger whose node this is, by a path of [`ledger_path`].
+/// The inverse of [`ledger_path`].
 pub fn ledger_of(path: &str) -> Option<i64> {
-    let (folders, last) = path.strip_prefix("/ledgers/")?.rsplit_once("/L")?;
-    format!("{}{last}", folders.replace('/', "")).parse().ok()
+    let (parents, last) = path.strip_prefix("/ledgers/")?.rsplit_once("/L")?;
+    format!("{}{last}", parents.replace('/', "")).parse().ok()
 }

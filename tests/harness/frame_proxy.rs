@@ -1,5 +1,5 @@
-//! A proxy for protocols of frames with a length of four bytes in front (Hedwig's, ZooKeeper's), which shows every frame to a hook before
-//! it goes on. A hook may take its time, do something to either side meanwhile, and decide what becomes of the frame.
+//! A proxy for protocols whose frames have a 4-byte length prefix (Hedwig, ZooKeeper). A hook sees each frame before it
+//! is forwarded and decides what happens to it. The hook may block, and may act on either side meanwhile.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -8,37 +8,40 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result};
 
-/// A frame on its way.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Fate;
+
+/// A frame in transit.
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
-    /// Number of the connection, from 0.
+    /// The connection's index, from 0.
     pub connection: u64,
-    /// From the client, or to it.
+    /// Whether the client sent the frame.
     pub from_client: bool,
-    /// Number among the frames of its direction on its connection, from 0.
+    /// The frame's index within its connection and direction, from 0.
     pub number: u64,
-    /// Its content, without the length.
+    /// The content, without the length prefix.
     pub body: &'a [u8],
 }
 
-/// What becomes of a frame.
+/// What the proxy does with a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fate {
-    /// It goes on.
+pub enum FrameAction {
+    /// Forward it.
     Pass,
-    /// It is lost.
+    /// Discard it.
     Drop,
-    /// These bytes go on in its place; no length is put in front of them.
+    /// Forward these bytes instead. No length prefix is added.
     Replace(Vec<u8>),
-    /// It is lost, and the connection is closed.
+    /// Discard it and close the connection.
     Close,
-    /// It goes on, and then the connection is closed.
+    /// Forward it, then close the connection.
     PassAndClose,
 }
 
-type Hook = Arc<dyn Fn(Frame<'_>) -> Fate + Send + Sync>;
+type Hook = Arc<dyn Fn(Frame<'_>) -> FrameAction + Send + Sync>;
 
-/// A listening port of its own whose connections go to a target. Frames that arrive together go on together.
+/// The running proxy. Frames that arrive together are forwarded together.
 #[derive(Debug)]
 pub struct FrameProxy {
     address: String,
@@ -46,19 +49,19 @@ pub struct FrameProxy {
 }
 
 impl FrameProxy {
-    /// Listens on a free port of loopback in front of `target` (`host:port`).
-    pub fn start(target: &str, hook: impl Fn(Frame<'_>) -> Fate + Send + Sync + 'static) -> Result<Self> {
+    /// Listens on a free loopback port and forwards to `target` (`host:port`).
+    pub fn start(target: &str, hook: impl Fn(Frame<'_>) -> FrameAction + Send + Sync + 'static) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").context("opening the proxy's port")?;
         let address = listener.local_addr()?.to_string();
         let closing = Arc::new(AtomicBool::new(false));
-        let (target, hook, ends) = (target.to_owned(), Arc::new(hook) as Hook, closing.clone());
+        let (target, hook, should_close) = (target.to_owned(), Arc::new(hook) as Hook, closing.clone());
         std::thread::spawn(move || {
             let connections = AtomicU64::new(0);
             for client in listener.incoming().map_while(std::result::Result::ok) {
-                if ends.load(Ordering::Relaxed) {
+                if should_close.load(Ordering::Relaxed) {
                     return;
                 }
-                // A target that is down looks to the client like a connection that ends at once.
+                // If the target is down, the client's connection is closed immediately.
                 let Ok(server) = TcpStream::connect(&target) else { continue };
                 serve(connections.fetch_add(1, Ordering::Relaxed), &client, &server, &hook).ok();
             }
@@ -75,7 +78,7 @@ impl FrameProxy {
 impl Drop for FrameProxy {
     fn drop(&mut self) {
         self.closing.store(true, Ordering::Relaxed);
-        // wakes the thread that accepts
+        // Wake the accepting thread.
         TcpStream::connect(&self.address).ok();
     }
 }
@@ -93,23 +96,23 @@ fn pump(connection: u64, mut from: TcpStream, mut to: TcpStream, from_client: bo
     let (mut buffer, mut received, mut number) = (vec![0_u8; 64 * 1024], Vec::new(), 0);
     'all: while let Ok(n @ 1..) = from.read(&mut buffer) {
         received.extend_from_slice(&buffer[..n]);
-        let (mut out, mut ends) = (Vec::new(), false);
-        while !ends && let Some(length) = received.first_chunk::<4>() {
-            let whole = u32::from_be_bytes(*length) as usize + 4;
-            if received.len() < whole {
+        let (mut out, mut should_close) = (Vec::new(), false);
+        while !should_close && let Some(length) = received.first_chunk::<4>() {
+            let frame_len = u32::from_be_bytes(*length) as usize + 4;
+            if received.len() < frame_len {
                 break;
             }
-            let frame: Vec<u8> = received.drain(..whole).collect();
-            let fate = hook(Frame { connection, from_client, number, body: &frame[4..] });
+            let frame: Vec<u8> = received.drain(..frame_len).collect();
+            let action = hook(Frame { connection, from_client, number, body: &frame[4..] });
             number += 1;
-            ends = matches!(fate, Fate::Close | Fate::PassAndClose);
-            match fate {
-                Fate::Pass | Fate::PassAndClose => out.extend_from_slice(&frame),
-                Fate::Replace(bytes) => out.extend_from_slice(&bytes),
-                Fate::Drop | Fate::Close => {}
+            should_close = matches!(action, FrameAction::Close | FrameAction::PassAndClose);
+            match action {
+                FrameAction::Pass | FrameAction::PassAndClose => out.extend_from_slice(&frame),
+                FrameAction::Replace(bytes) => out.extend_from_slice(&bytes),
+                FrameAction::Drop | FrameAction::Close => {}
             }
         }
-        if to.write_all(&out).is_err() || ends {
+        if to.write_all(&out).is_err() || should_close {
             break 'all;
         }
     }
@@ -122,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_shown_changed_and_lost() {
+    fn hook_can_drop_replace_and_close() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let target = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
@@ -131,10 +134,10 @@ mod tests {
             }
         });
         let proxy = FrameProxy::start(&target, |frame| match (frame.from_client, frame.body) {
-            (true, b"lost") => Fate::Drop,
-            (true, b"end") => Fate::PassAndClose,
-            (false, b"a") => Fate::Replace(b"\0\0\0\x01b".to_vec()),
-            _ => Fate::Pass,
+            (true, b"lost") => FrameAction::Drop,
+            (true, b"end") => FrameAction::PassAndClose,
+            (false, b"a") => FrameAction::Replace(b"\0\0\0\x01b".to_vec()),
+            _ => FrameAction::Pass,
         })
         .unwrap();
         let mut stream = TcpStream::connect(proxy.address()).unwrap();

@@ -1,20 +1,20 @@
-//! A Hedwig region on loopback: ZooKeeper, one bookie, two hubs, each a JVM of its own; and if asked for a hub of another region.
+//! A Hedwig region on loopback: ZooKeeper, one bookie, two hubs and optionally a remote region's hub, each in a JVM.
 //!
 //! ```no_run
 //! # use trimtab_tests::hedwig::{HedwigRig, Part};
 //! # fn main() -> anyhow::Result<()> {
 //! let mut rig = HedwigRig::builder().start()?;
-//! let mut hands = rig.hands()?;
-//! // Subscribers first: a hub that comes by while a topic has none never collects that topic's ledgers, until it is restarted.
-//! hands.prepare("t", &["idle"])?;
-//! hands.run("publish t 250")?;
+//! let mut client = rig.client()?;
+//! // Subscribe first: a hub that finds a topic without subscribers never collects its ledgers until it restarts.
+//! client.prepare("t", &["idle"])?;
+//! client.run("publish t 250")?;
 //! rig.kill9(Part::Hub1)?;
 //! # Ok(()) }
 //! ```
 //!
-//! What differs from a usual hub: twenty messages a ledger, collection every second, no rebalancing, sessions of 6 s. Any setting
-//! can be overridden. Hubs have no way to stop in good order: SIGTERM loses what they hold in memory just as SIGKILL does, and their
-//! nodes stay until the session ends.
+//! The hubs differ from the defaults: 20 messages per ledger, garbage collection every second, no rebalancing and 6 s
+//! sessions. Any setting can be overridden. Hubs have no graceful shutdown: SIGTERM loses their in-memory state as
+//! SIGKILL does, and their nodes remain until the session expires.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,20 +30,23 @@ use crate::cache;
 use crate::java::{JavaClient, Shift, clock_agent, flags, self_signed, word};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
-use crate::pulsar::four_letters;
+use crate::pulsar::four_letter_command;
+
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Hands, Shown};
 
 const POM: &str = include_str!("java/hedwig/pom.xml");
-const OURS: [(&str, &str); 2] = [
+const SOURCES: [(&str, &str); 2] = [
     ("HedwigHands.java", include_str!("java/hedwig/HedwigHands.java")),
     ("NothingFilter.java", include_str!("java/hedwig/NothingFilter.java")),
 ];
 
 /// The region's name.
 pub const REGION: &str = "rig";
-/// Where the region's topics are.
+/// The ZooKeeper path of the region's topics.
 pub const TOPICS: &str = "/hedwig/rig/topics";
 
-/// One of the processes.
+/// A process of the rig.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
     /// The metadata store.
@@ -70,7 +73,7 @@ impl Part {
     }
 }
 
-/// What a [`HedwigRig`] is to be like.
+/// Configures a [`HedwigRig`].
 #[derive(Debug, Clone)]
 pub struct Builder {
     parts: Vec<Part>,
@@ -80,13 +83,13 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// A hub setting, over the rig's own.
+    /// Overrides a hub setting.
     pub fn setting(mut self, key: &str, value: &str) -> Self {
         self.settings.insert(key.into(), value.into());
         self
     }
 
-    /// Starts a hub of another region as well; the regions know each other.
+    /// Also starts a hub in another region. Each region is configured with the other.
     pub fn remote(mut self) -> Self {
         self.parts.push(Part::Remote);
         self
@@ -98,19 +101,19 @@ impl Builder {
         self
     }
 
-    /// ZooKeeper's clock, which is the one that times of nodes come from.
+    /// Shifts ZooKeeper's clock, which sets the timestamps of nodes.
     pub fn clock(mut self, shift: Shift) -> Self {
         self.clock = shift;
         self
     }
 
-    /// Hubs serve TLS, too; [`HedwigRig::certificate`] is theirs.
+    /// Makes the hubs also serve TLS, with [`HedwigRig::certificate`].
     pub fn tls(mut self) -> Self {
         self.tls = true;
         self
     }
 
-    /// Boots it and waits until everything answers.
+    /// Starts the rig and waits until every process is ready.
     pub fn start(self) -> Result<HedwigRig> {
         HedwigRig::boot(self)
     }
@@ -120,14 +123,14 @@ impl Builder {
 struct Ports {
     zookeeper: Port,
     bookie: Port,
-    /// For each hub: plain, TLS.
+    /// The plain and TLS ports of each hub.
     hubs: BTreeMap<Part, [Port; 2]>,
 }
 
-/// A running region. Dropping it kills every process and removes its folder.
+/// A running region. Dropping it kills every process and removes its directory.
 #[derive(Debug)]
 pub struct HedwigRig {
-    // the processes go before their folder and ports do
+    // Declared first, so that the processes are dropped before their directory and ports.
     processes: BTreeMap<Part, Process>,
     parts: Vec<Part>,
     settings: BTreeMap<String, String>,
@@ -139,11 +142,11 @@ pub struct HedwigRig {
     folder: TempDir,
 }
 
-/// Hedwig and our own classes.
+/// The class path of Hedwig and the rig's own classes.
 fn classpath() -> Result<String> {
     let hedwig = cache::maven_jars("hedwig", POM)?;
-    let ours = cache::java_jar("hedwig-rig", &OURS, &hedwig, "")?;
-    Ok(format!("{}:{hedwig}", ours.display()))
+    let rig_jar = cache::java_jar("hedwig-rig", &SOURCES, &hedwig, "")?;
+    Ok(format!("{}:{hedwig}", rig_jar.display()))
 }
 
 /// Fetches and compiles what a [`HedwigRig`] needs, without booting one.
@@ -152,7 +155,7 @@ pub fn install() -> Result<()> {
 }
 
 impl HedwigRig {
-    /// A rig of ZooKeeper, bookie and two hubs, unless told otherwise.
+    /// Returns a builder for ZooKeeper, a bookie and two hubs.
     pub fn builder() -> Builder {
         Builder {
             parts: vec![Part::ZooKeeper, Part::Bookie, Part::Hub1, Part::Hub2],
@@ -166,7 +169,7 @@ impl HedwigRig {
         let classpath = classpath()?;
         let agent = clock_agent(&classpath)?;
         let folder =
-            tempfile::Builder::new().prefix("trimtab-hedwig-").tempdir().context("creating the rig's folder")?;
+            tempfile::Builder::new().prefix("trimtab-hedwig-").tempdir().context("creating the rig's directory")?;
         for name in ["zookeeper", "bookie", "log", "tmp"] {
             fs::create_dir_all(folder.path().join(name))?;
         }
@@ -193,7 +196,7 @@ impl HedwigRig {
 
     // ---- addresses
 
-    /// The rig's folder, gone when the rig is.
+    /// The rig's directory, which is removed on drop.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -227,7 +230,7 @@ impl HedwigRig {
     }
 
     fn write_shared_files(&self) -> Result<()> {
-        // Hub and bookie announce whatever this machine's own name resolves to.
+        // Hubs and the bookie advertise the address that the host name resolves to.
         let name = rustix::system::uname();
         let name = name.nodename().to_string_lossy().into_owned();
         self.write("hosts", &format!("127.0.0.1 localhost\n127.0.0.1 {name}\n"))?;
@@ -249,7 +252,7 @@ impl HedwigRig {
         all.push(format!("-Dlog4j.configuration=file:{}", file("log4j.properties")));
         all.push(format!("-Drig.level={}", if hub { "INFO" } else { "WARN" }));
         all.push(format!("-Djava.io.tmpdir={}", file("tmp")));
-        // A rig is thrown away; what matters is that a test does not wait for the disk.
+        // The data is disposable, so tests need not wait for the disk.
         all.push("-Dzookeeper.forceSync=no".into());
         all.extend(["-cp".into(), self.classpath.clone(), main.into()]);
         all.extend_from_slice(args);
@@ -288,7 +291,7 @@ impl HedwigRig {
     fn hub_config(&self, part: Part) -> String {
         let [plain, tls] = &self.ports.hubs[&part];
         let (region, other) = if part == Part::Remote { ("remote", Part::Hub1) } else { (REGION, Part::Remote) };
-        let both = self.parts.contains(&Part::Remote);
+        let has_remote = self.parts.contains(&Part::Remote);
         let mut all: BTreeMap<&str, String> = BTreeMap::from([
             ("zk_host", self.zk()),
             ("zk_timeout", "6000".into()),
@@ -296,7 +299,7 @@ impl HedwigRig {
             ("ssl_server_port", tls.number().to_string()),
             ("ssl_enabled", self.certificate.is_some().to_string()),
             ("region", region.into()),
-            ("regions", if both { self.hub(other) } else { String::new() }),
+            ("regions", if has_remote { self.hub(other) } else { String::new() }),
             ("max_entries_per_ledger", "20".into()),
             ("messages_consumed_thread_run_interval", "1000".into()),
             ("rebalance_interval_sec", "0".into()),
@@ -314,10 +317,10 @@ impl HedwigRig {
         all.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
     }
 
-    /// BookKeeper's metadata, once.
-    fn format(&self) -> Result<()> {
-        let mark = self.folder.path().join("formatted");
-        if mark.exists() {
+    /// Formats BookKeeper's metadata, unless that was already done.
+    fn format_metadata(&self) -> Result<()> {
+        let marker = self.folder.path().join("formatted");
+        if marker.exists() {
             return Ok(());
         }
         let args = ["-conf", "bookie.conf", "metaformat", "-nonInteractive"].map(str::to_owned);
@@ -325,15 +328,15 @@ impl HedwigRig {
         let mut command = Command::new(&spec.program);
         command.args(&spec.args).current_dir(&spec.folder);
         cache::run(&mut command, "install a JDK, 17 or newer").context("formatting BookKeeper's metadata")?;
-        fs::write(mark, "").context("noting that BookKeeper's metadata is formatted")
+        fs::write(marker, "").context("marking BookKeeper's metadata as formatted")
     }
 
-    /// Starts a part that does not run and waits until it answers.
+    /// Starts a stopped part and waits until it is ready.
     pub fn start(&mut self, part: Part) -> Result<()> {
         if let Some(process) = self.processes.get_mut(&part)
-            && process.runs()
+            && process.is_running()
         {
-            bail!("{} runs already", part.name());
+            bail!("{} is already running", part.name());
         }
         let name = part.name();
         let (heap_mb, main, args, address) = match part {
@@ -344,7 +347,7 @@ impl HedwigRig {
             }
             Part::Bookie => {
                 self.write("bookie.conf", &self.bookie_config())?;
-                self.format()?;
+                self.format_metadata()?;
                 let main = "org.apache.bookkeeper.proto.BookieServer";
                 (160, main, vec!["--conf".to_owned(), "bookie.conf".to_owned()], self.ports.bookie.address())
             }
@@ -356,14 +359,14 @@ impl HedwigRig {
         };
         let mut process = Process::start(&self.java(name, heap_mb, main, &args))?;
         process.wait_until(Duration::from_secs(90), || match part {
-            Part::ZooKeeper => four_letters(&address, "srvr").is_ok_and(|said| said.contains("Zxid")),
+            Part::ZooKeeper => four_letter_command(&address, "srvr").is_ok_and(|response| response.contains("Zxid")),
             _ => TcpStream::connect(&address).is_ok(),
         })?;
         self.processes.insert(part, process);
         Ok(())
     }
 
-    /// Stops a part; nothing happens when it does not run.
+    /// Stops a part, if it is running.
     pub fn stop(&mut self, part: Part) -> Result<()> {
         if let Some(mut process) = self.processes.remove(&part) {
             process.stop()?;
@@ -371,7 +374,7 @@ impl HedwigRig {
         Ok(())
     }
 
-    /// Kills a part without warning.
+    /// Kills a part with SIGKILL.
     pub fn kill9(&mut self, part: Part) -> Result<()> {
         self.process(part)?.kill9()?;
         self.processes.remove(&part);
@@ -384,12 +387,12 @@ impl HedwigRig {
         self.start(part)
     }
 
-    /// The process of a part that was started, to freeze, thaw or watch it.
+    /// The process of a started part, for example to freeze it.
     pub fn process(&mut self, part: Part) -> Result<&mut Process> {
-        self.processes.get_mut(&part).with_context(|| format!("{} does not run", part.name()))
+        self.processes.get_mut(&part).with_context(|| format!("{} is not running", part.name()))
     }
 
-    /// Stops everything, sets ZooKeeper's clock, and starts everything again: what is written from now on is of another day.
+    /// Restarts every running part with ZooKeeper's clock shifted, so that later writes get the shifted time.
     pub fn move_clock(&mut self, shift: Shift) -> Result<()> {
         let parts: Vec<Part> = self.processes.keys().copied().collect();
         parts.iter().rev().try_for_each(|part| self.stop(*part))?;
@@ -397,53 +400,54 @@ impl HedwigRig {
         parts.into_iter().try_for_each(|part| self.start(part))
     }
 
-    /// A hub setting for whatever hub is started from now on.
+    /// Overrides a setting for hubs that are started later.
     pub fn set(&mut self, key: &str, value: &str) {
         self.settings.insert(key.into(), value.into());
     }
 
-    // ---- talking to it
+    // ---- clients
 
-    /// Hedwig's own client in a process that does what it is told, going to the first hub first.
-    pub fn hands(&self) -> Result<Hands> {
-        self.hands_at(Part::Hub1)
+    /// Starts a client process whose default hub is the first.
+    pub fn client(&self) -> Result<HedwigClient> {
+        self.client_at(Part::Hub1)
     }
 
-    /// The same, going to another hub first.
-    pub fn hands_at(&self, part: Part) -> Result<Hands> {
+    /// Starts a client process whose default hub is `part`.
+    pub fn client_at(&self, part: Part) -> Result<HedwigClient> {
         let args = [self.hub(part), self.zk()];
-        Ok(Hands(JavaClient::start(&self.java(&format!("client-{}", part.name()), 128, "HedwigHands", &args))?))
+        Ok(HedwigClient(JavaClient::start(&self.java(&format!("client-{}", part.name()), 128, "HedwigHands", &args))?))
     }
 
-    /// ZooKeeper's last transaction id: the same before and after means that nobody wrote anything.
+    /// ZooKeeper's last transaction id. If it is unchanged, nothing was written.
     pub fn zk_last_zxid(&self) -> Result<u64> {
-        let said = four_letters(&self.zk(), "srvr")?;
-        let zxid = said.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).context("srvr names no zxid")?;
-        u64::from_str_radix(zxid.trim(), 16).context("the zxid is no number")
+        let response = four_letter_command(&self.zk(), "srvr")?;
+        let zxid =
+            response.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).context("the srvr response has no zxid")?;
+        u64::from_str_radix(zxid.trim(), 16).context("parsing the zxid")
     }
 
-    /// Whether a hub's log has a text since its first start.
+    /// Whether a part has logged `text` since its first start.
     pub fn log_has(&self, part: Part, text: &str) -> bool {
         let log = self.folder.path().join(format!("log/{}.log", part.name()));
         fs::read_to_string(log).is_ok_and(|log| log.contains(text))
     }
 }
 
-/// Hedwig's own client; the commands are described in `java/hedwig/HedwigHands.java`.
+/// A process that runs Hedwig's own client. `java/hedwig/HedwigHands.java` describes its commands.
 #[derive(Debug)]
-pub struct Hands(JavaClient);
+pub struct HedwigClient(JavaClient);
 
-/// A topic as Hedwig's own classes decode it.
+/// A topic's metadata, as decoded by Hedwig's own classes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
-    /// Ledger, first message, last message.
+pub struct TopicMetadata {
+    /// The id, first message and last message of each ledger.
     pub ledgers: Vec<(i64, Option<u64>, Option<u64>)>,
-    /// By name: pointer, version, time of the last write in milliseconds.
+    /// The consume pointer, node version and modification time (ms) of each subscriber, by name.
     pub subscribers: BTreeMap<String, (u64, i32, i64)>,
 }
 
-impl Shown {
-    /// The end of the last closed ledger, 0 without one.
+impl TopicMetadata {
+    /// The last message of the last closed ledger, or 0 if none is closed.
     pub fn last_closed(&self) -> u64 {
         self.ledgers.iter().filter_map(|(_, _, end)| *end).max().unwrap_or(0)
     }
@@ -454,18 +458,18 @@ impl Shown {
     }
 }
 
-impl Hands {
-    /// Does one command and returns what it had to tell.
+impl HedwigClient {
+    /// Runs a command and returns its output.
     pub fn run(&mut self, command: &str) -> Result<String> {
         self.0.run(command)
     }
 
-    /// Does several commands, one after the other.
+    /// Runs several commands in order.
     pub fn run_all<'a>(&mut self, commands: impl IntoIterator<Item = &'a str>) -> Result<Vec<String>> {
         self.0.run_all(commands)
     }
 
-    /// Subscribers at 0 of a topic that no hub has taken yet.
+    /// Creates subscribers at position 0 for a topic that no hub owns yet.
     pub fn prepare(&mut self, topic: &str, subscribers: &[&str]) -> Result<()> {
         let names: Vec<String> = subscribers.iter().map(|name| word(name)).collect();
         self.run(&format!("prepare {TOPICS} {} {}", word(topic), names.join(" "))).map(drop)
@@ -476,36 +480,36 @@ impl Hands {
         self.0.process()
     }
 
-    /// A topic's metadata.
-    pub fn show(&mut self, topic: &str) -> Result<Shown> {
+    /// Reads a topic's metadata.
+    pub fn show(&mut self, topic: &str) -> Result<TopicMetadata> {
         self.show_at(TOPICS, topic)
     }
 
-    /// A topic's metadata in another region.
-    pub fn show_at(&mut self, root: &str, topic: &str) -> Result<Shown> {
-        let told = self.run(&format!("show {root} {}", word(topic)))?;
+    /// Reads the metadata of a topic below `root`, such as that of another region.
+    pub fn show_at(&mut self, root: &str, topic: &str) -> Result<TopicMetadata> {
+        let output = self.run(&format!("show {root} {}", word(topic)))?;
         let part = |name: &str| {
-            let found = told.split(' ').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
+            let found = output.split(' ').find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
             found.map(|list| list.split(',').filter(|item| !item.is_empty()).collect::<Vec<_>>()).unwrap_or_default()
         };
         let number = |text: &str| (text != "-").then(|| text.parse()).transpose().context("not a number");
-        let mut shown = Shown { ledgers: Vec::new(), subscribers: BTreeMap::new() };
+        let mut metadata = TopicMetadata { ledgers: Vec::new(), subscribers: BTreeMap::new() };
         for ledger in part("ledgers") {
             let [id, start, end] = ledger.split(':').collect::<Vec<_>>()[..] else { bail!("not a ledger: {ledger}") };
-            shown.ledgers.push((id.parse()?, number(start)?, number(end)?));
+            metadata.ledgers.push((id.parse()?, number(start)?, number(end)?));
         }
         for sub in part("subs") {
             let [name, pointer, version, mtime] = sub.split(':').collect::<Vec<_>>()[..] else {
                 bail!("not a subscriber: {sub}")
             };
-            shown.subscribers.insert(name.to_owned(), (pointer.parse()?, version.parse()?, mtime.parse()?));
+            metadata.subscribers.insert(name.to_owned(), (pointer.parse()?, version.parse()?, mtime.parse()?));
         }
-        Ok(shown)
+        Ok(metadata)
     }
 
-    /// Ledgers that BookKeeper has.
+    /// Lists the ledgers that exist in BookKeeper.
     pub fn bookkeeper_ledgers(&mut self) -> Result<Vec<i64>> {
-        let told = self.run("ls /ledgers")?;
-        Ok(told.split(' ').filter_map(|name| name.strip_prefix('L')?.parse().ok()).collect())
+        let output = self.run("ls /ledgers")?;
+        Ok(output.split(' ').filter_map(|name| name.strip_prefix('L')?.parse().ok()).collect())
     }
 }

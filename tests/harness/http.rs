@@ -1,6 +1,6 @@
-//! A blocking HTTP/1.1 client for loopback: one request a connection, no TLS, redirects followed by hand.
+//! A blocking HTTP/1.1 client for loopback, with one request per connection and no TLS.
 //!
-//! The blocking client of `reqwest` may not be used inside an async test, and a rig needs no more than this.
+//! The blocking client of `reqwest` cannot be used inside an async test, and the rigs need no more than this.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Reply {
     /// Status code.
@@ -38,7 +38,7 @@ impl Reply {
     }
 }
 
-/// One request, following up to five redirects with method and body kept.
+/// Sends a request and follows redirects with the same method and body, for at most 5 requests.
 pub fn request(method: &str, url: &str, token: Option<&str>, json: Option<&str>) -> Result<Reply> {
     let mut url = url.to_owned();
     for _ in 0..5 {
@@ -51,7 +51,7 @@ pub fn request(method: &str, url: &str, token: Option<&str>, json: Option<&str>)
     bail!("too many redirects, the last to {url}")
 }
 
-/// One request without redirects.
+/// Sends a request without following redirects.
 pub fn once(method: &str, url: &str, token: Option<&str>, json: Option<&str>, timeout: Duration) -> Result<Reply> {
     let rest = url.strip_prefix("http://").with_context(|| format!("not a plain HTTP address: {url}"))?;
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -74,11 +74,11 @@ pub fn once(method: &str, url: &str, token: Option<&str>, json: Option<&str>, ti
     }
     stream.write_all(format!("{head}\r\n{body}").as_bytes())?;
     let mut raw = Vec::new();
-    stream.read_to_end(&mut raw).with_context(|| format!("{method} {url}: reading the answer"))?;
+    stream.read_to_end(&mut raw).with_context(|| format!("{method} {url}: reading the response"))?;
     parse(&raw).with_context(|| format!("{method} {url}"))
 }
 
-/// Text as a value in the query of an address.
+/// Percent-encodes `text` for use as a query value.
 pub fn percent_encoded(text: &str) -> String {
     let encoded = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
@@ -88,7 +88,7 @@ pub fn percent_encoded(text: &str) -> String {
 }
 
 fn parse(raw: &[u8]) -> Result<Reply> {
-    let end = raw.windows(4).position(|w| w == b"\r\n\r\n").context("the answer has no end of headers")?;
+    let end = raw.windows(4).position(|w| w == b"\r\n\r\n").context("the response headers are incomplete")?;
     let head = String::from_utf8_lossy(raw.get(..end).unwrap_or_default()).into_owned();
     let mut body = raw.get(end + 4..).unwrap_or_default().to_vec();
     let mut lines = head.split("\r\n");
@@ -105,18 +105,18 @@ fn parse(raw: &[u8]) -> Result<Reply> {
 fn unchunk(mut raw: &[u8]) -> Result<Vec<u8>> {
     let mut out = Vec::new();
     loop {
-        let line = raw.windows(2).position(|w| w == b"\r\n").context("a chunk without a size")?;
+        let line = raw.windows(2).position(|w| w == b"\r\n").context("a chunk has no size")?;
         let size = std::str::from_utf8(&raw[..line])?
             .split(';')
             .next()
             .and_then(|s| usize::from_str_radix(s.trim(), 16).ok())
-            .context("a chunk's size is no number")?;
+            .context("a chunk size is not a number")?;
         let from = line + 2;
         if size == 0 {
             return Ok(out);
         }
-        out.extend_from_slice(raw.get(from..from + size).context("a chunk is cut off")?);
-        raw = raw.get(from + size + 2..).context("a chunk has no end")?;
+        out.extend_from_slice(raw.get(from..from + size).context("a chunk is truncated")?);
+        raw = raw.get(from + size + 2..).context("a chunk has no terminator")?;
     }
 }
 
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_off_answers_are_errors() {
+    fn truncated_responses_are_errors() {
         for raw in [&b"HTTP/1.1 200 OK\r\n"[..], b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nabc"] {
             assert!(parse(raw).is_err());
         }

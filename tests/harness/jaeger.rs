@@ -1,4 +1,4 @@
-//! A real Jaeger: its receiver, its store in memory and its query service.
+//! A real Jaeger: its receiver, in-memory store and query service.
 
 use std::time::Duration;
 
@@ -11,7 +11,10 @@ use crate::http::{once, percent_encoded};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
-/// A server.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Told;
+
+/// A running Jaeger.
 #[derive(Debug)]
 pub struct Jaeger {
     otlp: Port,
@@ -20,29 +23,29 @@ pub struct Jaeger {
     _folder: TempDir,
 }
 
-/// A span, as Jaeger tells it.
+/// A span as Jaeger's query service returns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct JaegerSpan {
     /// Its id, hexadecimal.
     pub id: String,
-    /// Its parent's id; empty for the first of a trace.
+    /// Its parent's id; empty for a root span.
     pub parent: String,
     /// Its name.
     pub name: String,
-    /// `trimtab.role` of the process that made it.
+    /// `trimtab.role` of the process that created it.
     pub role: String,
     /// Its attributes as JSON.
     pub attributes: Value,
 }
 
 impl Jaeger {
-    /// Starts one, if it is in the cache or `TRIMTAB_TEST_JAEGER` asks to build it.
+    /// Starts Jaeger, if it is cached or `TRIMTAB_TEST_JAEGER` is set.
     ///
     /// # Errors
-    /// When it cannot be built or does not start.
+    /// If it cannot be built or does not start.
     pub fn start() -> Result<Option<Jaeger>> {
         let Some(program) = cache::jaeger()? else { return Ok(None) };
-        let folder = tempfile::tempdir().context("making a folder for Jaeger")?;
+        let folder = tempfile::tempdir().context("creating Jaeger's directory")?;
         let (otlp, query) = (Port::take()?, Port::take()?);
         let mut process = Process::start(&Spec {
             name: "jaeger".to_owned(),
@@ -64,20 +67,20 @@ impl Jaeger {
         format!("http://{}", self.otlp.address())
     }
 
-    fn ask(&self, path: &str) -> Result<Value> {
+    fn get(&self, path: &str) -> Result<Value> {
         let url = format!("http://{}/api/{path}", self.query.address());
-        let answer = once("GET", &url, None, None, Duration::from_secs(20))?.ok()?.json()?;
-        ensure!(answer["errors"].as_array().is_none_or(Vec::is_empty), "{path}: {answer}");
-        Ok(answer["data"].clone())
+        let response = once("GET", &url, None, None, Duration::from_secs(20))?.ok()?.json()?;
+        ensure!(response["errors"].as_array().is_none_or(Vec::is_empty), "{path}: {response}");
+        Ok(response["data"].clone())
     }
 
     /// Ids of the traces of a service that have a span with this attribute.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If the query fails.
     pub fn find(&self, service: &str, attribute: &str, value: &str) -> Result<Vec<String>> {
         let tags = percent_encoded(&serde_json::json!({ attribute: value }).to_string());
-        let found = self.ask(&format!("traces?service={service}&tags={tags}&lookback=1h&limit=20"))?;
+        let found = self.get(&format!("traces?service={service}&tags={tags}&lookback=1h&limit=20"))?;
         let ids = found.as_array().into_iter().flatten().filter_map(|trace| trace["traceID"].as_str());
         Ok(ids.map(str::to_owned).collect())
     }
@@ -85,9 +88,9 @@ impl Jaeger {
     /// The spans of a trace.
     ///
     /// # Errors
-    /// When it does not answer, or there is no such trace.
-    pub fn trace(&self, id: &str) -> Result<Vec<Told>> {
-        let found = self.ask(&format!("traces/{id}"))?;
+    /// If the query fails or the trace does not exist.
+    pub fn trace(&self, id: &str) -> Result<Vec<JaegerSpan>> {
+        let found = self.get(&format!("traces/{id}"))?;
         let trace = &found[0];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let tag = |tags: &Value, key: &str| {
@@ -95,18 +98,19 @@ impl Jaeger {
             tags.find(|tag| tag["key"] == key).map(|tag| text(&tag["value"])).unwrap_or_default()
         };
         let spans = trace["spans"].as_array().with_context(|| format!("trace {id}: {found}"))?;
-        let told = spans.iter().map(|span| {
+        let converted = spans.iter().map(|span| {
             let process = &trace["processes"][text(&span["processID"])];
             let mut references = span["references"].as_array().into_iter().flatten();
-            let parent = references.find(|of| of["refType"] == "CHILD_OF" && of["traceID"] == span["traceID"]);
-            Told {
+            let parent = references
+                .find(|reference| reference["refType"] == "CHILD_OF" && reference["traceID"] == span["traceID"]);
+            JaegerSpan {
                 id: text(&span["spanID"]),
-                parent: parent.map(|of| text(&of["spanID"])).unwrap_or_default(),
+                parent: parent.map(|reference| text(&reference["spanID"])).unwrap_or_default(),
                 name: text(&span["operationName"]),
                 role: tag(&process["tags"], "trimtab.role"),
                 attributes: span["tags"].clone(),
             }
         });
-        Ok(told.collect())
+        Ok(converted.collect())
     }
 }

@@ -1,4 +1,4 @@
-//! Java on loopback: flags for small JVMs, shifted clocks, and a client process that takes commands.
+//! JVM support: flags for small JVMs, shifted clocks, and a client process that reads commands.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub struct Shift {
 }
 
 impl Shift {
-    /// The true time.
+    /// The real time.
     pub const NONE: Self = Self { millis: 0 };
 
     /// This many days ago.
@@ -31,7 +31,7 @@ impl Shift {
         Self { millis: -days * 86_400_000 }
     }
 
-    /// Any offset in milliseconds; negative ones lie in the past.
+    /// An offset in milliseconds; negative values are in the past.
     pub const fn millis(millis: i64) -> Self {
         Self { millis }
     }
@@ -46,7 +46,7 @@ impl Shift {
 pub(crate) const FAST_START: [&str; 3] =
     ["-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"];
 
-/// Flags of every JVM: quick to start, small, and with the packages open that BookKeeper and Netty reach into.
+/// The flags of every JVM: fast start, small heap, and access to the JDK packages that BookKeeper and Netty use.
 pub(crate) fn flags(heap_mb: u32, shift: Shift, agent: &Path) -> Vec<String> {
     let mut flags: Vec<String> = [
         "-XX:+UseSerialGC",
@@ -82,13 +82,13 @@ pub(crate) fn flags(heap_mb: u32, shift: Shift, agent: &Path) -> Vec<String> {
     flags
 }
 
-/// Makes a key store (PKCS12, password `rig-password`) with a certificate for loopback, and tells the certificate (PEM).
+/// Creates a key store (PKCS12, password `rig-password`) with a loopback certificate and returns that as PEM.
 pub(crate) fn self_signed(store: &Path) -> Result<String> {
     let keytool = |args: &[&str]| {
         let mut keytool = Command::new("keytool");
         keytool.args(args).args(["-alias", "rig", "-storetype", "PKCS12"]);
         keytool.args(["-storepass", "rig-password", "-keystore"]).arg(store);
-        cache::run(&mut keytool, "install a JDK, 17 or newer").context("making a certificate")
+        cache::run(&mut keytool, "install a JDK, 17 or newer").context("creating a certificate")
     };
     keytool(&[
         "-genkeypair",
@@ -106,23 +106,24 @@ pub(crate) fn self_signed(store: &Path) -> Result<String> {
     keytool(&["-exportcert", "-rfc"])
 }
 
-/// The agent that [`flags`] names; `classpath` must have ASM.
+/// Builds the clock agent for [`flags`]. `classpath` must contain ASM.
 pub(crate) fn clock_agent(classpath: &str) -> Result<PathBuf> {
     let manifest = "Premain-Class: ShiftedClock\nCan-Retransform-Classes: true\n";
     cache::java_jar("shifted-clock", &[CLOCK], classpath, manifest)
 }
 
-/// A word for a command line of [`JavaClient`]: whatever would end it or make it an option is percent-encoded.
+/// Encodes an argument of a [`JavaClient`] command. Characters that would end it or make it an option are
+/// percent-encoded.
 pub fn word(text: &str) -> String {
-    percent(text, b"-._~/:,#\"{}[]")
+    percent_encode(text, b"-._~/:,#\"{}[]")
 }
 
-/// Percent-encodes everything but letters, digits, `-._~` (for one segment of an admin path).
+/// Percent-encodes one segment of an admin path: everything except letters, digits and `-._~`.
 pub fn segment(text: &str) -> String {
-    percent(text, b"-._~")
+    percent_encode(text, b"-._~")
 }
 
-fn percent(text: &str, keep: &[u8]) -> String {
+fn percent_encode(text: &str, keep: &[u8]) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || keep.contains(&byte) {
@@ -139,11 +140,11 @@ fn percent(text: &str, keep: &[u8]) -> String {
 pub struct Listed {
     /// Its id.
     pub id: i64,
-    /// Its entries, if need be as BookKeeper knows them; -1 when BookKeeper does not know the ledger.
+    /// Its number of entries, from BookKeeper if the list has none; -1 if BookKeeper does not have the ledger.
     pub entries: i64,
-    /// Its bytes.
+    /// Its size in bytes.
     pub bytes: i64,
-    /// When it was closed, 0 if the list does not say.
+    /// When it was closed, or 0 if the list has no timestamp.
     pub closed_ms: i64,
 }
 
@@ -171,33 +172,33 @@ impl JavaClient {
         Ok(Self { process, stdin, answers, timeout: Duration::from_secs(180) })
     }
 
-    /// Does one command and returns what it had to tell. The commands are described in `java/pulsar/RigClient.java`;
-    /// words that may hold blanks, `=` or `%` must go through [`word`].
+    /// Runs a command and returns its output. `java/pulsar/RigClient.java` describes the commands. Arguments that may
+    /// contain spaces, `=` or `%` must be encoded with [`word`].
     pub fn run(&mut self, command: &str) -> Result<String> {
         let mut answers = self.run_all([command])?;
         answers.pop().context("no answer")
     }
 
-    /// What is in a node of ZooKeeper.
+    /// Reads the value of a ZooKeeper node.
     pub fn get(&mut self, path: &str) -> Result<Vec<u8>> {
         let answer = self.run(&format!("get {}", word(path)))?;
         STANDARD.decode(answer.trim()).with_context(|| format!("`get {path}`: {answer:?}"))
     }
 
-    /// Writes a node of ZooKeeper, which it makes where there is none.
+    /// Writes a ZooKeeper node, creating it if necessary.
     pub fn put(&mut self, path: &str, value: &[u8]) -> Result<()> {
         self.run(&format!("put {} {}", word(path), word(&STANDARD.encode(value)))).map(|_| ())
     }
 
-    /// Does several commands, handed over at once, one after the other; fails at the first that failed.
+    /// Sends several commands in one batch. They run in order, and the error is that of the first that failed.
     pub fn run_all<'a>(&mut self, commands: impl IntoIterator<Item = &'a str>) -> Result<Vec<String>> {
         let commands: Vec<&str> = commands.into_iter().collect();
         let mut lines = commands.join("\n");
         lines.push('\n');
         self.stdin
             .write_all(lines.as_bytes())
-            .with_context(|| format!("the client is gone; {}", self.process.tail()))?;
-        let mut told = Vec::with_capacity(commands.len());
+            .with_context(|| format!("the client has exited; {}", self.process.tail()))?;
+        let mut outputs = Vec::with_capacity(commands.len());
         let mut failure = None;
         for command in commands {
             let answer = match self.answers.recv_timeout(self.timeout) {
@@ -206,27 +207,28 @@ impl JavaClient {
                     bail!("no answer to `{command}` within {} s; {}", self.timeout.as_secs(), self.process.tail())
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    bail!("the client ended at `{command}`; {}", self.process.tail())
+                    bail!("the client exited during `{command}`; {}", self.process.tail())
                 }
             };
             match answer.strip_prefix("ok") {
-                Some(rest) => told.push(rest.trim_start().to_owned()),
+                Some(rest) => outputs.push(rest.trim_start().to_owned()),
                 None => {
                     failure.get_or_insert_with(|| format!("`{command}`: {answer}"));
                 }
             }
         }
         match failure {
-            None => Ok(told),
-            Some(what) => bail!("{what}"),
+            None => Ok(outputs),
+            Some(message) => bail!("{message}"),
         }
     }
 
-    /// The ledgers that a managed ledger lists (path below `/managed-ledgers`), in the order of the list. Read from the
-    /// metadata alone, so no broker loads anything.
+    /// Returns the ledgers of a managed ledger (a path below `/managed-ledgers`) in list order. Only metadata is read,
+    /// so no broker loads the topic.
     pub fn listed(&mut self, managed_ledger: &str) -> Result<Vec<Listed>> {
-        let told = self.run(&format!("listed {}", word(managed_ledger)))?;
-        told.split_whitespace()
+        let output = self.run(&format!("listed {}", word(managed_ledger)))?;
+        output
+            .split_whitespace()
             .map(|ledger| {
                 let fields: Vec<i64> = ledger.split(':').map(str::parse).collect::<Result<_, _>>()?;
                 let &[id, entries, bytes, closed_ms] = &fields[..] else { bail!("not a ledger: {ledger}") };

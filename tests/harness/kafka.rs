@@ -1,4 +1,4 @@
-//! Kafka on loopback: brokers and controllers of several releases, a client that takes commands, and Kafka's own log
+//! Kafka on loopback: brokers and controllers of several releases, a client that reads commands, and Kafka's own log
 //! loader as the reference for recovered log dirs.
 //!
 //! ```no_run
@@ -28,23 +28,26 @@ mod release;
 mod zookeeper;
 
 pub use config::Role;
-pub use loader::{Load, Loaded, Loader};
+pub use loader::{LoadOptions, LoadResult, Loader};
 pub use mess::{Mess, mess};
 pub use node::{Builder, KafkaRig};
 pub use release::{Release, classpath};
 pub use zookeeper::ZooKeeper;
 
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Load, Loaded};
+
 /// Unpacks a captured log dir of `tests/data/kafka` into `to`.
 ///
 /// # Panics
-/// When it cannot be unpacked.
+/// If it cannot be unpacked.
 pub fn unpack(name: &str, to: &Path) {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/kafka").join(name);
     let status = Command::new("tar").arg("--zstd").arg("-xSf").arg(&archive).arg("-C").arg(to).status();
     assert!(status.expect("tar and zstd are installed").success(), "{}", archive.display());
 }
 
-/// Copies a folder, holes in files kept.
+/// Copies a directory and keeps sparse files sparse.
 pub fn copy(from: &Path, to: &Path) -> Result<()> {
     let mut command = Command::new("cp");
     command.args(["-a", "--sparse=always"]).arg(from).arg(to);

@@ -1,15 +1,16 @@
-//! Rigs: the real systems, booted on loopback for a test and stopped when it ends.
+//! Rigs: real systems that are started on loopback for a test and stopped when it ends.
 //!
-//! A rig takes free ports and a temporary folder, waits by asking the system whether it is ready, and stops everything it
-//! started when it is dropped, or, should the test die first, when the watcher in [`process`] notices. Everything here is
-//! synchronous, so plain and async tests use it alike (wrap slow calls in `spawn_blocking` where that matters).
+//! A rig uses free ports and a temporary directory, and polls the system until it is ready. Its processes are stopped
+//! on drop or, if the test process dies first, by the watcher in [`process`]. The rigs are synchronous, so both plain
+//! and async tests can use them; wrap slow calls in `spawn_blocking` where that matters.
 //!
-//! What has to be fetched or built once (class paths, `nats-server`, compiled helpers, the finished mess) lives in the
-//! cache folder of [`cache`], outside the tree. A missing tool is an error that names it, never a skipped test.
+//! Class paths, `nats-server`, compiled helpers and seeded clusters are downloaded or built once and kept in the
+//! [`cache`], outside the source tree. A missing tool is an error that names it, never a skipped test.
 
 pub mod book;
 pub mod browser;
 pub mod cache;
+mod compat;
 pub mod dice;
 pub mod eventually;
 pub mod formats;
@@ -37,7 +38,7 @@ pub mod zk_liar;
 pub mod zk_proxy;
 pub mod zookeeper;
 
-/// Now, in milliseconds since 1970.
+/// The current Unix time in milliseconds.
 pub fn now_ms() -> i64 {
     std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)

@@ -1,13 +1,14 @@
-//! A cluster as years of use leave it: every combination of policy and cursor that trimtab has to tell apart.
+//! A seeded Pulsar cluster with every combination of policy and cursor that trimtab has to distinguish.
 //!
-//! The cluster lives three times, with clocks 90 days ago, 8 days ago and now, so the ages in ledgers, cursors and nodes are
-//! real ones. Everything stands in the tenant `attic`, a namespace a theme; [`TOPICS`] says what should become of each topic.
-//! The grown state is packed into the cache, and later runs unpack it within seconds. It counts from [`Mess::made_ms`];
-//! a state older than five days is grown anew, long before any of its ages cross a limit.
+//! The cluster is started three times, with its clock set to 90 days ago, 8 days ago and now, so ledgers, cursors and
+//! nodes have real ages. All topics are in the tenant `attic`, with one namespace per theme; [`TOPICS`] lists the
+//! expected result for each. The seeded state is archived in the cache, and later runs unpack it within seconds. Ages
+//! count from [`SeededCluster::made_ms`]. A state older than 5 days is seeded again, long before any age crosses a
+//! limit.
 //!
-//! A namespace that must keep its old state is used in the first life only. When a client's look-up makes a broker take a
-//! bundle, the broker loads every topic of it, trims them, and at unloading writes their cursors anew. For the same reason
-//! a test that calls a broker about one namespace must not expect that namespace's neighbours to stay as they were.
+//! A namespace that must keep its old state is used only during the first start. When a client's lookup makes a broker
+//! acquire a bundle, the broker loads and trims all its topics, and rewrites their cursors when it unloads them. For
+//! the same reason, a test that calls a broker about one topic must not expect its neighbours to stay unchanged.
 
 mod growth;
 mod validation;
@@ -24,35 +25,35 @@ use crate::java::JavaClient;
 use crate::now_ms;
 use crate::pulsar::{self, Builder, PulsarRig};
 
-/// What should become of a topic today, when subscriptions count as abandoned after a day.
+/// The expected result for a topic today, if subscriptions count as stale after a day.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Fate {
-    /// One trim through the broker frees so many of its ledgers, empty ones not counted (loading drops an empty last one).
+    /// One trim frees this many non-empty ledgers. (Loading the topic drops an empty last ledger.)
     Trim(usize),
-    /// The same, after messages beyond their time to live were expired.
+    /// Like `Trim`, after the messages past their TTL are expired.
     ExpireThenTrim(usize),
-    /// Ledgers are past retention, but a cursor stands before them.
+    /// Ledgers are past retention, but a cursor has not passed them.
     Blocked,
-    /// Its only data is in the last ledger; a visit starts the clock, and nothing else.
+    /// Its only data is in the last ledger. Loading the topic starts the retention clock and frees nothing.
     StartClock,
-    /// Policy keeps it.
+    /// Its policy retains the data.
     Keep,
-    /// Nothing there to free.
+    /// There is nothing to free.
     Nothing,
-    /// Never to be touched: no policies, a name of old, a shadow, loaded by a broker.
+    /// It must not be touched: it has no policies or a legacy name, is a shadow, or is loaded by a broker.
     Skip,
-    /// A person has to look: a partition without its partitioned topic.
+    /// An operator must review it: a partition without its partitioned topic.
     Report,
 }
 
-/// A topic of the mess.
+/// A topic of the seeded cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Topic {
-    /// Namespace and local name below the tenant `attic`, as a person writes it.
+    /// `namespace/topic` in the tenant `attic`, not encoded.
     pub name: &'static str,
-    /// What should become of it.
+    /// The expected result.
     pub fate: Fate,
-    /// Subscriptions that nobody used for 90 days and that hold messages back.
+    /// Subscriptions that have a backlog and have been unused for 90 days.
     pub stale: &'static [&'static str],
 }
 
@@ -62,14 +63,17 @@ const fn topic(name: &'static str, fate: Fate, stale: &'static [&'static str]) -
 
 use Fate::{Blocked, ExpireThenTrim, Keep, Nothing, Report, Skip, StartClock, Trim};
 
-/// Every topic of the tenant that is no system topic, apart from [`BULK`] plain ones, `bulk/t000` and so on, each `Trim(3)`.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Mess;
+
+/// The tenant's topics, except system topics and the [`BULK`] plain ones (`bulk/t000` and so on, each `Trim(3)`).
 pub const TOPICS: &[Topic] = &[
-    // no policy at all: the broker's default of 0/0, so even the last ledger goes
+    // no policy: the broker's default retention of 0/0 frees even the last ledger
     topic("bare/consumed", Trim(1), &[]),
     topic("bare/backlog", Blocked, &["s"]),
     topic("bare/nosubs", Trim(1), &[]),
     topic("zero/consumed", Trim(1), &[]),
-    // seven days, any size
+    // retention of 7 days, no size limit
     topic("week/caught-up", Trim(4), &[]),
     topic("week/lagging", Trim(1), &["slow"]),
     topic("week/abandoned", Blocked, &["gone"]),
@@ -78,20 +82,20 @@ pub const TOPICS: &[Topic] = &[
     topic("week/boundary", Trim(2), &["s"]),
     topic("week/exact", Trim(4), &[]),
     topic("week/tiny", StartClock, &[]),
-    // by size: 1 MB; 2 MB that came after the topic was closed; 2 MB or seven days
+    // retention by size: 1 MB; 2 MB, set after the topic was closed; 2 MB or 7 days
     topic("size/big", Keep, &[]),
     topic("size/small", Keep, &[]),
     topic("shrunk/big", Trim(2), &[]),
     topic("either/big", Trim(2), &[]),
     topic("forever/caught-up", Keep, &[]),
-    // a day to live, without retention and with seven days
+    // TTL of 1 day, without retention and with 7 days
     topic("ttl/abandoned", ExpireThenTrim(5), &["gone"]),
     topic("ttlweek/abandoned", ExpireThenTrim(4), &["gone"]),
-    // what works on loaded topics only
+    // policies that a broker applies only to loaded topics
     topic("quota/abandoned", Blocked, &["gone"]),
     topic("agequota/abandoned", Blocked, &["gone"]),
     topic("expiry/abandoned", Blocked, &["gone"]),
-    // policies of single topics over seven days: an hour, for ever, an hour to live
+    // topic policies that override 7 days: retention of 1 hour, infinite retention, TTL of 1 hour
     topic("topical/short", Trim(4), &[]),
     topic("topical/long", Keep, &[]),
     topic("topical/ttl", ExpireThenTrim(4), &["gone"]),
@@ -106,13 +110,13 @@ pub const TOPICS: &[Topic] = &[
     topic("names/x&y=z", Trim(2), &[]),
     topic("names/UPPER.low_er-1", Trim(2), &[]),
     topic("names/subs", Blocked, &["a/b", "a b", "ü#?"]),
-    // partitions; two whose partitioned topic is gone
+    // partitions, two of them without their partitioned topic
     topic("parts/p-partition-0", Trim(3), &[]),
     topic("parts/p-partition-1", Trim(3), &[]),
     topic("parts/p-partition-2", Trim(3), &[]),
     topic("parts/stray-partition-0", Report, &[]),
     topic("parts/stray-partition-1", Report, &[]),
-    // the cursors and ledgers that features leave
+    // cursors and ledgers created by broker features
     topic("dedup/t", Trim(6), &[]),
     topic("compact/t", Trim(4), &[]),
     topic("txn/t", Trim(1), &["s"]),
@@ -120,7 +124,7 @@ pub const TOPICS: &[Topic] = &[
     topic("repl/t", Trim(2), &[]),
     topic("offload/t", Trim(4), &[]),
     topic("delayed/t", Keep, &[]),
-    // oddities
+    // edge cases
     topic("odd/terminated", Trim(4), &[]),
     topic("odd/empty", Keep, &[]),
     topic("odd/zero-bytes", Nothing, &[]),
@@ -129,12 +133,12 @@ pub const TOPICS: &[Topic] = &[
     topic("lost/first", Trim(4), &[]),
     topic("lost/last", Trim(4), &[]),
     topic("halfgone/t", Skip, &[]),
-    // every compression of the metadata; every other message read
+    // each metadata compression type; every second message is acknowledged
     topic("zip/lz4", Blocked, &["s"]),
     topic("zip/zstd", Blocked, &["s"]),
     topic("zip/zlib", Blocked, &["s"]),
     topic("zip/snappy", Blocked, &["s"]),
-    // closed eight days ago; its neighbour in this namespace is used now
+    // closed 8 days ago; the topics in `live` are in use today
     topic("recent/eight-days", Trim(1), &[]),
     topic("live/mixed", Keep, &[]),
     topic("live/fresh", Keep, &[]),
@@ -142,44 +146,44 @@ pub const TOPICS: &[Topic] = &[
     topic("crash/t", Keep, &[]),
 ];
 
-/// How many plain topics there are besides.
+/// The number of plain topics in addition to [`TOPICS`].
 pub const BULK: usize = 24;
 
-/// Ledgers that were put into BookKeeper directly, by id.
+/// The ids of ledgers that no topic lists.
 #[derive(Debug, Clone, Default)]
 pub struct Ledgers {
-    /// Referenced by nothing, closed, tagged as Pulsar's: to be deleted.
+    /// Unreferenced, closed and tagged as Pulsar's. They are to be deleted.
     pub orphans: Vec<i64>,
-    /// The same, never closed: a writer may live.
+    /// Like `orphans`, but never closed, so a writer may still be alive.
     pub open: Vec<i64>,
-    /// Just made: perhaps on their way into a list.
+    /// Just created, so a topic may be about to list them.
     pub young: Vec<i64>,
-    /// Of other applications: never to be touched.
+    /// Owned by other applications. They must not be touched.
     pub foreign: Vec<i64>,
 }
 
-/// The mess, running: ZooKeeper, bookie, broker, and whatever was asked for besides.
+/// The running seeded cluster: ZooKeeper, a bookie and a broker by default.
 #[derive(Debug)]
-pub struct Mess {
+pub struct SeededCluster {
     /// The cluster.
     pub rig: PulsarRig,
-    /// When it was finished; ages count from here.
+    /// When seeding finished. Ages count from this time.
     pub made_ms: i64,
-    /// Ledgers of interest.
+    /// The ledgers that no topic lists.
     pub ledgers: Ledgers,
 }
 
 const MAX_AGE_MS: i64 = 5 * 86_400_000;
 
-impl Mess {
-    /// The mess with one broker.
+impl SeededCluster {
+    /// Starts the cluster with one broker.
     pub fn start() -> Result<Self> {
         Self::start_with(PulsarRig::builder())
     }
 
-    /// The mess in a rig of one's own making: a second broker, tokens, settings, ZooKeeper alone.
+    /// Starts the cluster in a custom rig, for example with a second broker, tokens, other settings or only ZooKeeper.
     pub fn start_with(builder: Builder) -> Result<Self> {
-        let folder = Self::grown()?;
+        let folder = Self::seeded()?;
         let note: Value = serde_json::from_str(&fs::read_to_string(folder.join("note.json"))?)?;
         let ids = |key: &str| {
             let list = note.get(key).and_then(Value::as_array);
@@ -187,7 +191,7 @@ impl Mess {
         };
         Ok(Self {
             rig: builder.restore(&folder.join("state.tar.gz")).start()?,
-            made_ms: made_ms(&note).context("the note of the mess has no time")?,
+            made_ms: made_ms(&note).context("the seeded cluster's note.json has no made_ms")?,
             ledgers: Ledgers {
                 orphans: ids("orphans"),
                 open: ids("open"),
@@ -198,49 +202,49 @@ impl Mess {
     }
 
     /// Seeds and validates the cluster unless the cache has a recent one. Returns its directory.
-    pub fn grown() -> Result<PathBuf> {
+    pub fn seeded() -> Result<PathBuf> {
         let fates = format!("{:?}", Self::topics());
         let own = [include_str!("mess/growth.rs"), include_str!("mess/validation.rs"), &fates];
         let sources = pulsar::SOURCES.into_iter().chain(own);
-        let young = |folder: &Path| {
+        let is_recent = |folder: &Path| {
             fs::read_to_string(folder.join("note.json"))
                 .ok()
                 .and_then(|text| made_ms(&serde_json::from_str(&text).ok()?))
                 .is_some_and(|made| (0..MAX_AGE_MS).contains(&(now_ms() - made)))
         };
-        Self::forget_old_ones(young)?;
-        cache::entry(&format!("mess/{}", cache::key(sources)), young, |folder| {
-            let begun = Instant::now();
+        Self::remove_expired(is_recent)?;
+        cache::entry(&format!("mess/{}", cache::key(sources)), is_recent, |folder| {
+            let started = Instant::now();
             let note = growth::Growth::grow(folder)?;
             validation::validate(&folder.join("state.tar.gz"), &note).context("validating the seeded cluster")?;
             fs::write(folder.join("note.json"), note.to_string())?;
-            eprintln!("rig: grew the mess in {} s", begun.elapsed().as_secs());
+            eprintln!("rig: seeded the cluster in {} s", started.elapsed().as_secs());
             Ok(())
         })
     }
 
-    /// States of earlier sources stay until they are too old to be of use to anybody.
-    fn forget_old_ones(young: impl Fn(&Path) -> bool) -> Result<()> {
+    /// Removes expired states, including those seeded from earlier sources.
+    fn remove_expired(is_recent: impl Fn(&Path) -> bool) -> Result<()> {
         let Ok(states) = fs::read_dir(cache::root()?.join("mess")) else {
             return Ok(());
         };
         for state in states.filter_map(Result::ok).map(|entry| entry.path()) {
-            // without a note somebody is just growing it
-            if state.join("note.json").exists() && !young(&state) {
+            // A state without a note is still being seeded.
+            if state.join("note.json").exists() && !is_recent(&state) {
                 fs::remove_dir_all(&state).ok();
             }
         }
         Ok(())
     }
 
-    /// Full names with fates: all of [`TOPICS`], and the plain ones.
+    /// The full name and expected result of each topic in [`TOPICS`] and each plain topic.
     pub fn topics() -> Vec<(String, Fate)> {
         let bulk = (0..BULK).map(|i| (format!("persistent://attic/bulk/t{i:03}"), Trim(3)));
         let listed = TOPICS.iter().map(|t| (full_name(t.name), t.fate));
         listed.chain(bulk).collect()
     }
 
-    /// The topic's managed ledger: the path below `/managed-ledgers`, as a node's name.
+    /// The path of a topic's managed ledger below `/managed-ledgers`.
     pub fn managed_ledger(full_name: &str) -> String {
         let path = full_name.trim_start_matches("persistent://");
         let mut parts = path.splitn(3, '/');
@@ -249,21 +253,21 @@ impl Mess {
         format!("{tenant}/{namespace}/persistent/{}", node_name(local))
     }
 
-    /// Connects a consumer (to `live/mixed`, as `idle-but-connected`, reading nothing) and a reader (of `live/fresh`).
-    /// They stay as long as the client does.
-    pub fn go_online(&self) -> Result<JavaClient> {
+    /// Connects an idle consumer (`idle-but-connected`) to `live/mixed` and a reader to `live/fresh`. They stay
+    /// connected until the client is dropped.
+    pub fn connect_clients(&self) -> Result<JavaClient> {
         let mut client = self.rig.client()?;
         client.run_all(["hold consumer attic/live/mixed idle-but-connected", "watch reader attic/live/fresh 3"])?;
         Ok(client)
     }
 }
 
-/// `persistent://attic/…`, as Pulsar writes the name.
+/// The full topic name, `persistent://attic/…`.
 pub fn full_name(name: &str) -> String {
     format!("persistent://attic/{name}")
 }
 
-/// A local name as Pulsar names its node: like a form field, blanks as `+`.
+/// Encodes a local topic name as Pulsar does for its node: form encoding, with spaces as `+`.
 pub fn node_name(local: &str) -> String {
     let mut out = String::new();
     for byte in local.bytes() {

@@ -13,7 +13,7 @@ use crate::http;
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
-/// What a [`NatsRig`] is to be like.
+/// Configures a [`NatsRig`].
 #[derive(Debug, Clone)]
 pub struct Builder {
     nodes: usize,
@@ -30,7 +30,7 @@ pub const ROLES: [&str; 11] = [
 ];
 
 impl Builder {
-    /// One node with the configuration that trimtab ships, as it is, and the public keys of its users: of each of [`ROLES`].
+    /// Runs one node with trimtab's shipped configuration, unchanged. `keys` has the public key of each of [`ROLES`].
     pub fn shipped(mut self, keys: &[(&str, &str)]) -> Self {
         self.shipped = keys
             .iter()
@@ -45,8 +45,7 @@ impl Builder {
         self
     }
 
-    /// How often JetStream flushes to disk: `always` (what the rig does unless told otherwise), or `2m`, the server's own
-    /// habit.
+    /// Sets how often JetStream syncs to disk: `always` (the rig's default) or `2m` (the server's default).
     pub fn sync_interval(mut self, interval: &str) -> Self {
         self.sync_interval = interval.into();
         self
@@ -58,14 +57,14 @@ impl Builder {
         self
     }
 
-    /// The first node's store is on a file system of its own of so many MiB, which [`NatsRig::disk`] fills. Needs `unshare` and `nsenter`,
-    /// and a kernel that lets this user have a namespace for mounts.
+    /// Puts the first node's store on its own file system of `mib` MiB, for [`NatsRig::fill_disk`]. Needs `unshare`,
+    /// `nsenter` and permission to create a mount namespace.
     pub fn disk(mut self, mib: u64) -> Self {
         self.disk_mib = Some(mib);
         self
     }
 
-    /// Boots it and waits until every node says that it is healthy.
+    /// Starts the nodes and waits until each reports that it is healthy.
     pub fn start(self) -> Result<NatsRig> {
         NatsRig::boot(self)
     }
@@ -83,7 +82,7 @@ struct Node {
 #[derive(Debug)]
 pub struct NatsRig {
     nodes: Vec<Node>,
-    /// Keeps the first node's own file system.
+    /// Holds the mount namespace with the first node's file system.
     disk: Option<Process>,
     server: PathBuf,
     shipped: Vec<(String, String)>,
@@ -91,19 +90,20 @@ pub struct NatsRig {
 }
 
 impl NatsRig {
-    /// One node with a file store that syncs each write, open to everybody, unless told otherwise.
+    /// Returns a builder for one node without authentication, whose file store syncs each write.
     pub fn builder() -> Builder {
         Builder { nodes: 1, sync_interval: "always".into(), extra: String::new(), shipped: vec![], disk_mib: None }
     }
 
-    /// One node, ready.
+    /// Starts one node with the defaults.
     pub fn single() -> Result<Self> {
         Self::builder().start()
     }
 
     fn boot(builder: Builder) -> Result<Self> {
         let server = cache::nats_server()?;
-        let folder = tempfile::Builder::new().prefix("trimtab-nats-").tempdir().context("creating the rig's folder")?;
+        let folder =
+            tempfile::Builder::new().prefix("trimtab-nats-").tempdir().context("creating the rig's directory")?;
         let mut nodes = Vec::new();
         for _ in 0..builder.nodes {
             nodes.push(Node { process: None, client: Port::take()?, monitor: Port::take()?, route: Port::take()? });
@@ -111,8 +111,8 @@ impl NatsRig {
         let mut rig = Self { nodes, disk: None, server, shipped: builder.shipped.clone(), folder };
         for index in 0..rig.nodes.len() {
             let text = rig.config(index, &builder);
-            fs::create_dir_all(rig.node_folder(index))?;
-            fs::write(rig.node_folder(index).join("nats.conf"), text).context("writing the server's configuration")?;
+            fs::create_dir_all(rig.node_dir(index))?;
+            fs::write(rig.node_dir(index).join("nats.conf"), text).context("writing the server's configuration")?;
         }
         if let Some(mib) = builder.disk_mib {
             rig.mount(mib)?;
@@ -122,9 +122,9 @@ impl NatsRig {
         Ok(rig)
     }
 
-    /// Mounts a file system for the first node's store, where nobody but this process and that node sees it.
+    /// Mounts a file system for the first node's store, in a private mount namespace.
     fn mount(&mut self, mib: u64) -> Result<()> {
-        let (folder, store) = (self.node_folder(0), self.store(0));
+        let (folder, store) = (self.node_dir(0), self.store(0));
         fs::create_dir_all(&store)?;
         let script = format!("mount -t tmpfs -o size={mib}m none store && touch mounted && exec sleep 86400");
         let mut disk = Process::start(&Spec {
@@ -179,7 +179,7 @@ impl NatsRig {
         text + &builder.extra + "\n"
     }
 
-    /// What a node is started with: its configuration, or the shipped one with other addresses and another folder.
+    /// A node's arguments: its generated configuration, or the shipped one with the addresses overridden.
     fn args(&self, index: usize) -> Vec<String> {
         if self.shipped.is_empty() {
             return ["-c", "nats.conf"].map(str::to_owned).to_vec();
@@ -190,16 +190,16 @@ impl NatsRig {
         ["-c", shipped, "-a", "127.0.0.1", "-p", &ports[0], "-m", &ports[1]].map(str::to_owned).to_vec()
     }
 
-    fn node_folder(&self, index: usize) -> PathBuf {
+    fn node_dir(&self, index: usize) -> PathBuf {
         self.folder.path().join(format!("node{index}"))
     }
 
-    /// The folder that a node's JetStream keeps its files in.
+    /// A node's JetStream store directory.
     pub fn store(&self, index: usize) -> PathBuf {
-        self.node_folder(index).join("store")
+        self.node_dir(index).join("store")
     }
 
-    /// The rig's folder.
+    /// The rig's directory.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -209,7 +209,7 @@ impl NatsRig {
         (0..self.nodes.len()).map(|i| self.node_url(i)).collect()
     }
 
-    /// The addresses of all nodes, joined by commas, as command lines and configuration files want them.
+    /// The addresses of all nodes, separated by commas, for command lines and configuration files.
     pub fn url(&self) -> String {
         self.urls().join(",")
     }
@@ -219,8 +219,8 @@ impl NatsRig {
         format!("nats://{}", self.nodes[index].client.address())
     }
 
-    /// The address of the first node with a user and a password in it, for the `nats` command line. (The Rust client does not
-    /// look for them there: it wants `ConnectOptions`.)
+    /// The first node's address with a user and password, for the `nats` CLI. The Rust client ignores credentials in
+    /// the URL and needs `ConnectOptions`.
     pub fn url_as(&self, user: &str, password: &str) -> String {
         format!("nats://{user}:{password}@{}", self.nodes[0].client.address())
     }
@@ -230,15 +230,15 @@ impl NatsRig {
         format!("http://{}", self.nodes[index].monitor.address())
     }
 
-    /// Starts one node that does not run, with the store it has.
+    /// Starts a stopped node with its existing store.
     pub fn start(&mut self, index: usize) -> Result<()> {
         self.start_all(&[index])
     }
 
     /// Starts a killed cluster node, and replaces its store if nats-server cannot reopen it.
     ///
-    /// In rare cases nats-server fails to open a replica after SIGKILL, and the node stays unhealthy. With an empty store the
-    /// node copies the streams from its peers.
+    /// In rare cases nats-server fails to open a replica after SIGKILL, and the node stays unhealthy. With an empty
+    /// store the node copies the streams from its peers.
     pub fn rejoin(&mut self, index: usize) -> Result<()> {
         match self.start(index) {
             Err(e) if e.to_string().contains("error creating store for stream") => {
@@ -253,10 +253,10 @@ impl NatsRig {
         }
     }
 
-    /// Starts nodes together: those of a cluster are healthy only once most of them are there.
+    /// Starts several nodes before it waits for any, because a cluster node is healthy only with a quorum.
     fn start_all(&mut self, indexes: &[usize]) -> Result<()> {
         for &index in indexes {
-            let folder = self.node_folder(index);
+            let folder = self.node_dir(index);
             let (mut program, mut args, mut env) = (self.server.clone(), self.args(index), self.shipped.clone());
             if let Some(disk) = self.disk.as_ref().filter(|_| index == 0) {
                 let (pid, wd) = (disk.pid().to_string(), format!("--wd={}", folder.display()));
@@ -267,8 +267,8 @@ impl NatsRig {
             }
             env.push(("TRIMTAB_NATS_STORE".to_owned(), format!("\"{}\"", self.store(index).display())));
             let node = &mut self.nodes[index];
-            if node.process.as_mut().is_some_and(Process::runs) {
-                bail!("node {index} runs already");
+            if node.process.as_mut().is_some_and(Process::is_running) {
+                bail!("node {index} is already running");
             }
             node.process = Some(Process::start(&Spec {
                 name: format!("nats-server {index}"),
@@ -290,29 +290,32 @@ impl NatsRig {
 
     /// The process of a node, to freeze or thaw it.
     pub fn process(&mut self, index: usize) -> Result<&mut Process> {
-        self.nodes.get_mut(index).and_then(|n| n.process.as_mut()).with_context(|| format!("node {index} does not run"))
+        self.nodes
+            .get_mut(index)
+            .and_then(|n| n.process.as_mut())
+            .with_context(|| format!("node {index} is not running"))
     }
 
-    /// Stops a node in good order.
+    /// Stops a node gracefully.
     pub fn stop(&mut self, index: usize) -> Result<()> {
         self.process(index)?.stop()?;
         Ok(())
     }
 
-    /// Kills a node without warning; its store stays as it is.
+    /// Kills a node with SIGKILL and keeps its store.
     pub fn kill9(&mut self, index: usize) -> Result<()> {
         self.process(index)?.kill9()
     }
 
-    /// Stops a node in good order and starts it with the same store.
+    /// Stops a node gracefully and starts it with the same store.
     pub fn restart(&mut self, index: usize) -> Result<()> {
         self.stop(index)?;
         self.start(index)
     }
 
-    /// Removes the store of a node that does not run, as if its disk had been replaced.
+    /// Removes the store of a stopped node, as if its disk had been replaced.
     pub fn clean_store(&mut self, index: usize) -> Result<()> {
-        ensure!(!self.process(index).is_ok_and(Process::runs), "node {index} still runs");
+        ensure!(!self.process(index).is_ok_and(Process::is_running), "node {index} is still running");
         let store = self.store(index);
         if store.exists() {
             fs::remove_dir_all(&store).with_context(|| format!("removing {}", store.display()))?;

@@ -1,4 +1,4 @@
-//! A receiver of telemetry: takes OTLP over HTTP and keeps the spans, and the last value of each metric.
+//! An OTLP/HTTP receiver that records spans and the last value of each metric.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,32 +12,32 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::metrics::v1::{NumberDataPoint, metric::Data, number_data_point};
 use prost::Message;
 
-/// A span, as far as tests look at it.
+/// The fields of a span that tests check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Span {
     /// Trace id, hexadecimal.
     pub trace_id: String,
     /// Its own id, hexadecimal.
     pub span_id: String,
-    /// Its parent's id, hexadecimal; empty for the first of a trace.
+    /// Its parent's id, hexadecimal; empty for a root span.
     pub parent_id: String,
     /// Its name.
     pub name: String,
-    /// `trimtab.role` of the process that made it.
+    /// `trimtab.role` of the process that created it.
     pub role: String,
     /// How many links it has.
     pub links: usize,
 }
 
-/// The receiver.
+/// The running receiver.
 #[derive(Debug)]
 pub struct Receiver {
     address: String,
-    kept: Arc<Mutex<Kept>>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct State {
     received: Vec<u8>,
     spans: Vec<Span>,
     metrics: BTreeMap<String, f64>,
@@ -46,29 +46,31 @@ struct Kept {
 impl Receiver {
     /// Listens on a free port.
     ///
-    /// # Errors
+    /// If no port is free.
     /// When there is none.
     pub fn start() -> Result<Receiver> {
-        Receiver::in_front_of(None)
+        Receiver::forwarding_to(None)
     }
 
-    /// The same, in front of another receiver, by its base address: what comes in is sent on as it came.
+    /// Like [`Receiver::start`], and also forwards spans unchanged to the receiver at the base URL `other`.
     ///
     /// # Errors
-    /// When there is no free port.
-    pub fn in_front_of(other: Option<String>) -> Result<Receiver> {
+    /// If no port is free.
+    pub fn forwarding_to(other: Option<String>) -> Result<Receiver> {
         let other = other.map(|url| url.trim_start_matches("http://").to_owned());
         let listener = TcpListener::bind("127.0.0.1:0").context("listening for traces")?;
         let address = listener.local_addr()?.to_string();
-        let kept: Arc<Mutex<Kept>> = Arc::default();
-        let into = kept.clone();
+        let state: Arc<Mutex<State>> = Arc::default();
+        let shared = state.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(std::result::Result::ok) {
-                let (into, other) = (into.clone(), other.clone());
-                std::thread::spawn(move || while take(&stream, &into, other.as_deref()).is_ok_and(|more| more) {});
+                let (shared, other) = (shared.clone(), other.clone());
+                std::thread::spawn(
+                    move || while handle_request(&stream, &shared, other.as_deref()).is_ok_and(|more| more) {},
+                );
             }
         });
-        Ok(Receiver { address, kept })
+        Ok(Receiver { address, state })
     }
 
     /// Its base address, for `OTEL_EXPORTER_OTLP_ENDPOINT`.
@@ -78,17 +80,18 @@ impl Receiver {
 
     /// The bytes of all requests so far.
     pub fn received(&self) -> Vec<u8> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).received.clone()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).received.clone()
     }
 
     /// All spans so far.
     pub fn spans(&self) -> Vec<Span> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).spans.clone()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).spans.clone()
     }
 
-    /// Every metric that was sent, by name: its last value, summed over its labels; of a histogram, how many were noted. One sender.
+    /// The last value of each metric by name, summed over its labels; for a histogram, the sample count. Assumes a
+    /// single sender.
     pub fn metrics(&self) -> BTreeMap<String, f64> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).metrics.clone()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).metrics.clone()
     }
 
     /// The spans of one trace.
@@ -97,8 +100,8 @@ impl Receiver {
     }
 }
 
-/// Takes one request of a connection; false at its end.
-fn take(stream: &TcpStream, kept: &Mutex<Kept>, other: Option<&str>) -> Result<bool> {
+/// Handles one request. Returns false when the connection is closed.
+fn handle_request(stream: &TcpStream, state: &Mutex<State>, other: Option<&str>) -> Result<bool> {
     let mut reader = BufReader::new(stream);
     let (mut length, mut line, mut metrics) = (0, String::new(), false);
     loop {
@@ -106,7 +109,7 @@ fn take(stream: &TcpStream, kept: &Mutex<Kept>, other: Option<&str>) -> Result<b
         if reader.read_line(&mut line)? == 0 {
             return Ok(false);
         }
-        kept.lock().unwrap_or_else(PoisonError::into_inner).received.extend(line.as_bytes());
+        state.lock().unwrap_or_else(PoisonError::into_inner).received.extend(line.as_bytes());
         metrics |= line.starts_with("POST /v1/metrics ");
         if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse()?;
@@ -117,31 +120,31 @@ fn take(stream: &TcpStream, kept: &Mutex<Kept>, other: Option<&str>) -> Result<b
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
-    kept.lock().unwrap_or_else(PoisonError::into_inner).received.extend(&body);
+    state.lock().unwrap_or_else(PoisonError::into_inner).received.extend(&body);
     if metrics {
-        let sent = metrics_of(&ExportMetricsServiceRequest::decode(body.as_slice())?);
-        kept.lock().unwrap_or_else(PoisonError::into_inner).metrics.extend(sent);
+        let sent = extract_metrics(&ExportMetricsServiceRequest::decode(body.as_slice())?);
+        state.lock().unwrap_or_else(PoisonError::into_inner).metrics.extend(sent);
     } else {
         if let Some(other) = other {
-            send_on(&body, other)?;
+            forward_spans(&body, other)?;
         }
-        let sent = spans_of(&ExportTraceServiceRequest::decode(body.as_slice())?);
-        kept.lock().unwrap_or_else(PoisonError::into_inner).spans.extend(sent);
+        let sent = extract_spans(&ExportTraceServiceRequest::decode(body.as_slice())?);
+        state.lock().unwrap_or_else(PoisonError::into_inner).spans.extend(sent);
     }
     let mut stream = stream;
     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-type: application/x-protobuf\r\ncontent-length: 0\r\n\r\n")?;
     Ok(true)
 }
 
-/// Gives spans to another receiver; an error breaks the connection to whoever sent them, which says so.
-fn send_on(body: &[u8], other: &str) -> Result<()> {
+/// Forwards spans to another receiver. An error closes the sender's connection, so that the sender reports it.
+fn forward_spans(body: &[u8], other: &str) -> Result<()> {
     let mut stream = TcpStream::connect(other).context("connecting to the other receiver")?;
     let head = "POST /v1/traces HTTP/1.1\r\ncontent-type: application/x-protobuf\r\nconnection: close";
     write!(stream, "{head}\r\nhost: {other}\r\ncontent-length: {}\r\n\r\n", body.len())?;
     stream.write_all(body)?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).context("reading what the other receiver says")?;
-    ensure!(answer.starts_with("HTTP/1.1 200 "), "the other receiver does not take them: {answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).context("reading the other receiver's response")?;
+    ensure!(response.starts_with("HTTP/1.1 200 "), "the other receiver rejected the spans: {response}");
     Ok(())
 }
 
@@ -149,7 +152,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn spans_of(request: &ExportTraceServiceRequest) -> Vec<Span> {
+fn extract_spans(request: &ExportTraceServiceRequest) -> Vec<Span> {
     let mut spans = Vec::new();
     for resource in &request.resource_spans {
         let attributes = resource.resource.iter().flat_map(|resource| &resource.attributes);
@@ -174,7 +177,7 @@ fn spans_of(request: &ExportTraceServiceRequest) -> Vec<Span> {
     spans
 }
 
-fn metrics_of(request: &ExportMetricsServiceRequest) -> BTreeMap<String, f64> {
+fn extract_metrics(request: &ExportMetricsServiceRequest) -> BTreeMap<String, f64> {
     let sum = |points: &[NumberDataPoint]| -> f64 {
         let values = points.iter().map(|point| match point.value {
             Some(number_data_point::Value::AsDouble(value)) => value,
@@ -186,9 +189,9 @@ fn metrics_of(request: &ExportMetricsServiceRequest) -> BTreeMap<String, f64> {
     let scopes = request.resource_metrics.iter().flat_map(|resource| &resource.scope_metrics);
     let metrics = scopes.flat_map(|scope| &scope.metrics).map(|metric| {
         let value = match &metric.data {
-            Some(Data::Sum(of)) => sum(&of.data_points),
-            Some(Data::Gauge(of)) => sum(&of.data_points),
-            Some(Data::Histogram(of)) => of.data_points.iter().map(|point| point.count as f64).sum(),
+            Some(Data::Sum(data)) => sum(&data.data_points),
+            Some(Data::Gauge(data)) => sum(&data.data_points),
+            Some(Data::Histogram(data)) => data.data_points.iter().map(|point| point.count as f64).sum(),
             _ => f64::NAN,
         };
         (metric.name.clone(), value)

@@ -1,8 +1,8 @@
-//! Free ports that stay ours.
+//! Reserves loopback ports.
 //!
-//! Asking the kernel for port 0 and letting go of it again loses the port to whoever asks next, and a rig needs its
-//! ports known beforehand and free again at each restart. So ports come from a range below the kernel's ephemeral one, and
-//! each is held by a lock on a file for as long as its [`Port`] lives, across all test processes of this machine.
+//! A rig must know its ports in advance and find them free at each restart, and a port obtained by binding port 0 can
+//! go to another process once it is released. Ports therefore come from below the kernel's ephemeral range, and a file
+//! lock reserves each one across all test processes for as long as its [`Port`] lives.
 
 use std::fs::{File, TryLockError};
 use std::net::TcpListener;
@@ -24,17 +24,17 @@ pub struct Port {
 }
 
 impl Port {
-    /// Takes a port on which nothing listens now.
+    /// Reserves a port on which nothing is listening.
     pub fn take() -> Result<Self> {
-        let folder = crate::cache::root()?.join("ports");
-        std::fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
-        // Processes start at different places, so that they seldom try the same locks.
+        let dir = crate::cache::root()?.join("ports");
+        std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
+        // Processes start at different offsets to reduce lock contention.
         let start = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |t| t.subsec_nanos()) ^ std::process::id();
         for _ in 0..COUNT {
             let step = NEXT.fetch_add(1, Ordering::Relaxed);
             let offset = (start.wrapping_add(u32::from(step)) % u32::from(COUNT)) as u16;
             let number = FIRST + offset;
-            let path = folder.join(number.to_string());
+            let path = dir.join(number.to_string());
             let lock = File::options()
                 .create(true)
                 .append(true)
@@ -54,7 +54,7 @@ impl Port {
         bail!("no free port between {FIRST} and {}", FIRST + COUNT)
     }
 
-    /// The number.
+    /// The port number.
     pub fn number(&self) -> u16 {
         self.number
     }

@@ -1,10 +1,9 @@
-//! Processes that a rig starts, watches, hurts and stops.
+//! Starts, monitors, signals and stops the processes of a rig.
 //!
-//! Every process gets a process group of its own and writes into a log file. It is stopped when its [`Process`] is
-//! dropped. For the case that the test process itself is killed there is one watcher per test process: a small shell that
-//! is told each group and holds the reading end of a pipe whose writing end only the test process has. When the pipe
-//! closes, the watcher kills every group it still knows. (A parent-death signal would not do: it fires when the *thread*
-//! that started the child ends, and a rig outlives the thread of the test that happened to start it first.)
+//! Each process has its own process group and log file, and is killed when its [`Process`] is dropped. In case the test
+//! process itself is killed, it has a watcher: a small shell that reads the group ids from a pipe whose write end only
+//! the test process holds. When the pipe closes, the watcher kills every group that is still registered. A parent-death
+//! signal would not work: it fires when the *thread* that started the child ends, and a rig can outlive that thread.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -18,10 +17,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
-/// How a process is started; kept, so that it can be started again.
+/// How to start a process.
 #[derive(Debug, Clone)]
 pub struct Spec {
-    /// What it is called in messages.
+    /// Its name in messages.
     pub name: String,
     /// The program.
     pub program: PathBuf,
@@ -29,20 +28,20 @@ pub struct Spec {
     pub args: Vec<String>,
     /// Added to the environment.
     pub env: Vec<(String, String)>,
-    /// The folder it runs in.
+    /// Its working directory.
     pub folder: PathBuf,
     /// Where standard output and standard error go (appended).
     pub log: PathBuf,
 }
 
-/// A running (or ended) process of a rig.
+/// A running or exited process of a rig.
 #[derive(Debug)]
 pub struct Process {
     name: String,
     log: PathBuf,
     child: Child,
     group: Pid,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
     grace: Duration,
 }
 
@@ -70,24 +69,24 @@ impl Process {
             .process_group(0)
             .spawn()
             .with_context(|| format!("starting {} ({})", spec.name, spec.program.display()))?;
-        watcher.add(child.id())?;
+        watcher.register(child.id())?;
         let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("the pid is out of range")?;
         Ok(Self {
             name: spec.name.clone(),
             log: spec.log.clone(),
             child,
             group,
-            ended: None,
+            exit_status: None,
             grace: Duration::from_secs(90),
         })
     }
 
-    /// The process id, which is the id of its group as well.
+    /// The process id, which is also the id of its group.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it is called in messages.
+    /// Its name in messages.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -99,34 +98,33 @@ impl Process {
 
     /// Takes the pipes of [`Process::start_piped`].
     pub fn take_pipes(&mut self) -> Result<(ChildStdin, std::process::ChildStdout)> {
-        let stdin = self.child.stdin.take().context("standard input is taken")?;
-        let stdout = self.child.stdout.take().context("standard output is taken")?;
+        let stdin = self.child.stdin.take().context("standard input was already taken")?;
+        let stdout = self.child.stdout.take().context("standard output was already taken")?;
         Ok((stdin, stdout))
     }
 
-    /// Whether it still runs.
-    pub fn runs(&mut self) -> bool {
+    /// Whether the process is still running.
+    pub fn is_running(&mut self) -> bool {
         self.poll().is_none()
     }
 
     fn poll(&mut self) -> Option<ExitStatus> {
-        if self.ended.is_none()
+        if self.exit_status.is_none()
             && let Ok(Some(status)) = self.child.try_wait()
         {
-            self.note_end(status);
+            self.record_exit(status);
         }
-        self.ended
+        self.exit_status
     }
 
-    fn note_end(&mut self, status: ExitStatus) {
-        self.ended = Some(status);
+    fn record_exit(&mut self, status: ExitStatus) {
+        self.exit_status = Some(status);
         if let Ok(mut watcher) = Watcher::get() {
-            watcher.forget(self.child.id());
+            watcher.unregister(self.child.id());
         }
     }
 
-    /// Asks `ready` again and again until it says yes; fails with the end of the log when the time is over or the
-    /// process ended.
+    /// Polls `ready` until it returns true. Fails with the log's tail on timeout or if the process exits.
     pub fn wait_until(&mut self, within: Duration, mut ready: impl FnMut() -> bool) -> Result<()> {
         let start = Instant::now();
         loop {
@@ -134,7 +132,7 @@ impl Process {
                 return Ok(());
             }
             if let Some(status) = self.poll() {
-                bail!("{} ended ({status}) before it was ready; {}", self.name, self.tail());
+                bail!("{} exited ({status}) before it was ready; {}", self.name, self.tail());
             }
             if start.elapsed() > within {
                 bail!("{} is not ready after {} s; {}", self.name, within.as_secs(), self.tail());
@@ -143,46 +141,46 @@ impl Process {
         }
     }
 
-    /// The last lines of the log, introduced by its name.
+    /// The log's path and last lines.
     pub fn tail(&self) -> String {
         tail(&self.log, 30)
     }
 
     /// Sends a signal to the whole group.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
-        ensure!(self.poll().is_none(), "{} has ended", self.name);
+        ensure!(self.poll().is_none(), "{} has exited", self.name);
         kill_process_group(self.group, signal).with_context(|| format!("sending {signal:?} to {}", self.name))
     }
 
-    /// Freezes it (SIGSTOP): its connections stay open, and nothing answers.
+    /// Freezes the process (SIGSTOP). Its connections stay open but get no responses.
     pub fn freeze(&mut self) -> Result<()> {
         self.signal(Signal::STOP)?;
         wait_until_frozen(&self.child)
     }
 
-    /// Lets it run on (SIGCONT).
+    /// Resumes a frozen process (SIGCONT).
     pub fn thaw(&mut self) -> Result<()> {
         self.signal(Signal::CONT)
     }
 
-    /// Kills it without warning, as a power failure would as far as the process can tell.
+    /// Kills the process with SIGKILL and waits for it.
     pub fn kill9(&mut self) -> Result<()> {
         if self.poll().is_none() {
             self.signal(Signal::KILL)?;
             let status = self.child.wait().context("waiting for a killed process")?;
-            self.note_end(status);
+            self.record_exit(status);
         }
         Ok(())
     }
 
-    /// Asks it to end (SIGTERM) and waits. One that does not end is killed, which is an error: what it left behind is not
-    /// what a test expects after a stop in good order.
+    /// Sends SIGTERM and waits. A process that does not exit within the grace period is killed. That is an error,
+    /// because its files are not those of a clean shutdown.
     pub fn stop(&mut self) -> Result<ExitStatus> {
         if let Some(status) = self.poll() {
             return Ok(status);
         }
         self.signal(Signal::TERM)?;
-        // A frozen process takes no SIGTERM.
+        // A frozen process does not handle SIGTERM.
         self.signal(Signal::CONT).ok();
         let start = Instant::now();
         while start.elapsed() < self.grace {
@@ -202,14 +200,15 @@ impl Drop for Process {
         if std::thread::panicking() {
             eprintln!("{}", self.tail());
         }
-        // Nothing in a rig is worth waiting for once the rig goes.
+        // The rig's state is discarded, so a graceful stop is not worth the wait.
         if let Err(e) = self.kill9() {
             eprintln!("rig: {} could not be killed: {e:#}", self.name);
         }
     }
 }
 
-/// Waits until every thread of a child has stopped, or the child has exited. On a busy machine, threads run on after SIGSTOP is sent.
+/// Waits until every thread of a child has stopped, or the child has exited. On a busy machine, threads keep running
+/// for a while after SIGSTOP is sent.
 pub(crate) fn wait_until_frozen(child: &Child) -> Result<()> {
     let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
     rustix::io::retry_on_intr(|| waitid(WaitId::Pid(Pid::from_child(child)), options))
@@ -227,7 +226,7 @@ fn open_log(path: &Path) -> Result<File> {
     File::options().create(true).append(true).open(path).with_context(|| format!("opening the log {}", path.display()))
 }
 
-/// The last `lines` lines of a file, introduced by its name; says so when it cannot be read.
+/// The path and last `lines` lines of a file, or a note that it cannot be read.
 pub fn tail(path: &Path, lines: usize) -> String {
     let Ok(file) = File::open(path) else {
         return format!("no log at {}", path.display());
@@ -247,14 +246,15 @@ pub fn tail(path: &Path, lines: usize) -> String {
     format!("end of {}:\n{}", path.display(), Vec::from(last).join("\n"))
 }
 
-/// The shell that outlives us. Lines `+GROUP` and `-GROUP` tell it whom to kill when we are gone.
+/// A shell that outlives the test process and then kills its process groups. The lines `+GROUP` and `-GROUP` register
+/// and unregister a group.
 #[derive(Debug)]
 struct Watcher {
     pipe: ChildStdin,
     _shell: Child,
 }
 
-const WATCH: &str = r#"
+const WATCHER_SCRIPT: &str = r#"
 known=' '
 while read -r line; do
   case $line in
@@ -275,14 +275,14 @@ impl Watcher {
         let mut slot = WATCHER.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if slot.is_none() {
             let mut shell = Command::new("sh")
-                .args(["-c", WATCH, "trimtab-test-watcher"])
+                .args(["-c", WATCHER_SCRIPT, "trimtab-test-watcher"])
                 .stdin(Stdio::piped())
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
-                // its own group: an interrupt from the terminal must not take it with us
+                // A separate group keeps the watcher alive when the terminal interrupts the tests.
                 .process_group(0)
                 .spawn()
-                .context("starting sh, which cleans up should this process be killed")?;
+                .context("starting the watcher shell")?;
             let pipe = shell.stdin.take().context("the watcher has no pipe")?;
             *slot = Some(Watcher { pipe, _shell: shell });
         }
@@ -291,18 +291,18 @@ impl Watcher {
 }
 
 impl WatcherGuard {
-    fn tell(&mut self, line: &str) -> Result<()> {
-        let watcher = self.0.as_mut().context("the watcher is gone")?;
+    fn send(&mut self, line: &str) -> Result<()> {
+        let watcher = self.0.as_mut().context("the watcher is not running")?;
         watcher.pipe.write_all(line.as_bytes()).context("writing to the watcher")
     }
 
-    fn add(&mut self, group: u32) -> Result<()> {
-        self.tell(&format!("+{group}\n"))
+    fn register(&mut self, group: u32) -> Result<()> {
+        self.send(&format!("+{group}\n"))
     }
 
-    fn forget(&mut self, group: u32) {
-        // At worst it kills a group that no longer exists.
-        self.tell(&format!("-{group}\n")).ok();
+    fn unregister(&mut self, group: u32) {
+        // If this fails, the watcher later signals a group that no longer exists.
+        self.send(&format!("-{group}\n")).ok();
     }
 }
 
@@ -313,10 +313,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_watcher_script_kills_only_what_it_still_knows() {
+    fn watcher_kills_only_registered_groups() {
         let start = |seconds: &str| Command::new("sleep").arg(seconds).process_group(0).spawn().unwrap();
         let (mut known, mut forgotten) = (start("600"), start("601"));
-        let mut shell = Command::new("sh").args(["-c", WATCH]).stdin(Stdio::piped()).spawn().unwrap();
+        let mut shell = Command::new("sh").args(["-c", WATCHER_SCRIPT]).stdin(Stdio::piped()).spawn().unwrap();
         let lines = format!("+{}\n+{}\n-{}\n-424242\n", known.id(), forgotten.id(), forgotten.id());
         let mut pipe = shell.stdin.take().unwrap();
         pipe.write_all(lines.as_bytes()).unwrap();
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ends_early_shows_its_log() {
+    fn early_exit_error_includes_the_log() {
         let folder = tempfile::tempdir().unwrap();
         let mut p = Process::start(&Spec {
             name: "fragile".into(),

@@ -14,7 +14,7 @@ use crate::http::{Reply, once, percent_encoded};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
-/// A server that scrapes every second and keeps its data in a folder of its own.
+/// A running Prometheus that scrapes every second and stores its data in a temporary directory.
 #[derive(Debug)]
 pub struct Prometheus {
     port: Port,
@@ -23,12 +23,12 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Scrapes an address, as this job, with these rules. It can be asked when this returns.
+    /// Starts Prometheus with these rules and one scrape target, and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not start.
+    /// If it does not start.
     pub fn start(job: &str, address: &str, rules: &Path) -> Result<Prometheus> {
-        let folder = tempfile::tempdir().context("making a folder for Prometheus")?;
+        let folder = tempfile::tempdir().context("creating Prometheus's directory")?;
         let port = Port::take()?;
         let config = serde_json::json!({
             "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
@@ -58,10 +58,10 @@ impl Prometheus {
         Ok(Prometheus { port, _process: process, _folder: folder })
     }
 
-    /// Asks its interface: a path below `/api/v1/`, and parameters.
+    /// Calls the HTTP API at a path below `/api/v1/`.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// If Prometheus does not respond.
     pub fn api(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Reply> {
         let query: Vec<String> =
             parameters.iter().map(|(name, value)| format!("{name}={}", percent_encoded(value))).collect();
@@ -69,25 +69,25 @@ impl Prometheus {
         once("GET", &url, None, None, Duration::from_secs(20))
     }
 
-    /// What an expression gives now: labels and values.
+    /// Runs an instant query and returns the labels and value of each sample.
     ///
     /// # Errors
-    /// When it is not understood, or is none that gives a list.
+    /// If the expression is invalid or its result is not a vector.
     pub fn query(&self, expression: &str) -> Result<Vec<(Value, f64)>> {
-        let answer = self.api("query", &[("query", expression)])?.json()?;
-        ensure!(answer["status"] == "success", "{expression}: {answer}");
-        let list = answer["data"]["result"].as_array().with_context(|| format!("{expression}: {answer}"))?;
-        let sample = |of: &Value| {
-            let value = of["value"][1].as_str()?.parse().ok()?;
-            Some((of["metric"].clone(), value))
+        let response = self.api("query", &[("query", expression)])?.json()?;
+        ensure!(response["status"] == "success", "{expression}: {response}");
+        let list = response["data"]["result"].as_array().with_context(|| format!("{expression}: {response}"))?;
+        let sample = |series: &Value| {
+            let value = series["value"][1].as_str()?.parse().ok()?;
+            Some((series["metric"].clone(), value))
         };
-        list.iter().map(|of| sample(of).with_context(|| format!("{expression}: {of}"))).collect()
+        list.iter().map(|series| sample(series).with_context(|| format!("{expression}: {series}"))).collect()
     }
 
-    /// The only value that an expression gives now, if there is one.
+    /// Runs an instant query and returns its only value, if any.
     ///
     /// # Errors
-    /// When it is not understood, or there are several.
+    /// If the query fails or returns several samples.
     pub fn value(&self, expression: &str) -> Result<Option<f64>> {
         let all = self.query(expression)?;
         ensure!(all.len() <= 1, "{expression}: {all:?}");
@@ -95,16 +95,16 @@ impl Prometheus {
     }
 }
 
-/// Runs `promtool` in a folder; what it said, and whether it was content.
+/// Runs `promtool` in a directory. Returns whether it succeeded, and its output.
 ///
 /// # Errors
-/// When it cannot be run.
+/// If it cannot be run.
 pub fn promtool(folder: &Path, args: &[&str], input: &str) -> Result<(bool, String)> {
     let mut command = Command::new(cache::prometheus()?.join("promtool"));
     command.args(args).current_dir(folder).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("starting promtool")?;
-    child.stdin.take().context("promtool's input")?.write_all(input.as_bytes())?;
+    child.stdin.take().context("promtool has no stdin")?.write_all(input.as_bytes())?;
     let out = child.wait_with_output()?;
-    let said = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
-    Ok((out.status.success(), said))
+    let output = format!("{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+    Ok((out.status.success(), output))
 }

@@ -1,4 +1,4 @@
-//! A TCP proxy that can cut, stall and watch the connections of one target.
+//! A TCP proxy that can cut, stall and observe the connections to one target.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// What a proxy does with the bytes it is given.
+/// What the proxy does with incoming bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Pass,
@@ -16,18 +16,18 @@ enum Mode {
     Closing,
 }
 
-/// Sees what a client sends over one connection, in order. It must not block.
+/// Observes the bytes that a client sends on one connection, in order. It must not block.
 pub trait Tap: Send {
-    /// The next bytes from the client.
+    /// Receives the next bytes from the client.
     fn client_sent(&mut self, bytes: &[u8]);
 
-    /// Whether what was seen last may go on to the target. If not, nothing of the client does any more: it waits for an answer that never
-    /// comes.
+    /// Whether to forward the latest bytes. After the first `false`, nothing more from the client is forwarded, and it
+    /// waits for a response that never comes.
     fn passes(&self) -> bool {
         true
     }
 
-    /// What the target gets to hear in place of a client that is gone.
+    /// Bytes to send to the target after the client has disconnected.
     fn last_words(&mut self) -> Option<Vec<u8>> {
         None
     }
@@ -70,7 +70,7 @@ impl Shared {
         }
     }
 
-    /// Waits until bytes may pass; false when the connection is to end instead.
+    /// Waits while the proxy is stalled. Returns false if the connection must close.
     fn may_pass(&self) -> bool {
         let state =
             self.changed.wait_while(self.lock(), |s| s.mode == Mode::Stall).unwrap_or_else(PoisonError::into_inner);
@@ -78,7 +78,7 @@ impl Shared {
     }
 }
 
-/// A listening port of its own whose connections go to a target. Dropping it closes them all.
+/// The running proxy. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct Proxy {
     address: String,
@@ -86,7 +86,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens on a free port of loopback in front of `target` (`host:port`); `tap` is asked for once a connection.
+    /// Listens on a free loopback port and forwards to `target` (`host:port`). `tap` is called once per connection.
     pub fn start<T: Tap + 'static>(target: &str, tap: impl Fn() -> T + Send + 'static) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").context("opening the proxy's port")?;
         let address = listener.local_addr()?.to_string();
@@ -94,8 +94,8 @@ impl Proxy {
             state: Mutex::new(State { mode: Mode::Pass, open: Vec::new(), accepted: 0 }),
             changed: Condvar::new(),
         });
-        let (target, inside) = (target.to_owned(), Arc::clone(&shared));
-        std::thread::spawn(move || accept(&listener, &target, &inside, tap));
+        let (target, for_thread) = (target.to_owned(), Arc::clone(&shared));
+        std::thread::spawn(move || accept(&listener, &target, &for_thread, tap));
         Ok(Self { address, shared })
     }
 
@@ -104,24 +104,24 @@ impl Proxy {
         &self.address
     }
 
-    /// Closes all connections and refuses new ones (they are accepted and closed at once) until [`Proxy::resume`].
+    /// Closes all connections. Until [`Proxy::resume`], new ones are accepted and closed immediately.
     pub fn cut(&self) {
         self.shared.set(Mode::Cut);
         self.shared.close_all();
     }
 
-    /// Closes all connections once; new ones are welcome.
+    /// Closes the current connections and keeps accepting new ones.
     pub fn drop_connections(&self) {
         self.shared.close_all();
     }
 
-    /// From now on nothing passes in either direction, and nothing is closed: the other end looks half dead. New
-    /// connections are accepted and get no answer. After [`Proxy::resume`] the bytes held back go on.
+    /// Stops forwarding in both directions without closing anything, so that each peer appears to hang. New connections
+    /// are accepted and get no response. [`Proxy::resume`] forwards the pending bytes.
     pub fn stall(&self) {
         self.shared.set(Mode::Stall);
     }
 
-    /// Back to passing everything on.
+    /// Resumes forwarding.
     pub fn resume(&self) {
         self.shared.set(Mode::Pass);
     }
@@ -141,7 +141,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.set(Mode::Closing);
         self.shared.close_all();
-        // wakes the thread that accepts
+        // Wake the accepting thread.
         TcpStream::connect(&self.address).ok();
     }
 }
@@ -158,7 +158,7 @@ fn accept<T: Tap + 'static>(listener: &TcpListener, target: &str, shared: &Arc<S
             state.accepted += 1;
             state.accepted
         };
-        // A target that is down looks to the client like a connection that ends at once.
+        // If the target is down, the client's connection is closed immediately.
         let Ok(server) = TcpStream::connect(target) else {
             continue;
         };
@@ -177,22 +177,22 @@ fn serve(
 ) -> Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    // A pump must notice that its other half has gone even while nothing is sent.
+    // A pump must not block for ever on a target that has stopped reading.
     server.set_write_timeout(Some(Duration::from_secs(30)))?;
     {
         let mut state = shared.lock();
         state.open.push((number, client.try_clone()?, server.try_clone()?));
-        // cut() may have come between accepting and this line
+        // `cut` may have been called since the connection was accepted.
         if matches!(state.mode, Mode::Cut | Mode::Closing) {
             client.shutdown(Shutdown::Both).ok();
             server.shutdown(Shutdown::Both).ok();
         }
     }
     let (back_from, back_to) = (server.try_clone()?, client.try_clone()?);
-    let there = Arc::clone(shared);
-    let back = Arc::clone(shared);
-    std::thread::spawn(move || pump(number, client, server, &there, tap));
-    std::thread::spawn(move || pump(number, back_from, back_to, &back, |_: &[u8]| {}));
+    let upstream = Arc::clone(shared);
+    let downstream = Arc::clone(shared);
+    std::thread::spawn(move || pump(number, client, server, &upstream, tap));
+    std::thread::spawn(move || pump(number, back_from, back_to, &downstream, |_: &[u8]| {}));
     Ok(())
 }
 
@@ -204,7 +204,7 @@ fn pump(number: u64, mut from: TcpStream, mut to: TcpStream, shared: &Shared, mu
         if !shared.may_pass() {
             break;
         }
-        // Recorded before it is sent: whoever saw an answer finds the request on record.
+        // Record before forwarding, so that a test that has seen a response also finds its request.
         if passes {
             tap.client_sent(bytes);
             passes = tap.passes();
@@ -213,10 +213,10 @@ fn pump(number: u64, mut from: TcpStream, mut to: TcpStream, shared: &Shared, mu
             break;
         }
     }
-    if let Some(words) = tap.last_words()
-        && to.write_all(&words).is_ok()
+    if let Some(bytes) = tap.last_words()
+        && to.write_all(&bytes).is_ok()
     {
-        // Until it was heard: the target hangs up then.
+        // Wait until the target has processed them and closes the connection.
         to.shutdown(Shutdown::Write).ok();
         std::io::copy(&mut to, &mut std::io::sink()).ok();
     }
@@ -229,7 +229,7 @@ fn pump(number: u64, mut from: TcpStream, mut to: TcpStream, shared: &Shared, mu
 mod tests {
     use super::*;
 
-    /// Answers each byte with the same byte.
+    /// Starts an echo server and returns its address.
     fn echo() -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -250,7 +250,7 @@ mod tests {
         stream
     }
 
-    fn ask(stream: &mut TcpStream) -> std::io::Result<u8> {
+    fn round_trip(stream: &mut TcpStream) -> std::io::Result<u8> {
         let mut answer = [0];
         stream.write_all(b"x")?;
         stream.read_exact(&mut answer)?;
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_proxy_answers_late_and_a_cut_one_never() {
+    fn stall_delays_responses_and_cut_drops_them() {
         let seen = Arc::new(Mutex::new(0));
         let counted = Arc::clone(&seen);
         let proxy = Proxy::start(&echo(), move || {
@@ -267,22 +267,22 @@ mod tests {
         })
         .unwrap();
         let mut old = client(&proxy);
-        assert_eq!(ask(&mut old).unwrap(), b'x');
+        assert_eq!(round_trip(&mut old).unwrap(), b'x');
 
         proxy.stall();
-        assert!(ask(&mut old).is_err(), "no answer while stalled");
+        assert!(round_trip(&mut old).is_err(), "no answer while stalled");
         let mut new = client(&proxy);
-        assert!(ask(&mut new).is_err());
+        assert!(round_trip(&mut new).is_err());
         proxy.resume();
         let mut late = [0];
         old.read_exact(&mut late).unwrap();
         new.read_exact(&mut late).unwrap();
 
         proxy.cut();
-        assert!(ask(&mut old).is_err());
-        assert!(ask(&mut client(&proxy)).is_err());
+        assert!(round_trip(&mut old).is_err());
+        assert!(round_trip(&mut client(&proxy)).is_err());
         proxy.resume();
-        assert_eq!(ask(&mut client(&proxy)).unwrap(), b'x');
+        assert_eq!(round_trip(&mut client(&proxy)).unwrap(), b'x');
         assert_eq!(*seen.lock().unwrap(), 4);
     }
 }

@@ -1,4 +1,4 @@
-//! A Pulsar cluster on loopback: ZooKeeper, one bookie, one or two brokers, each a JVM of its own.
+//! A Pulsar cluster on loopback: ZooKeeper, one bookie and one or two brokers, each in its own JVM.
 //!
 //! ```no_run
 //! # use trimtab_tests::pulsar::{Part, PulsarRig};
@@ -10,10 +10,10 @@
 //! # Ok(()) }
 //! ```
 //!
-//! What differs from a usual broker: ten entries a ledger and no minimum age for rolling over, trimming every 10 s,
-//! message expiry every minute, backlog quota every 20 s, cursor ledgers of 50 entries, inactive topics stay, delayed
-//! messages in tiny buckets, transactions on. Any setting can be overridden. The bookie has a name instead of an address
-//! (`rig-bookie`), so the state on disk does not care about ports.
+//! The brokers differ from the defaults: 10 entries per ledger and no minimum rollover time, trimming every 10 s,
+//! message expiry every minute, backlog quota checks every 20 s, 50 entries per cursor ledger, no deletion of inactive
+//! topics, tiny delayed message buckets, and transactions enabled. Any setting can be overridden. The bookie is
+//! identified by name (`rig-bookie`), so the state on disk does not depend on ports.
 
 mod config;
 mod install;
@@ -40,6 +40,9 @@ use crate::java::{CLOCK, JavaClient, Shift, clock_agent};
 use crate::ports::Port;
 use crate::process::Process;
 
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::four_letters;
+
 pub(crate) const POM: &str = include_str!("java/pulsar/pom.xml");
 const OFFLOADER: (&str, &str) = ("DiskOffloader.java", include_str!("java/pulsar/DiskOffloader.java"));
 const CLIENT: [(&str, &str); 2] = [
@@ -49,16 +52,16 @@ const CLIENT: [(&str, &str); 2] = [
 
 const OWNERS: (&str, &str) = ("Owners.java", include_str!("java/pulsar/Owners.java"));
 
-/// Everything that the state of a rig on disk depends on; the key of saved states.
+/// The sources that determine a rig's state on disk. They are part of the cache key of saved states.
 pub(crate) const SOURCES: [&str; 6] =
     [POM, CLOCK.1, OFFLOADER.1, CLIENT[0].1, CLIENT[1].1, include_str!("pulsar/config.rs")];
 
 /// The cluster's name.
 pub const CLUSTER: &str = "rig";
-/// The role that may do everything.
+/// The superuser role.
 pub const SUPERUSER: &str = "admin";
 
-/// One of the processes.
+/// A process of the rig.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
     /// The metadata store.
@@ -84,7 +87,7 @@ impl Part {
     }
 }
 
-/// What a [`PulsarRig`] is to be like.
+/// Configures a [`PulsarRig`].
 #[derive(Debug, Clone)]
 pub struct Builder {
     parts: Vec<Part>,
@@ -118,55 +121,54 @@ impl Builder {
         self
     }
 
-    /// Starts ZooKeeper alone: metadata without anybody who would act on it, for scans of many topics.
-    pub fn null_metadata(self) -> Self {
+    /// Starts only ZooKeeper, so that no broker acts on the metadata. Useful for scans of many topics.
+    pub fn only_zookeeper(self) -> Self {
         self.only(&[Part::ZooKeeper])
     }
 
-    /// A broker setting, over the rig's own.
+    /// Overrides a broker setting.
     pub fn setting(mut self, key: &str, value: &str) -> Self {
         self.settings.insert(key.into(), value.into());
         self
     }
 
-    /// A setting of the bookie, over the rig's own.
+    /// Overrides a bookie setting.
     pub fn bookie_setting(mut self, key: &str, value: &str) -> Self {
         self.bookie_settings.insert(key.into(), value.into());
         self
     }
 
-    /// The clock of the processes.
+    /// Shifts the clock of the processes.
     pub fn clock(mut self, shift: Shift) -> Self {
         self.clock = shift;
         self
     }
 
-    /// Brokers ask for tokens; [`PulsarRig::token`] makes them.
+    /// Enables token authentication. [`PulsarRig::token`] creates tokens.
     pub fn tokens(mut self) -> Self {
         self.tokens = true;
         self
     }
 
-    /// Brokers serve their admin API by TLS, too ([`PulsarRig::web_tls`], [`PulsarRig::ca`]).
+    /// Also serves the admin API over TLS ([`PulsarRig::web_tls`], [`PulsarRig::ca`]).
     pub fn tls(mut self) -> Self {
         self.tls = true;
         self
     }
 
-    /// The heap of a part in megabytes, where the usual one (256, brokers 512) is too small: a ZooKeeper with 100,000
-    /// topics wants a gigabyte.
+    /// Sets a part's heap in MB. The default is 256, or 512 for brokers. A ZooKeeper with 100,000 topics needs 1 GB.
     pub fn heap_mb(mut self, part: Part, megabytes: u32) -> Self {
         self.heaps.insert(part, megabytes);
         self
     }
 
-    /// Begins with the state that [`PulsarRig::save`] packed.
+    /// Starts from an archive written by [`PulsarRig::save`].
     pub fn restore(mut self, archive: &Path) -> Self {
         self.state = Some(archive.into());
         self
     }
 
-    /// Boots it and waits until everything answers.
+    /// Starts the rig and waits until every process is ready.
     pub fn start(self) -> Result<PulsarRig> {
         PulsarRig::boot(self)
     }
@@ -177,14 +179,14 @@ struct Ports {
     zookeeper: Port,
     bookie: Port,
     bookie_http: Port,
-    /// For each broker: binary, web, web by TLS.
+    /// The binary, web and TLS web ports of each broker.
     brokers: [[Port; 3]; 2],
 }
 
-/// A running cluster. Dropping it kills every process and removes its folder.
+/// A running cluster. Dropping it kills every process and removes its directory.
 #[derive(Debug)]
 pub struct PulsarRig {
-    // the processes go before their folder and ports do
+    // Declared first, so that the processes are dropped before their directory and ports.
     processes: BTreeMap<Part, Process>,
     settings: BTreeMap<String, String>,
     bookie_settings: BTreeMap<String, String>,
@@ -201,7 +203,7 @@ pub struct PulsarRig {
 }
 
 impl PulsarRig {
-    /// A rig of ZooKeeper, bookie and one broker, without authentication, unless told otherwise.
+    /// Returns a builder for ZooKeeper, a bookie and one broker, without authentication.
     pub fn builder() -> Builder {
         Builder {
             parts: vec![Part::ZooKeeper, Part::Bookie, Part::Broker],
@@ -220,7 +222,7 @@ impl PulsarRig {
         let clients = Version::V4_2.runtime()?;
         let agent = clock_agent(&clients.classpath)?;
         let folder =
-            tempfile::Builder::new().prefix("trimtab-pulsar-").tempdir().context("creating the rig's folder")?;
+            tempfile::Builder::new().prefix("trimtab-pulsar-").tempdir().context("creating the rig's directory")?;
         for name in ["zookeeper", "bookie/journal", "bookie/ledgers", "nar", "offload", "log", "tmp"] {
             fs::create_dir_all(folder.path().join(name))?;
         }
@@ -231,7 +233,7 @@ impl PulsarRig {
         }
         let broker = || Ok::<_, anyhow::Error>([Port::take()?, Port::take()?, Port::take()?]);
         let secret = builder.tokens.then(|| {
-            // Not to keep anybody out: the rig lives on loopback for as long as a test runs.
+            // The secret need not be strong: the rig listens on loopback for the duration of one test.
             format!("{:x}", Sha256::digest(folder.path().to_string_lossy().as_bytes()))
         });
         let mut rig = Self {
@@ -268,7 +270,7 @@ impl PulsarRig {
 
     // ---- addresses
 
-    /// The rig's folder, gone when the rig is.
+    /// The rig's directory, which is removed on drop.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -288,12 +290,12 @@ impl PulsarRig {
         format!("http://{}", self.ports.brokers[1][1].address())
     }
 
-    /// The first broker's admin address by TLS; needs [`Builder::tls`].
+    /// The first broker's TLS admin address; needs [`Builder::tls`].
     pub fn web_tls(&self) -> String {
         format!("https://{}", self.ports.brokers[0][2].address())
     }
 
-    /// The certificate (PEM) that the TLS address is to be trusted by; needs [`Builder::tls`].
+    /// The certificate (PEM) to trust for the TLS address; needs [`Builder::tls`].
     pub fn ca(&self) -> PathBuf {
         self.folder.path().join("certificate.pem")
     }
@@ -315,14 +317,14 @@ impl PulsarRig {
 
     // ---- processes
 
-    /// Starts a part that does not run and waits until it answers.
+    /// Starts a stopped part and waits until it is ready.
     pub fn start(&mut self, part: Part) -> Result<()> {
         if let Some(process) = self.processes.get_mut(&part)
-            && process.runs()
+            && process.is_running()
         {
-            bail!("{} runs already", part.name());
+            bail!("{} is already running", part.name());
         }
-        let (heap_mb, main, args, within) = match part {
+        let (heap_mb, main, args, timeout_s) = match part {
             Part::ZooKeeper => {
                 self.write("zookeeper.cfg", &self.zookeeper_config())?;
                 let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
@@ -330,10 +332,10 @@ impl PulsarRig {
             }
             Part::Bookie => {
                 self.set_up_cluster()?;
-                let own = self.bookie_config();
+                let defaults = self.bookie_config();
                 let set =
                     |line: &&str| line.split_once('=').is_some_and(|(key, _)| self.bookie_settings.contains_key(key));
-                let kept = own.lines().filter(|line| !set(line)).map(str::to_owned);
+                let kept = defaults.lines().filter(|line| !set(line)).map(str::to_owned);
                 let lines: Vec<String> =
                     kept.chain(self.bookie_settings.iter().map(|(key, value)| format!("{key}={value}"))).collect();
                 self.write("bookie.conf", &lines.join("\n"))?;
@@ -353,26 +355,26 @@ impl PulsarRig {
         let ready: Box<dyn Fn() -> bool> = match part {
             Part::ZooKeeper => {
                 let address = self.zk();
-                // "ruok" says yes before requests are served
-                Box::new(move || four_letters(&address, "srvr").is_ok_and(|s| s.contains("Zxid")))
+                // `ruok` succeeds before the server handles requests.
+                Box::new(move || four_letter_command(&address, "srvr").is_ok_and(|s| s.contains("Zxid")))
             }
             Part::Bookie => {
                 let url = format!("{}/heartbeat", self.bookie_http());
-                Box::new(move || answers_ok(&url, None))
+                Box::new(move || responds_ok(&url, None))
             }
             Part::Broker | Part::Broker2 => {
                 let web = if part == Part::Broker { self.web() } else { self.web2() };
                 let token = self.secret.as_ref().map(|_| self.token(SUPERUSER)).transpose()?;
                 let url = format!("{web}/admin/v2/brokers/ready");
-                Box::new(move || answers_ok(&url, token.as_deref()))
+                Box::new(move || responds_ok(&url, token.as_deref()))
             }
         };
-        process.wait_until(Duration::from_secs(within), ready)?;
+        process.wait_until(Duration::from_secs(timeout_s), ready)?;
         self.processes.insert(part, process);
         Ok(())
     }
 
-    /// Stops a part in good order; nothing happens when it does not run.
+    /// Stops a part gracefully, if it is running.
     pub fn stop(&mut self, part: Part) -> Result<()> {
         if let Some(mut process) = self.processes.remove(&part) {
             process.stop()?;
@@ -380,12 +382,12 @@ impl PulsarRig {
         Ok(())
     }
 
-    /// Stops whatever runs, in the order in which the parts need each other.
+    /// Stops all parts, in reverse order of their dependencies.
     pub fn stop_all(&mut self) -> Result<()> {
         Part::ALL.iter().rev().try_for_each(|part| self.stop(*part))
     }
 
-    /// Kills a part without warning.
+    /// Kills a part with SIGKILL.
     pub fn kill9(&mut self, part: Part) -> Result<()> {
         self.process(part)?.kill9()?;
         self.processes.remove(&part);
@@ -399,7 +401,7 @@ impl PulsarRig {
         let web = if part == Part::Broker { self.web() } else { self.web2() };
         let registration = format!("/loadbalance/brokers/{}", web.trim_start_matches("http://"));
         let zk = self.zk();
-        let registered = || four_letters(&zk, "dump").map(|ephemerals| ephemerals.contains(&registration));
+        let registered = || four_letter_command(&zk, "dump").map(|ephemerals| ephemerals.contains(&registration));
         if !registered()? {
             bail!("ZooKeeper has no {registration}");
         }
@@ -408,54 +410,54 @@ impl PulsarRig {
         self.start(part)
     }
 
-    /// Stops a part in good order and starts it again.
+    /// Stops a part gracefully and starts it again.
     pub fn restart(&mut self, part: Part) -> Result<()> {
         self.stop(part)?;
         self.start(part)
     }
 
-    /// The process of a part that was started, to freeze, thaw or watch it.
+    /// The process of a started part, for example to freeze it.
     pub fn process(&mut self, part: Part) -> Result<&mut Process> {
-        self.processes.get_mut(&part).with_context(|| format!("{} does not run", part.name()))
+        self.processes.get_mut(&part).with_context(|| format!("{} is not running", part.name()))
     }
 
-    /// The clock of whatever is started from now on.
+    /// Shifts the clock of processes that are started later.
     pub fn set_clock(&mut self, shift: Shift) {
         self.clock = shift;
     }
 
-    /// A broker setting for whatever broker is started from now on.
+    /// Overrides a setting for brokers that are started later.
     pub fn set(&mut self, key: &str, value: &str) {
         self.settings.insert(key.into(), value.into());
     }
 
-    // ---- talking to it
+    // ---- clients
 
-    /// A call of the first broker's admin API: `path` is what follows `/admin/v2/`. Redirects are followed.
+    /// Calls the first broker's admin API and follows redirects. `path` is relative to `/admin/v2/`.
     pub fn rest(&self, method: &str, path: &str, json: Option<&str>) -> Result<Reply> {
         let token = self.secret.as_ref().map(|_| self.token(SUPERUSER)).transpose()?;
         let url = format!("{}/admin/v2/{path}", self.web());
         http::request(method, &url, token.as_deref(), json)
     }
 
-    /// The same as [`PulsarRig::rest`], as a role of one's choice (with [`Builder::tokens`]).
+    /// Like [`PulsarRig::rest`], as `role`; needs [`Builder::tokens`].
     pub fn rest_as(&self, role: &str, method: &str, path: &str, json: Option<&str>) -> Result<Reply> {
         let url = format!("{}/admin/v2/{path}", self.web());
         http::request(method, &url, Some(&self.token(role)?), json)
     }
 
-    /// A client process that does what it is told; see [`JavaClient::run`].
+    /// Starts a client process; see [`JavaClient::run`].
     pub fn client(&self) -> Result<JavaClient> {
         self.client_through(&self.zk())
     }
 
-    /// The same, with its ZooKeeper connection going to another address, a proxy's say.
+    /// Starts a client process that connects to ZooKeeper at another address, such as a proxy's.
     pub fn client_through(&self, zk: &str) -> Result<JavaClient> {
         self.java_client("RigClient", client_jar(&self.clients.classpath)?, zk)
     }
 
-    /// A client process that does what owners of ledgers do, described in `java/pulsar/Owners.java`. Without tokens.
-    pub fn owners(&self) -> Result<JavaClient> {
+    /// Starts `java/pulsar/Owners.java`, a client for features that own ledgers. It does not support tokens.
+    pub fn ledger_owner_client(&self) -> Result<JavaClient> {
         let jar = cache::java_jar("rig-owners", &[OWNERS], &self.clients.classpath, "")?;
         self.java_client("Owners", jar, &self.zk())
     }
@@ -475,25 +477,26 @@ impl PulsarRig {
         JavaClient::start(&spec)
     }
 
-    /// ZooKeeper's own figures (`mntr`): `zk_packets_received`, `zk_znode_count` and so on.
-    pub fn zk_figures(&self) -> Result<BTreeMap<String, String>> {
-        Ok(four_letters(&self.zk(), "mntr")?
+    /// ZooKeeper's metrics (`mntr`), such as `zk_packets_received` and `zk_znode_count`.
+    pub fn zk_metrics(&self) -> Result<BTreeMap<String, String>> {
+        Ok(four_letter_command(&self.zk(), "mntr")?
             .lines()
             .filter_map(|line| line.split_once('\t'))
             .map(|(k, v)| (k.to_owned(), v.trim().to_owned()))
             .collect())
     }
 
-    /// ZooKeeper's last transaction id: the same before and after means that nobody wrote anything.
+    /// ZooKeeper's last transaction id. If it is unchanged, nothing was written.
     pub fn zk_last_zxid(&self) -> Result<u64> {
-        let said = four_letters(&self.zk(), "srvr")?;
-        let zxid = said.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).context("srvr names no zxid")?;
-        u64::from_str_radix(zxid.trim(), 16).context("the zxid is no number")
+        let response = four_letter_command(&self.zk(), "srvr")?;
+        let zxid =
+            response.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).context("the srvr response has no zxid")?;
+        u64::from_str_radix(zxid.trim(), 16).context("parsing the zxid")
     }
 
-    /// Packs the state on disk of a stopped rig into a file for [`Builder::restore`].
+    /// Archives the on-disk state of a stopped rig for [`Builder::restore`].
     pub fn save(&mut self, archive: &Path) -> Result<()> {
-        ensure!(self.processes.values_mut().all(|p| !p.runs()), "stop everything before saving the state");
+        ensure!(self.processes.values_mut().all(|p| !p.is_running()), "stop everything before saving the state");
         let mut tar = Command::new("tar");
         tar.arg("-czf").arg(archive).arg("-C").arg(self.folder.path());
         tar.args(["zookeeper", "bookie", "offload", "cluster-made"]);
@@ -515,16 +518,16 @@ pub(crate) fn client_jar(classpath: &str) -> Result<PathBuf> {
     cache::java_jar("rig-client", &CLIENT, classpath, "")
 }
 
-fn answers_ok(url: &str, token: Option<&str>) -> bool {
+fn responds_ok(url: &str, token: Option<&str>) -> bool {
     http::once("GET", url, token, None, Duration::from_secs(3)).is_ok_and(|r| r.status == 200)
 }
 
-/// One of ZooKeeper's four-letter commands.
-pub fn four_letters(address: &str, command: &str) -> Result<String> {
+/// Sends a four-letter command to ZooKeeper and returns the response.
+pub fn four_letter_command(address: &str, command: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).with_context(|| format!("connecting to {address}"))?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     stream.write_all(command.as_bytes())?;
-    let mut said = String::new();
-    stream.read_to_string(&mut said)?;
-    Ok(said)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }

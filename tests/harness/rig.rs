@@ -1,38 +1,38 @@
-//! Boots a rig for a person to look at, and stops it at the end of standard input; or installs what the rigs need.
+//! Starts a rig for manual inspection and stops it when stdin closes, or installs what the rigs need.
 //!
 //! `cargo run -p trimtab-tests --bin rig -- pulsar|mess|stock|hedwig|nats|install`
 
 use anyhow::{Result, bail};
 use trimtab_tests::cache;
 use trimtab_tests::hedwig::{HedwigRig, Part};
-use trimtab_tests::mess::Mess;
+use trimtab_tests::mess::SeededCluster;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::PulsarRig;
 use trimtab_tests::stock::StockCluster;
 
 fn main() -> Result<()> {
-    let what = std::env::args().nth(1).unwrap_or_default();
-    match what.as_str() {
+    let command = std::env::args().nth(1).unwrap_or_default();
+    match command.as_str() {
         "pulsar" => show_pulsar(&PulsarRig::builder().start()?),
         "mess" => {
-            let mess = Mess::start()?;
-            println!("MADE_MS={}", mess.made_ms);
-            show_pulsar(&mess.rig)
+            let cluster = SeededCluster::start()?;
+            println!("MADE_MS={}", cluster.made_ms);
+            show_pulsar(&cluster.rig)
         }
         "stock" => show_pulsar(&StockCluster::start(PulsarRig::builder().two_brokers())?.rig),
         "hedwig" => {
             let rig = HedwigRig::builder().start()?;
             println!("ZK={}\nHUB1={}\nHUB2={}", rig.zk(), rig.hub(Part::Hub1), rig.hub(Part::Hub2));
             println!("FOLDER={}", rig.folder().display());
-            wait()
+            wait_for_eof()
         }
         "nats" => {
             let rig = NatsRig::single()?;
             println!("NATS={}\nMONITOR={}", rig.url(), rig.monitor(0));
-            wait()
+            wait_for_eof()
         }
         "install" => install(),
-        _ => bail!("say which rig, pulsar, mess, stock, hedwig or nats, or install"),
+        _ => bail!("usage: rig pulsar|mess|stock|hedwig|nats|install"),
     }
 }
 
@@ -45,10 +45,10 @@ fn show_pulsar(rig: &PulsarRig) -> Result<()> {
         rig.bookie_http(),
         rig.folder().display()
     );
-    wait()
+    wait_for_eof()
 }
 
-/// Fills the cache and prints where the programs are. The jobs run at once, so that downloads overlap with builds.
+/// Fills the cache and prints the programs' paths. The jobs run concurrently, so that downloads overlap with builds.
 fn install() -> Result<()> {
     let jobs: [fn() -> Result<()>; 3] = [install_java_systems, install_go_programs, install_packaged_tools];
     std::thread::scope(|scope| {
@@ -65,7 +65,7 @@ fn install_java_systems() -> Result<()> {
     trimtab_tests::hedwig::install()?;
     trimtab_tests::kafka::classpath()?;
     StockCluster::seeded()?;
-    Mess::grown().map(drop)
+    SeededCluster::seeded().map(drop)
 }
 
 fn install_go_programs() -> Result<()> {
@@ -85,8 +85,8 @@ fn install_packaged_tools() -> Result<()> {
     Ok(())
 }
 
-fn wait() -> Result<()> {
-    eprintln!("it runs; end the input (Ctrl-D) to stop it");
+fn wait_for_eof() -> Result<()> {
+    eprintln!("the rig is running; press Ctrl-D to stop it");
     std::io::copy(&mut std::io::stdin(), &mut std::io::sink())?;
     Ok(())
 }

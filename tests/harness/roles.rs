@@ -1,4 +1,4 @@
-//! Roles as processes of their own over NATS: as many of each as wanted, each of which can be killed, paused and started again.
+//! Runs trimtab's workers as separate processes over NATS. Each can be killed, paused and restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,26 +7,29 @@ use serde_json::Value;
 
 use crate::eventually;
 use crate::process::Process;
-use crate::trimtab::{Ended, begin, run, start};
+use crate::trimtab::{CommandOutput, run, spawn, start};
 
-/// One of the roles.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Crew, Name};
+
+/// A worker role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Reads the target.
     Scanner,
-    /// Decides.
+    /// Applies the policy to candidates.
     Decider,
-    /// Acts.
+    /// Executes decisions.
     Executor,
-    /// Records.
+    /// Writes outcomes to the audit log.
     Audit,
 }
 
 impl Role {
-    /// All of them, takers of what others emit first.
+    /// All roles in start order, with the scanner last so that its events have consumers.
     pub const ALL: [Role; 4] = [Role::Audit, Role::Decider, Role::Executor, Role::Scanner];
 
-    /// Its name, which is also that of its folder below the state folder.
+    /// The role's name, which is also the prefix of its workers' state directories.
     pub fn name(self) -> &'static str {
         match self {
             Role::Scanner => "scanner",
@@ -37,64 +40,64 @@ impl Role {
     }
 }
 
-/// What all roles are told.
+/// The settings that all workers share.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// The NATS servers.
     pub nats: String,
-    /// The metadata, `zk://…`.
+    /// The metadata store, `zk://…`.
     pub from: String,
-    /// Where brokers are asked, if the metadata does not say it.
+    /// The brokers' admin URL, if the metadata does not specify it.
     pub admin: Option<String>,
-    /// File with policies of topics.
+    /// A topic policies file.
     pub policies: Option<String>,
-    /// Where traces go.
+    /// The OTLP endpoint for traces.
     pub otlp: Option<String>,
-    /// File with settings.
+    /// A configuration file.
     pub config: Option<String>,
     /// Environment of every process, such as [`SHORT_TIMERS`](crate::trimtab::SHORT_TIMERS).
     pub env: &'static [(&'static str, &'static str)],
 }
 
-/// A worker: its role, and its name among those of its role.
-pub type Name = (Role, &'static str);
+/// A worker's role and its name within that role.
+pub type WorkerId = (Role, &'static str);
 
-/// Workers with their keys, each with a state folder of its own; each can be killed and started again.
+/// A set of workers and their keys. Each has its own state directory and can be killed and restarted.
 #[derive(Debug)]
-pub struct Crew {
+pub struct WorkerSet {
     state: PathBuf,
     settings: Settings,
     keys: BTreeMap<Role, (String, String)>,
-    workers: BTreeMap<Name, Process>,
+    workers: BTreeMap<WorkerId, Process>,
 }
 
-impl Crew {
-    /// Nobody yet. The streams are made, and the keys.
+impl WorkerSet {
+    /// Creates the keys and streams, without starting a worker.
     ///
     /// # Panics
-    /// When they cannot be.
-    pub fn new(state: &Path, settings: Settings) -> Crew {
+    /// If they cannot be created.
+    pub fn new(state: &Path, settings: Settings) -> WorkerSet {
         std::fs::create_dir_all(state).unwrap();
         let keys = [Role::Decider, Role::Executor].map(|role| {
             let file = state.join(format!("{}.seed", role.name())).display().to_string();
             let public = run(state, &["keys", "new", &file]).exits(0).out.trim().to_owned();
             (role, (file, public))
         });
-        let crew = Crew { state: state.to_owned(), settings, keys: keys.into(), workers: BTreeMap::new() };
-        let _ = crew.run(&["nats", "setup"]).exits(0);
-        crew
+        let workers = WorkerSet { state: state.to_owned(), settings, keys: keys.into(), workers: BTreeMap::new() };
+        let _ = workers.run(&["nats", "setup"]).exits(0);
+        workers
     }
 
-    /// One of each role, started: takers of what others emit first.
-    pub fn of_each(state: &Path, settings: Settings) -> Crew {
-        let mut crew = Crew::new(state, settings);
-        Role::ALL.into_iter().for_each(|role| crew.start((role, "one")));
-        crew
+    /// Starts one worker of each role, in the order of [`Role::ALL`].
+    pub fn start_one_of_each(state: &Path, settings: Settings) -> WorkerSet {
+        let mut workers = WorkerSet::new(state, settings);
+        Role::ALL.into_iter().for_each(|role| workers.start((role, "one")));
+        workers
     }
 
     /// Runs a command with the workers' bus, configuration and environment.
-    pub fn run(&self, args: &[&str]) -> Ended {
-        begin(&self.state, &self.with_nats(args), self.settings.env).wait()
+    pub fn run(&self, args: &[&str]) -> CommandOutput {
+        spawn(&self.state, &self.with_nats(args), self.settings.env).wait()
     }
 
     fn with_nats<'a>(&'a self, args: &[&'a str]) -> Vec<&'a str> {
@@ -102,21 +105,21 @@ impl Crew {
         args.iter().copied().chain(["--nats", &self.settings.nats]).chain(config).collect()
     }
 
-    /// A worker's state folder.
-    pub fn folder(&self, (role, name): Name) -> PathBuf {
+    /// A worker's state directory.
+    pub fn folder(&self, (role, name): WorkerId) -> PathBuf {
         self.state.join(format!("{}-{name}", role.name()))
     }
 
-    /// Starts a worker (again), with the folder and the key it has.
-    pub fn start(&mut self, worker: Name) {
+    /// Starts or restarts a worker with its state directory and key.
+    pub fn start(&mut self, worker: WorkerId) {
         self.start_with(worker, &[]);
     }
 
-    /// The same, with more arguments.
+    /// Like [`WorkerSet::start`], with additional arguments.
     ///
     /// # Panics
-    /// When it cannot be started.
-    pub fn start_with(&mut self, worker: Name, more: &[&str]) {
+    /// If the worker cannot be started.
+    pub fn start_with(&mut self, worker: WorkerId, more: &[&str]) {
         let ((role, name), settings) = (worker, &self.settings);
         let (decider, decider_public) = &self.keys[&Role::Decider];
         let (executor, executor_public) = &self.keys[&Role::Executor];
@@ -151,49 +154,49 @@ impl Crew {
     /// The process of a worker.
     ///
     /// # Panics
-    /// When it was never started.
-    pub fn worker(&mut self, worker: Name) -> &mut Process {
-        self.workers.get_mut(&worker).expect("a worker that was started")
+    /// If it was never started.
+    pub fn worker(&mut self, worker: WorkerId) -> &mut Process {
+        self.workers.get_mut(&worker).expect("the worker was never started")
     }
 
-    /// The log of a worker, of all its lives.
-    pub fn log(&self, worker: Name) -> String {
+    /// A worker's log, across all its restarts.
+    pub fn log(&self, worker: WorkerId) -> String {
         std::fs::read_to_string(self.folder(worker).join(format!("{}.log", worker.0.name()))).unwrap_or_default()
     }
 
-    /// Waits until a worker says that it runs, in its n-th life.
-    pub fn runs(&self, worker: Name, life: usize) {
-        eventually!(format!("{worker:?} runs"), self.log(worker), |log| log.matches("running").count() >= life);
+    /// Waits until a worker has logged `running` at least `starts` times.
+    pub fn wait_until_running(&self, worker: WorkerId, starts: usize) {
+        eventually!(format!("{worker:?} runs"), self.log(worker), |log| log.matches("running").count() >= starts);
     }
 
-    /// Asks for a scan of everything; its id.
+    /// Requests a full scan and returns its id.
     ///
     /// # Panics
-    /// When it cannot be asked for.
+    /// If the request fails.
     pub fn scan(&self) -> String {
-        let asked = self.run(&["scan", "--output", "json"]).exits(0);
-        asked.json()["scan"].as_str().unwrap().to_owned()
+        let output = self.run(&["scan", "--output", "json"]).exits(0);
+        output.json()["scan"].as_str().unwrap().to_owned()
     }
 
-    /// Asks for a scan and waits for its end; its gate.
+    /// Requests a full scan, waits for it to finish and returns its gate.
     pub fn scan_and_wait(&self) -> Value {
         self.run(&["scan", "--output", "json", "--wait"]).exits(0).json()
     }
 
-    /// What a worker has recorded.
-    pub fn records(&self, worker: Name) -> Vec<Value> {
+    /// The records in a worker's audit log.
+    pub fn records(&self, worker: WorkerId) -> Vec<Value> {
         let (role, name) = worker;
         let file = self.folder(worker).join(format!("audit/{}-{name}.jsonl", role.name()));
         let text = std::fs::read_to_string(file).unwrap_or_default();
-        // The last line may be half written while its writer runs.
+        // The last line may be incomplete while the worker is running.
         text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
     }
 
-    /// The acts that workers have recorded as begun (`intent`), or ended (`outcome`): by decision and scan, in order.
+    /// The workers' audit records of one kind (`intent` or `outcome`), in order, each with the key `decision/scan`.
     ///
     /// # Panics
-    /// When a record is not what it should be.
-    pub fn acts(&self, kind: &str, workers: &[Name]) -> Vec<(String, Value)> {
+    /// If a record is malformed.
+    pub fn action_records(&self, kind: &str, workers: &[WorkerId]) -> Vec<(String, Value)> {
         let key = |record: Value| {
             let body = &record["body"];
             let (decision, scan) = match kind {
@@ -206,50 +209,53 @@ impl Crew {
         all.filter(|record| record["kind"] == kind).map(key).collect()
     }
 
-    /// Acts that were begun and have not ended.
-    pub fn open(&self, executors: &[Name]) -> BTreeSet<String> {
-        let keys =
-            |kind: &str| -> BTreeSet<String> { self.acts(kind, executors).into_iter().map(|(key, _)| key).collect() };
+    /// The keys of the actions that have an intent but no outcome.
+    pub fn unfinished_actions(&self, executors: &[WorkerId]) -> BTreeSet<String> {
+        let keys = |kind: &str| -> BTreeSet<String> {
+            self.action_records(kind, executors).into_iter().map(|(key, _)| key).collect()
+        };
         let ended = keys("outcome");
         keys("intent").difference(&ended).cloned().collect()
     }
 
-    /// Checks what executors have recorded: each act was begun once and ended once at most.
+    /// Asserts that each action has exactly one intent and at most one outcome.
     ///
     /// # Panics
-    /// When one was not.
-    pub fn begun_once(&self, executors: &[Name]) {
-        let intents: Vec<String> = self.acts("intent", executors).into_iter().map(|(key, _)| key).collect();
-        let once: BTreeSet<&String> = intents.iter().collect();
-        assert_eq!(once.len(), intents.len(), "an act was begun twice");
-        let outcomes = self.acts("outcome", executors);
-        let ended: Vec<&String> = outcomes.iter().map(|(key, _)| key).filter(|key| once.contains(key)).collect();
-        assert_eq!(ended.iter().collect::<BTreeSet<_>>().len(), ended.len(), "two outcomes of one act");
+    /// If one has more.
+    pub fn assert_started_once(&self, executors: &[WorkerId]) {
+        let intents: Vec<String> = self.action_records("intent", executors).into_iter().map(|(key, _)| key).collect();
+        let unique: BTreeSet<&String> = intents.iter().collect();
+        assert_eq!(unique.len(), intents.len(), "an action was started twice");
+        let outcomes = self.action_records("outcome", executors);
+        let ended: Vec<&String> = outcomes.iter().map(|(key, _)| key).filter(|key| unique.contains(key)).collect();
+        assert_eq!(ended.iter().collect::<BTreeSet<_>>().len(), ended.len(), "an action has two outcomes");
     }
 
-    /// Checks that no ledger was counted as freed by two outcomes; how many were. Where servers lost what was outstanding, two executors may
-    /// be at the same topic at the same moment: each sees it go, and each says so.
+    /// Asserts that no two outcomes report the same ledger as freed, and returns the number of freed ledgers. The
+    /// exception is two executors whose actions overlap in time: after NATS loses an outstanding decision, both may
+    /// work on the same topic, and both see the ledger disappear.
     ///
     /// # Panics
-    /// When one was.
-    pub fn freed_once(&self, executors: &[Name]) -> usize {
+    /// If a ledger is reported twice otherwise.
+    pub fn assert_freed_once(&self, executors: &[WorkerId]) -> usize {
         let mut freed: BTreeMap<i64, (String, i64, i64)> = BTreeMap::new();
-        for (_, outcome) in self.acts("outcome", executors) {
+        for (_, outcome) in self.action_records("outcome", executors) {
             let body = &outcome["body"];
-            let (began, ended) = (body["started_ms"].as_i64().unwrap(), body["ended_ms"].as_i64().unwrap());
-            let act = (body["executor"].as_str().unwrap().to_owned(), began, ended);
+            let (started, ended) = (body["started_ms"].as_i64().unwrap(), body["ended_ms"].as_i64().unwrap());
+            let action = (body["executor"].as_str().unwrap().to_owned(), started, ended);
             for ledger in body["freed"].as_array().unwrap() {
-                let Some(other) = freed.insert(ledger.as_i64().unwrap(), act.clone()) else { continue };
-                let together = other.0 != act.0 && other.1 <= act.2 && act.1 <= other.2;
-                assert!(together, "ledger {ledger} was counted as freed twice: {other:?} and {act:?}");
+                let Some(other) = freed.insert(ledger.as_i64().unwrap(), action.clone()) else { continue };
+                let overlaps = other.0 != action.0 && other.1 <= action.2 && action.1 <= other.2;
+                assert!(overlaps, "ledger {ledger} was counted as freed twice: {other:?} and {action:?}");
             }
         }
         freed.len()
     }
 
-    /// Both, of executors none of which died.
-    pub fn acted_once(&self, executors: &[Name]) {
-        self.begun_once(executors);
-        self.freed_once(executors);
+    /// Runs both [`WorkerSet::assert_started_once`] and [`WorkerSet::assert_freed_once`], for executors that were never
+    /// killed.
+    pub fn assert_executed_once(&self, executors: &[WorkerId]) {
+        self.assert_started_once(executors);
+        self.assert_freed_once(executors);
     }
 }

@@ -1,28 +1,31 @@
-//! Parts of a test that share one rig and happen at once, each on things of its own.
+//! Runs the subtests of a test concurrently on a shared rig. Each must use its own resources.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
-/// A part and what it is called.
-pub type Part<'a> = (String, Box<dyn FnOnce() + Send + 'a>);
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Part, side_by_side};
 
-/// Does all parts at once, each in a thread of its own, says how long each took, and panics like the first that failed, once all have
-/// ended.
-pub fn side_by_side(parts: Vec<Part<'_>>) {
+/// A subtest's name and body.
+pub type Subtest<'a> = (String, Box<dyn FnOnce() + Send + 'a>);
+
+/// Runs each subtest in its own thread and prints its duration. When all have finished, resumes the panic of the first
+/// that failed.
+pub fn run_concurrently(subtests: Vec<Subtest<'_>>) {
     let start = Instant::now();
     let failed = std::thread::scope(|scope| {
-        let begun: Vec<_> = parts
+        let threads: Vec<_> = subtests
             .into_iter()
-            .map(|(name, part)| {
+            .map(|(name, subtest)| {
                 scope.spawn(move || {
-                    let ended = catch_unwind(AssertUnwindSafe(part));
-                    let how = if ended.is_ok() { "ok" } else { "FAILED" };
-                    println!("{:6.1} s  {name}: {how}", start.elapsed().as_secs_f32());
-                    ended.err()
+                    let result = catch_unwind(AssertUnwindSafe(subtest));
+                    let status = if result.is_ok() { "ok" } else { "FAILED" };
+                    println!("{:6.1} s  {name}: {status}", start.elapsed().as_secs_f32());
+                    result.err()
                 })
             })
             .collect();
-        begun.into_iter().filter_map(|thread| thread.join().unwrap_or_else(Some)).collect::<Vec<_>>()
+        threads.into_iter().filter_map(|thread| thread.join().unwrap_or_else(Some)).collect::<Vec<_>>()
     });
     if let Some(first) = failed.into_iter().next() {
         resume_unwind(first);

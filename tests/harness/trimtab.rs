@@ -1,4 +1,4 @@
-//! The `trimtab` binary itself: run to its end, or as a role that goes on.
+//! Runs the `trimtab` binary, as a one-off command or as a long-running worker.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -9,13 +9,16 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::{Process, Spec, wait_until_frozen};
 
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Ended, begin, begin_as};
+
 /// The environment that shortens the failover timers to a third: lease 10 s, redelivery 20 s, ZooKeeper session 6.7 s.
 pub const SHORT_TIMERS: &[(&str, &str)] = &[("TRIMTAB_TEST_TIMER_DIVISOR", "3")];
 
 /// The binary under test: `$TEST_TRIMTAB_BINARY`, which `tests/run` sets, or else a build of this tree.
 ///
 /// # Panics
-/// When it cannot be built.
+/// If it cannot be built.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("TEST_TRIMTAB_BINARY") {
@@ -25,13 +28,13 @@ pub fn binary() -> &'static Path {
 }
 
 fn build() -> Result<PathBuf> {
-    // Tests are in target/<profile>/deps, the binary is beside that folder.
+    // Tests are in `target/<profile>/deps`, and the binary is in its parent.
     let test = std::env::current_exe().context("finding this test")?;
-    let profile = test.parent().and_then(Path::parent).context("finding the folder of builds")?;
+    let profile = test.parent().and_then(Path::parent).context("finding the build directory")?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // As the tests were built, so that all but the last step is there already: with one of them, or its dependencies would have fewer
-    // features.
-    let built = if profile.file_name().is_some_and(|name| name == "release") { "release" } else { "test" };
+    // Build with the tests' profile, so that only the last step is left to do. Select a test too, or the dependencies
+    // would have fewer features and be rebuilt.
+    let cargo_profile = if profile.file_name().is_some_and(|name| name == "release") { "release" } else { "test" };
     cargo.args([
         "build",
         "--quiet",
@@ -42,16 +45,17 @@ fn build() -> Result<PathBuf> {
         "--test",
         "offline",
         "--profile",
-        built,
+        cargo_profile,
     ]);
     if cfg!(feature = "zk-tls") {
         cargo.args(["--features", "zk-tls"]);
     }
-    // What cargo tells this test about its package is no business of a build: with it, build scripts that look at it run again,
-    // here and in the next build elsewhere.
+    // Remove the package variables that Cargo sets for this test. Otherwise build scripts that read them run again,
+    // here and in the next ordinary build.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_CRATE_", "CARGO_BIN_"].iter().any(|of| text.starts_with(of)) {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_CRATE_", "CARGO_BIN_"].iter().any(|prefix| text.starts_with(prefix))
+        {
             cargo.env_remove(&name);
         }
     }
@@ -60,9 +64,9 @@ fn build() -> Result<PathBuf> {
     Ok(profile.join("trimtab"))
 }
 
-/// What a run to the end gave.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
-pub struct Ended {
+pub struct CommandOutput {
     /// Exit code; -1 when a signal ended it.
     pub code: i32,
     /// Standard output.
@@ -71,11 +75,11 @@ pub struct Ended {
     pub err: String,
 }
 
-impl Ended {
+impl CommandOutput {
     /// Standard output as JSON.
     ///
     /// # Panics
-    /// When it is none.
+    /// If it is not JSON.
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e}: {self:?}"))
     }
@@ -83,43 +87,43 @@ impl Ended {
     /// Checks the exit code.
     ///
     /// # Panics
-    /// When it is another one.
+    /// If it differs from `code`.
     #[must_use]
-    pub fn exits(self, code: i32) -> Ended {
+    pub fn exits(self, code: i32) -> CommandOutput {
         assert_eq!(self.code, code, "{}\n{}", self.out, self.err);
         self
     }
 }
 
-/// Runs it to its end. `state` is its state folder.
+/// Runs a command to completion, with `state` as its state directory.
 ///
 /// # Panics
-/// When it cannot be started.
-pub fn run(state: &Path, args: &[&str]) -> Ended {
-    begin(state, args, &[]).wait()
+/// If it cannot be started.
+pub fn run(state: &Path, args: &[&str]) -> CommandOutput {
+    spawn(state, args, &[]).wait()
 }
 
-/// A run that goes on while the test does something to it.
+/// A command that is running in the background.
 #[derive(Debug)]
 pub struct Running {
     child: Child,
 }
 
-/// Begins a run; [`Running::wait`] gives what [`run`] gives.
+/// Starts a command in the background. [`Running::wait`] returns its output.
 ///
 /// # Panics
-/// When it cannot be started.
-pub fn begin(state: &Path, args: &[&str], env: &[(&str, &str)]) -> Running {
+/// If it cannot be started.
+pub fn spawn(state: &Path, args: &[&str], env: &[(&str, &str)]) -> Running {
     let mut command = Command::new(binary());
     command.args(args).arg("--state-dir").arg(state).envs(env.iter().copied()).stdin(Stdio::null());
-    begin_as(command)
+    spawn_command(command)
 }
 
-/// Begins a run that somebody else has put together.
+/// Starts a prepared command in the background.
 ///
 /// # Panics
-/// When it cannot be started.
-pub fn begin_as(mut command: Command) -> Running {
+/// If it cannot be started.
+pub fn spawn_command(mut command: Command) -> Running {
     command.env("NO_COLOR", "1").stdout(Stdio::piped()).stderr(Stdio::piped());
     Running { child: command.spawn().expect("starting trimtab") }
 }
@@ -130,18 +134,18 @@ impl Running {
         self.child.id()
     }
 
-    /// Whether it has not ended yet.
+    /// Whether the command is still running.
     ///
     /// # Panics
-    /// When the system does not say.
-    pub fn runs(&mut self) -> bool {
-        self.child.try_wait().expect("looking at trimtab").is_none()
+    /// If its status cannot be read.
+    pub fn is_running(&mut self) -> bool {
+        self.child.try_wait().expect("reading trimtab's status").is_none()
     }
 
-    /// Asks it to stop (SIGTERM).
+    /// Sends SIGTERM.
     ///
     /// # Panics
-    /// When it cannot be asked.
+    /// If the signal cannot be sent.
     pub fn stop(&self) {
         self.signal(Signal::TERM);
     }
@@ -149,40 +153,40 @@ impl Running {
     /// Freezes it (SIGSTOP) until [`Running::thaw`].
     ///
     /// # Panics
-    /// When it cannot be frozen.
+    /// If the signal cannot be sent.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
         wait_until_frozen(&self.child).expect("freezing trimtab");
     }
 
-    /// Lets it go on.
+    /// Resumes a frozen command (SIGCONT).
     ///
     /// # Panics
-    /// When it cannot be thawed.
+    /// If the signal cannot be sent.
     pub fn thaw(&self) {
         self.signal(Signal::CONT);
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a process id");
+        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("the pid is in range");
         kill_process(pid, signal).expect("signalling trimtab");
     }
 
-    /// Waits for its end.
+    /// Waits for the command to exit.
     ///
     /// # Panics
-    /// When its output cannot be read.
-    pub fn wait(self) -> Ended {
+    /// If its output cannot be read.
+    pub fn wait(self) -> CommandOutput {
         let output = self.child.wait_with_output().expect("waiting for trimtab");
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-        Ended { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
+        CommandOutput { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
     }
 }
 
-/// Starts it as a process that goes on, logging to `<state>/<name>.log`.
+/// Starts a long-running process that logs to `<state>/<name>.log`.
 ///
 /// # Errors
-/// When it cannot be started.
+/// If it cannot be started.
 pub fn start(name: &str, state: &Path, args: &[&str], env: &[(&str, &str)]) -> Result<Process> {
     let mut all: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
     all.extend(["--state-dir".to_owned(), state.display().to_string()]);

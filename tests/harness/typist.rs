@@ -9,92 +9,96 @@ use std::time::Duration;
 use crate::http;
 use crate::ports::Port;
 use crate::process::Process;
-use crate::trimtab::{Ended, begin_as, binary, start};
+use crate::trimtab::{CommandOutput, binary, spawn_command, start};
 
-/// Who types. What goes on until it is stopped goes on beside the later commands of the page, as it would for a reader.
-pub struct Typist {
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Typist;
+
+/// Runs a page's commands as a reader would. Long-running commands stay in the background while later ones run.
+pub struct DocCommandRunner {
     state: PathBuf,
-    fills: Vec<(String, String)>,
+    substitutions: Vec<(String, String)>,
     env: Vec<(String, String)>,
-    allowed: Vec<i32>,
-    alone: bool,
+    allowed_codes: Vec<i32>,
+    one_at_a_time: bool,
     keys: HashMap<String, String>,
-    going: Vec<Process>,
+    background: Vec<Process>,
     ports: Vec<Port>,
 }
 
-impl Typist {
-    /// In this folder, which is the state folder of everything that is typed as well.
-    pub fn new(state: &Path) -> Typist {
-        Typist {
+impl DocCommandRunner {
+    /// Creates a runner that uses `state` as the working and state directory of every command.
+    pub fn new(state: &Path) -> DocCommandRunner {
+        DocCommandRunner {
             state: state.to_owned(),
-            fills: Vec::new(),
+            substitutions: Vec::new(),
             env: Vec::new(),
-            allowed: vec![0],
-            alone: false,
+            allowed_codes: vec![0],
+            one_at_a_time: false,
             keys: HashMap::new(),
-            going: Vec::new(),
+            background: Vec::new(),
             ports: Vec::new(),
         }
     }
 
-    /// What is typed in the place of what stands for something of the reader's.
+    /// Replaces a placeholder in the commands' arguments.
     #[must_use]
-    pub fn fill(mut self, what: &str, with: &str) -> Typist {
-        self.fills.push((what.to_owned(), with.to_owned()));
+    pub fn substitute(mut self, placeholder: &str, value: &str) -> DocCommandRunner {
+        self.substitutions.push((placeholder.to_owned(), value.to_owned()));
         self
     }
 
-    /// A variable of the environment of all that is typed.
+    /// Sets an environment variable for every command.
     #[must_use]
-    pub fn env(mut self, name: &str, value: &str) -> Typist {
+    pub fn env(mut self, name: &str, value: &str) -> DocCommandRunner {
         self.env.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// A configuration for all that is typed.
+    /// Sets the configuration file of every command.
     ///
     /// # Panics
-    /// When it cannot be written.
+    /// If it cannot be written.
     #[must_use]
-    pub fn config(self, text: &str) -> Typist {
+    pub fn config(self, text: &str) -> DocCommandRunner {
         let path = self.state.join("typist.toml");
-        std::fs::write(&path, text).expect("a configuration");
+        std::fs::write(&path, text).expect("writing the configuration");
         self.env("TRIMTAB_CONFIG", &path.display().to_string())
     }
 
-    /// Exit codes that are all right, besides 0.
+    /// Accepts these exit codes in addition to 0.
     #[must_use]
-    pub fn allow(mut self, codes: &[i32]) -> Typist {
-        self.allowed.extend(codes);
+    pub fn allow(mut self, codes: &[i32]) -> DocCommandRunner {
+        self.allowed_codes.extend(codes);
         self
     }
 
-    /// What goes on is stopped before the next command: of a page whose commands each need the state folder for themselves.
+    /// Stops each long-running command before the next starts, for pages whose commands need the state directory
+    /// exclusively.
     #[must_use]
-    pub fn one_at_a_time(mut self) -> Typist {
-        self.alone = true;
+    pub fn one_at_a_time(mut self) -> DocCommandRunner {
+        self.one_at_a_time = true;
         self
     }
 
-    /// Types all of these commands, and stops what went on.
+    /// Runs the commands in order, then stops the long-running ones.
     ///
     /// # Panics
-    /// When there are none, or one does not end as it should or is not ready in time.
-    pub fn types(&mut self, commands: &[Vec<String>]) {
-        assert!(!commands.is_empty(), "nothing to type");
+    /// If there are no commands, or one exits with an unexpected code or is not ready in time.
+    pub fn run_all(&mut self, commands: &[Vec<String>]) {
+        assert!(!commands.is_empty(), "no commands to run");
         for command in commands {
-            self.types_one(command);
+            self.run_one(command);
         }
         self.stop();
     }
 
-    fn types_one(&mut self, command: &[String]) {
-        let args = self.filled(command);
+    fn run_one(&mut self, command: &[String]) {
+        let args = self.substitute_args(command);
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        if goes_on(&args) {
+        if is_long_running(&args) {
             self.start(&args);
-            if self.alone {
+            if self.one_at_a_time {
                 self.stop();
             }
             return;
@@ -104,66 +108,66 @@ impl Typist {
         if !args.contains(&"--state-dir") {
             command.arg("--state-dir").arg(&self.state);
         }
-        // Whatever it asks is answered with a new line: as it proposes.
+        // Accept the default at every prompt.
         let answers = self.state.join("answers");
-        std::fs::write(&answers, "\n".repeat(50)).expect("answers");
-        command.stdin(File::open(&answers).expect("answers"));
-        let ended = begin_as(command).wait();
-        assert!(self.allowed.contains(&ended.code), "{args:?}: {ended:?}");
-        self.remember_key(&args, &ended);
+        std::fs::write(&answers, "\n".repeat(50)).expect("writing the answers");
+        command.stdin(File::open(&answers).expect("opening the answers"));
+        let output = spawn_command(command).wait();
+        assert!(self.allowed_codes.contains(&output.code), "{args:?}: {output:?}");
+        self.remember_key(&args, &output);
     }
 
-    fn filled(&self, command: &[String]) -> Vec<String> {
-        let mut before = String::new();
+    fn substitute_args(&self, command: &[String]) -> Vec<String> {
+        let mut previous = String::new();
         let mut all = Vec::new();
         for word in command {
-            // The public half of the key that this process is told to trust.
-            let key = before.strip_prefix("--trust-").filter(|_| word == "KEY").and_then(|of| self.keys.get(of));
-            let fill = |word: String, (what, with): &(String, String)| word.replace(what, with);
-            all.push(key.cloned().unwrap_or_else(|| self.fills.iter().fold(word.clone(), fill)));
-            before.clone_from(word);
+            // `--trust-ROLE KEY` takes the public key that was generated for that role.
+            let key = previous.strip_prefix("--trust-").filter(|_| word == "KEY").and_then(|role| self.keys.get(role));
+            let substitute = |word: String, (placeholder, value): &(String, String)| word.replace(placeholder, value);
+            all.push(key.cloned().unwrap_or_else(|| self.substitutions.iter().fold(word.clone(), substitute)));
+            previous.clone_from(word);
         }
         all
     }
 
-    fn remember_key(&mut self, args: &[&str], ended: &Ended) {
+    fn remember_key(&mut self, args: &[&str], output: &CommandOutput) {
         if let ["keys", "new", file] = args
-            && let Some(of) = file.strip_suffix(".seed")
+            && let Some(role) = file.strip_suffix(".seed")
         {
-            self.keys.insert(of.to_owned(), ended.out.trim().to_owned());
+            self.keys.insert(role.to_owned(), output.out.trim().to_owned());
         }
     }
 
     fn start(&mut self, args: &[&str]) {
-        let port = Port::take().expect("a port");
+        let port = Port::take().expect("reserving a port");
         let address = port.address();
-        // A port of its own instead of the usual one.
+        // Use a reserved port instead of the documented one.
         let mut args: Vec<&str> = args.to_vec();
         match args.iter().position(|arg| *arg == "--http") {
             Some(at) => args[at + 1] = &address,
             None => args.extend(["--http", &address]),
         }
         let env: Vec<(&str, &str)> = self.env.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        let name = format!("typed-{}", self.going.len());
-        let mut process = start(&name, &self.state, &args, &env).expect("started");
-        let alive = format!("http://{address}/livez");
-        let lives = || http::request("GET", &alive, None, None).is_ok_and(|reply| reply.status == 200);
-        process.wait_until(Duration::from_secs(60), lives).unwrap_or_else(|e| panic!("{args:?}: {e}"));
-        self.going.push(process);
+        let name = format!("typed-{}", self.background.len());
+        let mut process = start(&name, &self.state, &args, &env).expect("starting the command");
+        let livez = format!("http://{address}/livez");
+        let is_live = || http::request("GET", &livez, None, None).is_ok_and(|reply| reply.status == 200);
+        process.wait_until(Duration::from_secs(60), is_live).unwrap_or_else(|e| panic!("{args:?}: {e}"));
+        self.background.push(process);
         self.ports.push(port);
     }
 
     fn stop(&mut self) {
-        for mut process in self.going.drain(..) {
-            let status = process.stop().expect("stopped");
+        for mut process in self.background.drain(..) {
+            let status = process.stop().expect("stopping the command");
             assert!(status.success(), "{status}: {}", process.tail());
         }
         self.ports.clear();
     }
 }
 
-/// Whether a command goes on until it is told to stop.
-fn goes_on(args: &[&str]) -> bool {
+/// Whether a command runs until it is stopped.
+fn is_long_running(args: &[&str]) -> bool {
     match args {
         ["scanner" | "decider" | "executor" | "recovery" | "console", ..] | ["audit", "run", ..] => true,
         ["run", ..] => args.contains(&"--every"),

@@ -11,11 +11,11 @@ use serde_json::Value;
 struct State {
     refuse: usize,
     refused: Vec<Value>,
-    taken: Vec<Value>,
+    accepted: Vec<Value>,
     tokens: Vec<String>,
 }
 
-/// A receiver of webhooks.
+/// The running receiver.
 #[derive(Debug)]
 pub struct Webhook {
     address: String,
@@ -23,19 +23,19 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Listens on a free port. The first so many calls are answered with 503.
+    /// Listens on a free port. The first `refuse` requests get status 503.
     ///
     /// # Errors
-    /// When there is no port.
+    /// If no port is free.
     pub fn start(refuse: usize) -> Result<Webhook> {
         let listener = TcpListener::bind("127.0.0.1:0").context("listening for webhooks")?;
         let address = listener.local_addr()?.to_string();
         let state = Arc::new(Mutex::new(State { refuse, ..State::default() }));
-        let kept = state.clone();
+        let shared = state.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(std::result::Result::ok) {
-                let kept = kept.clone();
-                std::thread::spawn(move || while take(&stream, &kept).is_ok_and(|more| more) {});
+                let shared = shared.clone();
+                std::thread::spawn(move || while handle_request(&stream, &shared).is_ok_and(|more| more) {});
             }
         });
         Ok(Webhook { address, state })
@@ -50,24 +50,24 @@ impl Webhook {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What it took, in order.
-    pub fn taken(&self) -> Vec<Value> {
-        self.state().taken.clone()
+    /// The accepted payloads, in order.
+    pub fn accepted(&self) -> Vec<Value> {
+        self.state().accepted.clone()
     }
 
-    /// What it refused, in order.
+    /// The refused payloads, in order.
     pub fn refused(&self) -> Vec<Value> {
         self.state().refused.clone()
     }
 
-    /// The bearer tokens that came.
+    /// The bearer tokens of all requests.
     pub fn tokens(&self) -> Vec<String> {
         self.state().tokens.clone()
     }
 }
 
-/// Takes one request of a connection; false at its end.
-fn take(stream: &TcpStream, kept: &Mutex<State>) -> Result<bool> {
+/// Handles one request. Returns false when the connection is closed.
+fn handle_request(stream: &TcpStream, shared: &Mutex<State>) -> Result<bool> {
     let mut reader = BufReader::new(stream);
     let (mut length, mut line, mut token) = (0, String::new(), None);
     loop {
@@ -88,20 +88,20 @@ fn take(stream: &TcpStream, kept: &Mutex<State>) -> Result<bool> {
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
-    let told: Value = serde_json::from_slice(&body)?;
-    let answer = {
-        let mut state = kept.lock().unwrap_or_else(PoisonError::into_inner);
+    let payload: Value = serde_json::from_slice(&body)?;
+    let status = {
+        let mut state = shared.lock().unwrap_or_else(PoisonError::into_inner);
         state.tokens.extend(token);
         if state.refuse > 0 {
             state.refuse -= 1;
-            state.refused.push(told);
+            state.refused.push(payload);
             "503 Service Unavailable"
         } else {
-            state.taken.push(told);
+            state.accepted.push(payload);
             "200 OK"
         }
     };
     let mut stream = stream;
-    stream.write_all(format!("HTTP/1.1 {answer}\r\ncontent-length: 0\r\n\r\n").as_bytes())?;
+    stream.write_all(format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").as_bytes())?;
     Ok(true)
 }

@@ -1,5 +1,4 @@
-//! A proxy in front of ZooKeeper that can answer single requests itself, wrongly: with an error, with a part of a listing, or not
-//! at all.
+//! A ZooKeeper proxy that injects a fault into single requests: an error, a partial listing or no response.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -11,48 +10,51 @@ use anyhow::{Context, Result};
 
 use crate::zk_proxy::{Jute, Op};
 
-/// One request, housekeeping left out.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::{Lie, ZkLiar};
+
+/// A request other than session housekeeping.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// Its number over all connections, from 0.
+    /// Its index across all connections, from 0.
     pub number: u64,
-    /// What it is.
+    /// Its operation.
     pub op: Op,
-    /// The path it names; empty for batches.
+    /// Its path; empty for batches.
     pub path: String,
 }
 
-/// What becomes of a request.
+/// A fault to inject into a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lie {
-    /// The connection ends before the server has seen it.
+pub enum ZkFault {
+    /// The connection closes before the server receives the request.
     CutBefore,
-    /// The server answers, and the connection ends before the client has seen that.
+    /// The server responds, and the connection closes before the client receives the response.
     CutAfter,
-    /// Nobody ever answers it.
+    /// The request is dropped and gets no response.
     Silent,
-    /// It is answered with this error code and goes no further.
+    /// The proxy responds with this error code and does not forward the request.
     Error(i32),
-    /// Of the names of a listing, only the first few. With the true count, or with one that fits.
+    /// The listing is truncated to its first names.
     Names {
-        /// How many.
+        /// The number of names to keep.
         first: usize,
-        /// Whether the node's own count of its children tells the truth.
+        /// Whether the node's stat keeps the real number of children. Otherwise it matches the truncated listing.
         true_count: bool,
     },
 }
 
-/// Decides about each request.
-type Decide = dyn Fn(&Call) -> Option<Lie> + Send + Sync;
+/// Chooses the fault for each request.
+type ChooseFault = dyn Fn(&Call) -> Option<ZkFault> + Send + Sync;
 
-/// The proxy. Its connections end with it.
-pub struct ZkLiar {
+/// The running proxy. Dropping it closes its connections.
+pub struct ZkFaultProxy {
     address: String,
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    decide: Box<Decide>,
+    choose_fault: Box<ChooseFault>,
     calls: AtomicU64,
     open: Mutex<Vec<TcpStream>>,
 }
@@ -61,21 +63,25 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl ZkLiar {
-    /// In front of the ZooKeeper at `host:port`.
-    pub fn start(target: &str, decide: impl Fn(&Call) -> Option<Lie> + Send + Sync + 'static) -> Result<ZkLiar> {
+impl ZkFaultProxy {
+    /// Starts a proxy for the ZooKeeper at `host:port`.
+    pub fn start(
+        target: &str,
+        choose_fault: impl Fn(&Call) -> Option<ZkFault> + Send + Sync + 'static,
+    ) -> Result<ZkFaultProxy> {
         let listener = TcpListener::bind("127.0.0.1:0").context("opening the proxy's port")?;
         let address = listener.local_addr()?.to_string();
-        let shared = Arc::new(Shared { decide: Box::new(decide), calls: AtomicU64::new(0), open: Mutex::default() });
-        let (target, inside) = (target.to_owned(), Arc::downgrade(&shared));
+        let shared =
+            Arc::new(Shared { choose_fault: Box::new(choose_fault), calls: AtomicU64::new(0), open: Mutex::default() });
+        let (target, weak) = (target.to_owned(), Arc::downgrade(&shared));
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
-                let Some(shared) = inside.upgrade() else { return };
+                let Some(shared) = weak.upgrade() else { return };
                 let Ok(server) = TcpStream::connect(&target) else { continue };
                 serve(client, server, shared).ok();
             }
         });
-        Ok(ZkLiar { address, shared })
+        Ok(ZkFaultProxy { address, shared })
     }
 
     /// `host:port` to connect to instead of ZooKeeper's.
@@ -83,13 +89,13 @@ impl ZkLiar {
         &self.address
     }
 
-    /// Requests so far.
+    /// The number of requests so far.
     pub fn calls(&self) -> u64 {
         self.shared.calls.load(Ordering::SeqCst)
     }
 }
 
-impl Drop for ZkLiar {
+impl Drop for ZkFaultProxy {
     fn drop(&mut self) {
         for stream in lock(&self.shared.open).drain(..) {
             stream.shutdown(Shutdown::Both).ok();
@@ -97,11 +103,11 @@ impl Drop for ZkLiar {
     }
 }
 
-/// What is to become of the answers of one connection.
+/// The faults to apply to the responses on one connection.
 #[derive(Default)]
-struct Lies {
-    of: HashMap<i32, Lie>,
-    /// The last transaction that the server told of.
+struct PendingFaults {
+    by_xid: HashMap<i32, ZkFault>,
+    /// The highest transaction id that the server has reported.
     zxid: i64,
 }
 
@@ -109,26 +115,26 @@ fn serve(client: TcpStream, server: TcpStream, shared: Arc<Shared>) -> Result<()
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     lock(&shared.open).extend([client.try_clone()?, server.try_clone()?]);
-    let lies = Arc::new(Mutex::new(Lies::default()));
-    // Two threads answer the client: the server's answers and our own must not mix.
+    let pending = Arc::new(Mutex::new(PendingFaults::default()));
+    // Two threads write to the client, and injected responses must not interleave with the server's.
     let to_client = Arc::new(Mutex::new(client.try_clone()?));
-    let back = (server.try_clone()?, to_client.clone(), lies.clone());
+    let back = (server.try_clone()?, to_client.clone(), pending.clone());
     std::thread::spawn(move || {
-        let (mut server, client, lies) = back;
-        let _ = answers(&mut server, &client, &lies);
+        let (mut server, client, pending) = back;
+        let _ = forward_responses(&mut server, &client, &pending);
         server.shutdown(Shutdown::Both).ok();
         lock(&client).shutdown(Shutdown::Both).ok();
     });
     std::thread::spawn(move || {
         let (mut client, mut server) = (client, server);
-        let _ = requests(&mut client, &mut server, &to_client, &lies, &shared);
+        let _ = forward_requests(&mut client, &mut server, &to_client, &pending, &shared);
         client.shutdown(Shutdown::Both).ok();
         server.shutdown(Shutdown::Both).ok();
     });
     Ok(())
 }
 
-fn frame(from: &mut TcpStream) -> std::io::Result<Vec<u8>> {
+fn read_frame(from: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let mut head = [0; 4];
     from.read_exact(&mut head)?;
     let mut body = vec![0; u32::from_be_bytes(head) as usize];
@@ -136,73 +142,80 @@ fn frame(from: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     Ok(body)
 }
 
-fn send(to: &mut TcpStream, body: &[u8]) -> std::io::Result<()> {
+fn write_frame(to: &mut TcpStream, body: &[u8]) -> std::io::Result<()> {
     let size = u32::try_from(body.len()).map_err(std::io::Error::other)?;
     to.write_all(&[&size.to_be_bytes()[..], body].concat())
 }
 
-fn requests(
+fn forward_requests(
     client: &mut TcpStream,
     server: &mut TcpStream,
     to_client: &Mutex<TcpStream>,
-    lies: &Mutex<Lies>,
+    pending: &Mutex<PendingFaults>,
     shared: &Shared,
 ) -> std::io::Result<()> {
-    // The request for a session has no number.
-    send(server, &frame(client)?)?;
+    // The connect request has no xid.
+    write_frame(server, &read_frame(client)?)?;
     loop {
-        let body = frame(client)?;
+        let body = read_frame(client)?;
         let mut reader = Jute(&body);
         let (Some(xid), Some(kind)) = (reader.int(), reader.int()) else { return Ok(()) };
         let op = Op::from_number(kind);
-        if op.housekeeping() {
-            send(server, &body)?;
+        if op.is_housekeeping() {
+            write_frame(server, &body)?;
             continue;
         }
         let path = if matches!(op, Op::Multi | Op::MultiRead) { None } else { reader.string() };
         let number = shared.calls.fetch_add(1, Ordering::SeqCst);
-        let lie = (shared.decide)(&Call { number, op, path: path.unwrap_or_default() });
-        match lie {
-            Some(Lie::CutBefore) => return Ok(()),
-            Some(Lie::Silent) => {}
-            Some(Lie::Error(code)) => {
-                let zxid = lock(lies).zxid;
-                let answer = [&xid.to_be_bytes()[..], &zxid.to_be_bytes(), &code.to_be_bytes()].concat();
-                send(&mut lock(to_client), &answer)?;
+        let fault = (shared.choose_fault)(&Call { number, op, path: path.unwrap_or_default() });
+        match fault {
+            Some(ZkFault::CutBefore) => return Ok(()),
+            Some(ZkFault::Silent) => {}
+            Some(ZkFault::Error(code)) => {
+                let zxid = lock(pending).zxid;
+                let response = [&xid.to_be_bytes()[..], &zxid.to_be_bytes(), &code.to_be_bytes()].concat();
+                write_frame(&mut lock(to_client), &response)?;
             }
-            Some(lie) => {
-                lock(lies).of.insert(xid, lie);
-                send(server, &body)?;
+            Some(fault) => {
+                lock(pending).by_xid.insert(xid, fault);
+                write_frame(server, &body)?;
             }
-            None => send(server, &body)?,
+            None => write_frame(server, &body)?,
         }
     }
 }
 
-fn answers(server: &mut TcpStream, client: &Mutex<TcpStream>, lies: &Mutex<Lies>) -> std::io::Result<()> {
-    let greeting = frame(server)?;
-    send(&mut lock(client), &greeting)?;
+fn forward_responses(
+    server: &mut TcpStream,
+    client: &Mutex<TcpStream>,
+    pending: &Mutex<PendingFaults>,
+) -> std::io::Result<()> {
+    let greeting = read_frame(server)?;
+    write_frame(&mut lock(client), &greeting)?;
     loop {
-        let mut body = frame(server)?;
+        let mut body = read_frame(server)?;
         let mut reader = Jute(&body);
         let (Some(xid), Some(high), Some(low)) = (reader.int(), reader.int(), reader.int()) else { return Ok(()) };
-        let lie = {
-            let mut lies = lock(lies);
+        let fault = {
+            let mut pending = lock(pending);
             let zxid = i64::from(high) << 32 | i64::from(low.cast_unsigned());
-            lies.zxid = lies.zxid.max(zxid);
-            lies.of.remove(&xid)
+            pending.zxid = pending.zxid.max(zxid);
+            pending.by_xid.remove(&xid)
         };
-        match lie {
-            Some(Lie::CutAfter) => return Ok(()),
-            Some(Lie::Names { first, true_count }) => body = fewer(&body, first, true_count).unwrap_or(body),
+        match fault {
+            Some(ZkFault::CutAfter) => return Ok(()),
+            Some(ZkFault::Names { first, true_count }) => {
+                body = truncate_listing(&body, first, true_count).unwrap_or(body)
+            }
             _ => {}
         }
-        send(&mut lock(client), &body)?;
+        write_frame(&mut lock(client), &body)?;
     }
 }
 
-/// A listing with only its first names. Behind the names is the node's stat; its count of children stands 12 bytes before its end.
-fn fewer(body: &[u8], first: usize, true_count: bool) -> Option<Vec<u8>> {
+/// Truncates a listing to its first names. The node's stat follows the names, and its child count starts 12 bytes
+/// before the end.
+fn truncate_listing(body: &[u8], first: usize, true_count: bool) -> Option<Vec<u8>> {
     let (head, rest) = body.split_at_checked(16)?;
     let mut reader = Jute(rest);
     let mut names = Vec::new();

@@ -1,8 +1,8 @@
-//! A proxy in front of ZooKeeper that records every request: what it was, where, when.
+//! A ZooKeeper proxy that records the operation, paths and time of every request.
 //!
-//! It serves three kinds of test: that a limit on metadata operations holds in every second and over all clients together
-//! (several proxies may share one [`Record`]), that a dry run writes nothing, and that a client survives a server that
-//! went away or no longer answers.
+//! Tests use it to check that the metadata rate limit holds in every second across all clients (several proxies can
+//! share one [`RequestLog`]), that a dry run writes nothing, and that a client survives a server that disappears or
+//! hangs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,10 @@ use anyhow::Result;
 
 use crate::proxy::{Proxy, Tap};
 
-/// The kinds of request; numbers as in ZooKeeper's protocol.
+#[allow(deprecated, reason = "released name")]
+pub use crate::compat::Record;
+
+/// The request types of ZooKeeper's protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(missing_docs, reason = "the names are those of the protocol")]
 pub enum Op {
@@ -41,7 +44,7 @@ pub enum Op {
     SetWatches,
     AddWatch,
     CloseSession,
-    /// A number that is not in this list. Counts as a write, since nobody can say that it is none.
+    /// An unknown opcode. It counts as a write, because it may be one.
     Other(i32),
 }
 
@@ -71,14 +74,14 @@ impl Op {
             101 | 105 => Self::SetWatches,
             106 => Self::AddWatch,
             -11 => Self::CloseSession,
-            // who am I, ephemerals, number of all children, ephemerals of a session: reads
+            // getEphemerals, getAllChildrenNumber and whoAmI are reads.
             103 | 104 | 107 => Self::Exists,
             other => Self::Other(other),
         }
     }
 
-    /// Whether it changes what others see.
-    pub fn writes(self) -> bool {
+    /// Whether the operation may change data.
+    pub fn is_write(self) -> bool {
         matches!(
             self,
             Self::Create
@@ -94,8 +97,8 @@ impl Op {
         )
     }
 
-    /// Whether it belongs to keeping the session and not to any work.
-    pub fn housekeeping(self) -> bool {
+    /// Whether the operation only maintains the session.
+    pub fn is_housekeeping(self) -> bool {
         matches!(self, Self::Connect | Self::Ping | Self::Auth | Self::SetWatches | Self::CloseSession)
     }
 }
@@ -103,66 +106,66 @@ impl Op {
 /// One request.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// When the proxy had read it, since the record began.
+    /// When the proxy read it, relative to the creation of the log.
     pub at: Duration,
-    /// What it is.
+    /// Its operation.
     pub op: Op,
-    /// How many operations it holds: 1, or the number of parts of a batch.
+    /// The number of operations: 1, or the size of a batch.
     pub weight: u64,
-    /// The path it names, if any; of a batch the paths of all parts.
+    /// Its path, if any, or the paths of all operations in a batch.
     pub paths: Vec<String>,
 }
 
-/// What one or several proxies saw.
+/// The requests that one or more proxies have seen.
 #[derive(Debug, Clone)]
-pub struct Record {
+pub struct RequestLog {
     start: Instant,
     requests: Arc<Mutex<Vec<Request>>>,
     held: Arc<Mutex<Held>>,
-    buries: Arc<AtomicBool>,
+    closes_sessions: Arc<AtomicBool>,
 }
 
-/// A request to be held back, and whether it came.
+/// The request to hold back, and whether it has arrived.
 #[derive(Debug, Default)]
 struct Held {
     wanted: Option<(Op, String)>,
-    came: bool,
+    arrived: bool,
 }
 
-impl Default for Record {
+impl Default for RequestLog {
     fn default() -> Self {
-        Self { start: Instant::now(), requests: Arc::default(), held: Arc::default(), buries: Arc::default() }
+        Self { start: Instant::now(), requests: Arc::default(), held: Arc::default(), closes_sessions: Arc::default() }
     }
 }
 
-impl Record {
-    /// Holds back the next request of this kind about this path, alone or in a batch, and everything that its connection sends after it: as
-    /// if the client had died just before.
+impl RequestLog {
+    /// Holds back the next request for `op` on `path`, alone or in a batch, and everything after it on the same
+    /// connection, as if the client had died just before sending it.
     pub fn hold(&self, op: Op, path: &str) {
-        *self.held() = Held { wanted: Some((op, path.to_owned())), came: false };
+        *self.held() = Held { wanted: Some((op, path.to_owned())), arrived: false };
     }
 
-    /// Whether the request to be held back came.
-    pub fn holds(&self) -> bool {
-        self.held().came
+    /// Whether the request to hold back has arrived.
+    pub fn is_holding(&self) -> bool {
+        self.held().arrived
     }
 
-    /// Whether the session of a client that goes ends at once, and not when its time is up.
-    pub fn bury(&self, yes: bool) {
-        self.buries.store(yes, Ordering::Relaxed);
+    /// Sets whether the proxy closes a client's session when it disconnects, instead of letting the session expire.
+    pub fn close_sessions_on_disconnect(&self, enabled: bool) {
+        self.closes_sessions.store(enabled, Ordering::Relaxed);
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this is the request to be held back; it is no longer wanted then.
-    fn catches(&self, parts: &[(Op, String)]) -> bool {
+    /// Whether `parts` contains the request to hold back. Only the first match is held.
+    fn hold_if_matches(&self, parts: &[(Op, String)]) -> bool {
         let mut held = self.held();
         let caught =
             held.wanted.as_ref().is_some_and(|(wanted, at)| parts.iter().any(|(op, path)| op == wanted && path == at));
         if caught {
-            *held = Held { wanted: None, came: true };
+            *held = Held { wanted: None, arrived: true };
         }
         caught
     }
@@ -178,12 +181,12 @@ impl Record {
         all
     }
 
-    /// Forgets the requests so far; times go on from the same beginning.
+    /// Discards the recorded requests. Times stay relative to the same start.
     pub fn clear(&self) {
         self.lock().clear();
     }
 
-    /// How often each kind came. Batches count once here.
+    /// The number of requests of each type. A batch counts once.
     pub fn counts(&self) -> BTreeMap<Op, u64> {
         let mut counts = BTreeMap::new();
         for request in self.lock().iter() {
@@ -195,31 +198,31 @@ impl Record {
     /// The requests that may have changed something.
     pub fn writes(&self) -> Vec<Request> {
         let mut all = self.requests();
-        all.retain(|r| r.op.writes());
+        all.retain(|r| r.op.is_write());
         all
     }
 
-    /// Operations without housekeeping, each part of a batch counted.
+    /// The number of operations, without housekeeping. Each operation in a batch counts.
     pub fn operations(&self) -> u64 {
-        self.worked().iter().map(|(_, weight)| weight).sum()
+        self.operation_weights().iter().map(|(_, weight)| weight).sum()
     }
 
-    /// The most operations within any window of this length, wherever it begins.
+    /// The highest number of operations in any sliding window of this length.
     pub fn peak(&self, window: Duration) -> u64 {
-        let worked = self.worked();
-        let (mut first, mut inside, mut peak) = (0, 0, 0);
-        for (at, weight) in &worked {
-            inside += weight;
-            while worked[first].0 + window <= *at {
-                inside -= worked[first].1;
+        let operation_weights = self.operation_weights();
+        let (mut first, mut in_window, mut peak) = (0, 0, 0);
+        for (at, weight) in &operation_weights {
+            in_window += weight;
+            while operation_weights[first].0 + window <= *at {
+                in_window -= operation_weights[first].1;
                 first += 1;
             }
-            peak = peak.max(inside);
+            peak = peak.max(in_window);
         }
         peak
     }
 
-    /// Operations by kind for each step of time (100 ms, say) from the beginning of the record on.
+    /// The number of operations of each type in each interval of length `step`, from the creation of the log.
     pub fn series(&self, step: Duration) -> Vec<BTreeMap<Op, u64>> {
         let mut series: Vec<BTreeMap<Op, u64>> = Vec::new();
         for request in self.requests() {
@@ -232,28 +235,28 @@ impl Record {
         series
     }
 
-    fn worked(&self) -> Vec<(Duration, u64)> {
-        self.requests().iter().filter(|r| !r.op.housekeeping()).map(|r| (r.at, r.weight)).collect()
+    fn operation_weights(&self) -> Vec<(Duration, u64)> {
+        self.requests().iter().filter(|r| !r.op.is_housekeeping()).map(|r| (r.at, r.weight)).collect()
     }
 }
 
-/// The proxy.
+/// The running proxy.
 #[derive(Debug)]
 pub struct ZkProxy {
     proxy: Proxy,
-    record: Record,
+    record: RequestLog,
 }
 
 impl ZkProxy {
-    /// In front of the ZooKeeper at `host:port`, with a record of its own.
+    /// Starts a proxy for the ZooKeeper at `host:port`, with its own log.
     pub fn start(target: &str) -> Result<Self> {
-        Self::with_record(target, &Record::default())
+        Self::with_record(target, &RequestLog::default())
     }
 
-    /// The same, writing into a record that others write into, too.
-    pub fn with_record(target: &str, record: &Record) -> Result<Self> {
-        let inside = record.clone();
-        Ok(Self { proxy: Proxy::start(target, move || Frames::new(inside.clone()))?, record: record.clone() })
+    /// Starts a proxy that writes to a shared log.
+    pub fn with_record(target: &str, record: &RequestLog) -> Result<Self> {
+        let shared = record.clone();
+        Ok(Self { proxy: Proxy::start(target, move || RequestParser::new(shared.clone()))?, record: record.clone() })
     }
 
     /// `host:port` to connect to instead of ZooKeeper's.
@@ -261,62 +264,69 @@ impl ZkProxy {
         self.proxy.address()
     }
 
-    /// What was seen.
-    pub fn record(&self) -> &Record {
+    /// The request log.
+    pub fn record(&self) -> &RequestLog {
         &self.record
     }
 
-    /// The proxy as such: [`Proxy::cut`], [`Proxy::stall`], [`Proxy::resume`].
+    /// The underlying TCP proxy, for [`Proxy::cut`], [`Proxy::stall`] and [`Proxy::resume`].
     pub fn proxy(&self) -> &Proxy {
         &self.proxy
     }
 }
 
-/// Cuts what a client sends into requests. A frame is a length of four bytes and as many bytes; the first frame of a
-/// connection is the request for a session, each other begins with a number of its own and the kind.
-struct Frames {
-    record: Record,
+/// Splits a client's bytes into requests. Each frame has a 4-byte length prefix. The first frame of a connection is the
+/// connect request, and the others start with an xid and an opcode.
+struct RequestParser {
+    record: RequestLog,
     buffer: Vec<u8>,
-    greeted: bool,
-    /// A four-letter command instead of a session: there are no frames.
-    plain: bool,
+    connected: bool,
+    /// The client sent a four-letter command, which has no frames.
+    is_four_letter_command: bool,
     /// A request was held back.
-    stuck: bool,
-    /// What was passed on ends with a whole request.
-    whole: bool,
+    is_held: bool,
+    /// The forwarded bytes end at a request boundary.
+    at_boundary: bool,
 }
 
-impl Frames {
-    fn new(record: Record) -> Self {
-        Self { record, buffer: Vec::new(), greeted: false, plain: false, stuck: false, whole: false }
+impl RequestParser {
+    fn new(record: RequestLog) -> Self {
+        Self {
+            record,
+            buffer: Vec::new(),
+            connected: false,
+            is_four_letter_command: false,
+            is_held: false,
+            at_boundary: false,
+        }
     }
 
-    fn note(&mut self, op: Op, body: &[u8]) {
+    fn record_request(&mut self, op: Op, body: &[u8]) {
         let mut reader = Jute(body);
         let (weight, parts) = match op {
             Op::Multi | Op::MultiRead => {
                 let parts = reader.batch();
                 (parts.len() as u64, parts)
             }
-            op if op.housekeeping() => (1, vec![]),
+            op if op.is_housekeeping() => (1, vec![]),
             _ => (1, reader.string().map(|path| (op, path)).into_iter().collect()),
         };
-        self.stuck |= self.record.catches(&parts);
+        self.is_held |= self.record.hold_if_matches(&parts);
         let paths = parts.into_iter().map(|(_, path)| path).collect();
         let at = self.record.start.elapsed();
         self.record.lock().push(Request { at, op, weight, paths });
     }
 }
 
-impl Tap for Frames {
+impl Tap for RequestParser {
     fn client_sent(&mut self, bytes: &[u8]) {
-        if self.plain {
+        if self.is_four_letter_command {
             return;
         }
-        let whole = self.buffer.is_empty();
+        let at_boundary = self.buffer.is_empty();
         self.buffer.extend_from_slice(bytes);
-        if !self.greeted && self.buffer.iter().take(4).all(u8::is_ascii_lowercase) {
-            self.plain = true;
+        if !self.connected && self.buffer.iter().take(4).all(u8::is_ascii_lowercase) {
+            self.is_four_letter_command = true;
             return;
         }
         let buffer = std::mem::take(&mut self.buffer);
@@ -327,32 +337,32 @@ impl Tap for Frames {
                 break;
             };
             rest = tail;
-            if !self.greeted {
-                self.greeted = true;
-                self.note(Op::Connect, &[]);
+            if !self.connected {
+                self.connected = true;
+                self.record_request(Op::Connect, &[]);
                 continue;
             }
             let mut reader = Jute(frame);
             if let (Some(_), Some(kind)) = (reader.int(), reader.int()) {
-                self.note(Op::from_number(kind), reader.0);
+                self.record_request(Op::from_number(kind), reader.0);
             }
         }
         self.buffer = rest.to_vec();
-        self.whole = if self.stuck { whole } else { self.buffer.is_empty() };
+        self.at_boundary = if self.is_held { at_boundary } else { self.buffer.is_empty() };
     }
 
     fn passes(&self) -> bool {
-        !self.stuck
+        !self.is_held
     }
 
-    /// The end of its session.
+    /// A request that closes the client's session.
     fn last_words(&mut self) -> Option<Vec<u8>> {
-        let buried = self.record.buries.load(Ordering::Relaxed) && self.greeted && self.whole;
-        buried.then(|| [8, i32::MAX, -11].map(i32::to_be_bytes).concat())
+        let should_close = self.record.closes_sessions.load(Ordering::Relaxed) && self.connected && self.at_boundary;
+        should_close.then(|| [8, i32::MAX, -11].map(i32::to_be_bytes).concat())
     }
 }
 
-/// ZooKeeper's encoding: big-endian numbers, texts and byte strings with their length in front.
+/// A decoder for ZooKeeper's encoding: big-endian integers, and length-prefixed strings and buffers.
 pub(crate) struct Jute<'a>(pub(crate) &'a [u8]);
 
 impl Jute<'_> {
@@ -379,7 +389,8 @@ impl Jute<'_> {
         self.bytes().map(|b| String::from_utf8_lossy(b).into_owned())
     }
 
-    /// The parts of a batch, with their paths. Each part has a kind, a flag that says "that was all", and an unused number.
+    /// Decodes the operations and paths of a batch. Each operation's header has an opcode, an end flag and an unused
+    /// integer.
     fn batch(&mut self) -> Vec<(Op, String)> {
         let mut parts = Vec::new();
         while let (Some(kind), Some(end), Some(_)) = (self.int(), self.take(1).map(|b| b[0] != 0), self.int()) {
@@ -417,7 +428,7 @@ impl Jute<'_> {
                 self.bytes()?;
                 self.int()?;
             }
-            // parts of a batch of reads: a flag for the watch
+            // Reads in a batch have a watch flag.
             Op::GetData | Op::GetChildren | Op::Exists => {
                 self.take(1)?;
             }
@@ -445,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_told_apart_however_the_bytes_arrive() {
+    fn requests_are_parsed_for_any_chunk_size() {
         let mut sent = frame(&[&[0; 44]]);
         sent.extend(frame(&[&int(1), &int(4), &text("/a"), &[0]]));
         sent.extend(frame(&[&int(-2), &int(11)]));
@@ -459,9 +470,9 @@ mod tests {
             &[&int(-1)[..], &[1], &int(-1)].concat(),
         ]));
         for step in [1, 7, sent.len()] {
-            let record = Record::default();
-            let mut frames = Frames::new(record.clone());
-            sent.chunks(step).for_each(|c| frames.client_sent(c));
+            let record = RequestLog::default();
+            let mut parser = RequestParser::new(record.clone());
+            sent.chunks(step).for_each(|c| parser.client_sent(c));
             let seen: Vec<_> = record.requests().into_iter().map(|r| (r.op, r.weight, r.paths.join(","))).collect();
             assert_eq!(
                 seen,
@@ -477,18 +488,18 @@ mod tests {
     }
 
     #[test]
-    fn four_letter_commands_are_no_requests() {
-        let record = Record::default();
-        let mut frames = Frames::new(record.clone());
+    fn four_letter_commands_are_not_recorded() {
+        let record = RequestLog::default();
+        let mut parser = RequestParser::new(record.clone());
         for byte in b"mntr" {
-            frames.client_sent(&[*byte]);
+            parser.client_sent(&[*byte]);
         }
         assert!(record.requests().is_empty());
     }
 
     #[test]
-    fn the_peak_is_found_wherever_it_lies() {
-        let record = Record::default();
+    fn peak_uses_a_sliding_window() {
+        let record = RequestLog::default();
         for (ms, weight) in [(0, 1), (900, 8), (1100, 2), (1899, 1), (1900, 5)] {
             record.lock().push(Request { at: Duration::from_millis(ms), op: Op::GetData, weight, paths: vec![] });
         }

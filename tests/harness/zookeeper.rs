@@ -1,4 +1,4 @@
-//! A ZooKeeper alone that asks who one is: a port with TLS beside the plain one, and users of SASL.
+//! A standalone ZooKeeper with authentication: a TLS port next to the plain one, and a SASL user.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,14 +12,14 @@ use crate::cache;
 use crate::java::{FAST_START, JavaClient, Shift, clock_agent, flags};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
-use crate::pulsar::{POM, client_jar, four_letters};
+use crate::pulsar::{POM, client_jar, four_letter_command};
 
-/// The user that [`ZooKeeperRig`] knows for SASL, and its password.
+/// The name and password of the SASL user of [`ZooKeeperRig`].
 pub const SASL_USER: (&str, &str) = ("scanner", "sasl-secret");
 const PASSWORD: &str = "rig-password";
 
-/// Prints a key of a store as PEM.
-const KEY: &str = r#"
+/// A Java program that prints a private key from a key store as PEM.
+const EXPORT_KEY_SOURCE: &str = r#"
 class Key {
     public static void main(String[] args) throws Exception {
         var store = java.security.KeyStore.getInstance("PKCS12");
@@ -34,7 +34,7 @@ class Key {
 }
 "#;
 
-/// Running ZooKeeper. Dropping it kills it and removes its folder.
+/// A running ZooKeeper. Dropping it kills the process and removes its directory.
 #[derive(Debug)]
 pub struct ZooKeeperRig {
     process: Option<Process>,
@@ -44,12 +44,13 @@ pub struct ZooKeeperRig {
 }
 
 impl ZooKeeperRig {
-    /// Boots it. With `client_certificates`, the port with TLS asks for one, signed by the rig's own authority.
+    /// Starts the server. With `client_certificates`, the TLS port requires a certificate signed by the rig's CA.
     pub fn start(client_certificates: bool) -> Result<ZooKeeperRig> {
-        let folder = tempfile::Builder::new().prefix("trimtab-zk-").tempdir().context("creating the rig's folder")?;
+        let folder =
+            tempfile::Builder::new().prefix("trimtab-zk-").tempdir().context("creating the rig's directory")?;
         fs::create_dir_all(folder.path().join("data"))?;
         let mut rig = ZooKeeperRig { process: None, plain: Port::take()?, secure: Port::take()?, folder };
-        rig.certificates()?;
+        rig.create_certificates()?;
         let path = |name: &str| rig.folder.path().join(name).display().to_string();
         let config = format!(
             "tickTime=1000\ndataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\nsecureClientPortAddress=127.0.0.1\n\
@@ -93,23 +94,23 @@ impl ZooKeeperRig {
         })?;
         let address = self.plain();
         process.wait_until(Duration::from_secs(60), || {
-            four_letters(&address, "srvr").is_ok_and(|said| said.contains("Zxid"))
+            four_letter_command(&address, "srvr").is_ok_and(|response| response.contains("Zxid"))
         })?;
         self.process = Some(process);
         Ok(())
     }
 
-    /// A client that takes commands about ZooKeeper; it is nobody in particular.
+    /// Starts an unauthenticated client for ZooKeeper commands.
     pub fn client(&self) -> Result<JavaClient> {
         let classpath = cache::maven_classpath("pulsar", POM)?;
         let jar = client_jar(&classpath)?;
         let mut args = flags(128, Shift::NONE, &clock_agent(&classpath)?);
-        let nowhere = "pulsar://127.0.0.1:1".to_owned();
+        let unused_broker = "pulsar://127.0.0.1:1".to_owned();
         args.extend([
             "-cp".into(),
             format!("{classpath}:{}", jar.display()),
             "RigClient".into(),
-            nowhere,
+            unused_broker,
             self.plain(),
         ]);
         let folder = self.folder.path().to_owned();
@@ -122,12 +123,12 @@ impl ZooKeeperRig {
         self.plain.address()
     }
 
-    /// The address with TLS.
+    /// The TLS address.
     pub fn secure(&self) -> String {
         self.secure.address()
     }
 
-    /// The authority (PEM) that its certificate is signed by.
+    /// The certificate (PEM) of the CA that signed the server's certificate.
     pub fn ca(&self) -> PathBuf {
         self.folder.path().join("ca.pem")
     }
@@ -137,14 +138,13 @@ impl ZooKeeperRig {
         (self.folder.path().join("client.pem"), self.folder.path().join("client.key"))
     }
 
-    /// An authority that signed nothing here.
+    /// The certificate (PEM) of an unrelated CA.
     pub fn other_ca(&self) -> PathBuf {
         self.folder.path().join("other.pem")
     }
 
-    /// An authority, a certificate each for the server and a client, and an authority that has nothing to do with them, by the
-    /// JDK's own tool.
-    fn certificates(&self) -> Result<()> {
+    /// Creates a CA, server and client certificates, and an unrelated CA with `keytool`.
+    fn create_certificates(&self) -> Result<()> {
         let names = "san=ip:127.0.0.1,dns:localhost";
         for (alias, extensions) in
             [("ca", "bc:c=ca:true"), ("other", "bc:c=ca:true"), ("server", names), ("client", "eku=clientAuth")]
@@ -166,8 +166,8 @@ impl ZooKeeperRig {
             self.keytool(&["-importcert", "-noprompt", "-alias", "ca", "-keystore", &store, "-file", "ca.pem"])?;
             self.keytool(&["-importcert", "-noprompt", "-alias", alias, "-keystore", &store, "-file", &signed])?;
         }
-        // No option of the tool gives the key away; a program of a few lines does.
-        fs::write(self.folder.path().join("Key.java"), KEY)?;
+        // `keytool` cannot export a private key.
+        fs::write(self.folder.path().join("Key.java"), EXPORT_KEY_SOURCE)?;
         let mut java = Command::new("java");
         java.args(["Key.java", "client.p12", PASSWORD, "client"]).current_dir(self.folder.path());
         fs::write(self.folder.path().join("client.key"), cache::run(&mut java, "install a JDK")?)?;
@@ -179,7 +179,7 @@ impl ZooKeeperRig {
         keytool.args(FAST_START.map(|flag| format!("-J{flag}")));
         keytool.args(args).args(["-storetype", "PKCS12", "-storepass", PASSWORD]).current_dir(self.folder.path());
         if args[0] == "-genkeypair" {
-            // Keys of elliptic curves come out of a JDK without their public half, which not every client takes.
+            // The JDK exports EC keys without their public part, which some clients reject.
             keytool.args(["-keyalg", "RSA", "-keysize", "2048", "-validity", "3650"]);
         } else if args[0] == "-gencert" {
             keytool.args(["-validity", "3650"]);

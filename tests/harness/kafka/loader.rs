@@ -15,10 +15,10 @@ pub struct Loader {
     _folder: TempDir,
 }
 
-/// What the loader said.
+/// The result of loading log dirs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Loaded {
-    /// A broker starts: wall and CPU time of the loading.
+pub enum LoadResult {
+    /// A broker would start.
     Well {
         /// Wall time in milliseconds.
         ms: u64,
@@ -27,18 +27,18 @@ pub enum Loaded {
         /// The broker epoch that proves a clean shutdown to the controller, if there is one.
         clean_epoch: Option<u64>,
     },
-    /// A broker does not start, or takes the dir offline, and why.
+    /// A broker would not start, or would take the dir offline. Contains the reason.
     Not(String),
 }
 
-/// How the loader is to load.
+/// The inputs of a load.
 #[derive(Clone, Debug)]
-pub struct Load<'a> {
+pub struct LoadOptions<'a> {
     /// The log dirs.
     pub dirs: Vec<&'a Path>,
     /// Recovery threads.
     pub threads: usize,
-    /// The clock.
+    /// The time that the loader's clock shows.
     pub now_ms: i64,
     /// Broker-wide topic settings, `key:value`.
     pub defaults: Vec<String>,
@@ -47,35 +47,35 @@ pub struct Load<'a> {
 }
 
 impl Loader {
-    /// Starts it.
+    /// Starts the loader's JVM.
     pub fn start() -> Result<Self> {
-        let folder = TempDir::new().context("creating the loader's folder")?;
+        let folder = TempDir::new().context("creating the loader's directory")?;
         let java = JavaClient::start(&Release::V4_4.java("loader", folder.path(), 512, "KafkaLoader", &[])?)?;
         Ok(Self { java, _folder: folder })
     }
 
-    /// Loads log dirs and closes them as a clean stop does.
-    pub fn load(&mut self, load: &Load<'_>) -> Result<Loaded> {
-        let mut command = format!("load threads={} now={}", load.threads, load.now_ms);
-        for dir in &load.dirs {
+    /// Loads log dirs and closes them as a clean shutdown does.
+    pub fn load(&mut self, options: &LoadOptions<'_>) -> Result<LoadResult> {
+        let mut command = format!("load threads={} now={}", options.threads, options.now_ms);
+        for dir in &options.dirs {
             command += &format!(" dir={}", dir.display());
         }
-        for setting in &load.defaults {
+        for setting in &options.defaults {
             command += &format!(" default={setting}");
         }
-        for setting in &load.topics {
+        for setting in &options.topics {
             command += &format!(" topic={setting}");
         }
         let answer = self.java.run(&command)?;
         let number = |key: &str| answer.split_whitespace().find_map(|w| w.strip_prefix(key)?.parse().ok());
         if answer.starts_with("loaded") {
-            Ok(Loaded::Well {
+            Ok(LoadResult::Well {
                 ms: number("ms=").unwrap_or(0),
                 cpu_ms: number("cpu=").unwrap_or(0),
                 clean_epoch: number("epoch="),
             })
         } else {
-            Ok(Loaded::Not(answer))
+            Ok(LoadResult::Not(answer))
         }
     }
 }

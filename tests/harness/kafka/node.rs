@@ -18,7 +18,7 @@ use crate::process::Process;
 /// 16 bytes in URL-safe base64.
 const CLUSTER_ID: &str = "dHJpbXRhYi1rYWZrYS1yaQ";
 
-/// What a [`KafkaRig`] is to be like.
+/// Configures a [`KafkaRig`].
 #[derive(Debug)]
 pub struct Builder {
     release: Release,
@@ -37,12 +37,12 @@ impl Builder {
         self
     }
 
-    /// Several lines of server.properties.
+    /// Adds lines to server.properties.
     pub fn settings(self, lines: &[&str]) -> Self {
         lines.iter().fold(self, |builder, line| builder.setting(line))
     }
 
-    /// A line of server.properties.
+    /// Adds a line to server.properties.
     pub fn setting(mut self, line: &str) -> Self {
         self.settings.push(line.to_owned());
         self
@@ -54,19 +54,19 @@ impl Builder {
         self
     }
 
-    /// Uses (and if need be formats) these log dirs.
+    /// Uses these log dirs, and formats them if necessary.
     pub fn log_dirs(mut self, dirs: &[&Path]) -> Self {
         self.log_dirs = Some(dirs.iter().map(|dir| dir.to_path_buf()).collect());
         self
     }
 
-    /// Keeps everything below this folder instead of a temporary one.
+    /// Keeps all files in this directory instead of a temporary one.
     pub fn folder(mut self, folder: &Path) -> Self {
         self.folder = Some(folder.to_path_buf());
         self
     }
 
-    /// Uses the ports of a rig that is gone, so that its clients find this one.
+    /// Reuses the ports of a dropped rig, so that its clients connect to this one.
     pub fn ports(mut self, ports: (Port, Port)) -> Self {
         self.ports = Some(ports);
         self
@@ -81,7 +81,7 @@ impl Builder {
 
     /// Takes the ports and writes server.properties, without starting the node.
     pub fn build(self) -> Result<KafkaRig> {
-        let temporary = TempDir::new().context("creating the rig's folder")?;
+        let temporary = TempDir::new().context("creating the rig's directory")?;
         let folder = self.folder.unwrap_or_else(|| temporary.path().to_path_buf());
         fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
         let log_dirs = self.log_dirs.unwrap_or_else(|| vec![folder.join("logs")]);
@@ -133,7 +133,7 @@ impl KafkaRig {
 
     /// Starts the broker (again) and waits until it serves.
     pub fn start(&mut self) -> Result<()> {
-        ensure!(self.process.is_none(), "the broker runs already");
+        ensure!(self.process.is_none(), "the broker is already running");
         let uses_zookeeper = matches!(self.role, Role::ZooKeeperBroker { .. });
         if !uses_zookeeper && !self.log_dirs[0].join("meta.properties").exists() {
             self.format()?;
@@ -205,17 +205,17 @@ impl KafkaRig {
         JavaClient::start(&Release::V4_4.java("client", &self.folder, 384, "KafkaClient", &[self.ports.0.address()])?)
     }
 
-    /// Kills the broker without warning.
+    /// Kills the broker with SIGKILL.
     pub fn kill9(&mut self) -> Result<()> {
         match self.process.take() {
             Some(mut process) => process.kill9(),
-            None => bail!("the broker does not run"),
+            None => bail!("the broker is not running"),
         }
     }
 
     /// Stops the broker cleanly.
     pub fn stop(&mut self) -> Result<()> {
-        let mut process = self.process.take().context("the broker does not run")?;
+        let mut process = self.process.take().context("the broker is not running")?;
         process.stop()?;
         Ok(())
     }

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::{Release, Role};
 use crate::ports::Port;
 use crate::process::Process;
-use crate::pulsar::four_letters;
+use crate::pulsar::four_letter_command;
 
 /// A running ZooKeeper, killed on drop.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl ZooKeeper {
         let (main, args) = ("org.apache.zookeeper.server.ZooKeeperServerMain", ["./zookeeper.cfg".to_owned()]);
         let mut process = Process::start(&Release::V2_8.java("zookeeper", folder.path(), 128, main, &args)?)?;
         process.wait_until(Duration::from_secs(120), || {
-            four_letters(&port.address(), "srvr").is_ok_and(|answer| answer.contains("Zxid"))
+            four_letter_command(&port.address(), "srvr").is_ok_and(|answer| answer.contains("Zxid"))
         })?;
         Ok(Self { _process: process, port, _folder: folder })
     }
@@ -44,6 +44,6 @@ impl ZooKeeper {
 
     /// Whether a broker is registered. A killed broker cannot restart until its session has expired.
     pub fn has_broker(&self) -> Result<bool> {
-        Ok(four_letters(&self.port.address(), "dump")?.contains("/brokers/ids/"))
+        Ok(four_letter_command(&self.port.address(), "dump")?.contains("/brokers/ids/"))
     }
 }

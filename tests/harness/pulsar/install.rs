@@ -1,4 +1,4 @@
-//! What lies in a rig's folder besides the state: logging, certificate, offloader; and how its JVMs are started.
+//! Prepares a rig's directory (logging, certificate, offloader) and the command lines of its JVMs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,12 +12,12 @@ use crate::java::{flags, self_signed};
 use crate::process::Spec;
 
 impl PulsarRig {
-    /// The cluster's own record names ports; after a restore they are others.
+    /// Updates the cluster's metadata with this rig's addresses, because the ports change after a restore.
     pub(crate) fn announce_cluster(&self) -> Result<()> {
         let json = serde_json::json!({ "serviceUrl": self.web(), "brokerServiceUrl": self.service() });
         self.rest("POST", &format!("clusters/{CLUSTER}"), Some(&json.to_string()))?
             .ok()
-            .context("telling the cluster its new addresses")?;
+            .context("updating the cluster's addresses")?;
         Ok(())
     }
 
@@ -68,7 +68,7 @@ impl PulsarRig {
         all.push(format!("-Dlog4j2.configurationFile={}", folder.join("log4j2.xml").display()));
         all.push(format!("-Djava.io.tmpdir={}", folder.join("tmp").display()));
         all.push(format!("-Drig.offload={}", folder.join("offload").display()));
-        // A rig is thrown away; what matters is that a test does not wait for the disk.
+        // The data is disposable, so tests need not wait for the disk.
         all.push("-Dzookeeper.forceSync=no".into());
         all.push("-Dzookeeper.admin.enableServer=false".into());
         if name == "client" || name == "set-up" {
@@ -87,8 +87,8 @@ impl PulsarRig {
     }
 
     pub(super) fn set_up_cluster(&self) -> Result<()> {
-        let mark = self.folder.path().join("cluster-made");
-        if mark.exists() {
+        let marker = self.folder.path().join("cluster-made");
+        if marker.exists() {
             return Ok(());
         }
         let store = format!("zk:{}", self.zk());
@@ -111,15 +111,15 @@ impl PulsarRig {
         let mut command = Command::new(&spec.program);
         command.args(&spec.args).current_dir(&spec.folder);
         cache::run(&mut command, "install a JDK, 17 or newer").context("setting the cluster up")?;
-        fs::write(mark, "").context("noting that the cluster is set up")
+        fs::write(marker, "").context("marking the cluster as set up")
     }
 }
 
-/// The offloader in the archive that a broker loads it from.
+/// Builds the offloader as a NAR archive, the format that a broker loads.
 pub(super) fn offloader(classpath: &str) -> Result<PathBuf> {
-    const ABOUT: &str = "name: disk\ndescription: one file a ledger\noffloaderFactoryClass: DiskOffloader\n";
+    const DESCRIPTOR: &str = "name: disk\ndescription: one file a ledger\noffloaderFactoryClass: DiskOffloader\n";
     let classes = cache::java_jar("disk-offloader", &[OFFLOADER], classpath, "")?;
-    let name = format!("jars/disk-offloader-nar-{}", cache::key([OFFLOADER.1, ABOUT, classpath]));
+    let name = format!("jars/disk-offloader-nar-{}", cache::key([OFFLOADER.1, DESCRIPTOR, classpath]));
     let made = cache::entry(
         &name,
         |folder| folder.join("disk.nar").is_file(),
@@ -128,7 +128,7 @@ pub(super) fn offloader(classpath: &str) -> Result<PathBuf> {
             fs::create_dir_all(tree.join("services"))?;
             fs::create_dir_all(tree.join("bundled-dependencies"))?;
             fs::copy(classes, tree.join("bundled-dependencies/disk-offloader.jar"))?;
-            fs::write(tree.join("services/pulsar-offloader.yaml"), ABOUT)?;
+            fs::write(tree.join("services/pulsar-offloader.yaml"), DESCRIPTOR)?;
             let mut jar = Command::new("jar");
             jar.arg("cf").arg(folder.join("disk.nar")).arg("-C").arg(folder.join("tree")).arg(".");
             cache::run(&mut jar, "install a JDK, 17 or newer").context("packing the offloader")?;

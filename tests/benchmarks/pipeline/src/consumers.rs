@@ -1,5 +1,5 @@
-//! Reading the consumers of JetStream: an inventory against the bare pages of the servers' own lists, and against asking for one consumer
-//! after the other.
+//! Measures the JetStream consumer inventory against paging through the server's own lists, and against one request per
+//! consumer.
 
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -33,30 +33,30 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for consumers in [small, large] {
         let streams = consumers.div_ceil(each);
         println!("{consumers} consumers on {streams} streams");
-        runtime.block_on(make(&rig, made, streams, each))?;
+        runtime.block_on(create_streams(&rig, made, streams, each))?;
         made = streams;
-        let ground = runtime.block_on(Ground::connect(&rig))?;
+        let fixture = runtime.block_on(Fixture::connect(&rig))?;
         let (mut against_list, mut against_info) = (Vec::new(), Vec::new());
         for round in 0..rounds {
             let turns = if round % 2 == 0 { [0, 1] } else { [1, 0] };
-            let (mut bare, mut ours) = (Duration::ZERO, Duration::ZERO);
+            let (mut raw_list, mut ours) = (Duration::ZERO, Duration::ZERO);
             for turn in turns {
                 match turn {
-                    0 => bare = runtime.block_on(ground.bare(streams, consumers))?,
-                    _ => ours = runtime.block_on(ground.inventory(consumers))?,
+                    0 => raw_list = runtime.block_on(fixture.time_raw_list(streams, consumers))?,
+                    _ => ours = runtime.block_on(fixture.time_inventory(consumers))?,
                 }
             }
             let sample = consumers.min(2_000);
-            let info = runtime.block_on(ground.one_by_one(sample, each))?;
+            let info = runtime.block_on(fixture.time_info_requests(sample, each))?;
             let rate = |count: u64, took: Duration| count as f64 / took.as_secs_f64();
             println!(
                 "  bare list {:.3} s, inventory {:.3} s, one by one {:.0} consumers/s against {:.0}",
-                bare.as_secs_f64(),
+                raw_list.as_secs_f64(),
                 ours.as_secs_f64(),
                 rate(sample, info),
                 rate(consumers, ours)
             );
-            against_list.push(ours.as_secs_f64() / bare.as_secs_f64());
+            against_list.push(ours.as_secs_f64() / raw_list.as_secs_f64());
             against_info.push(rate(consumers, ours) / rate(sample, info));
         }
         measure::ratio(
@@ -69,7 +69,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             &against_info,
             "aim 10; the servers make the answers of both",
         );
-        let scratch = tempfile::tempdir().context("making a folder")?;
+        let scratch = tempfile::tempdir().context("creating a temporary directory")?;
         let mut command = Command::new(measure::trimtab()?);
         command.args(["plan", "--metadata-rate", "0", "--remember", "--from", &rig.url(), "--state-dir"]);
         let rules = scratch.path().join("rules.toml");
@@ -92,20 +92,23 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// How long nobody looks: from the answer of the last look at a consumer to the answer of RESET, which includes that the messages go.
-pub(crate) fn window(options: &Options) -> Result<()> {
+/// Measures the race window of an action: from the response to the last read of a consumer to the response to RESET,
+/// which includes deleting the messages.
+pub(crate) fn run_window(options: &Options) -> Result<()> {
     let acts = options.number("acts", 20)?;
     let runtime = tokio::runtime::Runtime::new()?;
     for (servers, rig, replicas) in [
         ("one server", NatsRig::builder().sync_interval("2m").start()?, 1),
         ("three servers", NatsRig::builder().cluster().sync_interval("2m").start()?, 3),
     ] {
-        let ground = runtime.block_on(Ground::connect(&rig))?;
+        let fixture = runtime.block_on(Fixture::connect(&rig))?;
         for held in [1, 1_000, 20_000] {
             let mut windows = Vec::new();
             for act in 0..acts {
-                windows
-                    .push(runtime.block_on(ground.act(&format!("W{held}x{act}"), held, replicas))?.as_secs_f64() * 1e3);
+                windows.push(
+                    runtime.block_on(fixture.measure_window(&format!("W{held}x{act}"), held, replicas))?.as_secs_f64()
+                        * 1e3,
+                );
             }
             windows.sort_by(f64::total_cmp);
             println!(
@@ -126,8 +129,8 @@ impl Record for NoRecord {
     }
 }
 
-/// Streams `S0000` and on, each with so many consumers and three messages that nobody takes.
-async fn make(rig: &NatsRig, from: u64, to: u64, each: u64) -> Result<()> {
+/// Creates the streams `from..to` (`S0000` and so on), each with `each` consumers and 3 unconsumed messages.
+async fn create_streams(rig: &NatsRig, from: u64, to: u64, each: u64) -> Result<()> {
     let client = async_nats::connect(rig.url()).await?;
     for stream in from..to {
         let name = format!("S{stream:04}");
@@ -135,7 +138,7 @@ async fn make(rig: &NatsRig, from: u64, to: u64, each: u64) -> Result<()> {
             "name": name, "subjects": [format!("{name}.>")], "retention": "interest", "storage": "memory",
             "max_consumers": each + 10,
         });
-        ask::<Value>(&client, &format!("STREAM.CREATE.{name}"), &config).await?;
+        api_request::<Value>(&client, &format!("STREAM.CREATE.{name}"), &config).await?;
         let consumers = (0..each).map(|number| {
             let (client, name) = (client.clone(), name.clone());
             async move {
@@ -145,7 +148,7 @@ async fn make(rig: &NatsRig, from: u64, to: u64, each: u64) -> Result<()> {
                     "mem_storage": true,
                 });
                 let body = json!({ "stream_name": name, "config": config });
-                ask::<Value>(&client, &format!("CONSUMER.CREATE.{name}.{consumer}"), &body).await
+                api_request::<Value>(&client, &format!("CONSUMER.CREATE.{name}.{consumer}"), &body).await
             }
         });
         futures::stream::iter(consumers).buffer_unordered(32).try_collect::<Vec<_>>().await?;
@@ -162,21 +165,21 @@ fn all_pending(log: &SubscriberCandidate, held: u64) -> bool {
     stream.last == held && stream.consumers[0].present().is_some_and(|consumer| consumer.pending == held)
 }
 
-async fn ask<T: for<'de> Deserialize<'de>>(client: &Client, tail: &str, body: &Value) -> Result<T> {
+async fn api_request<T: for<'de> Deserialize<'de>>(client: &Client, tail: &str, body: &Value) -> Result<T> {
     let payload = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
     let request = async_nats::Request::new().payload(payload.into()).timeout(Some(Duration::from_secs(30)));
-    let answer = client.send_request(format!("$JS.API.{tail}"), request).await.with_context(|| tail.to_owned())?;
-    serde_json::from_slice(&answer.payload).with_context(|| tail.to_owned())
+    let response = client.send_request(format!("$JS.API.{tail}"), request).await.with_context(|| tail.to_owned())?;
+    serde_json::from_slice(&response.payload).with_context(|| tail.to_owned())
 }
 
-struct Ground {
+struct Fixture {
     client: Client,
     inventory: Arc<JetStreamInventory>,
 }
 
-/// No more of a page than is needed to ask for the next one.
+/// The fields of a list page that are needed to request the next one.
 #[derive(Deserialize)]
-struct Bare {
+struct ListPage {
     total: u64,
     limit: u64,
 }
@@ -185,8 +188,8 @@ fn wire(connection: Connection) -> Wire {
     Wire { client: connection.client, refusal: Arc::new(|_, _| None) }
 }
 
-impl Ground {
-    async fn connect(rig: &NatsRig) -> Result<Ground> {
+impl Fixture {
+    async fn connect(rig: &NatsRig) -> Result<Fixture> {
         let options = NatsOptions { servers: rig.urls(), ..NatsOptions::default() };
         let connection = Connection::open(&options).await?;
         let brief = NatsOptions { brief: true, ..options };
@@ -196,18 +199,18 @@ impl Ground {
         });
         let account = Account::open(wire(connection), dial, None, None).await?;
         let inventory = Arc::new(JetStreamInventory::new(vec![account], Arc::new(Pace::new(0.0)?))?);
-        Ok(Ground { client: async_nats::connect(rig.url()).await?, inventory })
+        Ok(Fixture { client: async_nats::connect(rig.url()).await?, inventory })
     }
 
-    /// Makes a stream that one consumer holds, and moves that.
-    async fn act(&self, name: &str, held: usize, replicas: u64) -> Result<Duration> {
+    /// Creates a stream whose messages one consumer retains, moves that consumer and returns the race window.
+    async fn measure_window(&self, name: &str, held: usize, replicas: u64) -> Result<Duration> {
         let config = json!({
             "name": name, "subjects": [name], "retention": "interest", "storage": "file", "num_replicas": replicas,
         });
-        ask::<Value>(&self.client, &format!("STREAM.CREATE.{name}"), &config).await?;
+        api_request::<Value>(&self.client, &format!("STREAM.CREATE.{name}"), &config).await?;
         let config = json!({ "durable_name": "old", "name": "old", "deliver_policy": "all", "ack_policy": "explicit" });
         let body = json!({ "stream_name": name, "config": config });
-        ask::<Value>(&self.client, &format!("CONSUMER.CREATE.{name}.old"), &body).await?;
+        api_request::<Value>(&self.client, &format!("CONSUMER.CREATE.{name}.old"), &body).await?;
         let context = async_nats::jetstream::new(self.client.clone());
         let mut acks = Vec::new();
         for number in 1..=held {
@@ -238,26 +241,32 @@ impl Ground {
         let noted = moments.clone();
         let times = Times { probe: Duration::from_millis(200), ..Times::default() };
         let act = JetStreamAct::new(self.inventory.clone(), times).watched(Arc::new(move |moment| {
-            noted.lock().expect("nobody panics").push((moment, Instant::now()));
+            noted.lock().expect("the lock is not poisoned").push((moment, Instant::now()));
             futures::future::ready(()).boxed()
         }));
         let permit = Permit::for_mode(Mode::Apply).context("no permit")?;
         let effect = act.act(&decision, &seen, &NoRecord, &permit).await?;
         ensure!(effect.skipped.is_none(), "{effect:?}");
-        let moments = moments.lock().expect("nobody panics");
-        let of =
-            |wanted| moments.iter().find(|(moment, _)| *moment == wanted).map(|(_, at)| *at).context("not reached");
-        Ok(of(Moment::Called)? - of(Moment::Looked)?)
+        let moments = moments.lock().expect("the lock is not poisoned");
+        let time_of = |wanted| {
+            moments
+                .iter()
+                .find(|(moment, _)| *moment == wanted)
+                .map(|(_, at)| *at)
+                .context("the action did not reach this step")
+        };
+        Ok(time_of(Moment::Called)? - time_of(Moment::Looked)?)
     }
 
-    async fn bare(&self, streams: u64, consumers: u64) -> Result<Duration> {
-        let begun = Instant::now();
+    async fn time_raw_list(&self, streams: u64, consumers: u64) -> Result<Duration> {
+        let started = Instant::now();
         let mut seen = 0;
         for stream in 0..streams {
             let mut offset = 0;
             loop {
-                let page: Bare =
-                    ask(&self.client, &format!("CONSUMER.LIST.S{stream:04}"), &json!({ "offset": offset })).await?;
+                let page: ListPage =
+                    api_request(&self.client, &format!("CONSUMER.LIST.S{stream:04}"), &json!({ "offset": offset }))
+                        .await?;
                 offset += page.limit;
                 if offset >= page.total {
                     seen += page.total;
@@ -265,13 +274,13 @@ impl Ground {
                 }
             }
         }
-        let took = begun.elapsed();
+        let took = started.elapsed();
         ensure!(seen == consumers, "{seen} instead of {consumers}");
         Ok(took)
     }
 
-    async fn inventory(&self, consumers: u64) -> Result<Duration> {
-        let begun = Instant::now();
+    async fn time_inventory(&self, consumers: u64) -> Result<Duration> {
+        let started = Instant::now();
         let scope = Scope::default();
         let mut seen = 0;
         for shard in self.inventory.shards(&scope).await? {
@@ -282,18 +291,18 @@ impl Ground {
                 }
             }
         }
-        let took = begun.elapsed();
+        let took = started.elapsed();
         ensure!(seen == consumers, "{seen} instead of {consumers}");
         Ok(took)
     }
 
-    async fn one_by_one(&self, sample: u64, each: u64) -> Result<Duration> {
-        let begun = Instant::now();
+    async fn time_info_requests(&self, sample: u64, each: u64) -> Result<Duration> {
+        let started = Instant::now();
         for number in 0..sample {
             let (stream, consumer) = (number / each, number % each);
             let tail = format!("CONSUMER.INFO.S{stream:04}.consumer-{consumer:06}");
-            ask::<serde::de::IgnoredAny>(&self.client, &tail, &Value::Null).await?;
+            api_request::<serde::de::IgnoredAny>(&self.client, &tail, &Value::Null).await?;
         }
-        Ok(begun.elapsed())
+        Ok(started.elapsed())
     }
 }

@@ -1,18 +1,18 @@
-//! What remembering the activity of subscribers costs: a plan that remembers against one that does not, from the same file.
+//! Measures the cost of subscriber activity history: a plan with `--remember` against one without, on the same input.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
-use crate::measure::{self, Took, mib};
+use crate::measure::{self, Usage, mib};
 use crate::snapshot_file::Due;
 use crate::{Options, scan, snapshot_file};
 
-/// A rule by which everybody is judged and nobody is stale, so that the two plans differ in nothing else.
+/// A rule that evaluates every subscriber and finds none stale, so that the two plans differ only in the history.
 const RULES: &str = "[[rules]]\nname = \"idle\"\nstale_after = \"3650d\"\n";
 
-fn plan(file: &Path, state: &Path, remember: bool) -> Result<Took> {
+fn plan(file: &Path, state: &Path, remember: bool) -> Result<Usage> {
     let mut command = Command::new(measure::trimtab()?);
     command.arg("plan").arg("--snapshot").arg(file).arg("--state-dir").arg(state);
     command.arg("--config").arg(state.join("rules.toml"));
@@ -22,12 +22,12 @@ fn plan(file: &Path, state: &Path, remember: bool) -> Result<Took> {
     measure::run(command.stdout(Stdio::null()), &[0])
 }
 
-/// The same from a live ZooKeeper, within a limit of operations or without one.
-fn live(topics: u64, limit: u64, rounds: u64) -> Result<()> {
-    let rig = scan::filled(topics)?;
-    let state = tempfile::tempdir().context("making a folder")?;
+/// Runs the comparison against a real ZooKeeper, with a rate limit of `limit` operations/s (0 for none).
+fn run_live(topics: u64, limit: u64, rounds: u64) -> Result<()> {
+    let rig = scan::start_filled_zookeeper(topics)?;
+    let state = tempfile::tempdir().context("creating a temporary directory")?;
     std::fs::write(state.path().join("rules.toml"), RULES)?;
-    let plan = |remember: bool| -> Result<Took> {
+    let plan = |remember: bool| -> Result<Usage> {
         let mut command = Command::new(measure::trimtab()?);
         command.args(["plan", "--from", &format!("zk://{}", rig.zk()), "--metadata-rate", &limit.to_string()]);
         command.arg("--state-dir").arg(state.path()).arg("--config").arg(state.path().join("rules.toml"));
@@ -56,20 +56,20 @@ fn live(topics: u64, limit: u64, rounds: u64) -> Result<()> {
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     if let Some(topics) = options.text("live") {
-        return live(topics.parse()?, options.number("limit", 0)?, options.number("rounds", 3)?);
+        return run_live(topics.parse()?, options.number("limit", 0)?, options.number("rounds", 3)?);
     }
     let rounds = options.number("rounds", 3)?;
     let sizes = [options.number("small", 100_000)?, options.number("large", 1_000_000)?];
-    let scratch = tempfile::tempdir().context("making a folder")?;
+    let scratch = tempfile::tempdir().context("creating a temporary directory")?;
     let folder = options.text("folder").map_or_else(|| scratch.path().to_owned(), PathBuf::from);
     let (mut peaks, mut walls, mut cpus) = ([0, 0], Vec::new(), Vec::new());
     for (which, topics) in sizes.into_iter().enumerate() {
         let file = folder.join(format!("bench-behind-{topics}.jsonl.gz"));
-        snapshot_file::keep(&file, |file| snapshot_file::write(file, topics, Due::OthersHeld))?;
+        snapshot_file::write_if_missing(&file, |file| snapshot_file::write(file, topics, Due::OthersHeld))?;
         let state = scratch.path().join(format!("state-{topics}"));
         std::fs::create_dir_all(&state)?;
         std::fs::write(state.join("rules.toml"), RULES)?;
-        // The first one has nothing to read.
+        // Warm up: the first run has no history to read.
         plan(&file, &state, true)?;
         for round in 0..rounds {
             let (without, with) = if round % 2 == 0 {

@@ -1,5 +1,5 @@
-//! Whether the limit on metadata operations holds, counted by a proxy in front of a real ZooKeeper: one process, two scanner
-//! processes of which one scans, and two processes that both read under the one limit.
+//! Checks the metadata rate limit with a proxy in front of a real ZooKeeper. The cases are one process, two scanner
+//! processes of which one scans, and two processes that both read under one limit.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -16,42 +16,41 @@ use trimtab_targets::pulsar::{PulsarInventory, Settings};
 use trimtab_targets::{Connection, Inventory, Pace, Reads, Zk, ZkOptions};
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::PulsarRig;
-use trimtab_tests::zk_proxy::{Record, ZkProxy};
+use trimtab_tests::zk_proxy::{RequestLog, ZkProxy};
 
 use crate::{Options, measure, scan};
 
-/// Left out at the beginning: connecting, and agreeing on shares.
-const SETTLE: Duration = Duration::from_secs(8);
+/// The start-up time that is not measured, in which the processes connect and agree on their quotas.
+const WARM_UP: Duration = Duration::from_secs(8);
 
-/// Killed when dropped.
-struct Killed(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Killed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-fn start(command: &mut Command, log: &Path) -> Result<Killed> {
+fn start(command: &mut Command, log: &Path) -> Result<KillOnDrop> {
     let log = std::fs::File::create(log).context("creating a log")?;
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-    command.spawn().map(Killed).with_context(|| format!("starting {command:?}"))
+    command.spawn().map(KillOnDrop).with_context(|| format!("starting {command:?}"))
 }
 
-/// One case while it runs: every process has a proxy of its own, all write into one record.
+/// A running case. Each process has its own proxy, and all proxies share one request log.
 struct Case<'r> {
     rig: &'r PulsarRig,
-    record: Record,
+    record: RequestLog,
     proxies: Vec<ZkProxy>,
-    processes: Vec<Killed>,
+    processes: Vec<KillOnDrop>,
     state: tempfile::TempDir,
 }
 
 impl<'r> Case<'r> {
     fn new(rig: &'r PulsarRig) -> Result<Case<'r>> {
-        let state = tempfile::tempdir().context("making a folder")?;
-        Ok(Case { rig, record: Record::default(), proxies: Vec::new(), processes: Vec::new(), state })
+        let state = tempfile::tempdir().context("creating a temporary directory")?;
+        Ok(Case { rig, record: RequestLog::default(), proxies: Vec::new(), processes: Vec::new(), state })
     }
 
     fn proxy(&mut self) -> Result<String> {
@@ -65,9 +64,9 @@ impl<'r> Case<'r> {
         Ok(())
     }
 
-    /// Waits, and tells what was seen.
-    fn watch(&mut self, what: &str, seconds: u64, limit: u64) -> Result<()> {
-        std::thread::sleep(SETTLE);
+    /// Counts operations for `seconds` and prints the mean and peak rates.
+    fn measure_rates(&mut self, what: &str, seconds: u64, limit: u64) -> Result<()> {
+        std::thread::sleep(WARM_UP);
         self.record.clear();
         std::thread::sleep(Duration::from_secs(seconds));
         let all = self.record.clone();
@@ -93,7 +92,7 @@ impl<'r> Case<'r> {
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let (seconds, limit) = (options.number("seconds", 60)?, options.number("limit", 200)?);
-    let rig = scan::filled(options.number("topics", 20_000)?)?;
+    let rig = scan::start_filled_zookeeper(options.number("topics", 20_000)?)?;
     let trimtab = measure::trimtab()?;
     let rate = limit.to_string();
 
@@ -103,7 +102,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     case.start(
         Command::new(&trimtab).args(["plan", "--metadata-rate", &rate, "--from", &from, "--state-dir"]).arg(&state),
     )?;
-    case.watch("one process", seconds, limit)?;
+    case.measure_rates("one process", seconds, limit)?;
     drop(case);
 
     let nats = NatsRig::single()?;
@@ -115,30 +114,30 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         case.start(Command::new(&trimtab).args(args).arg("--state-dir").arg(state.join(name)))?;
         std::thread::sleep(Duration::from_secs(1));
     }
-    let asked = Command::new(&trimtab).args(["scan", "--nats", &nats.url(), "--state-dir"]).arg(&state).output()?;
-    ensure!(asked.status.success(), "{}", String::from_utf8_lossy(&asked.stderr));
-    case.watch("two scanner processes, one scan", seconds, limit)?;
+    let output = Command::new(&trimtab).args(["scan", "--nats", &nats.url(), "--state-dir"]).arg(&state).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    case.measure_rates("two scanner processes, one scan", seconds, limit)?;
     drop(case);
 
-    // Streams that others made may have other limits.
+    // Use a new server, because the streams of the previous case may have other limits.
     let nats = NatsRig::single()?;
     let mut case = Case::new(&rig)?;
-    let ourselves = std::env::current_exe()?;
+    let this_program = std::env::current_exe()?;
     for name in ["a", "b"] {
-        let words = [
+        let args = [
             "reader".to_owned(),
             format!("name={name}"),
             format!("limit={limit}"),
             format!("zk={}", case.proxy()?),
             format!("nats={}", nats.url()),
         ];
-        case.start(Command::new(&ourselves).args(words))?;
+        case.start(Command::new(&this_program).args(args))?;
     }
-    case.watch("two processes, both reading", seconds, limit)
+    case.measure_rates("two processes, both reading", seconds, limit)
 }
 
-/// A process that reads for ever, as a scanner does, under its share of the limit.
-pub(crate) fn reader(options: &Options) -> Result<()> {
+/// The `reader` subcommand: scans in an endless loop within its quota of the limit, as a scanner does.
+pub(crate) fn run_reader(options: &Options) -> Result<()> {
     let text = |name: &str| options.text(name).map(str::to_owned).with_context(|| format!("{name}=… is missing"));
     let limit = options.number("limit", 200)? as f64;
     let (name, zk, nats) = (text("name")?, text("zk")?, text("nats")?);

@@ -1,5 +1,5 @@
-//! Benchmarks. Each prints ratios against a real peer that runs in the same minute on the same machine; what they mean and what
-//! they should be is in docs/benchmarks.md. Nothing here is a test: no figure makes it fail.
+//! Benchmarks that print ratios to a baseline measured on the same machine in the same minutes. `docs/benchmarks.md`
+//! describes each one and lists its results. They are not tests: no figure makes a run fail.
 
 mod attach;
 mod console;
@@ -21,42 +21,41 @@ use anyhow::{Result, bail};
 
 const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
 
-  scan      topics=20000 rounds=5   a scan of a real ZooKeeper against plain reads, one at a time
-  limiter   seconds=60 limit=200    operations counted at ZooKeeper, one scanner process and two
+  scan      topics=20000 rounds=5   a scan of a real ZooKeeper against sequential reads
+  limiter   seconds=60 limit=200    operations counted at ZooKeeper, with one scanner process and with two
   snapshot  rounds=3 small=100000 large=1000000 folder=DIR
-                                    plan from a generated file against gzip -dc of it
+                                    a plan from a generated snapshot against gzip -dc
   history   rounds=3 small=100000 large=1000000 folder=DIR
-                                    a plan that remembers what it sees of subscribers against one that does not
-            live=20000 limit=0      the same from a real ZooKeeper with so many topics, at so many operations a second
-  attach    topics=60 rate=20       acts on the subscribers of one Hedwig hub against two
+                                    a plan that records subscriber activity against one that does not
+            live=20000 limit=0      the same on a real ZooKeeper with `live` topics, at `limit` operations/s
+  attach    topics=60 rate=20       actions on the subscribers of one Hedwig hub against two
   orphans   rounds=3 small=100000 large=1000000 folder=DIR
-                                    a plan of ledgers that nothing names, from a generated file, against gzip -dc of it
+                                    a plan of unreferenced ledgers from a generated snapshot against gzip -dc
   consumers rounds=5 each=1000 small=5000 large=50000
-                                    JetStream's consumers against the servers' own lists, and one by one
-  window    acts=20                 how long an act on a consumer of JetStream does not look
-  pipeline  rounds=5 candidates=320000 keyed=30000 pages=64 deciders=16 acts=256
-                                    connections=3
+                                    the JetStream inventory against raw lists and one request per consumer
+  window    acts=20                 the time between the last read of a JetStream consumer and its reset
+  pipeline  rounds=5 candidates=320000 keyed=30000 pages=64 deciders=16 acts=256 connections=3
                                     candidates over JetStream against nats bench
   scale     rounds=5 candidates=96000 single=3000
-                                    the same on servers that sync each message, one and three, and with second processes
-  starts    rounds=25                 from the start of a decider to its first page, against a request of the nats CLI
+                                    the same with one and three syncing servers, and a second process per role
+  starts    rounds=25               a decider's start to its first page, against a request of the nats CLI
   console   rounds=5 loads=200 small=10000 large=100000 readers=100 browser=1 folder=DIR
-                                    the console's pages against static files, from the first to the last, and its memory
+                                    console pages against static files, first against last page, and memory
   readers   rounds=4 topics=8000 readers=100 think=1000
-                                    acts while so many read and watch the console of the same process, against acts alone
+                                    the action rate with console readers against the rate without
   generate  topics=N file=FILE due=few|held|all
                                     only writes a snapshot file";
 
-/// `NAME=VALUE` words of the command line.
+/// The `NAME=VALUE` arguments of the command line.
 pub(crate) struct Options(Vec<(String, String)>);
 
 impl Options {
-    fn parse(words: impl Iterator<Item = String>) -> Result<Options> {
+    fn parse(args: impl Iterator<Item = String>) -> Result<Options> {
         let pair = |word: String| match word.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
             None => bail!("{word:?} is not NAME=VALUE\n{USAGE}"),
         };
-        Ok(Options(words.map(pair).collect::<Result<_>>()?))
+        Ok(Options(args.map(pair).collect::<Result<_>>()?))
     }
 
     fn text(&self, name: &str) -> Option<&str> {
@@ -69,10 +68,10 @@ impl Options {
 }
 
 fn main() -> Result<()> {
-    let mut words = std::env::args().skip(1);
-    let command = words.next().unwrap_or_default();
-    let options = Options::parse(words)?;
-    measure::say_where();
+    let mut args = std::env::args().skip(1);
+    let command = args.next().unwrap_or_default();
+    let options = Options::parse(args)?;
+    measure::print_environment();
     match command.as_str() {
         "scan" => scan::run(&options),
         "limiter" => limiter::run(&options),
@@ -81,15 +80,15 @@ fn main() -> Result<()> {
         "history" => history::run(&options),
         "orphans" => orphans::run(&options),
         "consumers" => consumers::run(&options),
-        "window" => consumers::window(&options),
+        "window" => consumers::run_window(&options),
         "pipeline" => pipeline::run(&options),
         "scale" => scale::run(&options),
-        "role" => pipeline::role(&options),
+        "role" => pipeline::run_role(&options),
         "starts" => starts::run(&options),
         "console" => console::run(&options),
         "readers" => readers::run(&options),
         "generate" => snapshot::generate(&options),
-        "reader" => limiter::reader(&options),
+        "reader" => limiter::run_reader(&options),
         _ => bail!("{USAGE}"),
     }
 }

@@ -1,4 +1,4 @@
-//! Running children and telling what they took.
+//! Runs child processes and reports their time and memory use.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -13,49 +13,49 @@ pub(crate) fn trimtab() -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Says on what machine this is.
-pub(crate) fn say_where() {
+/// Prints the core count, load average and build profile.
+pub(crate) fn print_environment() {
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    let build = if cfg!(debug_assertions) { "a DEBUG build, figures mean nothing" } else { "release build" };
+    let build = if cfg!(debug_assertions) { "DEBUG build, the figures are not meaningful" } else { "release build" };
     println!("{cores} cores, load {}, {build}", load.split(' ').next().unwrap_or("unknown"));
 }
 
-/// What a process took.
+/// The resources that a process used.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Took {
+pub(crate) struct Usage {
     pub(crate) wall: Duration,
     /// Processor time of the process.
     pub(crate) cpu: Duration,
-    /// Highest resident memory, bytes.
+    /// Peak resident memory in bytes.
     pub(crate) peak: u64,
 }
 
-/// Runs a command to its end; its exit code must be one of these.
-pub(crate) fn run(command: &mut Command, codes: &[i32]) -> Result<Took> {
+/// Runs a command to completion. Its exit code must be one of `codes`.
+pub(crate) fn run(command: &mut Command, codes: &[i32]) -> Result<Usage> {
     let started = Instant::now();
     let mut child = command.stdin(Stdio::null()).spawn().with_context(|| format!("starting {command:?}"))?;
-    let mut took = Took::default();
+    let mut usage = Usage::default();
     let status = loop {
-        if let Some(now) = look(&child) {
-            took = now;
+        if let Some(now) = sample_usage(&child) {
+            usage = now;
         }
         if let Some(status) = child.try_wait()? {
             break status;
         }
         std::thread::sleep(Duration::from_millis(10));
     };
-    took.wall = started.elapsed();
+    usage.wall = started.elapsed();
     ensure!(status.code().is_some_and(|code| codes.contains(&code)), "{command:?}: {status}");
-    Ok(took)
+    Ok(usage)
 }
 
-fn look(child: &Child) -> Option<Took> {
-    let folder = PathBuf::from(format!("/proc/{}", child.id()));
-    let status = std::fs::read_to_string(folder.join("status")).ok()?;
+fn sample_usage(child: &Child) -> Option<Usage> {
+    let dir = PathBuf::from(format!("/proc/{}", child.id()));
+    let status = std::fs::read_to_string(dir.join("status")).ok()?;
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     let peak = peak.trim().trim_end_matches(" kB").parse::<u64>().ok()? * 1024;
-    Some(Took { wall: Duration::ZERO, cpu: cpu_of(child.id())?, peak })
+    Some(Usage { wall: Duration::ZERO, cpu: cpu_of(child.id())?, peak })
 }
 
 /// Processor time of a process so far.
@@ -66,7 +66,7 @@ pub(crate) fn cpu_of(pid: u32) -> Option<Duration> {
     Some(Duration::from_millis(ticks * 10))
 }
 
-/// The one in the middle.
+/// The median, or NaN if there are no values.
 pub(crate) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -77,10 +77,10 @@ pub(crate) fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// `what: 5.25 (must ..., aim ...), rounds ...`
-pub(crate) fn ratio(what: &str, values: &[f64], wanted: &str) {
+/// Prints a `RATIO` line with the median of `values`, a note on the expected range, and the value of each round.
+pub(crate) fn ratio(what: &str, values: &[f64], note: &str) {
     let all: Vec<String> = values.iter().map(|value| format!("{value:.2}")).collect();
-    println!("RATIO {what}: {:.2} ({wanted}); rounds {}", median(values), all.join(" "));
+    println!("RATIO {what}: {:.2} ({note}); rounds {}", median(values), all.join(" "));
 }
 
 pub(crate) fn mib(bytes: u64) -> f64 {

@@ -1,35 +1,39 @@
-//! `trimtab plan --kind orphan` from a snapshot of a whole tree against `gzip -dc` of the same file: time, and memory at two sizes.
+//! Measures `trimtab plan --kind orphan` on a snapshot of a whole tree against `gzip -dc` of the same file: time, and
+//! memory at two sizes.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
-use crate::measure::{self, Took, mib};
-use crate::snapshot::against_gunzip;
+use crate::measure::{self, Usage, mib};
+use crate::snapshot::compare_with_gunzip;
 use crate::{Options, snapshot_file};
 
-/// Ledgers of one topic.
-pub(crate) const EACH: u64 = 5;
+pub(crate) const LEDGERS_PER_TOPIC: u64 = 5;
 
-fn plan(file: &Path, state: &Path) -> Result<Took> {
+fn plan(file: &Path, state: &Path) -> Result<Usage> {
     let mut command = Command::new(measure::trimtab()?);
     command.args(["plan", "--kind", "orphan", "--snapshot"]).arg(file).arg("--state-dir").arg(state);
-    // What is read is complete: anything unknown would end with another code.
+    // Exit code 0 proves that the snapshot is complete: anything unknown gives another code.
     measure::run(command.stdout(Stdio::null()), &[0])
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let rounds = options.number("rounds", 3)?;
     let sizes = [options.number("small", 100_000)?, options.number("large", 1_000_000)?];
-    let scratch = tempfile::tempdir().context("making a folder")?;
+    let scratch = tempfile::tempdir().context("creating a temporary directory")?;
     let folder = options.text("folder").map_or_else(|| scratch.path().to_owned(), PathBuf::from);
     let (mut peaks, mut walls, mut cpus) = ([0, 0], Vec::new(), Vec::new());
     for (which, ledgers) in sizes.into_iter().enumerate() {
         let file = folder.join(format!("bench-ledgers-{ledgers}.jsonl.gz"));
-        snapshot_file::keep(&file, |file| snapshot_file::write_ledgers(file, ledgers))?;
-        println!("{ledgers} ledgers of {} topics, {:.0} MiB compressed", ledgers / EACH, mib(file.metadata()?.len()));
-        let (peak, ratios) = against_gunzip(&file, (ledgers, "ledgers"), rounds, || plan(&file, scratch.path()))?;
+        snapshot_file::write_if_missing(&file, |file| snapshot_file::write_ledgers(file, ledgers))?;
+        println!(
+            "{ledgers} ledgers of {} topics, {:.0} MiB compressed",
+            ledgers / LEDGERS_PER_TOPIC,
+            mib(file.metadata()?.len())
+        );
+        let (peak, ratios) = compare_with_gunzip(&file, (ledgers, "ledgers"), rounds, || plan(&file, scratch.path()))?;
         peaks[which] = peak;
         (walls, cpus) = ratios.into_iter().unzip();
     }

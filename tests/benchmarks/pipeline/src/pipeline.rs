@@ -1,7 +1,10 @@
-//! Candidates from scanner to decider to executor over JetStream, against `nats bench` of the same message sizes on the same
-//! server, in turn. Loop, decider, signatures, keys and ids are the real ones. Each role has a connection of its own, as in
-//! processes of their own, or all share one (`connections=1`), as in `trimtab run`. What the executor would do at the target is left out: it checks the signature, has the intent on disk in
-//! a real record, and settles. It is also measured without the record, whose peer would be a disk and not a message.
+//! Measures candidates from scanner to decider to executor over JetStream, alternating with `nats bench` for the same
+//! message sizes on the same server.
+//!
+//! The worker loop, decider, signatures, keys and ids are the real ones. Each role has its own connection, as in
+//! separate processes, or all share one (`connections=1`), as in `trimtab run`. The executor does not call a target: it
+//! verifies the signature, writes the intent to a real audit log and acknowledges. It is also measured without the
+//! audit log, whose cost depends on the disk and has no counterpart in `nats bench`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -91,11 +94,11 @@ fn page(run: &str, number: u64, candidates: Vec<LedgerCandidate>) -> Result<Even
     Ok(Event::new(id, "/trimtab/scanner/bench", "pulsar", now, Trace::default(), body)?)
 }
 
-/// Takes decisions, checks who signed them, records what would be done, and does nothing.
+/// An executor that verifies and optionally logs each decision, but executes nothing.
 struct NullExecutor {
     trusted: Trusted,
     journal: Option<Journal>,
-    taken: AtomicU64,
+    received: AtomicU64,
     bytes: AtomicU64,
 }
 
@@ -119,42 +122,42 @@ impl Worker for NullExecutor {
                 journal.write(entry).await?;
             }
             self.bytes.fetch_add(event.data.get().len() as u64, Ordering::Relaxed);
-            self.taken.fetch_add(1, Ordering::Relaxed);
+            self.received.fetch_add(1, Ordering::Relaxed);
             Ok(())
         }
         .boxed()
     }
 }
 
-/// What one run of the pipeline gave.
-pub(crate) struct Ran {
+/// The wall time of a run, and the CPU time of this process and the server.
+pub(crate) struct RunTimes {
     pub(crate) wall: Duration,
     cpu: Duration,
     server: Duration,
 }
 
-/// How a run is made.
+/// The settings of a run.
 #[derive(Clone, Copy)]
-pub(crate) struct How {
-    /// Pages that the scanner has under way, that are decided at once, and decisions taken at once.
+pub(crate) struct RunOptions {
+    /// The concurrency of the scanner (pages), the decider (pages) and the executor (decisions).
     pub(crate) at_once: [usize; 3],
-    /// Whether each role has a connection of its own.
-    pub(crate) apart: bool,
-    /// Whether the executor writes its record.
-    pub(crate) record: bool,
+    /// Whether each role has its own connection.
+    pub(crate) separate_connections: bool,
+    /// Whether the executor writes an audit log.
+    pub(crate) audit_log: bool,
     /// Candidates in a page.
     pub(crate) page: u64,
-    /// The role that has a second process, which does what it can of the work.
+    /// The role that gets a second process to share its work.
     pub(crate) second: Option<Role>,
 }
 
-/// A page of candidates of a run, some of them due.
-pub(crate) fn one_page(run: &str) -> Result<Event> {
+/// Builds a page of 32 candidates, every third of which is due.
+pub(crate) fn sample_page(run: &str) -> Result<Event> {
     let now = trimtab_tests::now_ms();
     page(run, 0, (0..32).map(|n| candidate(run, n, n % 3 == 0, now)).collect())
 }
 
-/// A connection for one role, which makes no streams.
+/// Connects one role, without creating streams.
 pub(crate) async fn connect(url: &str, role: &str, queue_events: u64) -> Result<Arc<JetStream>> {
     let bus = BusOptions { queue_events, ..BusOptions::default() };
     let (servers, name) = (vec![url.to_owned()], format!("bench-{role}"));
@@ -162,19 +165,19 @@ pub(crate) async fn connect(url: &str, role: &str, queue_events: u64) -> Result<
     Ok(Arc::new(JetStream::connect(options).await?))
 }
 
-/// Makes the streams, large enough for so many events.
-pub(crate) async fn set_up(url: &str, replicas: usize, queue_events: u64) -> Result<()> {
+/// Creates the streams with capacity for `queue_events` events.
+pub(crate) async fn create_streams(url: &str, replicas: usize, queue_events: u64) -> Result<()> {
     let bus = BusOptions { queue_events, ..BusOptions::default() };
     let servers = url.split(',').map(str::to_owned).collect();
     JetStream::connect(NatsOptions { servers, replicas, create: true, bus, ..NatsOptions::default() }).await?;
     Ok(())
 }
 
-/// Stores the pages of some candidates.
-pub(crate) async fn scan(bus: Arc<JetStream>, part: &Part, at_once: usize) -> Result<()> {
+/// Publishes a range of candidates in pages.
+pub(crate) async fn publish_pages(bus: Arc<JetStream>, range: &CandidateRange, at_once: usize) -> Result<()> {
     let now_ms = trimtab_tests::now_ms();
-    let pages = stream::iter((part.from..part.to).step_by(part.page as usize)).map(|first| {
-        let (bus, Part { run, to, page: size, one_in, .. }) = (bus.clone(), part.clone());
+    let pages = stream::iter((range.from..range.to).step_by(range.page as usize)).map(|first| {
+        let (bus, CandidateRange { run, to, page: size, one_in, .. }) = (bus.clone(), range.clone());
         async move {
             tokio::spawn(async move {
                 let due = |n: u64| n.is_multiple_of(one_in);
@@ -190,9 +193,9 @@ pub(crate) async fn scan(bus: Arc<JetStream>, part: &Part, at_once: usize) -> Re
     sent.into_iter().collect()
 }
 
-/// Candidates that one scanner sends: `from` up to `to`, every `one_in`-th of which is due.
+/// The candidates `from..to` that one scanner publishes. Every `one_in`-th is due.
 #[derive(Clone)]
-pub(crate) struct Part {
+pub(crate) struct CandidateRange {
     pub(crate) run: String,
     pub(crate) from: u64,
     pub(crate) to: u64,
@@ -200,32 +203,49 @@ pub(crate) struct Part {
     pub(crate) one_in: u64,
 }
 
-/// Sends so many candidates through, every `one_in`-th of which is due. Ends when all pages and decisions are settled.
-pub(crate) async fn pipeline(url: &str, server: u32, candidates: u64, one_in: u64, how: How) -> Result<Ran> {
+/// Sends `candidates` through the pipeline, every `one_in`-th of which is due. Returns when all pages and decisions are
+/// acknowledged.
+pub(crate) async fn run_pipeline(
+    url: &str,
+    server: u32,
+    candidates: u64,
+    one_in: u64,
+    settings: RunOptions,
+) -> Result<RunTimes> {
     let queue = candidates * 2 + 10_000;
     let bus = connect(url, "scanner", queue).await?;
     let (clock, metrics, stop) = (Clock::system(), Arc::new(Metrics::new()), CancellationToken::new());
     let signer = Signer::ephemeral();
     let trusted = Trusted::new([signer.public_key()])?;
-    let folder = tempfile::tempdir()?;
-    let mut all = Part { run: Uuid::now_v7().simple().to_string(), from: 0, to: candidates, page: how.page, one_in };
+    let dir = tempfile::tempdir()?;
+    let mut all = CandidateRange {
+        run: Uuid::now_v7().simple().to_string(),
+        from: 0,
+        to: candidates,
+        page: settings.page,
+        one_in,
+    };
     let mut own = all.clone();
     let mut second = None;
-    if let Some(role) = how.second {
+    if let Some(role) = settings.second {
         if role == Role::Scanner {
-            all.from = (candidates / 2).next_multiple_of(how.page);
+            all.from = (candidates / 2).next_multiple_of(settings.page);
             own.to = all.from;
         }
-        second = Some(Second::start(url, role, queue, &signer, &all, &how)?);
+        second = Some(SecondProcess::start(url, role, queue, &signer, &all, &settings)?);
     }
-    let journal = how.record.then(|| Journal::open(&folder.path().join("record.jsonl"), clock.clone())).transpose()?;
-    let executor = Arc::new(NullExecutor { trusted, journal, taken: AtomicU64::new(0), bytes: AtomicU64::new(0) });
+    let journal =
+        settings.audit_log.then(|| Journal::open(&dir.path().join("record.jsonl"), clock.clone())).transpose()?;
+    let executor = Arc::new(NullExecutor { trusted, journal, received: AtomicU64::new(0), bytes: AtomicU64::new(0) });
     let policy = Policy::new(PolicyConfig::default(), "bench")?;
     let decider = Arc::new(Decider::new(policy, signer, clock.clone(), "bench", metrics.clone()));
     let (mut loops, mut buses) = (Vec::new(), vec![bus.clone()]);
-    for (worker, at_once) in [(decider as Arc<dyn Worker>, how.at_once[1]), (executor.clone(), how.at_once[2])] {
+    for (worker, at_once) in
+        [(decider as Arc<dyn Worker>, settings.at_once[1]), (executor.clone(), settings.at_once[2])]
+    {
         let options = LoopOptions { at_once, ..LoopOptions::default() };
-        let own = if how.apart { connect(url, worker.role().name(), queue).await? } else { bus.clone() };
+        let own =
+            if settings.separate_connections { connect(url, worker.role().name(), queue).await? } else { bus.clone() };
         loops.push(tokio::spawn(worker::run(worker, own.clone(), options, metrics.clone(), stop.clone())));
         buses.push(own);
     }
@@ -233,24 +253,27 @@ pub(crate) async fn pipeline(url: &str, server: u32, candidates: u64, one_in: u6
     let (before, server_before) = (measure::cpu_of(std::process::id()), measure::cpu_of(server));
     let started = Instant::now();
     if let Some(second) = &mut second {
-        second.go()?;
+        second.release()?;
     }
-    scan(bus.clone(), &own, how.at_once[0]).await?;
+    publish_pages(bus.clone(), &own, settings.at_once[0]).await?;
     if let Some(second) = &mut second {
-        second.sent(how.second)?;
+        second.wait_until_sent(settings.second)?;
     }
     for role in [Role::Decider, Role::Executor] {
         while bus.depth(role).await? > 0 {
-            ensure!(started.elapsed() < Duration::from_secs(300), "stuck");
+            ensure!(started.elapsed() < Duration::from_secs(300), "the queues did not drain within 300 s");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
     let wall = started.elapsed();
-    let acts = (0..candidates).filter(|n| n.is_multiple_of(one_in)).count() as u64;
-    let taken = executor.taken.load(Ordering::Relaxed);
-    ensure!(taken == acts || (how.second == Some(Role::Executor) && taken < acts), "{taken} of {acts} acts");
+    let actions = (0..candidates).filter(|n| n.is_multiple_of(one_in)).count() as u64;
+    let received = executor.received.load(Ordering::Relaxed);
+    ensure!(
+        received == actions || (settings.second == Some(Role::Executor) && received < actions),
+        "{received} of {actions} actions arrived"
+    );
     let spent = |before: Option<Duration>, pid| measure::cpu_of(pid).zip(before).map_or(Duration::ZERO, |(a, b)| a - b);
-    let ran = Ran { wall, cpu: spent(before, std::process::id()), server: spent(server_before, server) };
+    let times = RunTimes { wall, cpu: spent(before, std::process::id()), server: spent(server_before, server) };
     stop.cancel();
     for bus in &buses {
         bus.close().await;
@@ -261,29 +284,36 @@ pub(crate) async fn pipeline(url: &str, server: u32, candidates: u64, one_in: u6
     for bus in &buses {
         bus.flush().await?;
     }
-    Ok(ran)
+    Ok(times)
 }
 
-/// This program once more, as a second process of one role.
-struct Second {
+/// A copy of this program that runs as the second process of one role.
+struct SecondProcess {
     child: Child,
-    told: Option<ChildStdin>,
-    says: BufReader<ChildStdout>,
+    stdin: Option<ChildStdin>,
+    stdout: BufReader<ChildStdout>,
 }
 
-impl Second {
-    fn start(url: &str, role: Role, queue: u64, signer: &Signer, part: &Part, how: &How) -> Result<Second> {
-        let at_once = how.at_once.map(|many| many.to_string());
+impl SecondProcess {
+    fn start(
+        url: &str,
+        role: Role,
+        queue: u64,
+        signer: &Signer,
+        range: &CandidateRange,
+        settings: &RunOptions,
+    ) -> Result<SecondProcess> {
+        let at_once = settings.at_once.map(|many| many.to_string());
         let mut child = Command::new(std::env::current_exe()?)
             .args(["role", &format!("name={}", role.name()), &format!("url={url}"), &format!("queue={queue}")])
-            .args([format!("seed={}", signer.seed()?), format!("run={}", part.run), format!("from={}", part.from)])
-            .args([format!("to={}", part.to), format!("page={}", part.page), format!("one_in={}", part.one_in)])
+            .args([format!("seed={}", signer.seed()?), format!("run={}", range.run), format!("from={}", range.from)])
+            .args([format!("to={}", range.to), format!("page={}", range.page), format!("one_in={}", range.one_in)])
             .args([format!("pages={}", at_once[0]), format!("deciders={}", at_once[1]), format!("acts={}", at_once[2])])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let (told, says) = (child.stdin.take(), child.stdout.take().context("its output")?);
-        let mut second = Second { child, told, says: BufReader::new(says) };
+        let (stdin, stdout) = (child.stdin.take(), child.stdout.take().context("the second process has no stdout")?);
+        let mut second = SecondProcess { child, stdin, stdout: BufReader::new(stdout) };
         second.wait_for("ready")?;
         Ok(second)
     }
@@ -292,31 +322,31 @@ impl Second {
         let mut line = String::new();
         while line.trim() != word {
             line.clear();
-            ensure!(self.says.read_line(&mut line)? > 0, "the second process ended before it was {word}");
+            ensure!(self.stdout.read_line(&mut line)? > 0, "the second process exited before it reported `{word}`");
         }
         Ok(())
     }
 
-    fn go(&mut self) -> Result<()> {
-        Ok(self.told.as_mut().context("its input")?.write_all(b"go\n")?)
+    fn release(&mut self) -> Result<()> {
+        Ok(self.stdin.as_mut().context("the second process has no stdin")?.write_all(b"go\n")?)
     }
 
-    /// Waits until a scanner has sent its part.
-    fn sent(&mut self, role: Option<Role>) -> Result<()> {
+    /// If the second process is a scanner, waits until it has published its range.
+    fn wait_until_sent(&mut self, role: Option<Role>) -> Result<()> {
         if role == Some(Role::Scanner) { self.wait_for("sent") } else { Ok(()) }
     }
 }
 
-impl Drop for Second {
+impl Drop for SecondProcess {
     fn drop(&mut self) {
-        drop(self.told.take());
+        drop(self.stdin.take());
         let _ = self.child.wait();
     }
 }
 
-/// What the second process does until its input ends.
-pub(crate) fn role(options: &Options) -> Result<()> {
-    let text = |name: &str| options.text(name).with_context(|| format!("{name}=?"));
+/// The `role` subcommand: runs the second process until its stdin closes.
+pub(crate) fn run_role(options: &Options) -> Result<()> {
+    let text = |name: &str| options.text(name).with_context(|| format!("{name}=… is missing"));
     let number = |name: &str| anyhow::Ok(text(name)?.parse::<u64>()?);
     let many = |name: &str| anyhow::Ok(usize::try_from(number(name)?)?);
     let (url, name, signer) = (text("url")?, text("name")?, Signer::from_seed(text("seed")?)?);
@@ -328,8 +358,8 @@ pub(crate) fn role(options: &Options) -> Result<()> {
             println!("ready");
             let _ = std::io::stdin().read_line(&mut String::new())?;
             let (from, to, page, one_in) = (number("from")?, number("to")?, number("page")?, number("one_in")?);
-            let part = Part { run: text("run")?.to_owned(), from, to, page, one_in };
-            runtime.block_on(scan(bus, &part, many("pages")?))?;
+            let range = CandidateRange { run: text("run")?.to_owned(), from, to, page, one_in };
+            runtime.block_on(publish_pages(bus, &range, many("pages")?))?;
             println!("sent");
             return Ok(());
         }
@@ -339,8 +369,8 @@ pub(crate) fn role(options: &Options) -> Result<()> {
         }
         _ => {
             let trusted = Trusted::new([signer.public_key()])?;
-            let (taken, bytes) = (AtomicU64::new(0), AtomicU64::new(0));
-            (Arc::new(NullExecutor { trusted, journal: None, taken, bytes }), many("acts")?)
+            let (received, bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+            (Arc::new(NullExecutor { trusted, journal: None, received, bytes }), many("acts")?)
         }
     };
     let options = LoopOptions { at_once, ..LoopOptions::default() };
@@ -357,12 +387,12 @@ pub(crate) fn role(options: &Options) -> Result<()> {
 }
 
 /// Rates of `nats bench` for messages of one size.
-struct Peer {
+struct BaselineRates {
     publish: f64,
     consume: f64,
 }
 
-fn nats(url: &str, args: &[&str]) -> Result<String> {
+fn run_nats_cli(url: &str, args: &[&str]) -> Result<String> {
     let mut command = Command::new(cache::nats_cli()?);
     let output = command.arg("--server").arg(url).args(args).output().context("starting nats")?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -370,36 +400,36 @@ fn nats(url: &str, args: &[&str]) -> Result<String> {
     Ok(text)
 }
 
-/// The number before `msgs/sec`.
-fn rate(text: &str) -> Result<f64> {
+/// Parses the number before `msgs/sec`.
+fn parse_rate(text: &str) -> Result<f64> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let at =
         words.iter().rposition(|word| word.starts_with("msgs/sec")).with_context(|| format!("no rate in {text}"))?;
     Ok(words[at - 1].replace(',', "").parse()?)
 }
 
-fn peer(url: &str, messages: u64, size: u64) -> Result<Peer> {
+fn run_nats_bench(url: &str, messages: u64, size: u64) -> Result<BaselineRates> {
     let (messages, size) = (messages.to_string(), size.to_string());
     let common = ["--msgs", &messages, "--no-progress"];
     let mut publish = vec!["bench", "js", "pub", "async", "b.x", "--stream", "NB", "--create", "--purge"];
     publish.extend(common.iter().chain(&["--size", &size, "--batch", "1024"]));
-    let published = rate(&nats(url, &publish)?)?;
+    let published = parse_rate(&run_nats_cli(url, &publish)?)?;
     let add = "consumer add NB k --pull --ack explicit --deliver all --max-pending 20000 --wait 30s --replay instant --defaults";
-    nats(url, &add.split(' ').collect::<Vec<_>>())?;
+    run_nats_cli(url, &add.split(' ').collect::<Vec<_>>())?;
     let mut consume = vec!["bench", "js", "consume", "--stream", "NB", "--consumer", "k", "--batch", "500"];
     consume.extend(common);
-    let consumed = rate(&nats(url, &consume)?)?;
-    nats(url, &["stream", "rm", "NB", "--force"])?;
-    Ok(Peer { publish: published, consume: consumed })
+    let consumed = parse_rate(&run_nats_cli(url, &consume)?)?;
+    run_nats_cli(url, &["stream", "rm", "NB", "--force"])?;
+    Ok(BaselineRates { publish: published, consume: consumed })
 }
 
-pub(crate) fn show(what: &str, candidates: u64, ran: &Ran) -> f64 {
-    let rate = candidates as f64 / ran.wall.as_secs_f64();
+pub(crate) fn print_rate(what: &str, candidates: u64, times: &RunTimes) -> f64 {
+    let rate = candidates as f64 / times.wall.as_secs_f64();
     let each = |time: Duration| time.as_secs_f64() * 1e6 / candidates as f64;
     println!(
         "  {what}: {rate:.0} candidates/s; CPU {:.1} us here, {:.1} us in the server",
-        each(ran.cpu),
-        each(ran.server)
+        each(times.cpu),
+        each(times.server)
     );
     rate
 }
@@ -409,12 +439,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let (in_pages, keyed) = (options.number("candidates", 320_000)?, options.number("keyed", 30_000)?);
     let many = |name, default| anyhow::Ok(usize::try_from(options.number(name, default)?)?);
     let at_once = [many("pages", 64)?, many("deciders", 16)?, many("acts", 256)?];
-    let apart = options.number("connections", 3)? > 1;
-    // As `nats bench` is usually run: the server syncs when it likes.
+    let separate_connections = options.number("connections", 3)? > 1;
+    // Use the server's default sync interval, as is usual for `nats bench`.
     let mut rig = NatsRig::builder().sync_interval("2m").start()?;
     let (url, server) = (rig.url(), rig.process(0)?.pid());
     let runtime = tokio::runtime::Runtime::new()?;
-    runtime.block_on(set_up(&url, 1, in_pages * 2 + 10_000))?;
+    runtime.block_on(create_streams(&url, 1, in_pages * 2 + 10_000))?;
     let now = Clock::system().now_ms();
     let size = |n: u64| {
         anyhow::Ok(page("0", 0, (0..n).map(|n| candidate("0", n, true, now)).collect())?.to_bytes()?.len() as u64)
@@ -424,12 +454,17 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let (mut pages_ratio, mut pages_recorded, mut same_size) = (vec![], vec![], vec![]);
     let (mut keyed_ratio, mut keyed_recorded) = (vec![], vec![]);
     for _ in 0..rounds {
-        let single = peer(&url, 50_000, one)?;
-        let page = peer(&url, 5_000, whole)?;
-        let run = |what, candidates, one_in, record| {
-            let ran =
-                pipeline(&url, server, candidates, one_in, How { at_once, apart, record, page: PAGE, second: None });
-            anyhow::Ok(show(what, candidates, &runtime.block_on(ran)?))
+        let single = run_nats_bench(&url, 50_000, one)?;
+        let page = run_nats_bench(&url, 5_000, whole)?;
+        let run = |what, candidates, one_in, audit_log| {
+            let times = run_pipeline(
+                &url,
+                server,
+                candidates,
+                one_in,
+                RunOptions { at_once, separate_connections, audit_log, page: PAGE, second: None },
+            );
+            anyhow::Ok(print_rate(what, candidates, &runtime.block_on(times)?))
         };
         let usual = run("pages of 32, 1 % act", in_pages, 100, false)?;
         let usual_recorded = run("pages of 32, 1 % act, recorded", in_pages, 100, true)?;

@@ -1,5 +1,5 @@
-//! A cleanup by `trimtab run --apply` while many people look at its console, against the same cleanup while nobody does. ZooKeeper is real;
-//! the broker is played by this program, and trims at once. Nothing is limited but by the processors, so who reads can slow down who acts.
+//! Measures a cleanup by `trimtab run --apply` with many console readers against the same cleanup with none. ZooKeeper
+//! is real, and the mock broker trims immediately. Only the CPU limits the rate, so readers can slow down actions.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use axum::Router;
-use axum::extract::{Path as Of, State};
+use axum::extract::{Path as UrlPath, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post, put};
 use serde_json::{Value, json};
@@ -19,65 +19,64 @@ use trimtab_tests::pulsar::PulsarRig;
 use zookeeper_client as zk;
 
 use crate::Options;
-use crate::console::{Browser, Served};
+use crate::console::{ConsoleProcess, HttpConnection};
 use crate::measure;
 
-/// Ledgers of each topic, all but the last of which are due in six topics of eight.
+/// Ledgers per topic. In 6 of 8 topics, all but the last are due.
 const LEDGERS: usize = 4;
-/// No cleanup takes so long.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// What a reader looks at, one after the other.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(600);
+/// The pages that each reader loads in turn.
 const PAGES: [&str; 6] = ["/", "/plan?acts=true", "/acts", "/plan?acts=true&last=1", "/limits", "/api/v1/plan/items"];
 
-/// What readers have seen.
+/// The counters that all readers share.
 #[derive(Default)]
-struct Seen {
+struct ReaderStats {
     pages: AtomicU64,
     refused: AtomicU64,
     bytes: AtomicU64,
     micros: AtomicU64,
     slowest: AtomicU64,
     live: AtomicU64,
-    ended: AtomicBool,
+    stopped: AtomicBool,
 }
 
-/// People who look at the console: each loads one page after the other, and has the live stream of acts open meanwhile, as browsers do.
+/// Simulated console users. Each loads pages in turn and keeps the live action stream open, as a browser does.
 pub(crate) struct Readers {
-    seen: Arc<Seen>,
+    stats: Arc<ReaderStats>,
     all: Vec<JoinHandle<()>>,
-    begun: Instant,
+    started: Instant,
 }
 
 impl Readers {
-    /// So many, who think so long before the next page.
+    /// Starts `count` readers that pause for `think` between pages.
     pub(crate) fn start(address: SocketAddr, count: usize, think: Duration) -> Result<Readers> {
-        let seen = Arc::new(Seen::default());
+        let stats = Arc::new(ReaderStats::default());
         let mut all = Vec::new();
         for reader in 0..count {
-            let own = seen.clone();
+            let own = stats.clone();
             all.push(std::thread::Builder::new().stack_size(256 * 1024).spawn(move || {
-                // Not all in the same moment.
+                // Stagger the readers.
                 std::thread::sleep(think * u32::try_from(reader).unwrap_or(0) / u32::try_from(count).unwrap_or(1));
-                // A console that has ended has no more readers.
-                let _ = read(address, reader, think, &own);
+                // An error means that the console has exited.
+                let _ = load_pages(address, reader, think, &own);
             })?);
-            let own = seen.clone();
+            let own = stats.clone();
             all.push(std::thread::Builder::new().stack_size(256 * 1024).spawn(move || {
-                let _ = watch(address, &own);
+                let _ = follow_live_stream(address, &own);
             })?);
         }
-        Ok(Readers { seen, all, begun: Instant::now() })
+        Ok(Readers { stats, all, started: Instant::now() })
     }
 
-    /// Ends them; what they saw.
+    /// Stops the readers and returns a summary of their requests.
     pub(crate) fn stop(self) -> String {
-        self.seen.ended.store(true, Ordering::Relaxed);
-        let took = self.begun.elapsed().as_secs_f64();
+        self.stats.stopped.store(true, Ordering::Relaxed);
+        let took = self.started.elapsed().as_secs_f64();
         for reader in self.all {
             let _ = reader.join();
         }
         let of = |what: &AtomicU64| what.load(Ordering::Relaxed) as f64;
-        let Seen { pages, refused, bytes, micros, slowest, live, .. } = &*self.seen;
+        let ReaderStats { pages, refused, bytes, micros, slowest, live, .. } = &*self.stats;
         format!(
             "{:.0} pages/s of {:.0} KiB, {:.1} ms each, the slowest {:.0} ms, {:.0} not answered with 200; {:.0} KiB/s live",
             of(pages) / took,
@@ -90,43 +89,43 @@ impl Readers {
     }
 }
 
-fn read(address: SocketAddr, reader: usize, think: Duration, seen: &Seen) -> Result<()> {
-    let mut browser = Browser::open(address)?;
+fn load_pages(address: SocketAddr, reader: usize, think: Duration, stats: &ReaderStats) -> Result<()> {
+    let mut connection = HttpConnection::open(address)?;
     for page in PAGES.iter().cycle().skip(reader) {
-        if seen.ended.load(Ordering::Relaxed) {
+        if stats.stopped.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let got = browser.get(page)?;
-        let micros = u64::try_from(got.whole.as_micros()).unwrap_or(u64::MAX);
-        seen.pages.fetch_add(1, Ordering::Relaxed);
-        seen.bytes.fetch_add(got.body.len() as u64, Ordering::Relaxed);
-        seen.micros.fetch_add(micros, Ordering::Relaxed);
-        seen.slowest.fetch_max(micros, Ordering::Relaxed);
-        if got.status != 200 {
-            seen.refused.fetch_add(1, Ordering::Relaxed);
+        let response = connection.get(page)?;
+        let micros = u64::try_from(response.whole.as_micros()).unwrap_or(u64::MAX);
+        stats.pages.fetch_add(1, Ordering::Relaxed);
+        stats.bytes.fetch_add(response.body.len() as u64, Ordering::Relaxed);
+        stats.micros.fetch_add(micros, Ordering::Relaxed);
+        stats.slowest.fetch_max(micros, Ordering::Relaxed);
+        if response.status != 200 {
+            stats.refused.fetch_add(1, Ordering::Relaxed);
         }
         std::thread::sleep(think);
     }
     Ok(())
 }
 
-fn watch(address: SocketAddr, seen: &Seen) -> Result<()> {
-    let mut browser = Browser::open(address)?;
-    browser.wait_at_most(Duration::from_millis(200))?;
-    browser.ask("/live")?;
-    while !seen.ended.load(Ordering::Relaxed) {
-        match browser.more()? {
+fn follow_live_stream(address: SocketAddr, stats: &ReaderStats) -> Result<()> {
+    let mut connection = HttpConnection::open(address)?;
+    connection.set_timeout(Duration::from_millis(200))?;
+    connection.send_request("/live")?;
+    while !stats.stopped.load(Ordering::Relaxed) {
+        match connection.read_more()? {
             Some(0) => return Ok(()),
-            bytes => _ = seen.live.fetch_add(bytes.unwrap_or(0) as u64, Ordering::Relaxed),
+            bytes => _ = stats.live.fetch_add(bytes.unwrap_or(0) as u64, Ordering::Relaxed),
         }
     }
     Ok(())
 }
 
-/// Trims a topic as a broker does: its first ledgers leave the list.
+/// Trims a topic as a broker does, by removing its first ledgers from the list.
 async fn trim(
     State(client): State<zk::Client>,
-    Of((tenant, namespace, topic)): Of<(String, String, String)>,
+    UrlPath((tenant, namespace, topic)): UrlPath<(String, String, String)>,
 ) -> StatusCode {
     let node = format!("/managed-ledgers/{tenant}/{namespace}/persistent/{topic}");
     let trimmed = async {
@@ -139,14 +138,14 @@ async fn trim(
     }
 }
 
-/// A broker on which nobody is connected; its address.
-async fn broker(zookeeper: &str) -> Result<SocketAddr> {
+/// Starts a mock broker without connected clients and returns its address.
+async fn start_mock_broker(zookeeper: &str) -> Result<SocketAddr> {
     let client = zk::Client::connect(zookeeper).await.context("connecting to ZooKeeper")?;
-    let nobody = json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
+    let idle_stats = json!({ "publishers": [], "subscriptions": { "s": { "consumers": [] } } });
     let topic = "/admin/v2/persistent/{tenant}/{namespace}/{topic}";
     let router = Router::new()
         .route(&format!("{topic}/trim"), post(trim))
-        .route(&format!("{topic}/stats"), get(async move || nobody.to_string()))
+        .route(&format!("{topic}/stats"), get(async move || idle_stats.to_string()))
         .route(&format!("{topic}/unload"), put(async || StatusCode::NO_CONTENT))
         .with_state(client);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
@@ -155,39 +154,40 @@ async fn broker(zookeeper: &str) -> Result<SocketAddr> {
     Ok(address)
 }
 
-/// What one cleanup came to.
-struct Cleaned {
-    acts_a_second: f64,
-    cpu_an_act: Duration,
-    read: String,
+/// The measurements of one cleanup.
+struct CleanupResult {
+    actions_per_second: f64,
+    cpu_per_action: Duration,
+    readers_summary: String,
 }
 
-/// Acts between the first that was begun and the last that ended, by the record; all must have freed what they were to free.
-fn rate(state: &Path, due: u64) -> Result<f64> {
-    let text = std::fs::read_to_string(state.join("audit/executor.jsonl")).context("reading the record")?;
+/// Actions per second from the first intent to the last outcome in the audit log. All `due` actions must have
+/// succeeded.
+fn action_rate(state: &Path, due: u64) -> Result<f64> {
+    let text = std::fs::read_to_string(state.join("audit/executor.jsonl")).context("reading the audit log")?;
     let records = text.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
     let of = |kind: &'static str| records.iter().filter(move |record| record["kind"] == kind);
     let at = |record: &Value| record["at_ms"].as_i64();
     let done = of("outcome").filter(|record| record["body"]["status"] == "done").count() as u64;
-    ensure!(done == due, "{done} of {due} acts were done; see {}", state.display());
+    ensure!(done == due, "{done} of {due} actions succeeded; see {}", state.display());
     let (first, last) = (of("intent").filter_map(at).min(), of("outcome").filter_map(at).max());
-    let took = last.zip(first).map(|(last, first)| last - first).context("nothing was done")?;
+    let took = last.zip(first).map(|(last, first)| last - first).context("the audit log has no action")?;
     Ok(due as f64 * 1e3 / took as f64)
 }
 
-fn cleanup(args: &[&str], tenant: &str, due: u64, readers: Option<(usize, Duration)>) -> Result<Cleaned> {
-    let state = tempfile::tempdir().context("making a folder")?;
-    let mut served = Served::start(&[args, &["--tenant", tenant]].concat(), state.path())?;
-    let reading = readers.map(|(count, think)| Readers::start(served.address, count, think)).transpose()?;
-    let (begun, mut cpu) = (Instant::now(), Duration::ZERO);
-    while served.process.runs() {
-        ensure!(begun.elapsed() < PATIENCE, "stuck; {}", served.process.tail());
-        cpu = measure::cpu_of(served.process.pid()).unwrap_or(cpu).max(cpu);
+fn run_cleanup(args: &[&str], tenant: &str, due: u64, readers: Option<(usize, Duration)>) -> Result<CleanupResult> {
+    let state = tempfile::tempdir().context("creating a temporary directory")?;
+    let mut console = ConsoleProcess::start(&[args, &["--tenant", tenant]].concat(), state.path())?;
+    let reading = readers.map(|(count, think)| Readers::start(console.address, count, think)).transpose()?;
+    let (started, mut cpu) = (Instant::now(), Duration::ZERO);
+    while console.process.is_running() {
+        ensure!(started.elapsed() < CLEANUP_TIMEOUT, "the cleanup timed out; {}", console.process.tail());
+        cpu = measure::cpu_of(console.process.pid()).unwrap_or(cpu).max(cpu);
         std::thread::sleep(Duration::from_millis(10));
     }
-    let read = reading.map_or_else(|| "nobody reads".to_owned(), Readers::stop);
-    let acts_a_second = rate(state.path(), due).with_context(|| served.process.tail())?;
-    Ok(Cleaned { acts_a_second, cpu_an_act: cpu / u32::try_from(due)?, read })
+    let readers_summary = reading.map_or_else(|| "nobody reads".to_owned(), Readers::stop);
+    let actions_per_second = action_rate(state.path(), due).with_context(|| console.process.tail())?;
+    Ok(CleanupResult { actions_per_second, cpu_per_action: cpu / u32::try_from(due)?, readers_summary })
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -195,11 +195,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let topics = options.number("topics", 8_000)? / 8 * 8;
     let readers = usize::try_from(options.number("readers", 100)?)?;
     let think = Duration::from_millis(options.number("think", 1_000)?);
-    let rig = PulsarRig::builder().null_metadata().start()?;
+    let rig = PulsarRig::builder().only_zookeeper().start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let broker = runtime.block_on(broker(&rig.zk()))?;
-    let folder = tempfile::tempdir().context("making a folder")?;
-    let config = folder.path().join("config.toml");
+    let broker = runtime.block_on(start_mock_broker(&rig.zk()))?;
+    let dir = tempfile::tempdir().context("creating a temporary directory")?;
+    let config = dir.path().join("config.toml");
     std::fs::write(
         &config,
         "[limits]\nmetadata_rate = 0.0\nbroker_rate = 0.0\nbroker_concurrency = 64\nacts_at_once = 64\n\
@@ -216,15 +216,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             let tenant = format!("round{round}x{turn}");
             let first = 1 + (round * 2 + turn) * topics * LEDGERS as u64;
             client.run(&format!("fill {tenant} {topics} {LEDGERS} first={first}"))?;
-            let who = (turn == 1).then_some((readers, think));
-            let cleaned = cleanup(&args, &tenant, topics / 8 * 6, who)?;
+            let reader_load = (turn == 1).then_some((readers, think));
+            let result = run_cleanup(&args, &tenant, topics / 8 * 6, reader_load)?;
             println!(
                 "  {:.0} acts/s, {:.2} ms of processor time each; {}",
-                cleaned.acts_a_second,
-                cleaned.cpu_an_act.as_secs_f64() * 1e3,
-                cleaned.read
+                result.actions_per_second,
+                result.cpu_per_action.as_secs_f64() * 1e3,
+                result.readers_summary
             );
-            rates[usize::try_from(turn)?] = (cleaned.acts_a_second, cleaned.cpu_an_act);
+            rates[usize::try_from(turn)?] = (result.actions_per_second, result.cpu_per_action);
         }
         ratios.push(rates[1].0 / rates[0].0);
         costs.push(rates[1].1.as_secs_f64() / rates[0].1.as_secs_f64());

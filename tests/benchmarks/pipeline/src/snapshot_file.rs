@@ -1,32 +1,31 @@
-//! Snapshot files as a large cluster gives them: per topic the node of its last ledger, its own, and one cursor's, in the bytes
-//! that Pulsar and BookKeeper write.
+//! Generates snapshots of a large cluster in the encodings of Pulsar and BookKeeper. Each topic has its own node, one
+//! for its last ledger and one for a cursor.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
-use crate::orphans::EACH;
+use crate::orphans::LEDGERS_PER_TOPIC;
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use trimtab_tests::formats::{self, Proto, Stage};
+use trimtab_tests::formats::{self, LedgerState, Proto};
 
-/// The moment that the file says it was taken at.
+/// The snapshot's timestamp.
 const TAKEN_MS: i64 = 1_790_000_000_000;
 const DAY_MS: i64 = 86_400_000;
-/// Topics in one namespace.
-const NAMESPACE: u64 = 1_000;
+const TOPICS_PER_NAMESPACE: u64 = 1_000;
 /// Ledgers in a topic's list.
 const LEDGERS: i64 = 4;
 
-/// What of a file's topics may go.
+/// Which topics have data to reclaim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// One topic in a hundred has something to reclaim.
+    /// One topic in 100.
     OneInHundred,
-    /// The same, and the subscribers of all others hold three ledgers.
+    /// One topic in 100, and the subscribers of all others retain 3 ledgers.
     OthersHeld,
-    /// Every topic has something to reclaim.
+    /// Every topic.
     All,
 }
 
@@ -50,7 +49,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A number that gzip cannot guess.
+    /// Returns a pseudo-random number, which keeps the file from compressing unrealistically well.
     fn random(&mut self) -> u64 {
         self.state ^= self.state << 13;
         self.state ^= self.state >> 7;
@@ -74,8 +73,8 @@ impl Writer {
     }
 }
 
-/// Writes a file unless it is there; under its name only when it is whole.
-pub(crate) fn keep(file: &Path, write: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+/// Writes a file unless it exists. It gets its final name only when it is complete.
+pub(crate) fn write_if_missing(file: &Path, write: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     if !file.exists() {
         let partial = file.with_extension("partial");
         write(&partial)?;
@@ -84,11 +83,11 @@ pub(crate) fn keep(file: &Path, write: impl FnOnce(&Path) -> Result<()>) -> Resu
     Ok(())
 }
 
-/// Writes a file of so many topics.
+/// Writes a snapshot of `topics` topics.
 pub(crate) fn write(path: &Path, topics: u64, due: Due) -> Result<()> {
-    let mut to = Writer::create(path, due)?;
+    let mut writer = Writer::create(path, due)?;
     let header = format!("\"order\":\"scan-1\",\"source\":\"pulsar 2@1\",\"taken_ms\":{TAKEN_MS},");
-    to.node("/", b"", 9, TAKEN_MS, &header)?;
+    writer.node("/", b"", 9, TAKEN_MS, &header)?;
     let layout = "2\norg.apache.bookkeeper.meta.HierarchicalLedgerManagerFactory:1";
     for (path, value) in [
         ("/ledgers", ""),
@@ -97,37 +96,37 @@ pub(crate) fn write(path: &Path, topics: u64, due: Due) -> Result<()> {
         ("/admin/partitioned-topics", ""),
         ("/managed-ledgers", ""),
     ] {
-        to.node(path, value.as_bytes(), 1, TAKEN_MS, "")?;
+        writer.node(path, value.as_bytes(), 1, TAKEN_MS, "")?;
     }
-    for first in (0..topics).step_by(NAMESPACE as usize) {
-        namespace(&mut to, first, NAMESPACE.min(topics - first))?;
+    for first in (0..topics).step_by(TOPICS_PER_NAMESPACE as usize) {
+        namespace(&mut writer, first, TOPICS_PER_NAMESPACE.min(topics - first))?;
     }
-    let end = format!("\"end\":{},", to.lines + 1);
-    to.node("/", b"", 9, TAKEN_MS, &end)?;
-    to.finish()
+    let end = format!("\"end\":{},", writer.lines + 1);
+    writer.node("/", b"", 9, TAKEN_MS, &end)?;
+    writer.finish()
 }
 
-fn namespace(to: &mut Writer, first: u64, topics: u64) -> Result<()> {
-    let shard = format!("tenant{:03}/ns{:05}", first / NAMESPACE / 25, first / NAMESPACE);
-    to.node(&format!("/managed-ledgers/{shard}/persistent"), b"", topics, TAKEN_MS, "")?;
+fn namespace(writer: &mut Writer, first: u64, topics: u64) -> Result<()> {
+    let shard = format!("tenant{:03}/ns{:05}", first / TOPICS_PER_NAMESPACE / 25, first / TOPICS_PER_NAMESPACE);
+    writer.node(&format!("/managed-ledgers/{shard}/persistent"), b"", topics, TAKEN_MS, "")?;
     let policies = br#"{"replication_clusters":["rig"],"bundles":{"boundaries":["0x00000000","0xffffffff"],"numBundles":1},"retention_policies":{"retentionTimeInMinutes":10080,"retentionSizeInMB":-1},"message_ttl_in_seconds":null,"deleted":false}"#;
-    to.node(&format!("/admin/policies/{shard}"), policies, 0, TAKEN_MS, "")?;
+    writer.node(&format!("/admin/policies/{shard}"), policies, 0, TAKEN_MS, "")?;
     let local = br#"{"bundles":{"boundaries":["0x00000000","0x40000000","0x80000000","0xc0000000","0xffffffff"],"numBundles":4}}"#;
-    to.node(&format!("/admin/local-policies/{shard}"), local, 0, TAKEN_MS, "")?;
+    writer.node(&format!("/admin/local-policies/{shard}"), local, 0, TAKEN_MS, "")?;
     for index in first..first + topics {
-        topic(to, &shard, index)?;
+        topic(writer, &shard, index)?;
     }
     Ok(())
 }
 
-fn topic(to: &mut Writer, shard: &str, index: u64) -> Result<()> {
-    let name = format!("events-{index:07}-{:06}", to.random() % 1_000_000);
-    let due = to.due == Due::All || index % 100 == 17;
-    let newest = TAKEN_MS - if due { 30 * DAY_MS } else { DAY_MS } - (to.random() % 10_000_000) as i64;
+fn topic(writer: &mut Writer, shard: &str, index: u64) -> Result<()> {
+    let name = format!("events-{index:07}-{:06}", writer.random() % 1_000_000);
+    let due = writer.due == Due::All || index % 100 == 17;
+    let newest = TAKEN_MS - if due { 30 * DAY_MS } else { DAY_MS } - (writer.random() % 10_000_000) as i64;
     let first_ledger = index as i64 * LEDGERS + 1000;
     let mut list = Proto::default();
     for k in 0..LEDGERS {
-        let (entries, bytes) = ((to.random() % 50_000) as i64 + 1, (to.random() % 500_000_000) as i64);
+        let (entries, bytes) = ((writer.random() % 50_000) as i64 + 1, (writer.random() % 500_000_000) as i64);
         let last = k + 1 == LEDGERS;
         let info = Proto::default().int(1, first_ledger + k);
         let info = if last { info } else { info.int(2, entries).int(3, bytes) };
@@ -135,26 +134,26 @@ fn topic(to: &mut Writer, shard: &str, index: u64) -> Result<()> {
     }
     let last = first_ledger + LEDGERS - 1;
     let ledger = formats::ledger_path(last);
-    let metadata = ledger_metadata(to.random(), shard, &name, newest);
-    to.node(&ledger, &metadata, 0, newest, "")?;
+    let metadata = ledger_metadata(writer.random(), shard, &name, newest);
+    writer.node(&ledger, &metadata, 0, newest, "")?;
     let path = format!("/managed-ledgers/{shard}/persistent/{name}");
-    to.node(&path, &list.0, 1, newest, "")?;
-    // Who keeps up stands at the last ledger.
-    let stands = if to.due == Due::OthersHeld && !due { first_ledger } else { last };
-    let cursor = Proto::default().int(1, -1).int(2, stands).int(3, 4).int(6, newest - 40 * DAY_MS);
-    to.node(&format!("{path}/subscription-{}", index % 7), &cursor.0, 0, newest, "")
+    writer.node(&path, &list.0, 1, newest, "")?;
+    // A subscriber that has caught up is positioned in the last ledger.
+    let cursor_ledger = if writer.due == Due::OthersHeld && !due { first_ledger } else { last };
+    let cursor = Proto::default().int(1, -1).int(2, cursor_ledger).int(3, 4).int(6, newest - 40 * DAY_MS);
+    writer.node(&format!("{path}/subscription-{}", index % 7), &cursor.0, 0, newest, "")
 }
 
-/// Writes a file of a whole tree with so many ledgers, five to a topic, in an order of its own as dumps have it: every twentieth topic does
-/// not list one of its ledgers.
+/// Writes a snapshot of a whole tree with `ledgers` ledgers, 5 per topic, in the order of a dump instead of a scan.
+/// Every 20th topic omits one of its ledgers from its list.
 pub(crate) fn write_ledgers(path: &Path, ledgers: u64) -> Result<()> {
     const FIRST: u64 = 10_000;
-    let mut to = Writer::create(path, Due::OneInHundred)?;
-    let (topics, old) = (ledgers / EACH, TAKEN_MS - 30 * DAY_MS);
-    let namespaces = topics.div_ceil(NAMESPACE);
+    let mut writer = Writer::create(path, Due::OneInHundred)?;
+    let (topics, old) = (ledgers / LEDGERS_PER_TOPIC, TAKEN_MS - 30 * DAY_MS);
+    let namespaces = topics.div_ceil(TOPICS_PER_NAMESPACE);
     let folders = ledgers.div_ceil(10_000);
     let tops = (FIRST + ledgers).div_ceil(100_000_000);
-    to.node("/", b"", 6, TAKEN_MS, &format!("\"source\":\"pulsar 2@1\",\"taken_ms\":{TAKEN_MS},"))?;
+    writer.node("/", b"", 6, TAKEN_MS, &format!("\"source\":\"pulsar 2@1\",\"taken_ms\":{TAKEN_MS},"))?;
     for (path, children) in [
         ("/admin", 1),
         ("/admin/policies", 1),
@@ -169,62 +168,63 @@ pub(crate) fn write_ledgers(path: &Path, ledgers: u64) -> Result<()> {
         ("/ledgers", 2 + tops),
         ("/ledgers/available", 0),
     ] {
-        to.node(path, b"", children, TAKEN_MS - 60_000, "")?;
+        writer.node(path, b"", children, TAKEN_MS - 60_000, "")?;
     }
-    let handed_out = 2 * (FIRST + ledgers + 1);
-    to.lines += 1;
+    let idgen_cversion = 2 * (FIRST + ledgers + 1);
+    writer.lines += 1;
     writeln!(
-        to.out,
-        "{{\"ctime\":{old},\"cversion\":{handed_out},\"czxid\":2,\"data\":\"\",\"ephemeralOwner\":0,\"mtime\":{old},\"mzxid\":2,\
+        writer.out,
+        "{{\"ctime\":{old},\"cversion\":{idgen_cversion},\"czxid\":2,\"data\":\"\",\"ephemeralOwner\":0,\"mtime\":{old},\"mzxid\":2,\
          \"numChildren\":0,\"path\":\"/ledgers/idgen\",\"version\":0}}"
     )?;
-    to.node("/ledgers/00", b"", folders, TAKEN_MS, "")?;
+    writer.node("/ledgers/00", b"", folders, TAKEN_MS, "")?;
     for index in 0..ledgers {
         let id = (FIRST + index) as i64;
         if index % 10_000 == 0 {
             let parent = formats::ledger_path(id);
             let children = (ledgers - index).min(10_000);
-            to.node(&parent[..parent.len() - "/L0000".len()], b"", children, old, "")?;
+            writer.node(&parent[..parent.len() - "/L0000".len()], b"", children, old, "")?;
         }
-        let topic = index / EACH;
-        let metadata = ledger_metadata(to.random(), &shard(topic), &name(topic), old);
-        to.node(&formats::ledger_path(id), &metadata, 0, old, "")?;
+        let topic = index / LEDGERS_PER_TOPIC;
+        let metadata = ledger_metadata(writer.random(), &shard(topic), &name(topic), old);
+        writer.node(&formats::ledger_path(id), &metadata, 0, old, "")?;
     }
     let policies = br#"{"replication_clusters":["rig"],"retention_policies":{"retentionTimeInMinutes":10080,"retentionSizeInMB":-1}}"#;
     for namespace in 0..namespaces {
-        let first = namespace * NAMESPACE;
+        let first = namespace * TOPICS_PER_NAMESPACE;
         let path = shard(first);
-        to.node(&format!("/admin/policies/{path}"), policies, 0, old, "")?;
-        to.node(&format!("/managed-ledgers/{path}"), b"", 1, old, "")?;
-        let within = NAMESPACE.min(topics - first);
-        to.node(&format!("/managed-ledgers/{path}/persistent"), b"", within, old, "")?;
+        writer.node(&format!("/admin/policies/{path}"), policies, 0, old, "")?;
+        writer.node(&format!("/managed-ledgers/{path}"), b"", 1, old, "")?;
+        let within = TOPICS_PER_NAMESPACE.min(topics - first);
+        writer.node(&format!("/managed-ledgers/{path}/persistent"), b"", within, old, "")?;
         for topic in first..first + within {
-            let mut listed: Vec<i64> = (0..EACH).map(|k| (FIRST + topic * EACH + k) as i64).collect();
+            let mut listed: Vec<i64> =
+                (0..LEDGERS_PER_TOPIC).map(|k| (FIRST + topic * LEDGERS_PER_TOPIC + k) as i64).collect();
             if topic % 20 == 0 {
                 listed.remove(2);
             }
             let node = format!("/managed-ledgers/{path}/persistent/{}", name(topic));
-            to.node(&node, &formats::managed_ledger(&listed), 1, old, "")?;
-            to.node(&format!("{node}/subscription"), &formats::cursor(-1, None, &[]), 0, old, "")?;
+            writer.node(&node, &formats::managed_ledger(&listed), 1, old, "")?;
+            writer.node(&format!("{node}/subscription"), &formats::cursor(-1, None, &[]), 0, old, "")?;
         }
     }
-    to.finish()
+    writer.finish()
 }
 
-/// `tenant/namespace` of a topic in a file of ledgers.
+/// The `tenant/namespace` of a topic in [`write_ledgers`].
 fn shard(topic: u64) -> String {
-    format!("tenant/ns{:05}", topic / NAMESPACE)
+    format!("tenant/ns{:05}", topic / TOPICS_PER_NAMESPACE)
 }
 
 fn name(topic: u64) -> String {
     format!("events-{topic:07}")
 }
 
-/// A closed ledger of a topic.
+/// Encodes the metadata of a topic's closed ledger.
 fn ledger_metadata(random: u64, shard: &str, name: &str, closed_ms: i64) -> Vec<u8> {
     let bookie = |which: u64| format!("bookie-{}.bookkeeper.svc:3181", (random >> (which * 8)) % 30);
-    let stage = Stage::Closed((random % 50_000) as i64, (random % 500_000_000) as i64);
+    let state = LedgerState::Closed((random % 50_000) as i64, (random % 500_000_000) as i64);
     let topic = format!("{shard}/persistent/{name}");
     let custom = [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", &*topic)];
-    formats::ledger(stage, &[bookie(0), bookie(1)], Some(closed_ms - 4_000_000), &custom)
+    formats::ledger(state, &[bookie(0), bookie(1)], Some(closed_ms - 4_000_000), &custom)
 }
