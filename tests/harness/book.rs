@@ -104,7 +104,7 @@ pub const PAGES: &[(&str, Scenario)] = &[
     ("docs/kafka.md", Scenario::Recovery),
 ];
 
-/// The commands of a scenario's pages, one list per page. Pass each list to `Typist::types`.
+/// The commands of a scenario's pages, one list per page. Pass each list to `DocCommandRunner::run_all`.
 pub fn commands_for(scenario: Scenario) -> impl Iterator<Item = Vec<Vec<String>>> {
     PAGES.iter().filter(move |(_, runs_in)| *runs_in == scenario).map(|(page, _)| commands(page))
 }

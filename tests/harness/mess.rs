@@ -215,7 +215,7 @@ impl SeededCluster {
         Self::remove_expired(is_recent)?;
         cache::entry(&format!("mess/{}", cache::key(sources)), is_recent, |folder| {
             let started = Instant::now();
-            let note = growth::Growth::grow(folder)?;
+            let note = growth::Seeder::seed(folder)?;
             validation::validate(&folder.join("state.tar.gz"), &note).context("validating the seeded cluster")?;
             fs::write(folder.join("note.json"), note.to_string())?;
             eprintln!("rig: seeded the cluster in {} s", started.elapsed().as_secs());

@@ -1,5 +1,5 @@
-// Jaeger's own receiver of OTLP over HTTP, memory store and query service in one process: what its all-in-one does, without the rest of
-// it. Built inside Jaeger's module, since most of these are internal there.
+// A minimal all-in-one Jaeger: its OTLP/HTTP receiver, memory store and query service in one process. It is built
+// inside Jaeger's module, because most of these packages are internal.
 //
 // Arguments: the address for OTLP, the address for queries.
 package main

@@ -11,13 +11,13 @@ import org.objectweb.asm.MethodVisitor;
 import org.objectweb.asm.Opcodes;
 
 /**
- * Java agent: the JVM believes that it is another day. The argument is an offset in milliseconds.
+ * A Java agent that shifts the JVM's wall clock. The argument is an offset in milliseconds.
  *
- * Behind each call of System.currentTimeMillis() an addition of the offset is woven in, and likewise in java.time.Clock
- * behind the native call that its instants come from. Monotonic time (nanoTime) stays true, so timeouts and sessions work.
+ * It adds the offset after each call of System.currentTimeMillis(), and after the native call behind java.time.Clock.
+ * Monotonic time (nanoTime) is unchanged, so timeouts and sessions work.
  */
 public final class ShiftedClock implements ClassFileTransformer {
-    /** A call whose result is moved, and by how much. */
+    /** A call whose result is shifted, and the offset. */
     private record Call(String owner, String method, long add) {
         boolean mentionedIn(byte[] code) {
             byte[] name = method.getBytes(StandardCharsets.US_ASCII);
@@ -35,8 +35,8 @@ public final class ShiftedClock implements ClassFileTransformer {
 
     private ShiftedClock(long millis) {
         system = new Call("java/lang/System", "currentTimeMillis", millis);
-        // The native method takes the second that its caller believes in, and fails when it is far off. So what is
-        // moved is its result, the nanoseconds to add.
+        // The native method takes the caller's current second and fails if that is far off, so the agent shifts its
+        // result, the nanosecond adjustment.
         instants = new Call(null, "getNanoTimeAdjustment", millis * 1_000_000);
     }
 

@@ -10,8 +10,8 @@ use super::release::CLIENT;
 use super::{KafkaRig, Release, copy};
 use crate::cache;
 
-/// What makes an unclean log dir: a name for the cache, settings of the broker, and the rounds of commands for the client.
-/// Each round but the last ends with a clean stop, the last with `kill -9`.
+/// Describes an unclean log dir: its cache name, broker settings and rounds of client commands. The last round ends
+/// with `kill -9`, and the others with a clean shutdown.
 #[derive(Clone, Debug)]
 pub struct Mess<'a> {
     /// Name in the cache.
@@ -24,7 +24,7 @@ pub struct Mess<'a> {
     pub heap_mb: u32,
 }
 
-/// The log dir that a [`Mess`] leaves, made once and kept in the cache; and the time when it was made.
+/// Returns the cached log dir of a [`Mess`] and its creation time, creating it if necessary.
 pub fn mess(mess: &Mess<'_>) -> Result<(PathBuf, i64)> {
     let commands: Vec<&str> = mess.rounds.iter().flatten().map(String::as_str).collect();
     let texts = [Release::V4_4.pom(), CLIENT, include_str!("config.rs"), include_str!("mess.rs")];
@@ -32,13 +32,14 @@ pub fn mess(mess: &Mess<'_>) -> Result<(PathBuf, i64)> {
     let folder = cache::entry(
         &format!("kafka/{}-{key}", mess.name),
         |folder| folder.join("made").is_file(),
-        |folder| make_mess(mess, folder),
+        |folder| create_log_dir(mess, folder),
     )?;
-    let made = fs::read_to_string(folder.join("made"))?.trim().parse().context("reading when it was made")?;
+    let made =
+        fs::read_to_string(folder.join("made"))?.trim().parse().context("reading the log dir's creation time")?;
     Ok((folder.join("logs"), made))
 }
 
-fn make_mess(mess: &Mess<'_>, folder: &Path) -> Result<()> {
+fn create_log_dir(mess: &Mess<'_>, folder: &Path) -> Result<()> {
     let started = Instant::now();
     let mut builder = KafkaRig::builder().heap_mb(mess.heap_mb);
     for line in mess.settings {
@@ -48,7 +49,7 @@ fn make_mess(mess: &Mess<'_>, folder: &Path) -> Result<()> {
     for (i, round) in mess.rounds.iter().enumerate() {
         let mut client = rig.client()?;
         client.run_all(round.iter().map(String::as_str)).context("filling the broker")?;
-        // The client goes without closing anything, so that open transactions stay open.
+        // The client exits without closing anything, so that open transactions stay open.
         drop(client);
         if i + 1 < mess.rounds.len() {
             rig.stop()?;
@@ -58,6 +59,6 @@ fn make_mess(mess: &Mess<'_>, folder: &Path) -> Result<()> {
     rig.kill9()?;
     copy(rig.log_dir(), &folder.join("logs"))?;
     fs::write(folder.join("made"), crate::now_ms().to_string())?;
-    eprintln!("rig: made Kafka mess {} in {} s", mess.name, started.elapsed().as_secs());
+    eprintln!("rig: created the unclean Kafka log dir {} in {} s", mess.name, started.elapsed().as_secs());
     Ok(())
 }

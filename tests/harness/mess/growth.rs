@@ -1,4 +1,4 @@
-//! How the mess grows: three lives of one cluster.
+//! Seeds the cluster in three phases, each with a different clock.
 
 use std::path::Path;
 use std::time::Instant;
@@ -11,47 +11,47 @@ use crate::java::{JavaClient, Shift, word};
 use crate::pulsar::{Part, PulsarRig};
 use crate::{eventually, now_ms};
 
-/// The mess while it grows.
-pub(super) struct Growth {
+/// The cluster while it is being seeded.
+pub(super) struct Seeder {
     rig: PulsarRig,
     client: JavaClient,
     note: Value,
     step: Instant,
 }
 
-impl Growth {
-    pub(super) fn grow(folder: &Path) -> Result<Value> {
+impl Seeder {
+    pub(super) fn seed(folder: &Path) -> Result<Value> {
         let rig = PulsarRig::builder()
             .clock(Shift::days_ago(90))
-            // the killed broker's session is to end soon
+            // Let the killed broker's session expire soon.
             .setting("metadataStoreSessionTimeoutMillis", "12000")
             .start()?;
-        let mut growth = Self { client: rig.client()?, rig, note: json!({}), step: Instant::now() };
-        growth.ninety_days_ago()?;
-        growth.again(Shift::days_ago(8))?;
-        growth.eight_days_ago()?;
-        growth.again(Shift::NONE)?;
-        growth.today()?;
-        growth.rig.save(&folder.join("state.tar.gz"))?;
-        growth.done("packed");
-        growth.note["made_ms"] = json!(now_ms());
-        Ok(growth.note)
+        let mut seeder = Self { client: rig.client()?, rig, note: json!({}), step: Instant::now() };
+        seeder.seed_90_days_ago()?;
+        seeder.restart_with_clock(Shift::days_ago(8))?;
+        seeder.seed_8_days_ago()?;
+        seeder.restart_with_clock(Shift::NONE)?;
+        seeder.seed_today()?;
+        seeder.rig.save(&folder.join("state.tar.gz"))?;
+        seeder.log_step("packed");
+        seeder.note["made_ms"] = json!(now_ms());
+        Ok(seeder.note)
     }
 
-    fn done(&mut self, what: &str) {
-        eprintln!("rig: mess: {:5.1} s  {what}", self.step.elapsed().as_secs_f64());
+    fn log_step(&mut self, what: &str) {
+        eprintln!("rig: seeding: {:5.1} s  {what}", self.step.elapsed().as_secs_f64());
         self.step = Instant::now();
     }
 
-    /// The next life.
-    fn again(&mut self, clock: Shift) -> Result<()> {
+    /// Restarts the cluster with another clock.
+    fn restart_with_clock(&mut self, clock: Shift) -> Result<()> {
         self.rig.stop_all()?;
         self.rig.set_clock(clock);
         for part in [Part::ZooKeeper, Part::Bookie, Part::Broker] {
             self.rig.start(part)?;
         }
         self.client = self.rig.client()?;
-        self.done("restarted with another clock");
+        self.log_step("restarted with another clock");
         Ok(())
     }
 
@@ -61,22 +61,22 @@ impl Growth {
         Ok(())
     }
 
-    fn namespace(&self, name: &str, retention: Option<(i64, i64)>) -> Result<()> {
+    fn create_namespace(&self, name: &str, retention: Option<(i64, i64)>) -> Result<()> {
         let policies = json!({ "bundles": { "numBundles": 1 } });
         self.rest("PUT", &format!("namespaces/attic/{name}"), Some(policies))?;
         if let Some((minutes, mb)) = retention {
-            self.retention(&format!("namespaces/attic/{name}"), minutes, mb)?;
+            self.set_retention(&format!("namespaces/attic/{name}"), minutes, mb)?;
         }
         Ok(())
     }
 
-    fn retention(&self, of: &str, minutes: i64, mb: i64) -> Result<()> {
+    fn set_retention(&self, of: &str, minutes: i64, mb: i64) -> Result<()> {
         let json = json!({ "retentionTimeInMinutes": minutes, "retentionSizeInMB": mb });
         self.rest("POST", &format!("{of}/retention"), Some(json))
     }
 
-    /// Commands on one topic after another, many topics at once; `T` stands for the topic's name.
-    fn background(&mut self, topic: &str, commands: &[&str]) -> Result<()> {
+    /// Runs commands for a topic in order, concurrently with those of other topics. `T` stands for the topic's name.
+    fn run_in_background(&mut self, topic: &str, commands: &[&str]) -> Result<()> {
         let topic = word(&format!("attic/{topic}"));
         let lines: Vec<String> =
             commands.iter().map(|c| format!("bg {topic} {}", c.replace(" T", &format!(" {topic}")))).collect();
@@ -84,37 +84,37 @@ impl Growth {
         Ok(())
     }
 
-    /// A topic that was written and read to its end by `s`.
-    fn read_to_the_end(&mut self, topic: &str, count: u32, size: u32) -> Result<()> {
+    /// Produces messages and consumes all of them with the subscription `s`.
+    fn produce_and_consume(&mut self, topic: &str, count: u32, size: u32) -> Result<()> {
         let produce = format!("produce T {count} {size}");
         let consume = format!("consume T s {count}");
-        self.background(topic, &["sub T s", &produce, &consume])
+        self.run_in_background(topic, &["sub T s", &produce, &consume])
     }
 
     fn join(&mut self) -> Result<()> {
         self.client.run("join").map(drop)
     }
 
-    fn ninety_days_ago(&mut self) -> Result<()> {
-        self.done("booted");
+    fn seed_90_days_ago(&mut self) -> Result<()> {
+        self.log_step("booted");
         self.policies()?;
-        self.done("namespaces");
-        self.plain_topics()?;
+        self.log_step("namespaces");
+        self.seed_plain_topics()?;
         self.join()?;
-        self.done("plain topics");
-        self.feature_topics()?;
+        self.log_step("plain topics");
+        self.seed_feature_topics()?;
         self.join()?;
-        self.done("topics with features");
-        self.first_ledgers()?;
-        self.finishing_touches()?;
-        self.done("finishing touches");
-        // The topics are closed, and nobody takes them again.
+        self.log_step("topics with features");
+        self.seed_unlisted_ledgers()?;
+        self.configure_features()?;
+        self.log_step("finishing touches");
+        // Stop the broker, so that nothing loads the topics again.
         self.rig.stop(Part::Broker)?;
         for kind in ["lz4", "zstd", "zlib", "snappy"] {
             let line = format!("compress attic/zip/persistent/{kind} {}", kind.to_uppercase());
             self.client.run(&line)?;
         }
-        self.done("broker stopped, metadata compressed");
+        self.log_step("broker stopped, metadata compressed");
         Ok(())
     }
 
@@ -125,21 +125,21 @@ impl Growth {
         let tenant = json!({ "allowedClusters": ["rig", "far"], "adminRoles": ["attic-admin"] });
         self.rest("PUT", "tenants/attic", Some(tenant))?;
         for name in ["bare", "ttl", "quota", "agequota", "expiry", "halfgone"] {
-            self.namespace(name, None)?;
+            self.create_namespace(name, None)?;
         }
         for name in [
             "week", "ttlweek", "topical", "names", "parts", "dedup", "compact", "txn", "schema", "repl", "offload",
             "delayed", "odd", "lost", "zip", "recent", "live", "crash", "orphans", "bulk",
         ] {
-            self.namespace(name, Some((WEEK, -1)))?;
+            self.create_namespace(name, Some((WEEK, -1)))?;
         }
-        // functions workers keep their own topics there
-        self.retention("namespaces/public/default", -1, -1)?;
-        self.namespace("zero", Some((0, 0)))?;
-        self.namespace("size", Some((-1, 1)))?;
-        self.namespace("shrunk", Some((-1, -1)))?;
-        self.namespace("either", Some((WEEK, 2)))?;
-        self.namespace("forever", Some((-1, -1)))?;
+        // Functions workers keep their topics in this namespace.
+        self.set_retention("namespaces/public/default", -1, -1)?;
+        self.create_namespace("zero", Some((0, 0)))?;
+        self.create_namespace("size", Some((-1, 1)))?;
+        self.create_namespace("shrunk", Some((-1, -1)))?;
+        self.create_namespace("either", Some((WEEK, 2)))?;
+        self.create_namespace("forever", Some((-1, -1)))?;
         self.rest("POST", "namespaces/attic/ttl/messageTTL", Some(json!(86_400)))?;
         self.rest("POST", "namespaces/attic/ttlweek/messageTTL", Some(json!(86_400)))?;
         self.rest(
@@ -162,7 +162,7 @@ impl Growth {
         self.rest("PUT", "persistent/attic/odd/shadow", Some(shadow))
     }
 
-    fn plain_topics(&mut self) -> Result<()> {
+    fn seed_plain_topics(&mut self) -> Result<()> {
         for name in [
             "bare/consumed",
             "zero/consumed",
@@ -180,61 +180,61 @@ impl Growth {
             "orphans/plain",
             "orphans/with-cursor",
         ] {
-            self.read_to_the_end(name, 45, 1000)?;
+            self.produce_and_consume(name, 45, 1000)?;
         }
         for name in ["size/big", "shrunk/big", "either/big"] {
-            self.read_to_the_end(name, 45, 100_000)?;
+            self.produce_and_consume(name, 45, 100_000)?;
         }
         for name in ["week/exact", "lost/last"] {
-            self.read_to_the_end(name, 40, 1000)?;
+            self.produce_and_consume(name, 40, 1000)?;
         }
-        self.read_to_the_end("week/tiny", 5, 1000)?;
-        self.background("topical/ttl", &["sub T gone"])?;
-        self.background("bare/backlog", &["sub T s", "produce T 45 1000", "consume T s 12"])?;
+        self.produce_and_consume("week/tiny", 5, 1000)?;
+        self.run_in_background("topical/ttl", &["sub T gone"])?;
+        self.run_in_background("bare/backlog", &["sub T s", "produce T 45 1000", "consume T s 12"])?;
         for name in ["bare/nosubs", "week/nosubs"] {
-            self.background(name, &["produce T 45 1000"])?;
+            self.run_in_background(name, &["produce T 45 1000"])?;
         }
-        self.background(
+        self.run_in_background(
             "week/lagging",
             &["sub T s", "sub T slow", "produce T 45 1000", "consume T s 45", "consume T slow 15"],
         )?;
-        self.background("week/abandoned", &["sub T s", "sub T gone", "produce T 45 1000", "consume T s 45"])?;
+        self.run_in_background("week/abandoned", &["sub T s", "sub T gone", "produce T 45 1000", "consume T s 45"])?;
         for name in ["week/holes", "zip/lz4", "zip/zstd", "zip/zlib", "zip/snappy"] {
             let consume = "consume T s 45 type=Shared ack=odd";
-            self.background(name, &["sub T s", "produce T 45 1000", consume])?;
+            self.run_in_background(name, &["sub T s", "produce T 45 1000", consume])?;
         }
-        self.background("week/boundary", &["sub T s", "produce T 45 1000", "consume T s 20"])?;
+        self.run_in_background("week/boundary", &["sub T s", "produce T 45 1000", "consume T s 20"])?;
         for name in ["ttl/abandoned", "ttlweek/abandoned"] {
-            self.background(name, &["sub T gone", "produce T 45 1000"])?;
+            self.run_in_background(name, &["sub T gone", "produce T 45 1000"])?;
         }
         for name in ["quota/abandoned", "agequota/abandoned", "expiry/abandoned"] {
-            self.background(name, &["sub T gone", "produce T 30 1000"])?;
+            self.run_in_background(name, &["sub T gone", "produce T 30 1000"])?;
         }
         for t in TOPICS.iter().filter(|t| t.name.starts_with("names/")) {
             if t.stale.is_empty() {
-                self.read_to_the_end(t.name, 25, 300)?;
+                self.produce_and_consume(t.name, 25, 300)?;
             } else {
                 let subs: Vec<String> = t.stale.iter().map(|s| format!("sub T {}", word(s))).collect();
                 let subs: Vec<&str> = subs.iter().map(String::as_str).collect();
-                self.background(t.name, &subs)?;
-                self.background(t.name, &["produce T 15 300"])?;
+                self.run_in_background(t.name, &subs)?;
+                self.run_in_background(t.name, &["produce T 15 300"])?;
             }
         }
         for i in 0..BULK {
-            self.read_to_the_end(&format!("bulk/t{i:03}"), 35, 500)?;
+            self.produce_and_consume(&format!("bulk/t{i:03}"), 35, 500)?;
         }
         Ok(())
     }
 
-    fn feature_topics(&mut self) -> Result<()> {
+    fn seed_feature_topics(&mut self) -> Result<()> {
         for (name, count) in [("parts/p", 90), ("parts/stray", 60)] {
             let produce = format!("produce T {count} 1000");
             let consume = format!("consume T s {count} type=Shared");
-            self.background(name, &["sub T s", &produce, &consume])?;
+            self.run_in_background(name, &["sub T s", &produce, &consume])?;
         }
-        self.read_to_the_end("dedup/t", 65, 1000)?;
-        self.background("compact/t", &["sub T s", "produce T 45 1000 keys=5", "consume T s 45"])?;
-        self.background(
+        self.produce_and_consume("dedup/t", 65, 1000)?;
+        self.run_in_background("compact/t", &["sub T s", "produce T 45 1000 keys=5", "consume T s 45"])?;
+        self.run_in_background(
             "txn/t",
             &[
                 "sub T s",
@@ -245,12 +245,12 @@ impl Growth {
                 "txn-ack T s 1 abort",
             ],
         )?;
-        self.background(
+        self.run_in_background(
             "schema/t",
             &["sub T s", "produce T 15 0 schema=1", "produce T 15 0 schema=2", "consume T s 30"],
         )?;
-        self.read_to_the_end("repl/t", 25, 1000)?;
-        self.background("odd/shadow-source", &["sub T s", "produce T 25 1000"])?;
+        self.produce_and_consume("repl/t", 25, 1000)?;
+        self.run_in_background("odd/shadow-source", &["sub T s", "produce T 25 1000"])?;
         self.client.run("bg np sub non-persistent://attic/odd/fleeting s")?;
         for name in ["assignments", "metadata", "coordinate"] {
             let line = format!("bg {name} produce public/default/functions-{name} 12 200");
@@ -259,8 +259,8 @@ impl Growth {
         Ok(())
     }
 
-    /// Ledgers that crashed writers and other applications left behind.
-    fn first_ledgers(&mut self) -> Result<()> {
+    /// Creates ledgers as crashed writers and other applications leave them.
+    fn seed_unlisted_ledgers(&mut self) -> Result<()> {
         const ML: &str = "application=pulsar component=managed-ledger pulsar/managed-ledger";
         let orphans = [
             format!("3 close {ML}=attic/week/persistent/caught-up"),
@@ -275,28 +275,28 @@ impl Growth {
              pulsar/delayedIndexTopic=persistent://attic/delayed/t pulsar/delayedIndexCursor=s"
                 .into(),
         ];
-        self.ledgers("orphans", &orphans)?;
-        self.ledgers("open", &[format!("3 open {ML}=attic/week/persistent/lagging")])?;
+        self.create_ledgers("orphans", &orphans)?;
+        self.create_ledgers("open", &[format!("3 open {ML}=attic/week/persistent/lagging")])?;
         let foreign = ["3 close application=backup component=archive".to_owned(), "3 close".into(), "1 open".into()];
-        self.ledgers("foreign", &foreign)
+        self.create_ledgers("foreign", &foreign)
     }
 
-    fn ledgers(&mut self, kind: &str, which: &[String]) -> Result<()> {
+    fn create_ledgers(&mut self, kind: &str, which: &[String]) -> Result<()> {
         let mut ids: Vec<i64> = Vec::new();
         for what in which {
             ids.push(self.client.run(&format!("ledger {what}"))?.parse()?);
         }
-        let list = self.note.as_object_mut().context("the note is no object")?;
+        let list = self.note.as_object_mut().context("the note is not an object")?;
         let list = list.entry(kind).or_insert_with(|| json!([]));
         list.as_array_mut().context("not a list")?.extend(ids.into_iter().map(Value::from));
         Ok(())
     }
 
-    fn finishing_touches(&mut self) -> Result<()> {
-        // Set on a topic that is loaded: loading one would wait for the cluster that is down.
+    fn configure_features(&mut self) -> Result<()> {
+        // Set replication while the topic is loaded: loading it would wait for the unreachable cluster.
         self.rest("POST", "namespaces/attic/repl/replication", Some(json!(["rig", "far"])))?;
-        self.retention("persistent/attic/topical/short", 60, -1)?;
-        self.retention("persistent/attic/topical/long", -1, -1)?;
+        self.set_retention("persistent/attic/topical/short", 60, -1)?;
+        self.set_retention("persistent/attic/topical/long", -1, -1)?;
         self.rest("POST", "persistent/attic/topical/ttl/messageTTL?messageTTL=3600", None)?;
         self.rest("PUT", "persistent/attic/compact/t/compaction", None)?;
         self.rest("POST", "persistent/attic/odd/terminated/terminate", None)?;
@@ -308,7 +308,7 @@ impl Growth {
         let (ledger, _) = last.split_once(':').context("not a position")?;
         let upto = json!({ "ledgerId": ledger.parse::<i64>()?, "entryId": 0 });
         self.rest("PUT", "persistent/attic/offload/t/offload", Some(upto))?;
-        // The broker makes the replicator's cursor in its own time, at what is the topic's end by then.
+        // The broker creates the replicator's cursor asynchronously, at the topic's end at that time.
         eventually!(
             "the replicator's cursor",
             self.client.run("ls /managed-ledgers/attic/repl/persistent/t")?,
@@ -333,27 +333,27 @@ impl Growth {
         Ok((stats["markDeletePosition"].clone(), self.client.run(&command)))
     }
 
-    fn eight_days_ago(&mut self) -> Result<()> {
-        self.read_to_the_end("live/mixed", 45, 1000)?;
-        self.read_to_the_end("recent/eight-days", 15, 100_000)?;
+    fn seed_8_days_ago(&mut self) -> Result<()> {
+        self.produce_and_consume("live/mixed", 45, 1000)?;
+        self.produce_and_consume("recent/eight-days", 15, 100_000)?;
         self.join()?;
         // A broker that stops drops the acknowledgements that wait for a new cursor ledger.
         for topic in ["live/mixed", "recent/eight-days"] {
             let path = format!("{topic}/internalStats");
             eventually!("an open cursor ledger", self.get(&path)?, |stats| stats["cursors"]["s"]["state"] == "Open");
         }
-        self.done("eight days ago");
+        self.log_step("eight days ago");
         Ok(())
     }
 
-    fn today(&mut self) -> Result<()> {
-        // a policy that came when the topic was no longer loaded
-        self.retention("namespaces/attic/shrunk", -1, 2)?;
-        self.read_to_the_end("live/mixed", 15, 1000)?;
-        self.read_to_the_end("live/fresh", 25, 1000)?;
+    fn seed_today(&mut self) -> Result<()> {
+        // This policy is set while the topic is not loaded.
+        self.set_retention("namespaces/attic/shrunk", -1, 2)?;
+        self.produce_and_consume("live/mixed", 15, 1000)?;
+        self.produce_and_consume("live/fresh", 25, 1000)?;
         let delayed = ["sub T s", "produce T 30 500 delay=86400000", "hold delayed T s"];
-        self.background("delayed/t", &delayed)?;
-        self.background(
+        self.run_in_background("delayed/t", &delayed)?;
+        self.run_in_background(
             "crash/t",
             &["sub T s", "sub T slow", "produce T 45 1000", "consume T s 42", "consume T slow 5"],
         )?;
@@ -371,18 +371,18 @@ impl Growth {
                 stored.as_ref().is_ok_and(|stored| current == stored)
             });
         }
-        self.done("today's topics");
-        self.damage()?;
+        self.log_step("today's topics");
+        self.damage_metadata()?;
         self.rig.kill9(Part::Broker)?;
-        // While its session lasts, the dead broker still leads and owns.
+        // The killed broker stays leader and owner until its session expires.
         eventually!("no registered broker", self.client.run("ls /loadbalance/brokers")?, |brokers| brokers.is_empty());
-        self.done("damaged, broker killed");
+        self.log_step("damaged, broker killed");
         self.rig.stop_all()
     }
 
-    fn damage(&mut self) -> Result<()> {
+    fn damage_metadata(&mut self) -> Result<()> {
         const ML: &str = "application=pulsar component=managed-ledger pulsar/managed-ledger";
-        // Topics whose nodes went while their ledgers stayed.
+        // Topics whose nodes were deleted but whose ledgers remain.
         let base = "/managed-ledgers/attic/orphans/persistent";
         for name in ["plain", "with-cursor"] {
             let listed = self.client.listed(&format!("attic/orphans/persistent/{name}"))?;
@@ -392,17 +392,17 @@ impl Growth {
             self.client.run(&format!("rm {base}/{name}"))?;
         }
         self.client.run_all([
-            // ledgers that are listed and that BookKeeper lost
+            // listed ledgers that BookKeeper has lost
             "rm-listed attic/lost/persistent/first first",
             "rm-listed attic/lost/persistent/last last",
             "rm /admin/partitioned-topics/attic/parts/persistent/stray",
             // half deleted: the policies are gone, the topics are not
             "rm /admin/policies/attic/halfgone",
-            // property, cluster, namespace: names as they were before Pulsar 2.0
+            // a legacy name from before Pulsar 2.0: property, cluster, namespace
             "put /managed-ledgers/oldprop/rig/oldns/persistent/legacy",
             "put /managed-ledgers/attic/odd/persistent/zero-bytes",
         ])?;
-        self.ledgers(
+        self.create_ledgers(
             "young",
             &[format!("0 open {ML}=attic/live/persistent/mixed"), format!("0 open {ML}=attic/live/persistent/not-yet")],
         )

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::{Fate, Mess};
+use super::{Fate, SeededCluster};
 use crate::eventually;
 use crate::java::{JavaClient, Listed, segment};
 use crate::pulsar::PulsarRig;
@@ -16,8 +16,8 @@ pub(super) fn validate(archive: &Path, note: &Value) -> Result<()> {
     let mut client = rig.client()?;
     // List everything first: one request can make the broker load and trim a topic's neighbours.
     let mut topics = Vec::new();
-    for (name, fate) in Mess::topics() {
-        let before = client.listed(&Mess::managed_ledger(&name))?;
+    for (name, fate) in SeededCluster::topics() {
+        let before = client.listed(&SeededCluster::managed_ledger(&name))?;
         match fate {
             Fate::Trim(due) | Fate::ExpireThenTrim(due) => topics.push((name, fate, due, before)),
             Fate::Blocked => topics.push((name, fate, 0, before)),
@@ -56,7 +56,7 @@ pub(super) fn validate(archive: &Path, note: &Value) -> Result<()> {
 
 /// The non-empty ledgers of `before` that the topic no longer lists.
 fn freed(client: &mut JavaClient, topic: &str, before: &[Listed]) -> Result<Vec<i64>> {
-    let after = client.listed(&Mess::managed_ledger(topic))?;
+    let after = client.listed(&SeededCluster::managed_ledger(topic))?;
     let ids = before.iter().filter(|ledger| ledger.entries > 0).map(|ledger| ledger.id);
     Ok(ids.filter(|id| after.iter().all(|ledger| ledger.id != *id)).collect())
 }

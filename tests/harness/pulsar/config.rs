@@ -1,4 +1,4 @@
-//! What the processes are told: their configuration files, and the tokens that brokers check.
+//! The configuration files of the processes, and the tokens that brokers verify.
 
 use std::collections::BTreeMap;
 
@@ -76,9 +76,9 @@ impl PulsarRig {
         Ok(all.iter().map(|(k, v)| format!("{k}={v}\n")).collect())
     }
 
-    /// A token for a role: [`SUPERUSER`] may do everything, any other name nothing until it is granted something.
+    /// Creates a token for a role. [`SUPERUSER`] has every permission, and other roles have none until it is granted.
     pub fn token(&self, role: &str) -> Result<String> {
-        let secret = self.secret.as_ref().context("this rig asks for no tokens")?;
+        let secret = self.secret.as_ref().context("this rig does not use tokens; call Builder::tokens")?;
         let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         let claims = serde_json::json!({ "sub": role }).to_string();
         let signed = format!("{}.{}", encode(br#"{"alg":"HS256"}"#), encode(claims.as_bytes()));
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mac_is_that_of_rfc_4231() {
+    fn hmac_matches_rfc_4231() {
         let mac = hmac_sha256(b"Jefe", b"what do ya want for nothing?");
         let hex: String = mac.iter().map(|b| format!("{b:02x}")).collect();
         assert_eq!(hex, "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843");

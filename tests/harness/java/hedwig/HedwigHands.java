@@ -47,27 +47,28 @@ import org.apache.zookeeper.data.Stat;
 import org.apache.zookeeper.server.auth.DigestAuthenticationProvider;
 
 /**
- * The hands of the Hedwig rig: Hedwig's own client, which stays up and does what standard input says.
+ * Runs Hedwig's own client for the Hedwig rig.
  *
- * Started with a hub's host:port:sslport and the ZooKeeper's address. One command a line, words apart by blanks, each word
- * percent-encoded where needed, options as KEY=VALUE at the end. One answer a line: "ok", with what the command has to tell,
- * or "failed" and why. A subscriber with the option hub=true is a hub's own, whose id begins with two underscores.
+ * The arguments are a hub's host:port:sslport and ZooKeeper's address. Each line of stdin is a command: words separated
+ * by spaces and percent-encoded where needed, then options as KEY=VALUE. Each command is answered by one line: "ok" and
+ * its output, or "failed" and the cause. The option hub=true selects a hub subscriber, whose id begins with two
+ * underscores.
  *
- *   publish TOPIC COUNT [size=100]           tells the last message's number
- *   subscribe TOPIC SUB [mode=create_or_attach] [bound=N] [window=N] [filter=CLASS]      and lets go at once
- *   prepare ROOT TOPIC SUB...                subscribers at 0 of a topic that no hub has yet, as a hub would write them: a hub that
- *                                            finds them when it takes the topic never sees it without any, which would keep it from
- *                                            ever collecting
- *   consume TOPIC SUB COUNT [end=ID]         receives so many messages, consumes up to the last of them, lets go;
+ *   publish TOPIC COUNT [size=100]           returns the last message's number
+ *   subscribe TOPIC SUB [mode=create_or_attach] [bound=N] [window=N] [filter=CLASS]      and detaches
+ *   prepare ROOT TOPIC SUB...                creates subscribers at 0, as a hub would, for a topic without an owner;
+ *                                            a hub that sees a topic without subscribers never collects its ledgers
+ *   consume TOPIC SUB COUNT [end=ID]         receives COUNT messages, consumes up to the last of them and detaches;
  *                                            fails if message ID, the last of the topic, arrives before that
- *   consumeto TOPIC SUB ID                   consumes up to a number without having received it, lets go
+ *   consumeto TOPIC SUB ID                   consumes up to ID without receiving it, and detaches
  *   online NAME TOPIC SUB [consume=false] [comeback=true]      stays attached
  *   heard NAME                               received=COUNT first=ID last=ID events=EVENT,...
- *   release NAME                             lets go           abandon NAME     closes the connection without a word
+ *   release NAME                             detaches
+ *   abandon NAME                             closes the connection without detaching
  *   unsubscribe TOPIC SUB
  *   show ROOT TOPIC                          the metadata, decoded by Hedwig's classes: ledgers=ID:START:END,...
- *                                            subs=NAME:POINTER:VERSION:MTIME,... with - for what is not there
- *   lock PATH USER:PASSWORD                  from now on only this user sees a node
+ *                                            subs=NAME:POINTER:VERSION:MTIME,... with - for a missing value
+ *   lock PATH USER:PASSWORD                  restricts a node to this user
  *   get PATH    stat PATH    put PATH [BASE64]    ls PATH    rm PATH
  */
 public final class HedwigHands {
@@ -84,7 +85,7 @@ public final class HedwigHands {
 
     public static void main(String[] args) throws Exception {
         PrintStream answers = System.out;
-        System.setOut(System.err); // libraries may print what they like, elsewhere
+        System.setOut(System.err); // keep library output out of the responses
         HedwigHands hands = new HedwigHands(args);
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line; (line = in.readLine()) != null; ) {
@@ -99,10 +100,10 @@ public final class HedwigHands {
             answers.println(answer.replace('\n', ' '));
             answers.flush();
         }
-        Runtime.getRuntime().halt(0); // what is online goes as a crashed client would
+        Runtime.getRuntime().halt(0); // drop open connections as a crashed client would
     }
 
-    /** The words of a command: plain ones first, then options. */
+    /** A command's positional arguments and options. */
     private static final class Words {
         private final List<String> plain = new ArrayList<>();
         private final Map<String, String> options = new HashMap<>();
@@ -258,7 +259,7 @@ public final class HedwigHands {
 
             @Override
             public long getSubscribeReconnectRetryWaitTime() {
-                return 2_000; // a fifth of the usual, so that tests need not wait
+                return 2_000; // a fifth of the default, to shorten the tests
             }
 
             @Override
@@ -317,13 +318,13 @@ public final class HedwigHands {
         try {
             zk().create(path, data, ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
         } catch (KeeperException.NodeExistsException e) {
-            // as wanted
+            // The node already exists.
         }
     }
 
     // ---- messages
 
-    /** Bodies start with the message's number and a blank, and are filled up with dots. */
+    /** Each body starts with the message's number and a space, and is padded with dots. */
     private String publish(Words w) throws Exception {
         int count = w.number(1);
         int size = Integer.parseInt(w.options.getOrDefault("size", "100"));
@@ -338,7 +339,7 @@ public final class HedwigHands {
             }
             Message message = Message.newBuilder().setBody(ByteString.copyFromUtf8(body.toString())).build();
             if (i == 0) {
-                // the first one alone, so that the connection to the owner exists before the others
+                // Send the first message alone, so that the others find a connection to the owner.
                 last.set(publisher.publish(w.bytes(0), message).getPublishedMsgId().getLocalComponent());
                 continue;
             }
@@ -392,7 +393,7 @@ public final class HedwigHands {
         return Long.toString(last.get().getLocalComponent());
     }
 
-    /** A subscriber that stays, with a client of its own. */
+    /** A subscriber that stays attached, with its own client. */
     private final class Online implements MessageHandler, SubscriptionListener {
         private final Client client;
         private final ByteString topic;
@@ -462,7 +463,7 @@ public final class HedwigHands {
         try {
             names.addAll(zk().getChildren(path + "/subscribers", false));
         } catch (KeeperException.NoNodeException e) {
-            // nobody ever subscribed
+            // The topic has never had a subscriber.
         }
         names.sort(null);
         for (String name : names) {

@@ -12,8 +12,8 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.*;
 
 /**
- * A client that does what it is told, one command a line, each answered by "ok ..." or "error ...". The first argument is the
- * broker's address; producers and open transactions live as long as the process, also while the broker is away.
+ * A client that reads one command per line and answers "ok ..." or "error ...". The first argument is the broker's
+ * address. Producers and open transactions live as long as the process, even while the broker is down.
  *
  *   create NAME PARTITIONS [key=value]...        creates a topic; the key "replicas" lists the brokers of every partition
  *   produce NAME PARTITION COUNT                 sends records with acks=all and waits for each acknowledgement
@@ -23,7 +23,7 @@ import org.apache.kafka.common.serialization.*;
  *       four producers whose transactions overlap; with OPEN=true two stay open
  *   begin ID | send ID NAME PARTITION COUNT | commit ID | abort ID      one transactional producer by name
  *   stream NAME PARTITION SECONDS                sends without pause in the background
- *   read NAME committed|uncommitted              counts records and sums up a checksum of them
+ *   read NAME committed|uncommitted              counts records and computes their checksum
  *   describe NAME PARTITION                      "leader=2 isr=[1, 2] elr=[]"; elr lists the eligible leader replicas
  *   earliest NAME PARTITION                      the log start offset
  *   delete-records NAME PARTITION OFFSET         deletes the records below OFFSET
@@ -48,7 +48,7 @@ public class KafkaClient {
             answers.println(answer);
             answers.flush();
         }
-        // Without closing anything: transactions that are open stay open.
+        // Exit without closing anything, so that open transactions stay open.
         Runtime.getRuntime().halt(0);
     }
 

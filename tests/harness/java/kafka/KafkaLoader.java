@@ -10,8 +10,8 @@ import org.apache.kafka.storage.internals.log.*;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
 /**
- * Kafka's own LogManager as a judge: loads (and so recovers) stopped log dirs without a broker around it, then closes them
- * as a clean stop would. Reads one command a line:
+ * Runs Kafka's own LogManager as the reference. It loads, and so recovers, log dirs without a broker, then closes them
+ * as a clean shutdown would. It reads one command per line:
  *
  *   load dir=PATH [dir=PATH]... threads=N now=MS [close=false] [default=key:value]... [topic=NAME:key:value]...
  *
@@ -40,7 +40,7 @@ public class KafkaLoader {
         return t.toString().replaceAll("\\s+", " ");
     }
 
-    /** The clock, standing still at {@code now}, everything else real. */
+    /** A clock whose wall time is fixed at {@code now}. Everything else is real. */
     static Time clock(long now) {
         return (Time) Proxy.newProxyInstance(KafkaLoader.class.getClassLoader(), new Class<?>[] {Time.class}, (p, method, args) -> {
             if (method.getName().equals("milliseconds")) return now;
@@ -94,7 +94,7 @@ public class KafkaLoader {
         }
         wall = System.nanoTime() - wall;
         cpu = system.getProcessCpuTime() - cpu;
-        // Leader epochs are written by tasks of this one-threaded scheduler; ours comes behind them.
+        // This single-threaded scheduler writes the leader epochs, so our task runs after those writes.
         CountDownLatch written = new CountDownLatch(1);
         scheduler.scheduleOnce("behind the leader epochs", written::countDown);
         written.await();

@@ -16,8 +16,8 @@ import org.apache.pulsar.common.policies.data.OffloadPolicies;
 import org.apache.pulsar.common.policies.data.OffloadPoliciesImpl;
 
 /**
- * Tiered storage in its smallest form: one file a ledger, in the folder that the property rig.offload names. A broker
- * takes it under the driver name "filesystem", so that offload contexts in the metadata are real ones. Write and delete only.
+ * Minimal tiered storage: one file per ledger, in the directory that the property rig.offload names. A broker loads it
+ * under the driver name "filesystem", so the offload contexts in the metadata are real. It can only write and delete.
  */
 public final class DiskOffloader implements LedgerOffloaderFactory<DiskOffloader.Driver> {
     @Override
@@ -88,7 +88,7 @@ public final class DiskOffloader implements LedgerOffloaderFactory<DiskOffloader
 
         @Override
         public void close() {
-            // no handle stays open
+            // There is no open handle.
         }
     }
 }

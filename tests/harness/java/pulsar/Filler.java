@@ -24,13 +24,13 @@ import org.apache.zookeeper.ZooDefs;
 import org.apache.zookeeper.ZooKeeper;
 
 /**
- * Fills a ZooKeeper with the metadata of many topics that no broker ever saw, in the bytes that Pulsar and BookKeeper
- * themselves would write. Creations travel in transactions, many of them under way at once.
+ * Fills ZooKeeper with the metadata of many synthetic topics, encoded as Pulsar and BookKeeper would. Nodes are created
+ * in transactions, many of them concurrently.
  *
- * Topic number i (from 0) of all is tenant/nXXXX/tYYYYY, 1,000 a namespace, retention seven days, with its ledgers closed
- * 30 days before this client's clock by their timestamps. By i % 8:
+ * Topic i (from 0) is tenant/nXXXX/tYYYYY, with 1,000 topics per namespace and 7 days of retention. Its ledgers were
+ * closed 30 days ago by this client's clock. By i % 8:
  *   0 to 4  its one cursor is caught up         due
- *   5       its cursor stands at the beginning  blocked
+ *   5       its cursor is at the beginning      blocked
  *   6       its ledgers closed an hour before that clock     young
  *   7       no cursor                           due
  */
@@ -50,7 +50,7 @@ final class Filler {
         this.zk = zk;
     }
 
-    /** Creates the topics; answers how many nodes that took. */
+    /** Creates the topics and returns the number of nodes. */
     long fill(String tenant, int topics, int ledgersEach, long firstLedger, String cluster) throws Exception {
         long now = System.currentTimeMillis();
         for (String parent : List.of("/admin", "/admin/policies", "/admin/local-policies", "/admin/clusters",
@@ -136,14 +136,14 @@ final class Filler {
                 .withLength(1031L * entries).withCustomMetadata(tags).build());
     }
 
-    /** A node that others stand below: it must be there before them, and may be there already. */
+    /** Creates a parent node, unless it exists. */
     private void make(String path, byte[] data) throws Exception {
         flush();
         try {
             zk.create(path, data, ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
             nodes++;
         } catch (KeeperException.NodeExistsException e) {
-            // a broker, or an earlier filling, made it
+            // A broker or an earlier fill created it.
         }
     }
 

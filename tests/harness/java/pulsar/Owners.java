@@ -32,15 +32,15 @@ import org.apache.pulsar.functions.worker.WorkerConfig;
 import org.apache.pulsar.functions.worker.WorkerUtils;
 
 /**
- * What the owners of ledgers still get out of them: compacted topics, transactions that go on. Started and told what to do like
- * RigClient.
+ * Checks that the features that own ledgers still work: compacted topics, open transactions and function packages. The
+ * arguments and the line protocol are those of RigClient.
  *
- *   produce TOPIC FROM COUNT         messages with these numbers, however long it takes
- *   compacted TOPIC                  reads it compacted, to its end: keys and messages
+ *   produce TOPIC FROM COUNT         publishes messages with these numbers, without a timeout
+ *   compacted TOPIC                  reads the compacted topic to its end: keys and messages
  *   txn-begin NAME    txn-produce NAME TOPIC FROM COUNT    txn-commit NAME
- *   package-put PATH SIZE            a function's package, as the functions worker stores one
- *   package-get PATH                 reads it: how long it is, and whether it is what was put
- *   recover ID                       closes a ledger whose writer died; its entries
+ *   package-put PATH SIZE            stores a function package as the functions worker does
+ *   package-get PATH                 reads a package: its length, and whether it matches what was stored
+ *   recover ID                       closes a ledger whose writer died and returns its entry count
  */
 public final class Owners {
     private final String service;
@@ -56,7 +56,7 @@ public final class Owners {
 
     public static void main(String[] args) throws Exception {
         PrintStream answers = System.out;
-        System.setOut(System.err); // libraries may print what they like, elsewhere
+        System.setOut(System.err); // keep library output out of the responses
         Owners owners = new Owners(args);
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line; (line = in.readLine()) != null; ) {
@@ -130,12 +130,12 @@ public final class Owners {
         }
     }
 
-    /** Where the functions worker keeps packages: a DistributedLog. */
+    /** The DistributedLog namespace in which the functions worker keeps packages. */
     private Namespace packages() throws Exception {
         if (packages == null) {
             String store = "zk:" + zkAddress;
             URI uri = WorkerUtils.initializeDlogNamespace(new InternalConfigurationData(store, store, "/ledgers", null, null));
-            // It was bound when the cluster was set up, and ZooKeeper has another port in each of its lives.
+            // The namespace was bound at cluster set-up, and ZooKeeper's port changes with each restore.
             DLMetadata.create(new BKDLConfig(zkAddress, "/ledgers")).update(uri);
             WorkerConfig config = new WorkerConfig();
             config.setNumFunctionPackageReplicas(1);

@@ -55,11 +55,11 @@ import org.apache.zookeeper.data.Stat;
 import org.apache.zookeeper.server.auth.DigestAuthenticationProvider;
 
 /**
- * The hands of the Pulsar rig: a client that stays up and does what standard input says.
+ * The Pulsar, BookKeeper and ZooKeeper client of the Pulsar rig.
  *
- * Started with the broker's address, the ZooKeeper's address, and perhaps a token. One command a line, words apart by
- * blanks, each word percent-encoded where needed, options as KEY=VALUE at the end. One answer a line: "ok", with what the
- * command has to tell, or "failed" and why. Every connection is opened when first needed.
+ * The arguments are the broker's address, ZooKeeper's address and optionally a token. Each line of stdin is a command:
+ * words separated by spaces and percent-encoded where needed, then options as KEY=VALUE. Each command is answered by
+ * one line: "ok" and its output, or "failed" and the cause. Connections are opened on first use.
  *
  *   produce TOPIC COUNT SIZE [from=0] [keys=K] [delay=MS] [batch=5] [schema=1|2]
  *   consume TOPIC SUB COUNT [type=Exclusive] [ack=all|none|odd]         odd: the first, the third, ...
@@ -73,12 +73,12 @@ import org.apache.zookeeper.server.auth.DigestAuthenticationProvider;
  *   ledger ENTRIES close|open [TAG=VALUE...]       rm-ledger ID        has-ledger ID
  *   rm-listed ML first|last          deletes from BookKeeper a ledger that the managed ledger lists
  *   listed ML                        the ledgers that a managed ledger lists: ID:ENTRIES:BYTES:CLOSED, in the order of the
- *                                    list; what the list leaves open comes from BookKeeper, -1 entries if it lost the ledger
- *   compress ML TYPE                 writes a managed ledger's node and cursors anew, compressed
+ *                                    list; missing values come from BookKeeper, -1 entries if it lost the ledger
+ *   compress ML TYPE                 rewrites a managed ledger's node and cursors, compressed
  *   get PATH    stat PATH    put PATH [BASE64]    ls PATH    rm PATH    dump PATH
  *   fill TENANT TOPICS LEDGERS [first=1] [cluster=rig]
- *   bg KEY COMMAND...                in the background; those of one KEY one after another
- *   join                             waits for everything in the background; fails if any of it did
+ *   bg KEY COMMAND...                runs in the background, in order with the other commands of KEY
+ *   join                             waits for all background commands; fails if one failed
  */
 public final class RigClient {
     private static final int RECEIVE_SECONDS = 120;
@@ -102,7 +102,7 @@ public final class RigClient {
 
     public static void main(String[] args) throws Exception {
         PrintStream answers = System.out;
-        System.setOut(System.err); // libraries may print what they like, elsewhere
+        System.setOut(System.err); // keep library output out of the responses
         RigClient rig = new RigClient(args);
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line; (line = in.readLine()) != null; ) {
@@ -117,10 +117,10 @@ public final class RigClient {
             answers.println(answer.replace('\n', ' '));
             answers.flush();
         }
-        Runtime.getRuntime().halt(0); // what is held online goes as a crashed client would
+        Runtime.getRuntime().halt(0); // drop open connections as a crashed client would
     }
 
-    /** The words of a command: plain ones first, then options. */
+    /** A command's positional arguments and options. */
     private static final class Words {
         private final List<String> plain = new ArrayList<>();
         private final Map<String, String> options = new LinkedHashMap<>();
@@ -323,7 +323,7 @@ public final class RigClient {
 
     // ---- messages
 
-    /** Bodies start with the message's number and a blank, and are filled up with dots. */
+    /** Each body starts with the message's number and a space, and is padded with dots. */
     private static byte[] body(long number, int size) {
         byte[] head = (number + " ").getBytes(StandardCharsets.US_ASCII);
         byte[] body = java.util.Arrays.copyOf(head, Math.max(size, head.length));
@@ -538,15 +538,17 @@ public final class RigClient {
                 try {
                     zk().create(path.substring(0, at), new byte[0], ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
                 } catch (KeeperException.NodeExistsException there) {
-                    // a parent that somebody made
+                    // The parent already exists.
                 }
             }
             zk().create(path, data, ZooDefs.Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT);
         }
     }
 
-    /** PATH:version:mzxid of every node below, for comparing two moments. */
-    /** Lets only these read a node and all below it: `digest:user:password` or `sasl:user`. For ever: this client may not either. */
+    /**
+     * Permanently restricts a subtree to the readers `digest:user:password` or `sasl:user`. This client loses access
+     * too.
+     */
     private String restrict(Words w) throws Exception {
         List<ACL> readers = new ArrayList<>();
         for (String who : w.plain.subList(1, w.plain.size())) {
@@ -566,6 +568,7 @@ public final class RigClient {
         return Integer.toString(all.size());
     }
 
+    /** Lists PATH:version:mzxid for every node of a subtree, to compare two points in time. */
     private String dump(String root) throws Exception {
         StringJoiner out = new StringJoiner(" ");
         List<String> todo = new ArrayList<>(List.of(root));
