@@ -1,169 +1,172 @@
-//! Moving a subscriber by being it: an exclusive attach, which the owner refuses while anybody is connected, then an acknowledgement on
-//! that attachment up to a fixed entry.
+//! Moves a subscriber by attaching as its consumer. The server refuses the exclusive attach while a consumer is
+//! connected. The executor then acknowledges up to a fixed entry on that attachment.
 //!
-//! `targets/src/pulsar/subscriptions/mod.rs` (`try_consume`, `consume_attached`), `attach.rs` (`read_expected_cursor`, `attach`, `verify_attachment`). Hedwig's is the same
-//! (`targets/src/hedwig/act.rs`), where a hub that takes a topic over may be reached before its subscribers are back: `settled`.
+//! Models `try_consume` and `consume_attached` in `crates/targets/src/pulsar/subscriptions/mod.rs`, and
+//! `read_expected_cursor`, `attach` and `verify_attachment` in `attach.rs` next to it. Hedwig works the same way
+//! (`crates/targets/src/hedwig/act.rs`), except that a hub that takes over a topic can be reached before the
+//! subscribers have reconnected. See [`Attach::settled`].
 //!
-//! Not modelled: a position that moves away and comes back to the very same entry between two looks, and a consumer that connects,
-//! acknowledges nothing and leaves; neither leaves a trace anywhere.
+//! Two cases leave no trace and are not modelled: a position that moves and returns to the same entry between two
+//! reads, and a consumer that connects, acknowledges nothing and disconnects.
 
-use crate::protocol::{Effect, Kind, Next};
+use crate::protocol::{ActionKind, Effect, Next};
 
-/// The end of what was there when it was decided.
+/// The end of the topic at the time of the decision.
 const END: u8 = 4;
 
-/// What guards the act.
+/// The guards of the action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Attach {
-    /// The owner refuses to attach us while somebody is connected.
+    /// The server refuses the attach while a consumer is connected.
     pub(crate) exclusive: bool,
-    /// What is sent counts only while the attachment lasts.
+    /// An acknowledgement takes effect only while its attachment lasts.
     pub(crate) bound: bool,
-    /// Once attached: the node is the one that was decided on.
+    /// After attaching, check that the cursor's node is the one in the decision.
     pub(crate) identity: bool,
-    /// Once attached: the owner has it where it was decided that it stands.
+    /// After attaching, check that the server has the cursor at the position in the decision.
     pub(crate) position: bool,
-    /// Up to an entry that the decision names, and not to whatever is the end by then.
+    /// Acknowledge up to the entry in the decision instead of the current end.
     pub(crate) fixed: bool,
-    /// What the owner has is where the node says that it stands: not so while the node gives a lower bound only, as it does once the
-    /// owner has stored a position since it loaded the topic.
-    pub(crate) closed: bool,
-    /// An attach that took long is given up: it may have put out a consumer that does not answer.
+    /// The node stores the exact position. It stores only a lower bound once the server has persisted a position since
+    /// loading the topic.
+    pub(crate) exact_position: bool,
+    /// Abandon a slow attach, because it may have evicted an unresponsive consumer.
     pub(crate) prompt: bool,
-    /// Hedwig: nothing is attached to before a topic that changed hands has settled.
+    /// Hedwig: do not attach until a topic's new owner is stable.
     pub(crate) settled: bool,
-    /// Which owner: Pulsar's consumers may freeze; a hub's die with their hub, and come back.
+    /// Whether the server is a Hedwig hub. Pulsar consumers can freeze. Hedwig consumers disconnect when their hub
+    /// crashes, and then reconnect.
     pub(crate) hub: bool,
 }
 
 impl Attach {
-    /// As in the code, for Pulsar.
+    /// The product's guards for Pulsar.
     pub(crate) const PULSAR: Attach = Attach {
         exclusive: true,
         bound: true,
         identity: true,
         position: true,
         fixed: true,
-        closed: true,
+        exact_position: true,
         prompt: true,
         settled: true,
         hub: false,
     };
-    /// And for Hedwig.
+    /// The product's guards for Hedwig.
     pub(crate) const HEDWIG: Attach = Attach { hub: true, ..Attach::PULSAR };
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Connected {
-    Nobody,
-    Theirs,
-    /// Theirs, and it does not answer the broker's probe.
+    None,
+    Application,
+    /// An application's consumer that does not answer the broker's probe.
     Frozen,
-    /// An attachment of ours, by number.
-    Ours(u8),
+    /// An executor's attachment, by number.
+    Executor(u8),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Subscription {
     exists: bool,
-    /// How often it was made anew.
-    made: u8,
-    /// Where it stands as its owner has it; and as its node says, if that does.
-    at: u8,
+    /// How many times the subscription was recreated.
+    generation: u8,
+    /// The position in the server's memory. `stored` is the position in the node, if that is exact.
+    cursor: u8,
     stored: Option<u8>,
-    /// The position is not stored yet.
+    /// The position is not persisted yet.
     dirty: bool,
-    /// Messages.
+    /// The number of messages.
     end: u8,
     connected: Connected,
-    /// The consumer was put out, by the end of its owner or by us, and will be back before things settle.
+    /// The consumer was disconnected by a server crash or an attach, and will reconnect before the system settles.
     displaced: bool,
-    /// Signs of life, in truth and as far as they are stored.
-    life: u8,
-    stored_life: u8,
+    /// The number of activity events. `stored_activity` counts the persisted ones.
+    activity: u8,
+    stored_activity: u8,
     attachments: [u8; 2],
     next: u8,
-    /// How often it may yet be visited, take a message, be moved by a person, be made anew, get a message; its owner die.
-    visits: u8,
-    takes: u8,
+    /// This and the following fields bound how often each [`Change`] may still occur.
+    connects: u8,
+    consumes: u8,
     resets: u8,
-    makes: u8,
+    recreations: u8,
     publishes: u8,
-    deaths: u8,
+    crashes: u8,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Look {
+pub(crate) struct Observation {
     exists: bool,
-    made: u8,
+    generation: u8,
     stored: Option<u8>,
-    life: u8,
+    activity: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Decided {
-    made: u8,
+pub(crate) struct Decision {
+    generation: u8,
     from: u8,
     to: u8,
-    /// Signs of life up to what was looked at. Nobody can see it; the model judges by it.
-    life: u8,
+    /// The activity count at the time of the observation. Only the model sees it, to detect data loss.
+    activity: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Acknowledge {
     attachment: u8,
-    act: Decided,
+    decision: Decision,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Change {
     Connect,
-    Take,
+    Consume,
     Freeze,
     Leave,
-    /// The owner writes the node, as it does when the first position after a load is stored.
+    /// The server writes the node, as it does for the first persisted position after a load.
     Store,
-    /// The topic is closed: its node says where the subscription stands.
+    /// The topic is unloaded, which stores the exact position in the node.
     Close,
     Reset,
-    MakeAnew,
+    Recreate,
     Publish,
-    /// The owner dies, and another one takes over.
-    Die,
-    /// The consumer of before is back.
-    Return,
-    /// The owner sees that one of our connections is gone.
-    Notice,
+    /// The server crashes and another takes over.
+    Crash,
+    /// The displaced consumer reconnects.
+    Reconnect,
+    /// The server notices that an executor's connection has closed.
+    NoticeDisconnect,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
-    /// The node once more, and who is connected.
+    /// Read the node again and check for consumers.
     #[default]
-    Ask,
+    Check,
     Attach,
-    Confirm,
-    Stand,
+    CheckIdentity,
+    CheckPosition,
     Acknowledge,
     Detach,
 }
 
 impl Subscription {
     fn detach(&mut self, number: u8) {
-        if self.connected == Connected::Ours(number) {
-            self.connected = Connected::Nobody;
+        if self.connected == Connected::Executor(number) {
+            self.connected = Connected::None;
         }
     }
 
-    fn is_open(&self) -> bool {
-        matches!(self.connected, Connected::Theirs | Connected::Frozen)
+    fn has_consumer(&self) -> bool {
+        matches!(self.connected, Connected::Application | Connected::Frozen)
     }
 }
 
-impl Kind for Attach {
+impl ActionKind for Attach {
     type World = Subscription;
-    type Look = Look;
-    type Act = Decided;
+    type Observation = Observation;
+    type Decision = Decision;
     type Step = Step;
     type Call = Acknowledge;
     type Change = Change;
@@ -171,73 +174,79 @@ impl Kind for Attach {
     fn world(&self) -> Subscription {
         Subscription {
             exists: true,
-            made: 0,
-            at: 2,
+            generation: 0,
+            cursor: 2,
             stored: Some(2),
             dirty: false,
             end: END,
-            connected: Connected::Nobody,
+            connected: Connected::None,
             displaced: false,
-            life: 0,
-            stored_life: 0,
+            activity: 0,
+            stored_activity: 0,
             attachments: [0; 2],
             next: 1,
-            visits: 1,
-            takes: 1,
+            connects: 1,
+            consumes: 1,
             resets: 1,
-            makes: u8::from(!self.hub),
-            // Nobody looks at the end but who is not told where to stop.
+            recreations: u8::from(!self.hub),
+            // New messages matter only when the acknowledgement has no fixed end.
             publishes: u8::from(!self.fixed),
-            deaths: u8::from(self.hub),
+            crashes: u8::from(self.hub),
         }
     }
 
-    fn read(&self, subscription: &Subscription, _part: u8, look: &mut Look) {
-        let Subscription { exists, made, stored, stored_life, .. } = *subscription;
-        *look = Look { exists, made, stored, life: stored_life };
+    fn read(&self, subscription: &Subscription, _part: u8, observation: &mut Observation) {
+        let Subscription { exists, generation, stored, stored_activity, .. } = *subscription;
+        *observation = Observation { exists, generation, stored, activity: stored_activity };
     }
 
-    fn decide(&self, look: &Look) -> Option<Decided> {
-        // Where the node does not say where it stands, nothing is known. A history as long as it must be is of before the first scan:
-        // whatever has moved or was made anew since has none.
-        let from = look.stored.filter(|_| look.exists && look.made == 0)?;
-        (from == 2).then_some(Decided { made: look.made, from, to: END, life: look.life })
+    fn decide(&self, observation: &Observation) -> Option<Decision> {
+        // Without an exact stored position there is no decision. The required history predates the first scan, so a
+        // subscription that has moved or was recreated since then has none.
+        let from = observation.stored.filter(|_| observation.exists && observation.generation == 0)?;
+        (from == 2).then_some(Decision {
+            generation: observation.generation,
+            from,
+            to: END,
+            activity: observation.activity,
+        })
     }
 
     fn changes(&self, now: &Subscription, changes: &mut Vec<Change>) {
-        let ours_is_gone = matches!(now.connected, Connected::Ours(number) if !now.attachments.contains(&number));
-        if ours_is_gone {
-            changes.push(Change::Notice);
+        let executor_disconnected =
+            matches!(now.connected, Connected::Executor(number) if !now.attachments.contains(&number));
+        if executor_disconnected {
+            changes.push(Change::NoticeDisconnect);
         }
-        if now.exists && now.connected == Connected::Nobody && now.visits > 0 && !now.displaced {
+        if now.exists && now.connected == Connected::None && now.connects > 0 && !now.displaced {
             changes.push(Change::Connect);
         }
-        if now.connected == Connected::Theirs {
+        if now.connected == Connected::Application {
             changes.push(Change::Leave);
-            if now.takes > 0 && now.at < now.end {
-                changes.push(Change::Take);
+            if now.consumes > 0 && now.cursor < now.end {
+                changes.push(Change::Consume);
             }
             if !self.hub {
                 changes.push(Change::Freeze);
             }
-            if now.deaths > 0 {
-                changes.push(Change::Die);
+            if now.crashes > 0 {
+                changes.push(Change::Crash);
             }
         }
         if now.displaced {
-            changes.push(Change::Return);
+            changes.push(Change::Reconnect);
         }
         if now.dirty {
             changes.push(Change::Store);
         }
-        if now.stored.is_none() && now.connected == Connected::Nobody {
+        if now.stored.is_none() && now.connected == Connected::None {
             changes.push(Change::Close);
         }
         if now.exists && now.resets > 0 && !self.hub {
             changes.push(Change::Reset);
         }
-        if now.makes > 0 && !now.is_open() {
-            changes.push(Change::MakeAnew);
+        if now.recreations > 0 && !now.has_consumer() {
+            changes.push(Change::Recreate);
         }
         if now.publishes > 0 {
             changes.push(Change::Publish);
@@ -247,135 +256,142 @@ impl Kind for Attach {
     fn change(&self, now: &mut Subscription, change: Change) {
         match change {
             Change::Connect => {
-                now.visits -= 1;
-                now.connected = Connected::Theirs;
+                now.connects -= 1;
+                now.connected = Connected::Application;
             }
-            Change::Take => {
-                now.takes -= 1;
-                now.at += 1;
-                now.life += 1;
+            Change::Consume => {
+                now.consumes -= 1;
+                now.cursor += 1;
+                now.activity += 1;
                 now.dirty = true;
             }
             Change::Freeze => now.connected = Connected::Frozen,
-            Change::Leave => now.connected = Connected::Nobody,
-            // From here on the position is where only the owner reads it.
+            Change::Leave => now.connected = Connected::None,
+            // From now on, only the server can read the exact position.
             Change::Store => (now.dirty, now.stored) = (false, None),
-            Change::Close => (now.dirty, now.stored, now.stored_life) = (false, Some(now.at), now.life),
+            Change::Close => (now.dirty, now.stored, now.stored_activity) = (false, Some(now.cursor), now.activity),
             Change::Reset => {
                 now.resets -= 1;
-                (now.at, now.dirty) = (0, true);
-                now.life += 1;
-                // Whoever is connected is put out, we as well.
-                now.connected = Connected::Nobody;
+                (now.cursor, now.dirty) = (0, true);
+                now.activity += 1;
+                // A reset disconnects every consumer, including the executor.
+                now.connected = Connected::None;
             }
-            Change::MakeAnew => {
-                now.makes -= 1;
-                // At the beginning of what is there, or, by chance, where the former one stood.
-                (now.made, now.exists) = (now.made + 1, true);
-                now.life += 1;
-                (now.stored, now.stored_life, now.dirty) = (Some(now.at), now.life, false);
-                now.connected = Connected::Nobody;
+            Change::Recreate => {
+                now.recreations -= 1;
+                // The new subscription starts at the first available entry, which can happen to be the old position.
+                (now.generation, now.exists) = (now.generation + 1, true);
+                now.activity += 1;
+                (now.stored, now.stored_activity, now.dirty) = (Some(now.cursor), now.activity, false);
+                now.connected = Connected::None;
             }
             Change::Publish => {
                 now.publishes -= 1;
                 now.end += 1;
             }
-            Change::Die => {
-                now.deaths -= 1;
-                (now.connected, now.displaced) = (Connected::Nobody, true);
+            Change::Crash => {
+                now.crashes -= 1;
+                (now.connected, now.displaced) = (Connected::None, true);
             }
-            Change::Return => {
+            Change::Reconnect => {
                 now.displaced = false;
-                // Where somebody else is, its client tries again.
-                if now.connected == Connected::Nobody {
-                    now.connected = Connected::Theirs;
+                // While another consumer is attached, the client retries.
+                if now.connected == Connected::None {
+                    now.connected = Connected::Application;
                 } else {
                     now.displaced = true;
                 }
             }
-            Change::Notice => now.connected = Connected::Nobody,
+            Change::NoticeDisconnect => now.connected = Connected::None,
         }
     }
 
-    fn step(&self, now: &mut Subscription, who: u8, act: &Decided, step: Step) -> Next<Self> {
-        let mine = now.attachments[usize::from(who)];
+    fn step(&self, now: &mut Subscription, task: u8, decision: &Decision, step: Step) -> Next<Self> {
+        let own_attachment = now.attachments[usize::from(task)];
         match step {
-            Step::Ask if !now.exists || now.made != act.made || now.is_open() => Next::End,
-            Step::Ask => Next::Go(Step::Attach),
+            Step::Check if !now.exists || now.generation != decision.generation || now.has_consumer() => Next::End,
+            Step::Check => Next::Go(Step::Attach),
             Step::Attach if self.settled && now.displaced => Next::End,
             Step::Attach => {
                 let free = match now.connected {
-                    Connected::Nobody => true,
-                    // The broker takes a consumer that does not answer for dead; that takes it a while.
+                    Connected::None => true,
+                    // The broker evicts an unresponsive consumer, but only after a delay.
                     Connected::Frozen if !self.prompt => true,
-                    Connected::Frozen | Connected::Theirs | Connected::Ours(_) => !self.exclusive,
+                    Connected::Frozen | Connected::Application | Connected::Executor(_) => !self.exclusive,
                 };
                 if !free {
                     if now.connected == Connected::Frozen {
-                        now.connected = Connected::Nobody;
+                        now.connected = Connected::None;
                     }
                     return Next::End;
                 }
-                // Whoever is put out like that will be back.
+                // An evicted consumer reconnects.
                 now.displaced |= now.connected == Connected::Frozen;
                 let number = now.next;
                 now.next += 1;
-                now.attachments[usize::from(who)] = number;
+                now.attachments[usize::from(task)] = number;
                 if self.exclusive {
-                    now.connected = Connected::Ours(number);
+                    now.connected = Connected::Executor(number);
                 }
-                Next::Go(Step::Confirm)
+                Next::Go(Step::CheckIdentity)
             }
-            Step::Confirm if self.identity && now.made != act.made => Next::Go(Step::Detach),
-            Step::Confirm => Next::Go(Step::Stand),
-            Step::Stand if self.position && self.closed && now.at != act.from => Next::Go(Step::Detach),
-            Step::Stand if now.at >= act.to => Next::Go(Step::Detach),
-            // `Recorded::before`: where it stands goes into the record.
-            Step::Stand => Next::Go(Step::Acknowledge),
-            Step::Acknowledge => Next::Send(Acknowledge { attachment: mine, act: *act }, Step::Detach),
+            Step::CheckIdentity if self.identity && now.generation != decision.generation => Next::Go(Step::Detach),
+            Step::CheckIdentity => Next::Go(Step::CheckPosition),
+            Step::CheckPosition if self.position && self.exact_position && now.cursor != decision.from => {
+                Next::Go(Step::Detach)
+            }
+            Step::CheckPosition if now.cursor >= decision.to => Next::Go(Step::Detach),
+            // The product logs the position here (`PositionRecorder::before`).
+            Step::CheckPosition => Next::Go(Step::Acknowledge),
+            Step::Acknowledge => {
+                Next::Send(Acknowledge { attachment: own_attachment, decision: *decision }, Step::Detach)
+            }
             Step::Detach => {
-                now.detach(mine);
-                now.attachments[usize::from(who)] = 0;
+                now.detach(own_attachment);
+                now.attachments[usize::from(task)] = 0;
                 Next::End
             }
         }
     }
 
-    fn arrive(&self, now: &mut Subscription, call: Acknowledge) -> Effect {
-        let Acknowledge { attachment, act } = call;
-        if self.bound && self.exclusive && now.connected != Connected::Ours(attachment) {
+    fn apply_call(&self, now: &mut Subscription, call: Acknowledge) -> Effect {
+        let Acknowledge { attachment, decision } = call;
+        if self.bound && self.exclusive && now.connected != Connected::Executor(attachment) {
             return Effect::default();
         }
-        let to = if self.fixed { act.to } else { now.end };
-        let changed = now.exists && now.at < to;
+        let to = if self.fixed { decision.to } else { now.end };
+        let changed = now.exists && now.cursor < to;
         if !changed {
             return Effect::default();
         }
-        // It has shown a sign of life, is there now, or will be as soon as its owner is.
-        let alive = now.life != act.life || now.made != act.made || now.is_open() || now.displaced;
-        now.at = to;
+        // The subscriber was active, is connected, or will reconnect as soon as its server is back.
+        let alive = now.activity != decision.activity
+            || now.generation != decision.generation
+            || now.has_consumer()
+            || now.displaced;
+        now.cursor = to;
         now.dirty = true;
-        Effect { changed, wrong: alive || to > act.to, harm: false }
+        Effect { changed, data_loss: alive || to > decision.to, disruption: false }
     }
 
-    /// It is detached all the same.
-    fn unanswered(&self, _step: Step) -> Next<Self> {
+    /// The executor detaches even without a response.
+    fn after_timeout(&self, _step: Step) -> Next<Self> {
         Next::Go(Step::Detach)
     }
 
-    fn gone(&self, now: &mut Subscription, who: u8) {
-        // The connection ends; the owner notices later.
-        now.attachments[usize::from(who)] = 0;
+    fn disconnect(&self, now: &mut Subscription, task: u8) {
+        // The connection closes, and the server notices later.
+        now.attachments[usize::from(task)] = 0;
     }
 
-    fn calm(&self, now: &mut Subscription) {
+    fn quiesce(&self, now: &mut Subscription) {
         now.displaced = false;
         match now.connected {
-            Connected::Theirs | Connected::Frozen => now.connected = Connected::Nobody,
-            Connected::Ours(number) if !now.attachments.contains(&number) => now.connected = Connected::Nobody,
+            Connected::Application | Connected::Frozen => now.connected = Connected::None,
+            Connected::Executor(number) if !now.attachments.contains(&number) => now.connected = Connected::None,
             _ => {}
         }
-        if now.connected == Connected::Nobody {
+        if now.connected == Connected::None {
             self.change(now, Change::Close);
         }
     }
@@ -383,52 +399,60 @@ impl Kind for Attach {
 
 mod tests {
     use super::*;
-    use crate::protocol::{Guards, Protocol, RECORDED, SAFE, breaks, holds};
+    use crate::protocol::{Guards, Protocol, RECORDED, SAFE, assert_holds, assert_violates};
 
     #[test]
-    fn every_promise_holds_on_pulsar() {
-        holds("attach (Pulsar)", Protocol::new(Attach::PULSAR), &[]);
+    fn invariants_hold_on_pulsar() {
+        assert_holds("attach (Pulsar)", Protocol::new(Attach::PULSAR), &[]);
     }
 
     #[test]
     #[cfg(feature = "long")]
-    fn every_promise_holds_with_two_decisions() {
-        holds("attach (Pulsar), two decisions", Protocol::new(Attach::PULSAR).twice(), &[]);
-        holds("attach (Hedwig), two decisions", Protocol::new(Attach::HEDWIG).twice(), &[]);
+    fn invariants_hold_with_two_decisions() {
+        assert_holds("attach (Pulsar), two decisions", Protocol::new(Attach::PULSAR).with_two_decisions(), &[]);
+        assert_holds("attach (Hedwig), two decisions", Protocol::new(Attach::HEDWIG).with_two_decisions(), &[]);
     }
 
     #[test]
-    fn every_promise_holds_on_hedwig() {
-        holds("attach (Hedwig)", Protocol::new(Attach::HEDWIG), &[]);
+    fn invariants_hold_on_hedwig() {
+        assert_holds("attach (Hedwig)", Protocol::new(Attach::HEDWIG), &[]);
     }
 
     #[test]
-    fn each_guard_that_is_taken_away_breaks_a_promise() {
-        let without = |what: &str, kind| breaks(what, Protocol::new(kind), SAFE);
+    fn removing_any_guard_violates_an_invariant() {
+        let without = |what: &str, kind| assert_violates(what, Protocol::new(kind), SAFE);
         let pulsar = Attach::PULSAR;
-        without("attach that is not exclusive", Attach { exclusive: false, ..pulsar });
+        without("attach without exclusivity", Attach { exclusive: false, ..pulsar });
         without("acknowledgement without its attachment", Attach { bound: false, ..pulsar });
-        without("attach to one made anew", Attach { identity: false, ..pulsar });
-        without("attach to one that has moved", Attach { position: false, ..pulsar });
+        without("attach to a recreated subscription", Attach { identity: false, ..pulsar });
+        without("attach to a subscription that has moved", Attach { position: false, ..pulsar });
         without("acknowledgement up to the end", Attach { fixed: false, ..pulsar });
-        without("attach in the place of one that is frozen", Attach { prompt: false, ..pulsar });
-        without("attach right after an owner died", Attach { settled: false, ..Attach::HEDWIG });
-        let guarded = |guards| Protocol::new(pulsar).guarded(guards);
-        breaks("attach recorded afterwards", guarded(Guards { record: false, ..Guards::CODE }), RECORDED);
+        without("attach that evicts a frozen consumer", Attach { prompt: false, ..pulsar });
+        without("attach just after a hub crash", Attach { settled: false, ..Attach::HEDWIG });
+        let with_guards = |guards| Protocol::new(pulsar).with_guards(guards);
+        assert_violates(
+            "attach logged after the call",
+            with_guards(Guards { record: false, ..Guards::PRODUCT }),
+            RECORDED,
+        );
     }
 
-    /// The window that is left: where a node gives a lower bound only, who comes, takes something and leaves between the node's last look and
-    /// the attach is not seen.
+    /// A remaining race: if the node stores only a lower bound, the executor misses a consumer that connects,
+    /// acknowledges and disconnects between the last read of the node and the attach.
     #[test]
-    fn who_was_there_in_between_is_not_seen_where_the_node_does_not_say_where_it_stands() {
-        breaks("attach, lower bound", Protocol::new(Attach { closed: false, ..Attach::PULSAR }), SAFE);
+    fn brief_consumer_is_missed_if_only_a_lower_bound_is_stored() {
+        assert_violates("attach, lower bound", Protocol::new(Attach { exact_position: false, ..Attach::PULSAR }), SAFE);
     }
 
-    /// All that is done before the attach is no guard: whoever comes after the last look is moved.
+    /// Checks before the attach are not a guard: a consumer that connects after the last read is moved.
     #[test]
-    fn looks_alone_do_not_make_it_safe() {
+    fn revalidation_without_the_attach_is_unsafe() {
         let kind = Attach { exclusive: false, bound: false, ..Attach::PULSAR };
-        let guards = Guards { lease: true, ..Guards::CODE };
-        breaks("a second look, a lease and a fence without the attach", Protocol::new(kind).guarded(guards), SAFE);
+        let guards = Guards { lease: true, ..Guards::PRODUCT };
+        assert_violates(
+            "revalidation, a lease and a fencing token without the attach",
+            Protocol::new(kind).with_guards(guards),
+            SAFE,
+        );
     }
 }

@@ -1,58 +1,59 @@
-//! Closing a topic again that a visit has loaded: asked who is connected, then unloaded if nobody is.
+//! Unloads a topic that an action has loaded: the executor checks for clients and unloads the topic if there are none.
 //!
-//! `targets/src/pulsar/trim.rs` (`unload_if_idle`), `pulsar/act.rs` (`act`, `tidy`). The broker unloads whoever is there.
-//! No data goes: a client that connects in between is thrown off once, and connects again. What must not be is a topic that stays loaded
-//! for nobody: after a minute its broker may take it for inactive, and delete it where it has neither subscriptions nor retention.
+//! Models `unload_if_idle` in `crates/targets/src/pulsar/trim.rs`, and `Act::act` and `Act::tidy` in `pulsar/act.rs`.
+//! The broker unloads a topic even if it has clients. No data is lost: a client that connects after the check is
+//! disconnected once and reconnects. A topic must not stay loaded without clients, because after 1 minute the broker
+//! may consider it inactive and delete it if it has neither subscriptions nor retention.
 
-use crate::protocol::{Effect, Kind, Next};
+use crate::protocol::{ActionKind, Effect, Next};
 
-/// What is done.
+/// The guards of the action, and one assumption about timing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Close {
-    /// Who is connected is asked first.
-    pub(crate) asks: bool,
-    /// What a crash left open is closed when its intent is judged.
+    /// Check for clients before unloading.
+    pub(crate) checks_clients: bool,
+    /// After a crash, unload the topic when its open intent is closed.
     pub(crate) tidies: bool,
-    /// The minute may pass while nobody of us is at work.
-    pub(crate) minute: bool,
+    /// The broker's inactivity timeout may expire while no executor is working on the topic.
+    pub(crate) inactivity_timeout: bool,
 }
 
 impl Close {
-    /// As in the code.
-    pub(crate) const CODE: Close = Close { asks: true, tidies: true, minute: false };
+    /// The product's behaviour.
+    pub(crate) const PRODUCT: Close = Close { checks_clients: true, tidies: true, inactivity_timeout: false };
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Topic {
-    /// What a trim would free.
+    /// Whether a trim would free data.
     due: bool,
     loaded: bool,
     deleted: bool,
-    /// Tasks that are visiting it.
-    visiting: [bool; 2],
+    /// The tasks that are working on the topic.
+    working: [bool; 2],
     connected: bool,
-    comes: u8,
+    connects: u8,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Look {
+pub(crate) struct Observation {
     due: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Call {
     Trim,
-    /// How many might yet come when it was asked who is there.
+    /// `connects` is the number of remaining client connections at the time of the check.
     Unload {
-        comes: u8,
+        connects: u8,
     },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Change {
-    Come,
+    Connect,
     Leave,
-    /// The broker takes it for inactive.
+    /// The broker deletes the topic as inactive.
     Inactive,
 }
 
@@ -60,17 +61,17 @@ pub(crate) enum Change {
 pub(crate) enum Step {
     #[default]
     Trim,
-    Ask,
+    CheckClients,
     Unload {
-        comes: u8,
+        connects: u8,
     },
     Closed,
 }
 
-impl Kind for Close {
+impl ActionKind for Close {
     type World = Topic;
-    type Look = Look;
-    type Act = ();
+    type Observation = Observation;
+    type Decision = ();
     type Step = Step;
     type Call = Call;
     type Change = Change;
@@ -78,80 +79,80 @@ impl Kind for Close {
     const ONE_EFFECT: bool = false;
 
     fn world(&self) -> Topic {
-        Topic { due: true, loaded: false, deleted: false, visiting: [false; 2], connected: false, comes: 1 }
+        Topic { due: true, loaded: false, deleted: false, working: [false; 2], connected: false, connects: 1 }
     }
 
-    fn read(&self, topic: &Topic, _part: u8, look: &mut Look) {
-        look.due = topic.due && !topic.deleted;
+    fn read(&self, topic: &Topic, _part: u8, observation: &mut Observation) {
+        observation.due = topic.due && !topic.deleted;
     }
 
-    fn decide(&self, look: &Look) -> Option<()> {
-        look.due.then_some(())
+    fn decide(&self, observation: &Observation) -> Option<()> {
+        observation.due.then_some(())
     }
 
     fn changes(&self, topic: &Topic, changes: &mut Vec<Change>) {
-        if topic.comes > 0 && !topic.connected {
-            changes.push(Change::Come);
+        if topic.connects > 0 && !topic.connected {
+            changes.push(Change::Connect);
         }
         if topic.connected {
             changes.push(Change::Leave);
         }
-        if self.minute && topic.loaded && !topic.connected && topic.visiting == [false; 2] {
+        if self.inactivity_timeout && topic.loaded && !topic.connected && topic.working == [false; 2] {
             changes.push(Change::Inactive);
         }
     }
 
     fn change(&self, topic: &mut Topic, change: Change) {
         match change {
-            Change::Come => {
-                topic.comes -= 1;
+            Change::Connect => {
+                topic.connects -= 1;
                 (topic.connected, topic.loaded, topic.deleted) = (true, true, false);
             }
-            // Whoever loaded it by using it has used it; what its broker does with it is its own affair.
+            // A topic that a client loaded is the broker's responsibility.
             Change::Leave => (topic.connected, topic.loaded) = (false, false),
             Change::Inactive => topic.deleted = true,
         }
     }
 
-    fn step(&self, topic: &mut Topic, who: u8, _act: &(), step: Step) -> Next<Self> {
+    fn step(&self, topic: &mut Topic, task: u8, _decision: &(), step: Step) -> Next<Self> {
         match step {
             Step::Trim => {
-                topic.visiting[usize::from(who)] = true;
-                Next::Send(Call::Trim, Step::Ask)
+                topic.working[usize::from(task)] = true;
+                Next::Send(Call::Trim, Step::CheckClients)
             }
-            Step::Ask if self.asks && topic.connected => Next::Go(Step::Closed),
-            Step::Ask => Next::Go(Step::Unload { comes: topic.comes }),
-            Step::Unload { comes } => Next::Send(Call::Unload { comes }, Step::Closed),
+            Step::CheckClients if self.checks_clients && topic.connected => Next::Go(Step::Closed),
+            Step::CheckClients => Next::Go(Step::Unload { connects: topic.connects }),
+            Step::Unload { connects } => Next::Send(Call::Unload { connects }, Step::Closed),
             Step::Closed => {
-                topic.visiting[usize::from(who)] = false;
+                topic.working[usize::from(task)] = false;
                 Next::End
             }
         }
     }
 
-    fn arrive(&self, topic: &mut Topic, call: Call) -> Effect {
+    fn apply_call(&self, topic: &mut Topic, call: Call) -> Effect {
         match call {
             Call::Trim => {
                 let changed = topic.due && !topic.deleted;
                 (topic.due, topic.loaded) = (false, topic.loaded || !topic.deleted);
                 Effect { changed, ..Effect::default() }
             }
-            Call::Unload { comes } => {
-                // Who is thrown off connects again. Who had been there all along should not have been.
-                let harm = topic.connected;
+            Call::Unload { connects } => {
+                // A disconnected client reconnects. Disconnecting one that was connected at the check is a violation.
+                let disruption = topic.connected;
                 topic.loaded = topic.connected;
-                Effect { harm, wrong: harm && topic.comes == comes, ..Effect::default() }
+                Effect { disruption, data_loss: disruption && topic.connects == connects, ..Effect::default() }
             }
         }
     }
 
-    /// Also after a call that failed: it may have loaded the topic.
-    fn unanswered(&self, step: Step) -> Next<Self> {
+    /// The unload also follows a failed call, which may have loaded the topic.
+    fn after_timeout(&self, step: Step) -> Next<Self> {
         Next::Go(step)
     }
 
-    fn gone(&self, topic: &mut Topic, who: u8) {
-        topic.visiting[usize::from(who)] = false;
+    fn disconnect(&self, topic: &mut Topic, task: u8) {
+        topic.working[usize::from(task)] = false;
     }
 
     fn tidy(&self, topic: &mut Topic) {
@@ -160,51 +161,59 @@ impl Kind for Close {
         }
     }
 
-    fn calm(&self, topic: &mut Topic) {
+    fn quiesce(&self, topic: &mut Topic) {
         if topic.connected {
             self.change(topic, Change::Leave);
         }
     }
 
-    fn left(&self, topic: &Topic) -> bool {
+    fn has_due_work(&self, topic: &Topic) -> bool {
         topic.deleted || topic.loaded || topic.due
     }
 }
 
 mod tests {
     use super::*;
-    use crate::protocol::{Action, DONE, Faults, Protocol, SAFE, UNHARMED, breaks, holds};
+    use crate::protocol::{DONE, Faults, Protocol, SAFE, Transition, UNDISTURBED, assert_holds, assert_violates};
 
     fn model(kind: Close) -> Protocol<Close> {
         let model = Protocol::new(kind);
-        Protocol { faults: Faults { silent: 0, ..model.faults }, late: false, ..model }
+        Protocol { faults: Faults { timeouts: 0, ..model.faults }, late_calls: false, ..model }
     }
 
-    /// `nothing is gone that somebody needs` says here: nobody is thrown off who was there when it was asked. And what is done in the end
-    /// is that the topic is closed again.
+    /// Here `SAFE` means that no client that was connected at the check is disconnected, and `DONE` means that the
+    /// topic ends up unloaded.
     #[test]
-    fn what_was_opened_is_closed_and_who_was_there_stays() {
-        holds("close", model(Close::CODE), &[UNHARMED]);
+    fn loaded_topic_is_unloaded_unless_it_has_clients() {
+        assert_holds("close", model(Close::PRODUCT), &[UNDISTURBED]);
     }
 
-    /// The window that is left, without loss: who connects between the question and the call connects once more.
+    /// A remaining race, without data loss: a client that connects between the check and the unload must reconnect.
     #[test]
-    fn who_connects_in_between_is_thrown_off_once() {
-        let steps = breaks("close, window", model(Close::CODE), UNHARMED);
-        assert!(steps.contains(&Action::Change(Change::Come)), "{steps:?}");
+    fn client_that_connects_after_the_check_is_disconnected() {
+        let steps = assert_violates("close, race", model(Close::PRODUCT), UNDISTURBED);
+        assert!(steps.contains(&Transition::Change(Change::Connect)), "{steps:?}");
     }
 
     #[test]
-    fn each_guard_that_is_taken_away_breaks_a_promise() {
-        breaks("close without asking", model(Close { asks: false, ..Close::CODE }), SAFE);
-        breaks("close without tidying", model(Close { tidies: false, ..Close::CODE }), DONE);
+    fn removing_any_guard_violates_an_invariant() {
+        assert_violates(
+            "close without checking for clients",
+            model(Close { checks_clients: false, ..Close::PRODUCT }),
+            SAFE,
+        );
+        assert_violates("close without cleanup after a crash", model(Close { tidies: false, ..Close::PRODUCT }), DONE);
     }
 
-    /// The windows that are left for a topic that has neither subscriptions nor retention: an executor that is killed in the middle of a
-    /// visit and stays away for longer than its broker waits, and a call that loads the topic after it was closed.
+    /// The remaining races for a topic without subscriptions or retention: an executor is killed during the action and
+    /// stays down beyond the broker's inactivity timeout, or a late call loads the topic after the unload.
     #[test]
-    fn a_topic_stays_open_if_its_visitor_dies_for_long_or_a_call_comes_late() {
-        breaks("close, dead for a minute", model(Close { minute: true, ..Close::CODE }), DONE);
-        breaks("close, a late call", Protocol { late: true, ..model(Close::CODE) }, DONE);
+    fn topic_stays_loaded_after_a_long_outage_or_a_late_call() {
+        assert_violates(
+            "close, executor down for 1 minute",
+            model(Close { inactivity_timeout: true, ..Close::PRODUCT }),
+            DONE,
+        );
+        assert_violates("close, a late call", Protocol { late_calls: true, ..model(Close::PRODUCT) }, DONE);
     }
 }

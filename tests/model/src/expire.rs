@@ -1,55 +1,55 @@
-//! Expire: the broker moves a subscription over messages that are older than a number of seconds, as they are at the moment of the call.
+//! Pulsar expiry: the broker moves a subscription past the messages that are older than a given age at the time of the
+//! call.
 //!
-//! The broker uses the caller's number and checks no policy. The model's read is therefore the confirmation with the
-//! broker (`targets/src/pulsar/confirm.rs`), not the metadata, which can have another TTL.
+//! The broker uses the caller's age and checks no policy. The model's read is therefore the confirmation with the
+//! broker (`crates/targets/src/pulsar/confirm.rs`), not the metadata, which can have another TTL.
 
-use crate::protocol::{Effect, Kind, Next};
+use crate::protocol::{ActionKind, Effect, Next};
 
-/// Messages that were there from the beginning; one more may come.
+/// The initial number of messages. One more may be published.
 const MESSAGES: u8 = 2;
 
-/// What the call says.
+/// What the call requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum By {
-    /// Expire what is older than this: Pulsar.
+pub(crate) enum Request {
+    /// Expire messages older than the TTL, as the product does.
     Age,
     /// The same, with an outdated TTL that the broker did not confirm.
     UnconfirmedAge,
-    /// Skip everything, whatever that is by then.
+    /// Skip all messages that exist when the call arrives.
     All,
 }
 
-/// A topic with a time to live, and a subscription.
+/// A topic with a TTL and one subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Expire {
-    /// What the call says.
-    pub(crate) by: By,
-    /// Whether somebody may raise the time to live meanwhile.
+    pub(crate) request: Request,
+    /// Whether an operator may raise the TTL concurrently.
     pub(crate) raised: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Topic {
-    /// Messages older than the short and the long time to live, and messages in all.
+    /// The number of messages older than the short TTL and the long TTL.
     older: [u8; 2],
     end: u8,
     cursor: u8,
     stored: u8,
-    /// Which of the two holds.
+    /// The TTL in force, as an index into `older`.
     ttl: u8,
     raises: u8,
-    takes: u8,
+    consumes: u8,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Look {
+pub(crate) struct Observation {
     stored: u8,
     older: u8,
     ttl: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Decided {
+pub(crate) struct Decision {
     from: u8,
     to: u8,
     ttl: u8,
@@ -71,12 +71,12 @@ pub(crate) enum Step {
     Called,
 }
 
-impl Kind for Expire {
+impl ActionKind for Expire {
     type World = Topic;
-    type Look = Look;
-    type Act = Decided;
+    type Observation = Observation;
+    type Decision = Decision;
     type Step = Step;
-    /// The time to live.
+    /// The TTL.
     type Call = u8;
     type Change = Change;
 
@@ -88,20 +88,20 @@ impl Kind for Expire {
             end: MESSAGES,
             cursor: 0,
             stored: 0,
-            ttl: u8::from(self.by == By::UnconfirmedAge),
+            ttl: u8::from(self.request == Request::UnconfirmedAge),
             raises: u8::from(self.raised),
-            takes: 1,
+            consumes: 1,
         }
     }
 
-    fn read(&self, topic: &Topic, _part: u8, look: &mut Look) {
-        let ttl = if self.by == By::UnconfirmedAge { 0 } else { topic.ttl };
-        *look = Look { stored: topic.stored, older: topic.older[usize::from(ttl)], ttl };
+    fn read(&self, topic: &Topic, _part: u8, observation: &mut Observation) {
+        let ttl = if self.request == Request::UnconfirmedAge { 0 } else { topic.ttl };
+        *observation = Observation { stored: topic.stored, older: topic.older[usize::from(ttl)], ttl };
     }
 
-    fn decide(&self, look: &Look) -> Option<Decided> {
-        let Look { stored, older, ttl } = *look;
-        (older > stored).then_some(Decided { from: stored, to: older, ttl })
+    fn decide(&self, observation: &Observation) -> Option<Decision> {
+        let Observation { stored, older, ttl } = *observation;
+        (older > stored).then_some(Decision { from: stored, to: older, ttl })
     }
 
     fn changes(&self, topic: &Topic, changes: &mut Vec<Change>) {
@@ -111,7 +111,7 @@ impl Kind for Expire {
         if topic.end == MESSAGES {
             changes.push(Change::Publish);
         }
-        if topic.takes > 0 && topic.cursor < topic.end {
+        if topic.consumes > 0 && topic.cursor < topic.end {
             changes.push(Change::Consume);
         }
         if topic.stored != topic.cursor {
@@ -124,70 +124,78 @@ impl Kind for Expire {
 
     fn change(&self, topic: &mut Topic, change: Change) {
         match change {
-            // What is older than the short one now is older than the long one then.
+            // Messages older than the short TTL become older than the long TTL.
             Change::Time => topic.older = [(topic.older[0] + 1).min(MESSAGES), topic.older[0]],
             Change::Publish => topic.end += 1,
-            Change::Consume => (topic.cursor, topic.takes) = (topic.cursor + 1, 0),
+            Change::Consume => (topic.cursor, topic.consumes) = (topic.cursor + 1, 0),
             Change::Store => topic.stored = topic.cursor,
             Change::Raise => (topic.ttl, topic.raises) = (1, 0),
         }
     }
 
-    fn step(&self, _topic: &mut Topic, _who: u8, act: &Decided, step: Step) -> Next<Self> {
+    fn step(&self, _topic: &mut Topic, _task: u8, decision: &Decision, step: Step) -> Next<Self> {
         match step {
-            Step::Call => Next::Send(act.ttl, Step::Called),
+            Step::Call => Next::Send(decision.ttl, Step::Called),
             Step::Called => Next::End,
         }
     }
 
-    fn arrive(&self, topic: &mut Topic, ttl: u8) -> Effect {
-        let to = match self.by {
-            By::Age | By::UnconfirmedAge => topic.older[usize::from(ttl)],
-            By::All => topic.end,
+    fn apply_call(&self, topic: &mut Topic, ttl: u8) -> Effect {
+        let to = match self.request {
+            Request::Age | Request::UnconfirmedAge => topic.older[usize::from(ttl)],
+            Request::All => topic.end,
         };
         let changed = to > topic.cursor;
         topic.cursor = topic.cursor.max(to);
-        Effect { changed, wrong: changed && to > topic.older[usize::from(topic.ttl)], harm: false }
+        Effect { changed, data_loss: changed && to > topic.older[usize::from(topic.ttl)], disruption: false }
     }
 
-    fn calm(&self, topic: &mut Topic) {
+    fn quiesce(&self, topic: &mut Topic) {
         topic.stored = topic.cursor;
     }
 }
 
 mod tests {
     use super::*;
-    use crate::protocol::{Action, DUE, Guards, Protocol, RECORDED, SAFE, breaks, holds};
+    use crate::protocol::{DUE, Guards, Protocol, RECORDED, SAFE, Transition, assert_holds, assert_violates};
 
-    fn model(by: By, raised: bool) -> Protocol<Expire> {
-        Protocol::new(Expire { by, raised })
+    fn model(request: Request, raised: bool) -> Protocol<Expire> {
+        Protocol::new(Expire { request, raised })
     }
 
     #[test]
-    fn every_promise_holds_while_the_time_to_live_stays() {
-        holds("expire", model(By::Age, false), &[]);
+    fn invariants_hold_while_the_ttl_is_unchanged() {
+        assert_holds("expire", model(Request::Age, false), &[]);
     }
 
     #[test]
     #[cfg(feature = "long")]
-    fn every_promise_holds_with_two_decisions() {
-        holds("expire, two decisions", model(By::Age, false).twice(), &[]);
+    fn invariants_hold_with_two_decisions() {
+        assert_holds("expire, two decisions", model(Request::Age, false).with_two_decisions(), &[]);
     }
 
     #[test]
-    fn each_guard_that_is_taken_away_breaks_a_promise() {
-        breaks("expire without the broker's confirmation", model(By::UnconfirmedAge, false), SAFE);
-        breaks("expire without an age", model(By::All, false), SAFE);
-        let guarded = |guards| model(By::Age, false).guarded(guards);
-        breaks("expire without a second look", guarded(Guards { look_again: false, ..Guards::CODE }), DUE);
-        breaks("expire recorded afterwards", guarded(Guards { record: false, ..Guards::CODE }), RECORDED);
+    fn removing_any_guard_violates_an_invariant() {
+        assert_violates("expire without the broker's confirmation", model(Request::UnconfirmedAge, false), SAFE);
+        assert_violates("expire without an age", model(Request::All, false), SAFE);
+        let with_guards = |guards| model(Request::Age, false).with_guards(guards);
+        assert_violates(
+            "expire without revalidation",
+            with_guards(Guards { revalidate: false, ..Guards::PRODUCT }),
+            DUE,
+        );
+        assert_violates(
+            "expire logged after the call",
+            with_guards(Guards { record: false, ..Guards::PRODUCT }),
+            RECORDED,
+        );
     }
 
-    /// The window that is left: a time to live that is raised between the last look and the call is not seen.
+    /// A remaining race: the executor misses a TTL that is raised between its last read and the call.
     #[test]
-    fn a_time_to_live_that_is_raised_in_between_is_not_seen() {
-        let steps = breaks("expire, time to live raised", model(By::Age, true), SAFE);
-        let raised = steps.iter().position(|step| *step == Action::Change(Change::Raise));
+    fn ttl_raised_after_revalidation_is_missed() {
+        let steps = assert_violates("expire, TTL raised", model(Request::Age, true), SAFE);
+        let raised = steps.iter().position(|step| *step == Transition::Change(Change::Raise));
         assert!(raised.is_some_and(|at| at + 1 < steps.len()), "{steps:?}");
     }
 }

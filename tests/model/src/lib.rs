@@ -1,12 +1,13 @@
-//! A model of how decisions are carried out: scans, redelivery, crashes, leases, and what owners do meanwhile. For each kind of act every
-//! order in which things can happen is tried, for small sizes: two executors, two decisions and an eager world.
+//! An exhaustive model of how decisions are executed: scans, redelivery, crashes, leases and concurrent changes on the
+//! server. For each kind of action it explores every interleaving, with two executors and up to two decisions.
 //!
-//! [`protocol`] is what all acts have in common: the bus, `workers/trimtab/src/workers/executor.rs` and its journal. The other modules are
-//! the owners and what is called there; [`scans`] is the lease, the fencing number and the gate of a scan. Each says which code it
-//! models. `README.md` lists the tests that check the model's assumptions against that code.
+//! [`protocol`] models what all actions share: the bus, the executor (`workers/executor`) and its audit log. [`scans`]
+//! models the lease, fencing token and gate of a scan. Each other module models one server and the calls made to it.
+//! Every module names the product code that it models.
 //!
-//! Three kinds of tests: that the promises hold in all states; that each guard that is taken away breaks one; and what guards that are
-//! often trusted (a lease, a fencing number, a second look) do not do. `docs/safety.md` has the results.
+//! The tests show that the invariants hold in every state, that removing any guard violates one, and that a lease, a
+//! fencing token and revalidation do not make a call safe. `tests/model/README.md` has the results and lists the tests
+//! that check the model's assumptions against the product.
 
 #[cfg(test)]
 mod attach;

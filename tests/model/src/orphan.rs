@@ -1,110 +1,112 @@
-//! Deleting a ledger that nothing names: one transaction, conditional on the ledger's node and on every node that might name it.
+//! Deletes an unreferenced ledger in one transaction that is conditional on the ledger's node and on every node that
+//! could reference it.
 //!
-//! `targets/src/bookkeeper/look.rs` (`observe`, read by read), `bookkeeper/act.rs` (`LedgerAct::delete`, `guarded`). A node that is there
-//! is checked by its version; one that is not is made and deleted in the same transaction, which fails where it is there. How old a
-//! ledger must be (`policy/src/orphan.rs`) is what keeps one that its maker has not listed yet.
+//! Models `read_candidate` in `crates/targets/src/bookkeeper/revalidate.rs`, read by read, `LedgerAct::delete` in
+//! `bookkeeper/act.rs` and `conditions` in `bookkeeper/guards.rs`. An existing node is checked by its version. An
+//! absent node is created and deleted in the same transaction, which fails if the node exists. The minimum age
+//! (`crates/policy/src/orphan.rs`) protects a ledger that its creator has not listed yet.
 
-use crate::protocol::{Effect, Kind, Next};
+use crate::protocol::{ActionKind, Effect, Next};
 
-/// What the transaction is conditional on, and how old a ledger must be.
+/// The conditions of the transaction, the minimum age and the initial state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Orphan {
-    /// The ledger's own version.
-    pub(crate) itself: bool,
-    /// The version of the node that might name it.
-    pub(crate) named: bool,
-    /// That another one is not there.
+    /// Check the version of the ledger's node.
+    pub(crate) ledger_version: bool,
+    /// Check the version of the node that could reference the ledger.
+    pub(crate) list_version: bool,
+    /// Check that an absent node is still absent.
     pub(crate) absent: bool,
-    /// Only what is older than its maker may take to list it.
-    pub(crate) grace: bool,
-    /// Version that the ledger's node begins with: 0 is one that nobody closed.
+    /// Require the ledger to be older than the time that its creator may take to list it.
+    pub(crate) min_age: bool,
+    /// The initial version of the ledger's node. A ledger that was never closed has version 0.
     pub(crate) version: u8,
-    /// Whether a person may bring it back.
+    /// Whether an operator may undo the deletion.
     pub(crate) undo: bool,
 }
 
 impl Orphan {
-    /// As in the code.
-    pub(crate) const CODE: Orphan =
-        Orphan { itself: true, named: true, absent: true, grace: true, version: 1, undo: false };
+    /// The product's guards.
+    pub(crate) const PRODUCT: Orphan =
+        Orphan { ledger_version: true, list_version: true, absent: true, min_age: true, version: 1, undo: false };
 }
 
-/// Who made the ledger.
+/// The state of the client that created the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Maker {
-    /// Has made it and will list it.
+enum Creator {
+    /// The creator has yet to list the ledger.
     Busy,
-    /// Has listed it, or is dead.
+    /// The creator has listed the ledger or has crashed.
     Gone,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Store {
-    /// How often it was made, and its version.
+    /// How many times the ledger's node was recreated, and its version.
     ledger: Option<(u8, u8)>,
-    maker: Maker,
+    creator: Creator,
     old: bool,
-    /// A topic's list: its version, and whether it names the ledger.
+    /// The version of a topic's ledger list. `listed` is whether the list references the ledger.
     list: u8,
-    named: bool,
-    /// A cursor's node that might be made, naming it.
+    listed: bool,
+    /// Whether a cursor's node that references the ledger exists.
     cursor: bool,
-    /// How often somebody may yet write the ledger, or the list without naming it; name it; bring it back.
+    /// This and the following fields bound how often each [`Change`] may still occur.
     writes: u8,
-    names: u8,
+    references: u8,
     undos: u8,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Look {
+pub(crate) struct Observation {
     ledger: Option<(u8, u8)>,
     old: bool,
     list: u8,
-    named: bool,
+    listed: bool,
     cursor: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Decided {
+pub(crate) struct Decision {
     ledger: (u8, u8),
     list: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Change {
-    /// The maker lists it.
+    /// The creator lists the ledger.
     List,
-    /// The maker dies.
-    Die,
-    /// Time passes: more than a maker takes.
+    /// The creator crashes.
+    Crash,
+    /// More time passes than a creator needs to list a ledger.
     Age,
-    /// Somebody names it in the list.
-    Name,
-    /// Somebody makes the node, naming it.
-    Make,
-    /// Somebody writes the list, naming nothing.
+    /// A client adds the ledger to the list.
+    AddToList,
+    /// A client creates a cursor's node that references the ledger.
+    CreateCursor,
+    /// A client writes the list without adding the ledger.
     Write,
-    /// Somebody writes the ledger's node: it is used.
+    /// A client uses the ledger and writes its node.
     Use,
-    /// A person brings it back.
+    /// An operator undoes the deletion.
     Undo,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
-    /// The ledger's node once more, then the evidence into the record.
+    /// Read the ledger's node again and log the evidence.
     #[default]
-    Again,
+    Reread,
     Commit,
     Committed,
 }
 
-impl Kind for Orphan {
+impl ActionKind for Orphan {
     type World = Store;
-    type Look = Look;
-    type Act = Decided;
+    type Observation = Observation;
+    type Decision = Decision;
     type Step = Step;
-    type Call = Decided;
+    type Call = Decision;
     type Change = Change;
 
     const READS: u8 = 3;
@@ -112,44 +114,44 @@ impl Kind for Orphan {
     fn world(&self) -> Store {
         Store {
             ledger: Some((0, self.version)),
-            maker: Maker::Busy,
+            creator: Creator::Busy,
             old: false,
             list: 0,
-            named: false,
+            listed: false,
             cursor: false,
             writes: u8::from(!self.undo),
-            names: 1,
+            references: 1,
             undos: u8::from(self.undo),
         }
     }
 
-    fn read(&self, store: &Store, part: u8, look: &mut Look) {
+    fn read(&self, store: &Store, part: u8, observation: &mut Observation) {
         match part {
-            0 => (look.ledger, look.old) = (store.ledger, store.old),
-            1 => (look.list, look.named) = (store.list, store.named),
-            _ => look.cursor = store.cursor,
+            0 => (observation.ledger, observation.old) = (store.ledger, store.old),
+            1 => (observation.list, observation.listed) = (store.list, store.listed),
+            _ => observation.cursor = store.cursor,
         }
     }
 
-    fn decide(&self, look: &Look) -> Option<Decided> {
-        let ledger = look.ledger?;
-        let orphan = !look.named && !look.cursor && (look.old || !self.grace);
-        orphan.then_some(Decided { ledger, list: look.list })
+    fn decide(&self, observation: &Observation) -> Option<Decision> {
+        let ledger = observation.ledger?;
+        let orphan = !observation.listed && !observation.cursor && (observation.old || !self.min_age);
+        orphan.then_some(Decision { ledger, list: observation.list })
     }
 
-    fn same(&self, was: &Decided, is: &Decided) -> bool {
-        was.ledger == is.ledger
+    fn is_same_decision(&self, previous: &Decision, current: &Decision) -> bool {
+        previous.ledger == current.ledger
     }
 
     fn changes(&self, store: &Store, changes: &mut Vec<Change>) {
-        if store.maker == Maker::Busy {
-            changes.extend([Change::List, Change::Die]);
+        if store.creator == Creator::Busy {
+            changes.extend([Change::List, Change::Crash]);
         } else if !store.old {
             changes.push(Change::Age);
         }
-        // Nobody names a ledger that is not there.
-        if store.ledger.is_some() && store.names > 0 {
-            changes.extend([Change::Name, Change::Make]);
+        // A deleted ledger gains no references.
+        if store.ledger.is_some() && store.references > 0 {
+            changes.extend([Change::AddToList, Change::CreateCursor]);
         }
         if store.writes > 0 {
             changes.push(Change::Write);
@@ -165,17 +167,17 @@ impl Kind for Orphan {
     fn change(&self, store: &mut Store, change: Change) {
         match change {
             Change::List => {
-                store.maker = Maker::Gone;
-                (store.named, store.list) = (true, store.list + 1);
+                store.creator = Creator::Gone;
+                (store.listed, store.list) = (true, store.list + 1);
             }
-            Change::Die => store.maker = Maker::Gone,
+            Change::Crash => store.creator = Creator::Gone,
             Change::Age => store.old = true,
-            Change::Name => {
-                store.names -= 1;
-                (store.named, store.list) = (true, store.list + 1);
+            Change::AddToList => {
+                store.references -= 1;
+                (store.listed, store.list) = (true, store.list + 1);
             }
-            Change::Make => {
-                store.names -= 1;
+            Change::CreateCursor => {
+                store.references -= 1;
                 store.cursor = true;
             }
             Change::Write => {
@@ -184,9 +186,9 @@ impl Kind for Orphan {
             }
             Change::Use => {
                 store.writes -= 1;
-                store.ledger = store.ledger.map(|(made, version)| (made, version + 1));
+                store.ledger = store.ledger.map(|(generation, version)| (generation, version + 1));
             }
-            // Made anew, so from version 0.
+            // A recreated node starts at version 0.
             Change::Undo => {
                 store.undos -= 1;
                 store.ledger = Some((1, 0));
@@ -194,78 +196,84 @@ impl Kind for Orphan {
         }
     }
 
-    fn step(&self, store: &mut Store, _who: u8, act: &Decided, step: Step) -> Next<Self> {
+    fn step(&self, store: &mut Store, _task: u8, decision: &Decision, step: Step) -> Next<Self> {
         match step {
-            Step::Again if self.itself && store.ledger != Some(act.ledger) => Next::End,
-            Step::Again => Next::Go(Step::Commit),
-            Step::Commit => Next::Send(*act, Step::Committed),
+            Step::Reread if self.ledger_version && store.ledger != Some(decision.ledger) => Next::End,
+            Step::Reread => Next::Go(Step::Commit),
+            Step::Commit => Next::Send(*decision, Step::Committed),
             Step::Committed => Next::End,
         }
     }
 
-    fn arrive(&self, store: &mut Store, call: Decided) -> Effect {
-        // Of itself only the version is a condition that ZooKeeper knows, not when it was made.
-        let same = store.ledger.is_some_and(|(_, version)| version == call.ledger.1);
-        let refused =
-            (self.itself && !same) || (self.named && store.list != call.list) || (self.absent && store.cursor);
+    fn apply_call(&self, store: &mut Store, call: Decision) -> Effect {
+        // ZooKeeper can condition a transaction on a node's version, but not on its creation time.
+        let unchanged = store.ledger.is_some_and(|(_, version)| version == call.ledger.1);
+        let refused = (self.ledger_version && !unchanged)
+            || (self.list_version && store.list != call.list)
+            || (self.absent && store.cursor);
         let Some(ledger) = store.ledger.filter(|_| !refused) else { return Effect::default() };
         store.ledger = None;
-        let needed = store.named || store.cursor || store.maker == Maker::Busy || ledger != call.ledger;
-        Effect { changed: true, wrong: needed, harm: false }
+        let needed = store.listed || store.cursor || store.creator == Creator::Busy || ledger != call.ledger;
+        Effect { changed: true, data_loss: needed, disruption: false }
     }
 }
 
 mod tests {
     use super::*;
-    use crate::protocol::{Action, Faults, Guards, Protocol, RECORDED, SAFE, breaks, holds};
+    use crate::protocol::{Faults, Guards, Protocol, RECORDED, SAFE, Transition, assert_holds, assert_violates};
 
     #[test]
-    fn every_promise_holds() {
-        holds("orphan", Protocol::new(Orphan::CODE), &[]);
-        let faults = Faults { crashes: 1, again: 1, lost: 0, silent: 0 };
-        holds("orphan, two decisions", Protocol { faults, ..Protocol::new(Orphan::CODE).twice() }, &[]);
+    fn invariants_hold() {
+        assert_holds("orphan", Protocol::new(Orphan::PRODUCT), &[]);
+        let faults = Faults { crashes: 1, redeliveries: 1, lost: 0, timeouts: 0 };
+        assert_holds(
+            "orphan, two decisions",
+            Protocol { faults, ..Protocol::new(Orphan::PRODUCT).with_two_decisions() },
+            &[],
+        );
     }
 
     #[test]
     #[cfg(feature = "long")]
-    fn every_promise_holds_with_two_decisions_and_every_fault() {
-        holds("orphan, two decisions, every fault", Protocol::new(Orphan::CODE).twice(), &[]);
+    fn invariants_hold_with_two_decisions_and_every_fault() {
+        assert_holds("orphan, two decisions, every fault", Protocol::new(Orphan::PRODUCT).with_two_decisions(), &[]);
     }
 
-    /// One that was brought back is not deleted by what was on its way: it is made anew, in another version.
+    /// A call that is still in flight does not delete a restored ledger, because the recreated node has another
+    /// version.
     #[test]
-    fn every_promise_holds_when_a_person_brings_it_back() {
-        let kind = Orphan { undo: true, ..Orphan::CODE };
-        holds("orphan, brought back", Protocol::new(kind), &[]);
+    fn invariants_hold_when_a_deletion_is_undone() {
+        let kind = Orphan { undo: true, ..Orphan::PRODUCT };
+        assert_holds("orphan, restored", Protocol::new(kind), &[]);
     }
 
     #[test]
-    fn each_guard_that_is_taken_away_breaks_a_promise() {
-        let code = Orphan::CODE;
-        let without = |what: &str, kind| breaks(what, Protocol::new(kind), SAFE);
-        without("orphan, its own version unchecked", Orphan { itself: false, ..code });
-        without("orphan, a node that names it unchecked", Orphan { named: false, ..code });
-        without("orphan, a node that is not there unchecked", Orphan { absent: false, ..code });
-        without("orphan, however young", Orphan { grace: false, ..code });
-        let guards = Guards { record: false, ..Guards::CODE };
-        breaks("orphan recorded afterwards", Protocol::new(code).guarded(guards), RECORDED);
+    fn removing_any_guard_violates_an_invariant() {
+        let code = Orphan::PRODUCT;
+        let without = |what: &str, kind| assert_violates(what, Protocol::new(kind), SAFE);
+        without("orphan, its own version unchecked", Orphan { ledger_version: false, ..code });
+        without("orphan, referencing node unchecked", Orphan { list_version: false, ..code });
+        without("orphan, absent node unchecked", Orphan { absent: false, ..code });
+        without("orphan without a minimum age", Orphan { min_age: false, ..code });
+        let guards = Guards { record: false, ..Guards::PRODUCT };
+        assert_violates("orphan logged after the call", Protocol::new(code).with_guards(guards), RECORDED);
     }
 
-    /// A second look finds nothing that the transaction does not, and replaces none of its conditions.
+    /// Revalidation detects nothing that the transaction does not, and replaces none of its conditions.
     #[test]
-    fn the_conditional_call_needs_no_second_look() {
-        let guards = Guards { look_again: false, key: false, ..Guards::CODE };
-        holds("orphan, conditional call alone", Protocol::new(Orphan::CODE).guarded(guards), &[]);
-        let kind = Orphan { itself: false, named: false, absent: false, ..Orphan::CODE };
-        breaks("orphan, second look alone", Protocol::new(kind), SAFE);
+    fn conditional_call_needs_no_revalidation() {
+        let guards = Guards { revalidate: false, one_per_resource: false, ..Guards::PRODUCT };
+        assert_holds("orphan, conditional call alone", Protocol::new(Orphan::PRODUCT).with_guards(guards), &[]);
+        let kind = Orphan { ledger_version: false, list_version: false, absent: false, ..Orphan::PRODUCT };
+        assert_violates("orphan, revalidation alone", Protocol::new(kind), SAFE);
     }
 
-    /// The window that is left: versions begin at 0 again. Of a ledger that was never closed, deleted, and brought back, a transaction that
-    /// was on its way all that time cannot tell.
+    /// A remaining race: versions restart at 0. A transaction that stays in flight while a never-closed ledger is
+    /// deleted and restored cannot detect the change.
     #[test]
-    fn a_ledger_that_nobody_closed_can_be_deleted_again_by_what_was_on_its_way() {
-        let kind = Orphan { undo: true, version: 0, ..Orphan::CODE };
-        let steps = breaks("orphan, never closed, brought back", Protocol::new(kind), SAFE);
-        assert!(steps.contains(&Action::Change(Change::Undo)), "{steps:?}");
+    fn late_call_can_delete_a_restored_ledger_that_was_never_closed() {
+        let kind = Orphan { undo: true, version: 0, ..Orphan::PRODUCT };
+        let steps = assert_violates("orphan, never closed, restored", Protocol::new(kind), SAFE);
+        assert!(steps.contains(&Transition::Change(Change::Undo)), "{steps:?}");
     }
 }

@@ -1,62 +1,63 @@
-//! Moving a consumer of JetStream. Its servers carry out RESET whether somebody is there or not, so nothing guards the call; a rule has to
-//! allow it in so many words.
+//! Moves a JetStream consumer. The server executes a reset even if a client is using the consumer, so the call is
+//! unguarded and a rule must allow it explicitly.
 //!
-//! `targets/src/jetstream/act.rs`: look, pause, watch for some seconds, look, call, let go. While it is paused nothing is handed out, and
-//! whoever asks waits, and can be seen to. What remains is who comes between the last look and the call.
+//! Models `crates/targets/src/jetstream/act.rs`: check, pause, probe for a few seconds, check again, reset, resume. A
+//! paused consumer delivers nothing, and pull requests wait where the executor can see them. A client that arrives
+//! between the last check and the call is still missed.
 
-use crate::protocol::{Effect, Kind, Next};
+use crate::protocol::{ActionKind, Effect, Next};
 
-/// Where an abandoned consumer is to be moved to.
+/// The position to which an abandoned consumer is moved.
 const END: u8 = 3;
 
-/// What is done to be careful.
+/// The guards of the action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Reset {
-    /// It is paused meanwhile.
-    pub(crate) hold: bool,
-    /// It is looked at again while it is paused.
-    pub(crate) watch: bool,
-    /// The call is made well before the pause ends, or not at all, and the pause is not ended while the call may still come.
-    pub(crate) outlasts: bool,
+    /// Pause the consumer during the action.
+    pub(crate) pause: bool,
+    /// Check the consumer again while it is paused.
+    pub(crate) probe: bool,
+    /// Make the call only well before the pause expires, and do not resume while the call may still arrive.
+    pub(crate) pause_outlasts_call: bool,
 }
 
 impl Reset {
-    /// As in the code.
-    pub(crate) const CODE: Reset = Reset { hold: true, watch: true, outlasts: true };
+    /// The product's guards.
+    pub(crate) const PRODUCT: Reset = Reset { pause: true, probe: true, pause_outlasts_call: true };
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Consumer {
     floor: u8,
-    /// Somebody waits for messages.
-    asked: bool,
-    /// The task by which it is paused.
+    /// A client is waiting for messages.
+    waiting: bool,
+    /// The task that paused the consumer.
     paused: Option<u8>,
-    /// Calls that are about to be made, or on their way.
-    about: [bool; 2],
-    under_way: u8,
-    comes: u8,
-    takes: u8,
+    /// The tasks that are about to make the call.
+    about_to_call: [bool; 2],
+    in_flight: u8,
+    connects: u8,
+    consumes: u8,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Look {
+pub(crate) struct Observation {
     floor: u8,
     used: bool,
     paused: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Decided {
+pub(crate) struct Decision {
     from: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Change {
-    Come,
-    Take,
+    Connect,
+    Consume,
     Leave,
-    /// A pause is over, by the servers' clock.
+    /// The pause expires by the server's clock.
     PauseEnds,
 }
 
@@ -64,89 +65,97 @@ pub(crate) enum Change {
 pub(crate) enum Step {
     #[default]
     Check,
-    Hold,
-    Watch,
+    Pause,
+    Probe,
     Call,
-    LetGo,
+    Resume,
 }
 
-impl Kind for Reset {
+impl ActionKind for Reset {
     type World = Consumer;
-    type Look = Look;
-    type Act = Decided;
+    type Observation = Observation;
+    type Decision = Decision;
     type Step = Step;
-    type Call = Decided;
+    type Call = Decision;
     type Change = Change;
 
     fn world(&self) -> Consumer {
-        Consumer { floor: 0, asked: false, paused: None, about: [false; 2], under_way: 0, comes: 2, takes: 2 }
+        Consumer {
+            floor: 0,
+            waiting: false,
+            paused: None,
+            about_to_call: [false; 2],
+            in_flight: 0,
+            connects: 2,
+            consumes: 2,
+        }
     }
 
-    fn read(&self, consumer: &Consumer, _part: u8, look: &mut Look) {
-        *look = Look { floor: consumer.floor, used: consumer.asked, paused: consumer.paused.is_some() };
+    fn read(&self, consumer: &Consumer, _part: u8, observation: &mut Observation) {
+        *observation = Observation { floor: consumer.floor, used: consumer.waiting, paused: consumer.paused.is_some() };
     }
 
-    fn decide(&self, look: &Look) -> Option<Decided> {
-        // One that has moved has no history.
-        (look.floor == 0 && !look.used && !look.paused).then_some(Decided { from: 0 })
+    fn decide(&self, observation: &Observation) -> Option<Decision> {
+        // A consumer that has moved has no idle history.
+        (observation.floor == 0 && !observation.used && !observation.paused).then_some(Decision { from: 0 })
     }
 
     fn changes(&self, now: &Consumer, changes: &mut Vec<Change>) {
-        if now.comes > 0 && !now.asked {
-            changes.push(Change::Come);
+        if now.connects > 0 && !now.waiting {
+            changes.push(Change::Connect);
         }
-        if now.asked {
+        if now.waiting {
             changes.push(Change::Leave);
-            if now.paused.is_none() && now.takes > 0 && now.floor < END {
-                changes.push(Change::Take);
+            if now.paused.is_none() && now.consumes > 0 && now.floor < END {
+                changes.push(Change::Consume);
             }
         }
-        let waits = self.outlasts && (now.under_way > 0 || now.about != [false; 2]);
-        if now.paused.is_some() && !waits {
+        let call_pending = self.pause_outlasts_call && (now.in_flight > 0 || now.about_to_call != [false; 2]);
+        if now.paused.is_some() && !call_pending {
             changes.push(Change::PauseEnds);
         }
     }
 
     fn change(&self, now: &mut Consumer, change: Change) {
         match change {
-            Change::Come => {
-                now.comes -= 1;
-                now.asked = true;
+            Change::Connect => {
+                now.connects -= 1;
+                now.waiting = true;
             }
-            Change::Take => {
-                now.takes -= 1;
+            Change::Consume => {
+                now.consumes -= 1;
                 now.floor += 1;
             }
-            Change::Leave => now.asked = false,
+            Change::Leave => now.waiting = false,
             Change::PauseEnds => now.paused = None,
         }
     }
 
-    fn step(&self, now: &mut Consumer, who: u8, act: &Decided, step: Step) -> Next<Self> {
-        let still = now.floor == act.from && !now.asked;
+    fn step(&self, now: &mut Consumer, task: u8, decision: &Decision, step: Step) -> Next<Self> {
+        let idle = now.floor == decision.from && !now.waiting;
         match step {
-            Step::Check if !still || now.paused.is_some() => Next::End,
-            Step::Check if !self.hold => Next::Go(Step::Watch),
-            Step::Check => Next::Go(Step::Hold),
-            Step::Hold => {
-                now.paused = Some(who);
-                Next::Go(Step::Watch)
+            Step::Check if !idle || now.paused.is_some() => Next::End,
+            Step::Check if !self.pause => Next::Go(Step::Probe),
+            Step::Check => Next::Go(Step::Pause),
+            Step::Pause => {
+                now.paused = Some(task);
+                Next::Go(Step::Probe)
             }
-            Step::Watch => {
-                let held = !self.hold || now.paused == Some(who);
-                if self.watch && !(still && held) {
-                    return Next::Go(Step::LetGo);
+            Step::Probe => {
+                let held = !self.pause || now.paused == Some(task);
+                if self.probe && !(idle && held) {
+                    return Next::Go(Step::Resume);
                 }
-                now.about[usize::from(who)] = true;
+                now.about_to_call[usize::from(task)] = true;
                 Next::Go(Step::Call)
             }
             Step::Call => {
-                now.about[usize::from(who)] = false;
-                now.under_way += 1;
-                Next::Send(*act, Step::LetGo)
+                now.about_to_call[usize::from(task)] = false;
+                now.in_flight += 1;
+                Next::Send(*decision, Step::Resume)
             }
-            Step::LetGo => {
-                if now.paused == Some(who) {
+            Step::Resume => {
+                if now.paused == Some(task) {
                     now.paused = None;
                 }
                 Next::End
@@ -154,31 +163,31 @@ impl Kind for Reset {
         }
     }
 
-    fn arrive(&self, now: &mut Consumer, act: Decided) -> Effect {
-        now.under_way -= 1;
+    fn apply_call(&self, now: &mut Consumer, decision: Decision) -> Effect {
+        now.in_flight -= 1;
         let changed = now.floor < END;
-        let taken = now.floor != act.from;
+        let taken = now.floor != decision.from;
         now.floor = END;
-        // Who waits goes on behind what was given up: lost to it, though nobody had handed it out.
-        Effect { changed, wrong: changed && taken, harm: changed && now.asked }
+        // A waiting client skips the discarded messages. It loses them, although none had been delivered.
+        Effect { changed, data_loss: changed && taken, disruption: changed && now.waiting }
     }
 
-    /// The hold is not ended, for it may come yet.
-    fn unanswered(&self, _step: Step) -> Next<Self> {
+    /// The consumer stays paused, because the call may still arrive.
+    fn after_timeout(&self, _step: Step) -> Next<Self> {
         Next::End
     }
 
-    fn vanish(&self, now: &mut Consumer, _call: Decided) {
-        now.under_way -= 1;
+    fn lose_call(&self, now: &mut Consumer, _call: Decision) {
+        now.in_flight -= 1;
     }
 
-    fn gone(&self, now: &mut Consumer, who: u8) {
-        now.about[usize::from(who)] = false;
+    fn disconnect(&self, now: &mut Consumer, task: u8) {
+        now.about_to_call[usize::from(task)] = false;
     }
 
-    fn calm(&self, now: &mut Consumer) {
-        now.asked = false;
-        if now.under_way == 0 && now.about == [false; 2] {
+    fn quiesce(&self, now: &mut Consumer) {
+        now.waiting = false;
+        if now.in_flight == 0 && now.about_to_call == [false; 2] {
             now.paused = None;
         }
     }
@@ -186,43 +195,57 @@ impl Kind for Reset {
 
 mod tests {
     use super::*;
-    use crate::protocol::{Action, Faults, Guards, Protocol, RECORDED, SAFE, UNHARMED, breaks, holds};
+    use crate::protocol::{
+        Faults, Guards, Protocol, RECORDED, SAFE, Transition, UNDISTURBED, assert_holds, assert_violates,
+    };
 
     /// The bus delivers a decision to one executor at a time.
     fn model(kind: Reset) -> Protocol<Reset> {
         let model = Protocol::new(kind);
-        Protocol { faults: Faults { again: 0, ..model.faults }, ..model }
+        Protocol { faults: Faults { redeliveries: 0, ..model.faults }, ..model }
     }
 
-    /// Here `nothing is gone that somebody needs` says: nobody who has taken something since is moved.
+    /// Here `SAFE` means that a consumer that has received a message since the decision is not moved.
     #[test]
-    fn nobody_is_moved_who_has_taken_something() {
-        holds("reset (JetStream)", model(Reset::CODE), &[UNHARMED]);
+    fn consumer_that_received_a_message_is_not_moved() {
+        assert_holds("reset (JetStream)", model(Reset::PRODUCT), &[UNDISTURBED]);
     }
 
-    /// The other window: two executors with the same decision, since the bus delivered it again while the first one was at it. One ends
-    /// the pause while the call of the other is on its way.
+    /// A remaining race: the bus redelivers a decision while the first executor is still working on it. One executor
+    /// resumes the consumer while the other's call is in flight.
     #[test]
-    fn two_at_once_can_end_each_others_pause() {
-        breaks("reset (JetStream), two at once", Protocol::new(Reset::CODE), SAFE);
+    fn concurrent_executors_can_end_each_others_pause() {
+        assert_violates("reset (JetStream), two concurrent executors", Protocol::new(Reset::PRODUCT), SAFE);
     }
 
-    /// The window that is left, in as few steps as it takes: the last look, somebody asks, the call.
+    /// A remaining race. Its shortest trace is the last check, a pull request, and the call.
     #[test]
-    fn who_comes_between_the_last_look_and_the_call_is_moved() {
-        let steps = breaks("reset (JetStream), window", model(Reset::CODE), UNHARMED);
-        assert!(steps.contains(&Action::Change(Change::Come)), "{steps:?}");
-        let guards = Guards { lease: true, ..Guards::CODE };
-        breaks("reset (JetStream) with a lease and a fence", model(Reset::CODE).guarded(guards), UNHARMED);
+    fn client_that_arrives_after_the_last_check_is_missed() {
+        let steps = assert_violates("reset (JetStream), race", model(Reset::PRODUCT), UNDISTURBED);
+        assert!(steps.contains(&Transition::Change(Change::Connect)), "{steps:?}");
+        let guards = Guards { lease: true, ..Guards::PRODUCT };
+        assert_violates(
+            "reset (JetStream) with a lease and a fencing token",
+            model(Reset::PRODUCT).with_guards(guards),
+            UNDISTURBED,
+        );
     }
 
     #[test]
-    fn each_guard_that_is_taken_away_breaks_a_promise() {
-        let code = Reset::CODE;
-        breaks("reset without a pause", model(Reset { hold: false, ..code }), SAFE);
-        breaks("reset without watching", model(Reset { watch: false, ..code }), SAFE);
-        breaks("reset that comes after the pause", model(Reset { outlasts: false, ..code }), SAFE);
-        let guarded = |guards| model(code).guarded(guards);
-        breaks("reset recorded afterwards", guarded(Guards { record: false, ..Guards::CODE }), RECORDED);
+    fn removing_any_guard_violates_an_invariant() {
+        let code = Reset::PRODUCT;
+        assert_violates("reset without a pause", model(Reset { pause: false, ..code }), SAFE);
+        assert_violates("reset without probing", model(Reset { probe: false, ..code }), SAFE);
+        assert_violates(
+            "reset that arrives after the pause",
+            model(Reset { pause_outlasts_call: false, ..code }),
+            SAFE,
+        );
+        let with_guards = |guards| model(code).with_guards(guards);
+        assert_violates(
+            "reset logged after the call",
+            with_guards(Guards { record: false, ..Guards::PRODUCT }),
+            RECORDED,
+        );
     }
 }

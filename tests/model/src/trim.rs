@@ -1,61 +1,61 @@
-//! Trim: the broker's own. It looks at its cursors and its policies at the moment of the call, and frees what they allow.
+//! Pulsar trim: the broker checks its cursors and policies at the time of the call and frees what they allow.
 //!
-//! `targets/src/pulsar/act.rs` (`PulsarAct::trim`), `pulsar/trim.rs`, `pulsar/admin.rs` (`POST …/trim`). The call names a topic and no
-//! ledgers: what was decided on bounds nothing, the owner's rules do.
+//! Models `PulsarAct::trim` in `crates/targets/src/pulsar/act.rs`, `pulsar/trim.rs` and `trim` in
+//! `pulsar/admin/topics.rs` (`POST …/trim`). The call names a topic but no ledgers, so the broker's rules limit the
+//! deletion and the decision does not.
 
-use crate::protocol::{Effect, Kind, Next};
+use crate::protocol::{ActionKind, Effect, Next};
 
-/// Ledgers of the topic; the last one is open.
+/// The number of ledgers in the topic. The last one is open.
 const LEDGERS: u8 = 3;
 
 /// What guards the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum By {
-    /// The owner's rules, at that moment: Pulsar.
-    Owner,
-    /// The version of the metadata that was looked at, where the metadata is all there is.
+pub(crate) enum CallGuard {
+    /// The broker applies its rules at the time of the call, as Pulsar does.
+    Broker,
+    /// The call is conditional on the version of the observed metadata, and the server has no other state.
     Version,
-    /// Nobody: what was decided on is deleted.
-    Nobody,
+    /// The server deletes the ledgers in the decision without a check.
+    None,
 }
 
 /// A topic of [`LEDGERS`] ledgers with one cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Trim(pub(crate) By);
+pub(crate) struct Trim(pub(crate) CallGuard);
 
-/// The topic.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Topic {
-    /// Ledgers that are gone.
+    /// The number of deleted ledgers.
     first: u8,
-    /// Ledgers that the subscriber has gone through, as the broker has it and as it is stored.
+    /// The number of ledgers that the subscriber has acknowledged. `stored` is the persisted value.
     cursor: u8,
     stored: u8,
-    /// Ledgers that retention keeps behind the cursor.
+    /// The number of ledgers that retention keeps behind the cursor.
     keep: u8,
-    /// Grows with what is stored, and when the policy changes; where that guards the call.
+    /// Increases with every stored change and policy change. Used only with [`CallGuard::Version`].
     version: u8,
     resets: u8,
-    stricter: u8,
+    extensions: u8,
 }
 
 impl Topic {
-    /// How many may go, by the policy and this position.
+    /// How many ledgers the policy allows to be deleted, given this cursor position.
     fn allowed(&self, cursor: u8) -> u8 {
         cursor.min(LEDGERS - 1).saturating_sub(self.keep)
     }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Look {
+pub(crate) struct Observation {
     first: u8,
     allowed: u8,
     version: u8,
 }
 
-/// Ledgers below `to` are to go.
+/// A decision to delete the ledgers below `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Decided {
+pub(crate) struct Decision {
     from: u8,
     to: u8,
     version: u8,
@@ -66,7 +66,7 @@ pub(crate) enum Change {
     Consume,
     Store,
     Reset,
-    Stricter,
+    ExtendRetention,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -76,31 +76,31 @@ pub(crate) enum Step {
     Called,
 }
 
-impl Kind for Trim {
+impl ActionKind for Trim {
     type World = Topic;
-    type Look = Look;
-    type Act = Decided;
+    type Observation = Observation;
+    type Decision = Decision;
     type Step = Step;
-    type Call = Decided;
+    type Call = Decision;
     type Change = Change;
 
     const ONE_EFFECT: bool = false;
 
     fn world(&self) -> Topic {
-        Topic { first: 0, cursor: 1, stored: 1, keep: 0, version: 0, resets: 1, stricter: 1 }
+        Topic { first: 0, cursor: 1, stored: 1, keep: 0, version: 0, resets: 1, extensions: 1 }
     }
 
-    fn read(&self, topic: &Topic, _part: u8, look: &mut Look) {
-        *look = Look { first: topic.first, allowed: topic.allowed(topic.stored), version: topic.version };
+    fn read(&self, topic: &Topic, _part: u8, observation: &mut Observation) {
+        *observation = Observation { first: topic.first, allowed: topic.allowed(topic.stored), version: topic.version };
     }
 
-    fn decide(&self, look: &Look) -> Option<Decided> {
-        let Look { first, allowed, version } = *look;
-        (allowed > first).then_some(Decided { from: first, to: allowed, version })
+    fn decide(&self, observation: &Observation) -> Option<Decision> {
+        let Observation { first, allowed, version } = *observation;
+        (allowed > first).then_some(Decision { from: first, to: allowed, version })
     }
 
-    fn same(&self, was: &Decided, is: &Decided) -> bool {
-        (was.from, was.to) == (is.from, is.to)
+    fn is_same_decision(&self, previous: &Decision, current: &Decision) -> bool {
+        (previous.from, previous.to) == (current.from, current.to)
     }
 
     fn changes(&self, topic: &Topic, changes: &mut Vec<Change>) {
@@ -113,8 +113,8 @@ impl Kind for Trim {
         if topic.resets > 0 && topic.cursor > topic.first {
             changes.push(Change::Reset);
         }
-        if topic.stricter > 0 {
-            changes.push(Change::Stricter);
+        if topic.extensions > 0 {
+            changes.push(Change::ExtendRetention);
         }
     }
 
@@ -123,128 +123,162 @@ impl Kind for Trim {
             Change::Consume => topic.cursor += 1,
             Change::Store => {
                 topic.stored = topic.cursor;
-                topic.version += u8::from(self.0 == By::Version);
+                topic.version += u8::from(self.0 == CallGuard::Version);
             }
             Change::Reset => {
                 topic.resets -= 1;
                 topic.cursor = topic.first;
-                // A version guards what is stored, so what is stored must be all there is.
-                if self.0 == By::Version {
+                // A version guards only stored state, so this variant has no unstored state.
+                if self.0 == CallGuard::Version {
                     topic.stored = topic.cursor;
                 }
-                topic.version += u8::from(self.0 == By::Version);
+                topic.version += u8::from(self.0 == CallGuard::Version);
             }
-            Change::Stricter => {
-                topic.stricter -= 1;
+            Change::ExtendRetention => {
+                topic.extensions -= 1;
                 topic.keep += 1;
-                topic.version += u8::from(self.0 == By::Version);
+                topic.version += u8::from(self.0 == CallGuard::Version);
             }
         }
     }
 
-    fn step(&self, _topic: &mut Topic, _who: u8, act: &Decided, step: Step) -> Next<Self> {
+    fn step(&self, _topic: &mut Topic, _task: u8, decision: &Decision, step: Step) -> Next<Self> {
         match step {
-            Step::Call => Next::Send(*act, Step::Called),
+            Step::Call => Next::Send(*decision, Step::Called),
             Step::Called => Next::End,
         }
     }
 
-    fn arrive(&self, topic: &mut Topic, call: Decided) -> Effect {
+    fn apply_call(&self, topic: &mut Topic, call: Decision) -> Effect {
         let allowed = topic.allowed(topic.cursor);
         let to = match self.0 {
-            By::Owner => allowed,
-            By::Version if topic.version != call.version => 0,
-            By::Version | By::Nobody => call.to,
+            CallGuard::Broker => allowed,
+            CallGuard::Version if topic.version != call.version => 0,
+            CallGuard::Version | CallGuard::None => call.to,
         };
         let changed = to > topic.first;
         if changed {
             topic.first = to;
-            topic.version += u8::from(self.0 == By::Version);
-            // Whoever stood before it stands at the first that is left.
+            topic.version += u8::from(self.0 == CallGuard::Version);
+            // A cursor in a deleted ledger moves to the first remaining one.
             topic.cursor = topic.cursor.max(to);
         }
-        Effect { changed, wrong: changed && to > allowed, harm: false }
+        Effect { changed, data_loss: changed && to > allowed, disruption: false }
     }
 
-    fn calm(&self, topic: &mut Topic) {
+    fn quiesce(&self, topic: &mut Topic) {
         topic.stored = topic.cursor;
     }
 }
 
 mod tests {
     use super::*;
-    use crate::protocol::{Action, DONE, DUE, Faults, Guards, ONE_RECORD, Protocol, RECORDED, SAFE, breaks, holds};
+    use crate::protocol::{
+        DONE, DUE, Faults, Guards, ONE_RECORD, Protocol, RECORDED, SAFE, Transition, assert_holds, assert_violates,
+    };
 
-    fn model(by: By, guards: Guards) -> Protocol<Trim> {
-        Protocol::new(Trim(by)).guarded(guards)
+    fn model(guard: CallGuard, guards: Guards) -> Protocol<Trim> {
+        Protocol::new(Trim(guard)).with_guards(guards)
     }
 
-    /// Two decisions; a crash and a delivery more than there should be.
-    fn two(by: By, guards: Guards) -> Protocol<Trim> {
-        let faults = Faults { crashes: 1, again: 1, lost: 0, silent: 0 };
-        Protocol { faults, ..model(by, guards).twice() }
+    /// Two decisions, one crash and one redelivery.
+    fn two_decisions(guard: CallGuard, guards: Guards) -> Protocol<Trim> {
+        let faults = Faults { crashes: 1, redeliveries: 1, lost: 0, timeouts: 0 };
+        Protocol { faults, ..model(guard, guards).with_two_decisions() }
     }
 
     #[test]
-    fn every_promise_holds() {
-        holds("trim", model(By::Owner, Guards::CODE), &[]);
-        holds("trim, two decisions", two(By::Owner, Guards::CODE), &[]);
+    fn invariants_hold() {
+        assert_holds("trim", model(CallGuard::Broker, Guards::PRODUCT), &[]);
+        assert_holds("trim, two decisions", two_decisions(CallGuard::Broker, Guards::PRODUCT), &[]);
     }
 
     #[test]
     #[cfg(feature = "long")]
-    fn every_promise_holds_with_two_decisions_and_every_fault() {
-        holds("trim, two decisions, every fault", model(By::Owner, Guards::CODE).twice(), &[]);
+    fn invariants_hold_with_two_decisions_and_every_fault() {
+        assert_holds(
+            "trim, two decisions, every fault",
+            model(CallGuard::Broker, Guards::PRODUCT).with_two_decisions(),
+            &[],
+        );
     }
 
     #[test]
-    fn every_promise_holds_with_both_tasks_in_one_process() {
-        holds("trim, one process", Protocol { together: true, ..model(By::Owner, Guards::CODE) }, &[]);
+    fn invariants_hold_with_both_tasks_in_one_process() {
+        assert_holds(
+            "trim, one process",
+            Protocol { one_process: true, ..model(CallGuard::Broker, Guards::PRODUCT) },
+            &[],
+        );
     }
 
-    /// Every guard of the workers, and the owner's.
+    /// Covers the workers' guards and the broker's check.
     #[test]
-    fn each_guard_that_is_taken_away_breaks_a_promise() {
-        let code = Guards::CODE;
-        breaks("trim without the owner's check", model(By::Nobody, code), SAFE);
-        breaks("trim without a second look", model(By::Owner, Guards { look_again: false, ..code }), DUE);
-        breaks("trim recorded afterwards", model(By::Owner, Guards { record: false, ..code }), RECORDED);
-        breaks("trim of what has an outcome", model(By::Owner, Guards { remember: false, ..code }), ONE_RECORD);
-        let together = |guards| Protocol { together: true, ..model(By::Owner, guards) };
-        breaks("trim by two tasks at once", together(Guards { claim: false, ..code }), ONE_RECORD);
-        breaks("trim with open intents left open", model(By::Owner, Guards { close: false, ..code }), DONE);
+    fn removing_any_guard_violates_an_invariant() {
+        let code = Guards::PRODUCT;
+        assert_violates("trim without the broker's check", model(CallGuard::None, code), SAFE);
+        assert_violates(
+            "trim without revalidation",
+            model(CallGuard::Broker, Guards { revalidate: false, ..code }),
+            DUE,
+        );
+        assert_violates(
+            "trim logged after the call",
+            model(CallGuard::Broker, Guards { record: false, ..code }),
+            RECORDED,
+        );
+        assert_violates(
+            "trim repeated after its outcome",
+            model(CallGuard::Broker, Guards { skip_finished: false, ..code }),
+            ONE_RECORD,
+        );
+        let one_process = |guards| Protocol { one_process: true, ..model(CallGuard::Broker, guards) };
+        assert_violates("trim by two concurrent tasks", one_process(Guards { claim: false, ..code }), ONE_RECORD);
+        assert_violates(
+            "trim with open intents left open",
+            model(CallGuard::Broker, Guards { close_intents: false, ..code }),
+            DONE,
+        );
     }
 
-    /// What is no guard: the call says by itself what is deleted, and one of these is all there is.
+    /// The call itself names the data to delete, and these mechanisms are its only protection.
     #[test]
-    fn a_lease_a_fence_and_a_second_look_do_not_make_a_call_safe() {
-        let obeys = Guards { look_again: false, ..Guards::CODE };
-        let leased = Guards { lease: true, ..obeys };
-        let looks = Guards::CODE;
-        let both = Guards { lease: true, ..looks };
-        for (what, guards) in [("obeys", obeys), ("lease and fence", leased), ("looks again", looks), ("both", both)] {
-            let steps = breaks(what, model(By::Nobody, guards), SAFE);
-            // What happens in between is somebody else's right: no order of our own steps rules it out.
-            let theirs = |step: &Action<Change>| matches!(step, Action::Change(Change::Reset | Change::Stricter));
-            assert!(steps.iter().any(theirs), "{steps:?}");
+    fn lease_fencing_and_revalidation_do_not_make_a_call_safe() {
+        let unchecked = Guards { revalidate: false, ..Guards::PRODUCT };
+        let leased = Guards { lease: true, ..unchecked };
+        let revalidated = Guards::PRODUCT;
+        let both = Guards { lease: true, ..revalidated };
+        let variants = [
+            ("no check", unchecked),
+            ("lease and fencing token", leased),
+            ("revalidation", revalidated),
+            ("both", both),
+        ];
+        for (what, guards) in variants {
+            let steps = assert_violates(what, model(CallGuard::None, guards), SAFE);
+            // The violation needs only a legitimate change by another client, which no order of the executor's steps
+            // can rule out.
+            let is_external =
+                |step: &Transition<Change>| matches!(step, Transition::Change(Change::Reset | Change::ExtendRetention));
+            assert!(steps.iter().any(is_external), "{steps:?}");
         }
     }
 
-    /// And what is: either of the two, with none of the former.
+    /// Either guard suffices without a lease, a fencing token or revalidation.
     #[test]
-    fn the_owners_check_or_a_conditional_call_alone_makes_it_safe() {
-        let none = Guards { look_again: false, key: false, ..Guards::CODE };
-        let faults = Faults { crashes: 0, again: 1, lost: 0, silent: 0 };
-        let again = |by| Protocol { faults, ..model(by, none) };
-        holds("trim, owner's check alone", again(By::Owner), &[DUE]);
-        holds("trim, conditional call alone", again(By::Version), &[DUE]);
+    fn broker_check_or_conditional_call_alone_is_safe() {
+        let none = Guards { revalidate: false, one_per_resource: false, ..Guards::PRODUCT };
+        let faults = Faults { crashes: 0, redeliveries: 1, lost: 0, timeouts: 0 };
+        let redelivered = |guard| Protocol { faults, ..model(guard, none) };
+        assert_holds("trim, broker's check alone", redelivered(CallGuard::Broker), &[DUE]);
+        assert_holds("trim, conditional call alone", redelivered(CallGuard::Version), &[DUE]);
     }
 
-    /// One decision at a time for a resource saves work and nothing else.
+    /// Holding one decision per resource only saves work.
     #[test]
-    fn no_promise_needs_the_bus_to_hold_decisions_back() {
-        let faults = Faults { crashes: 0, again: 1, lost: 0, silent: 0 };
-        let model = two(By::Owner, Guards { key: false, ..Guards::CODE });
-        holds("trim without keys, two decisions", Protocol { faults, ..model }, &[]);
+    fn no_invariant_depends_on_one_decision_per_resource() {
+        let faults = Faults { crashes: 0, redeliveries: 1, lost: 0, timeouts: 0 };
+        let model = two_decisions(CallGuard::Broker, Guards { one_per_resource: false, ..Guards::PRODUCT });
+        assert_holds("trim without keys, two decisions", Protocol { faults, ..model }, &[]);
     }
 }
