@@ -1,5 +1,5 @@
-//! A Pulsar cluster that exists in memory only: topics with ledgers and cursors, and a broker that loads, expires, trims and closes them
-//! as the real one does, by rules of its own that know nothing of ours.
+//! An in-memory Pulsar cluster: topics with ledgers and cursors, and a broker that loads, expires, trims and unloads
+//! them as the real one does. Its rules are independent of trimtab's.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +13,25 @@ pub const MINUTE: i64 = 60_000;
 /// A day in milliseconds.
 pub const DAY: i64 = 24 * 60 * MINUTE;
 
-/// Where a topic's one cursor stands at its beginning.
+/// The initial position of a topic's only cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// Behind everything.
+    /// After the last message.
     Caught,
-    /// Before everything.
+    /// Before the first message.
     Start,
 }
 
-/// The topics, by full name, as their metadata shows them.
+/// The metadata of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
-    /// The topics.
+    /// The topics, by full name.
     pub topics: BTreeMap<String, LedgerCandidate>,
     zxid: i64,
     next_ledger: i64,
 }
 
-/// A topic's full name.
+/// Returns a topic's full name.
 pub fn subject(name: &str) -> String {
     format!("persistent://acme/{name}")
 }
@@ -43,15 +43,17 @@ fn entries(topic: &LedgerCandidate, info: &LedgerInfo) -> i64 {
     }
 }
 
-/// Ids of a topic's ledgers that hold anything.
+/// Returns the IDs of a topic's non-empty ledgers.
 pub fn filled(topic: &LedgerCandidate) -> Vec<i64> {
     let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
     list.iter().filter(|info| entries(topic, info) > 0).map(|info| info.id).collect()
 }
 
 impl Cluster {
-    /// Makes a topic with a ledger for each time of closing, and a last one that only BookKeeper knows to be closed, at the first of these
-    /// times or long ago. `minutes` is its retention, negative for ever; `ttl_s` its time to live, 0 for none.
+    /// Creates a topic with one ledger for each close time in `closed`, and a last ledger that only BookKeeper shows as
+    /// closed, at the first of those times or long ago.
+    ///
+    /// `minutes` is the retention (negative for infinite), and `ttl_s` is the TTL (0 for none).
     pub fn add(&mut self, name: &str, closed: &[i64], minutes: i64, ttl_s: i64, end: End) {
         let first = self.next_ledger;
         let ledger = |(index, closed_ms): (i64, &i64)| LedgerInfo {
@@ -63,7 +65,7 @@ impl Cluster {
         };
         let mut list: Vec<LedgerInfo> = (0..).zip(closed).map(ledger).collect();
         let last = first + (0..).zip(closed).count() as i64;
-        // Room for what it gets later, so that ids never meet.
+        // Reserve IDs for the topic's later ledgers, so that IDs never collide.
         self.next_ledger += 10_000;
         list.push(LedgerInfo { id: last, entries: None, bytes: None, closed_ms: 0, offload: None });
         let old = closed.first().copied().unwrap_or(DAY);
@@ -105,7 +107,7 @@ impl Cluster {
         self.topics.insert(subject(name), topic);
     }
 
-    /// Notes that a topic's node was written.
+    /// Records a write to a topic's node.
     pub fn touch(&mut self, name: &str, now_ms: i64) {
         self.zxid += 1;
         let Some(topic) = self.topics.get_mut(name) else { return };
@@ -117,7 +119,7 @@ impl Cluster {
         };
     }
 
-    /// Loading closes the last ledger in the list as of now, and makes a new one.
+    /// Loads a topic, which closes the last listed ledger at the current time and creates a new one.
     pub fn load(&mut self, name: &str, now_ms: i64) {
         let Some(topic) = self.topics.get_mut(name).filter(|topic| topic.loaded == Loaded::No) else { return };
         let LastLedger::Closed { entries, bytes, .. } = topic.last else { return };
@@ -132,7 +134,7 @@ impl Cluster {
         self.touch(name, now_ms);
     }
 
-    /// Closes a topic that is loaded; `entries` were written to its last ledger meanwhile.
+    /// Unloads a topic whose last ledger has received `entries` entries.
     pub fn close(&mut self, name: &str, entries: i64, now_ms: i64) {
         let Some(topic) = self.topics.get_mut(name).filter(|topic| topic.loaded == Loaded::Yes) else { return };
         topic.last = LastLedger::Closed { entries, bytes: entries * 100, closed_ms: now_ms };
@@ -140,7 +142,7 @@ impl Cluster {
         self.touch(name, now_ms);
     }
 
-    /// Moves a cursor behind each ledger whose messages are all older than that.
+    /// Moves a cursor past every ledger whose messages are all older than `ttl_s`.
     pub fn expire(&mut self, name: &str, subscription: &str, ttl_s: i64, now_ms: i64) {
         self.load(name, now_ms);
         let Some(topic) = self.topics.get_mut(name) else { return };
@@ -156,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// Removes what is before every cursor and past retention, from the front.
+    /// Removes the leading ledgers that are past retention and that every cursor has passed.
     pub fn trim(&mut self, name: &str, now_ms: i64) {
         self.load(name, now_ms);
         let Some(topic) = self.topics.get_mut(name) else { return };
@@ -167,7 +169,8 @@ impl Cluster {
     }
 }
 
-/// The ledgers that a broker which has a topic loaded removes from the front of its list: past every cursor and past retention.
+/// Returns the leading ledgers that a broker would trim: those that are past retention and that every cursor has
+/// passed.
 pub fn due(topic: &LedgerCandidate, now_ms: i64) -> Vec<i64> {
     let minutes = topic.policies.present().map_or(-1, |policies| policies.retention.value.minutes);
     let cursors = topic.cursors.present().map_or(&[][..], Vec::as_slice);

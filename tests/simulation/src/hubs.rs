@@ -1,5 +1,5 @@
-//! Hedwig's hubs in memory only: topics with ranges of messages and subscribers, each attached by one at a time. A hub collects what every
-//! subscriber has consumed, and nothing else.
+//! In-memory Hedwig hubs: topics with message ranges and subscribers. A subscriber has at most one attachment at a
+//! time. A hub garbage-collects only the ranges that every subscriber has consumed.
 
 use std::collections::BTreeMap;
 
@@ -12,56 +12,58 @@ use trimtab_events::{
 /// A subscriber.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// The last message that it has consumed.
+    /// The last consumed message.
     pub consumed: i64,
-    /// Version of its node, and the transaction that wrote it.
+    /// The version of the subscriber's node, and the zxid of the last write.
     pub version: (i32, i64),
-    /// When its node was last written.
+    /// When the subscriber's node was last written.
     pub modified_ms: i64,
-    /// When its own client last consumed anything, or an act found it online.
+    /// When the subscriber's own client last consumed a message, or an action found it online.
     pub alive_ms: i64,
-    /// Its own client is attached.
+    /// Whether the subscriber's own client is attached.
     pub online: bool,
-    /// The connection by which an act is attached in its place.
+    /// The connection by which an action is attached as this subscriber.
     pub held: Option<u64>,
 }
 
 /// A topic.
 #[derive(Debug, Clone, Default)]
 pub struct Topic {
-    /// Its ranges in order: a ledger and its last message; the last one is open.
+    /// The ranges in order, each as a ledger and its last message. The last range is open.
     pub ranges: Vec<(i64, Option<i64>)>,
-    /// Its subscribers by name.
+    /// The subscribers, by name.
     pub members: BTreeMap<String, Member>,
-    /// Its last message.
+    /// The last message.
     pub last: i64,
     version: (i32, i64),
     modified_ms: i64,
 }
 
-/// The topics, by subject.
+/// The state of all hubs.
 #[derive(Debug, Clone, Default)]
 pub struct Hubs {
-    /// The topics.
+    /// The topics, by subject.
     pub topics: BTreeMap<String, Topic>,
     zxid: i64,
     next_ledger: i64,
 }
 
-/// How many messages a hub lets a subscriber go on before it writes that down.
+/// How many messages a subscriber consumes before the hub persists its position.
 pub const CONSUME_INTERVAL: u64 = 5;
 
 impl Hubs {
-    fn ledger(&mut self) -> i64 {
+    fn allocate_ledger(&mut self) -> i64 {
         self.next_ledger += 1;
         self.next_ledger
     }
 
-    /// Makes a topic with closed ranges of ten messages each, and an open one; its subscribers stand at these messages.
+    /// Creates a topic with `closed` ranges of 10 messages each and one open range. `members` lists the subscribers and
+    /// their positions.
     pub fn add(&mut self, subject: &str, closed: i64, members: &[(&str, i64)], now_ms: i64) {
         self.zxid += 1;
-        let mut ranges: Vec<(i64, Option<i64>)> = (1..=closed).map(|index| (self.ledger(), Some(index * 10))).collect();
-        ranges.push((self.ledger(), None));
+        let mut ranges: Vec<(i64, Option<i64>)> =
+            (1..=closed).map(|index| (self.allocate_ledger(), Some(index * 10))).collect();
+        ranges.push((self.allocate_ledger(), None));
         let member = |(name, consumed): &(&str, i64)| {
             let member = Member {
                 consumed: *consumed,
@@ -78,10 +80,10 @@ impl Hubs {
         self.topics.insert(subject.to_owned(), Topic { ranges, members, last, version, modified_ms: now_ms });
     }
 
-    /// Messages are published: the open range ends and another begins.
-    pub fn grow(&mut self, subject: &str, now_ms: i64) {
+    /// Publishes messages, which closes the open range and starts a new one.
+    pub fn publish(&mut self, subject: &str, now_ms: i64) {
         self.zxid += 1;
-        let (zxid, next) = (self.zxid, self.ledger());
+        let (zxid, next) = (self.zxid, self.allocate_ledger());
         let Some(topic) = self.topics.get_mut(subject) else { return };
         topic.last += 10;
         if let Some(open) = topic.ranges.last_mut() {
@@ -91,7 +93,7 @@ impl Hubs {
         (topic.version, topic.modified_ms) = ((topic.version.0 + 1, zxid), now_ms);
     }
 
-    /// Notes how far a subscriber is.
+    /// Advances a subscriber's position.
     pub fn consume(&mut self, subject: &str, name: &str, to: i64, now_ms: i64) {
         self.zxid += 1;
         let zxid = self.zxid;
@@ -102,7 +104,7 @@ impl Hubs {
         (member.version, member.modified_ms) = ((member.version.0 + 1, zxid), now_ms);
     }
 
-    /// Removes the ranges that every subscriber has consumed; which.
+    /// Removes the ranges that every subscriber has consumed, and returns their ledgers.
     pub fn collect(&mut self, subject: &str, now_ms: i64) -> Vec<i64> {
         self.zxid += 1;
         let zxid = self.zxid;
@@ -123,7 +125,7 @@ impl Hubs {
 }
 
 impl Topic {
-    /// As its metadata shows it.
+    /// Returns the topic as a scanner reads it from the metadata.
     pub fn candidate(&self, subject: &str) -> SubscriberCandidate {
         let seen = |(version, zxid): (i32, i64), modified_ms| Seen {
             version,
@@ -161,7 +163,7 @@ impl Topic {
     }
 }
 
-/// The digest of a position.
+/// Returns the digest of a position.
 pub fn progress(consumed: i64) -> String {
     let digest = Sha256::digest(consumed.to_be_bytes());
     digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()

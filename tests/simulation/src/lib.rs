@@ -1,12 +1,22 @@
-//! A simulation of whole clusters of workers, decided by a seed.
+//! A deterministic simulation of a cluster of workers.
 //!
-//! The real scanner, decider, executor, audit, policy, leases and loop run in one process on a clock that leaps to whatever happens next,
-//! against model targets. What goes wrong is drawn from the seed: calls that fail, arrive late or get no answer, processes that end at any
-//! await or stand still, events that are lost, repeated, late or forged, leases and queues that are lost, clocks that differ and leap,
-//! servers that lag behind, records that are cut. Meanwhile clients come and go, and people change their minds. After every step the
-//! promises are held against what happens; at the end, everything that is due must have been done. The same seed is the same run.
+//! The real scanner, decider, executor, audit worker, policy, leases and worker loop run in one process against model
+//! targets, on a virtual clock that jumps to the next timer. A seed determines the faults:
+//!
+//! - Calls fail, arrive late or get no response.
+//! - Processes crash at any await point, or pause.
+//! - Events are lost, duplicated, delayed or forged.
+//! - Leases and queues are lost.
+//! - Clocks are skewed and jump.
+//! - Servers return stale reads.
+//! - Audit logs are truncated.
+//!
+//! Meanwhile clients connect and disconnect, and operators change policies and protections. The invariants are checked
+//! after every step, and all due work must be done by the end. The same seed always produces the same run.
 
+mod backends;
 pub mod cluster;
+mod environment;
 pub mod hubs;
 mod invariant;
 mod process;
@@ -14,11 +24,9 @@ mod protections;
 mod run;
 mod scenario;
 mod target;
-mod users;
-mod wires;
 mod world;
 
 pub use invariant::{Invariant, Violation};
-pub use run::{Ran, each, run};
+pub use run::{RunResult, run, run_seeds};
 pub use scenario::Scenario;
 pub use world::Fault;

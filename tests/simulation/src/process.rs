@@ -1,4 +1,4 @@
-//! Processes: the real workers with everything they need, from their start to their death and on to their next life.
+//! Simulated processes, which start the real workers and restart them after a crash.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -28,44 +28,39 @@ use trimtab_state::caps::Caps;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Mode;
 
+use crate::backends::{SimBus, SimDisk, SimStore, Synced};
+use crate::environment;
 use crate::target::Client;
-use crate::users;
-use crate::wires::{SimBus, SimDisk, SimStore, Synced};
-use crate::world::{Hands, Proc, World};
+use crate::world::{ProcessHandle, ProcessState, World};
 
-/// Name of the target.
+/// The name of the target.
 pub(crate) const TARGET: &str = "model";
-/// After how long without progress a subscriber is stale.
+/// The idle time after which a subscriber is stale.
 pub(crate) const STALE_S: i64 = 3600;
-/// How long it is announced before it is moved.
+/// The grace period between marking a subscriber and moving it.
 pub(crate) const GRACE_S: i64 = 1800;
-/// How often everything is scanned.
+/// The interval between full scans.
 const SCAN_EVERY: Duration = Duration::from_secs(5400);
 
-/// What a process does.
+/// The role of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Does {
-    /// Asks for scans.
+pub(crate) enum ProcessRole {
     Trigger,
-    /// Scans.
     Scanner,
-    /// Decides.
     Decider,
-    /// Acts.
     Executor,
-    /// Records.
     Audit,
-    /// All of it, as `run` does.
+    /// All roles, as in `trimtab run`.
     Everything,
 }
 
-impl Does {
-    fn includes(self, role: Does) -> bool {
-        self == role || self == Does::Everything
+impl ProcessRole {
+    fn includes(self, role: ProcessRole) -> bool {
+        self == role || self == ProcessRole::Everything
     }
 }
 
-/// Compiled once: its globs take longer than a run.
+/// The policy is compiled once, because compiling its globs takes longer than a run.
 fn policy() -> Policy {
     static POLICY: LazyLock<Policy> = LazyLock::new(|| {
         let rule = Rule {
@@ -82,7 +77,7 @@ fn policy() -> Policy {
     POLICY.clone()
 }
 
-/// The key of a role. It stands in no log: what a key is changes nothing of what happens.
+/// A role's signing key. Keys are random, so they must not appear in the log or affect the run.
 struct Key {
     seed: String,
     public: String,
@@ -98,105 +93,105 @@ impl Key {
     }
 
     fn signer(&self) -> Signer {
-        Signer::from_seed(&self.seed).expect("a seed of ours")
+        Signer::from_seed(&self.seed).expect("the seed is valid")
     }
 
     fn trusted(&self) -> Trusted {
-        Trusted::new([self.public.clone()]).expect("a key of ours")
+        Trusted::new([self.public.clone()]).expect("the public key is valid")
     }
 }
 
-/// A process over all its lives.
+/// A process across all its restarts.
 pub(crate) struct Process {
     world: World,
     index: usize,
-    does: Does,
+    process_role: ProcessRole,
     name: Arc<str>,
     journal: PathBuf,
     synced: Arc<Mutex<Synced>>,
 }
 
 impl Process {
-    /// Adds a process to the world; its record is in this folder.
-    pub(crate) fn add(world: &World, does: Does, name: &str, folder: &Path) -> Process {
+    /// Adds a process to the world, with its audit log in `directory`.
+    pub(crate) fn add(world: &World, process_role: ProcessRole, name: &str, directory: &Path) -> Process {
         let mut state = world.lock();
-        let ahead_ms = users::ahead(&mut state.rng, false);
-        state.procs.push(Proc {
+        let ahead_ms = environment::draw_clock_offset(&mut state.rng, false);
+        state.procs.push(ProcessState {
             name: name.to_owned(),
-            life: 0,
+            incarnation: 0,
             dead: true,
             paused: None,
             ahead_ms,
-            wild: false,
+            far_off: false,
             crash: Arc::default(),
         });
         Process {
             world: world.clone(),
             index: state.procs.len() - 1,
-            does,
+            process_role,
             name: name.into(),
-            journal: folder.join(format!("{name}.jsonl")),
+            journal: directory.join(format!("{name}.jsonl")),
             synced: Arc::default(),
         }
     }
 
-    /// Where its record is.
+    /// The path of the audit log.
     pub(crate) fn journal(&self) -> &Path {
         &self.journal
     }
 
-    /// Whether it keeps a record of acts.
-    pub(crate) fn acts(&self) -> bool {
-        self.does.includes(Does::Executor)
+    /// Whether the process executes actions and logs their intents.
+    pub(crate) fn is_executor(&self) -> bool {
+        self.process_role.includes(ProcessRole::Executor)
     }
 
-    /// One life after the other.
-    pub(crate) async fn lives(&self) {
+    /// Runs the process, and restarts it whenever it exits or crashes.
+    pub(crate) async fn supervise(&self) {
         loop {
-            let (hands, crash) = self.born();
+            let (handle, crash) = self.start_incarnation();
             let ended = tokio::select! {
                 biased;
                 () = crash.notified() => None,
-                ended = self.life(&hands) => Some(ended),
+                ended = self.run_workers(&handle) => Some(ended),
             };
-            hands.die();
-            self.bury();
+            handle.crash();
+            self.lose_unsynced_bytes();
             let wait = {
                 let mut state = self.world.lock();
                 match ended {
-                    None => state.say(&self.name, format_args!("is gone")),
+                    None => state.log_line(&self.name, format_args!("crashed")),
                     Some(Err(e)) => {
-                        // Where its record is differs from run to run.
-                        let why = e.to_string().replace(&self.journal.display().to_string(), "(the record)");
-                        state.say(&self.name, format_args!("ends: {why}"));
+                        // The path of the audit log differs between runs.
+                        let why = e.to_string().replace(&self.journal.display().to_string(), "(audit log)");
+                        state.log_line(&self.name, format_args!("exited: {why}"));
                     }
-                    Some(Ok(())) => state.say(&self.name, format_args!("ends")),
+                    Some(Ok(())) => state.log_line(&self.name, format_args!("exited")),
                 }
-                // Mostly a supervisor is there; sometimes nobody for longer than any lease.
-                let most = if state.quiet || state.rng.u8(0..4) > 0 { 20_000 } else { 900_000 };
-                Duration::from_millis(state.rng.u64(1_000..most))
+                // A supervisor usually restarts the process soon. Sometimes it stays down longer than any lease lasts.
+                let max_wait_ms = if state.quiet || state.rng.u8(0..4) > 0 { 20_000 } else { 900_000 };
+                Duration::from_millis(state.rng.u64(1_000..max_wait_ms))
             };
             sleep(wait).await;
         }
     }
 
-    fn born(&self) -> (Hands, Arc<Notify>) {
+    fn start_incarnation(&self) -> (ProcessHandle, Arc<Notify>) {
         let mut state = self.world.lock();
         let proc = &mut state.procs[self.index];
-        proc.life += 1;
+        proc.incarnation += 1;
         (proc.dead, proc.paused, proc.crash) = (false, None, Arc::default());
-        let (life, crash) = (proc.life, proc.crash.clone());
-        state.say(&self.name, format_args!("starts, life {life}"));
-        (Hands { world: self.world.clone(), process: self.index, life, name: self.name.clone() }, crash)
+        let (incarnation, crash) = (proc.incarnation, proc.crash.clone());
+        state.log_line(&self.name, format_args!("started, incarnation {incarnation}"));
+        (ProcessHandle { world: self.world.clone(), process: self.index, incarnation, name: self.name.clone() }, crash)
     }
 
-    /// What was not synced is lost, or a part of it.
-    fn bury(&self) {
+    /// Discards a random suffix of the audit log's unsynced bytes.
+    fn lose_unsynced_bytes(&self) {
         let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
         if synced.written > synced.synced {
             let left = self.world.lock().rng.u64(synced.synced..=synced.written);
-            let file = std::fs::OpenOptions::new().write(true).open(&self.journal);
-            file.and_then(|file| file.set_len(left)).expect("the record of the simulation can be cut");
+            let file = std::fs::OpenOptions::new().write(true).open_journal(&self.journal);
+            file.and_then(|file| file.set_len(left)).expect("the simulated audit log can be truncated");
         }
         let length = std::fs::metadata(&self.journal).map_or(0, |metadata| metadata.len());
         *synced = Synced { synced: length, written: length };
@@ -210,10 +205,10 @@ impl Process {
         })
     }
 
-    async fn open(&self, hands: &Hands, clock: &Clock) -> Arc<Journal> {
+    async fn open_journal(&self, handle: &ProcessHandle, clock: &Clock) -> Arc<Journal> {
         loop {
-            let (hands, state) = (hands.clone(), self.synced.clone());
-            let disk = |file| Box::new(SimDisk { file, hands, state, intents: Vec::new() }) as Box<dyn Disk>;
+            let (handle, state) = (handle.clone(), self.synced.clone());
+            let disk = |file| Box::new(SimDisk { file, handle, state, intents: Vec::new() }) as Box<dyn Disk>;
             match Journal::open_in_turn(&self.journal, clock.clone(), disk) {
                 Ok(journal) => {
                     let length = std::fs::metadata(&self.journal).map_or(0, |metadata| metadata.len());
@@ -221,20 +216,20 @@ impl Process {
                         Synced { synced: length, written: length };
                     return Arc::new(journal);
                 }
-                // The task of the life before that had it open is about to end.
+                // A task of the previous incarnation still has the file open, and is about to end.
                 Err(_) => sleep(Duration::from_millis(100)).await,
             }
         }
     }
 
-    async fn life(&self, hands: &Hands) -> Result<(), Failure> {
+    async fn run_workers(&self, handle: &ProcessHandle) -> Result<(), Failure> {
         let clock = self.clock();
-        let bus: Arc<dyn Bus> = Arc::new(SimBus(hands.clone()));
-        let store: Arc<dyn Store> = Arc::new(SimStore(hands.clone()));
+        let bus: Arc<dyn Bus> = Arc::new(SimBus(handle.clone()));
+        let store: Arc<dyn Store> = Arc::new(SimStore(handle.clone()));
         let (scans, activity) = (Scans::new(store.clone()), Activity::new(store.clone(), TARGET));
         let metrics = Arc::new(Metrics::new());
-        let client = Arc::new(Client(hands.clone()));
-        let max_acts = self.world.lock().caps;
+        let client = Arc::new(Client(handle.clone()));
+        let max_acts = self.world.lock().max_acts;
         let caps = Caps { max_acts, max_share: 1.0, max_shrink: 1.0, ..Caps::default() };
         let stop = CancellationToken::new();
         let mut loops = tokio::task::JoinSet::new();
@@ -243,17 +238,18 @@ impl Process {
             let options = LoopOptions { at_once, delays, ..LoopOptions::default() };
             loops.spawn(worker::run(worker, bus.clone(), options, metrics.clone(), stop.clone()));
         };
-        let journal = match self.does.includes(Does::Executor) || self.does.includes(Does::Audit) {
-            true => Some(self.open(hands, &clock).await),
-            false => None,
-        };
-        if self.does.includes(Does::Scanner) {
+        let journal =
+            match self.process_role.includes(ProcessRole::Executor) || self.process_role.includes(ProcessRole::Audit) {
+                true => Some(self.open_journal(handle, &clock).await),
+                false => None,
+            };
+        if self.process_role.includes(ProcessRole::Scanner) {
             let parts = ScannerParts {
                 target: TARGET.to_owned(),
                 cluster: TARGET.to_owned(),
                 inventory: client.clone(),
                 policy: policy(),
-                caps: Caps { max_acts: self.world.lock().scanners_caps, ..caps },
+                caps: Caps { max_acts: self.world.lock().scanner_max_acts, ..caps },
                 follow: None,
                 store: store.clone(),
                 clock: clock.clone(),
@@ -262,11 +258,11 @@ impl Process {
             };
             start(Arc::new(Scanner::new(parts)), 2);
         }
-        if self.does.includes(Does::Decider) {
+        if self.process_role.includes(ProcessRole::Decider) {
             let signer = DECIDERS.signer();
             start(Arc::new(Decider::new(policy(), signer, clock.clone(), &self.name, metrics.clone())), 4);
         }
-        if let Some(journal) = journal.clone().filter(|_| self.does.includes(Does::Executor)) {
+        if let Some(journal) = journal.clone().filter(|_| self.process_role.includes(ProcessRole::Executor)) {
             let parts = ExecutorParts {
                 target: TARGET.to_owned(),
                 inventory: client.clone(),
@@ -286,12 +282,12 @@ impl Process {
             executor.close_open_intents(&Out::new(bus.clone())).await?;
             start(Arc::new(executor), 4);
         }
-        if let Some(journal) = journal.filter(|_| self.does.includes(Does::Audit)) {
-            let outcomes = self.does == Does::Audit;
+        if let Some(journal) = journal.filter(|_| self.process_role.includes(ProcessRole::Audit)) {
+            let outcomes = self.process_role == ProcessRole::Audit;
             let audit = Audit::new(journal, outcomes, EXECUTORS.trusted(), scans.clone(), metrics.clone(), None)?;
             start(Arc::new(audit), 4);
         }
-        if self.does.includes(Does::Trigger) {
+        if self.process_role.includes(ProcessRole::Trigger) {
             let world = self.world.clone();
             let ids = move || uuid::Uuid::from_u128(world.lock().rng.u128(..));
             let triggers = Triggers::new(bus.clone(), TARGET, clock, &self.name).with_ids(ids);

@@ -9,7 +9,7 @@ use crate::scenario::Scenario;
 use crate::world::{State, World};
 
 /// A stored protection.
-pub(crate) struct Hold {
+pub(crate) struct StoredProtection {
     /// The canonical names of the topics or the subscriber that it covers.
     covers: Vec<String>,
     since_ms: i64,
@@ -19,18 +19,18 @@ pub(crate) struct Hold {
 impl State {
     /// Whether a protection of `name` was stored before `since_ms` and has not ended at `at_ms`.
     pub(crate) fn is_protected(&self, name: &str, since_ms: i64, at_ms: i64) -> bool {
-        self.protections.values().any(|hold| {
-            hold.covers.iter().any(|covered| covered == name)
-                && hold.since_ms < since_ms
-                && hold.until_ms.is_none_or(|until| at_ms < until)
+        self.protections.values().any(|stored| {
+            stored.covers.iter().any(|covered| covered == name)
+                && stored.since_ms < since_ms
+                && stored.until_ms.is_none_or(|until| at_ms < until)
         })
     }
 
     /// Whether a protection of `name` was in force when it was stored and has expired by `at_ms`.
     pub(crate) fn has_expired_protection(&self, name: &str, at_ms: i64) -> bool {
-        self.protections.values().any(|hold| {
-            hold.covers.iter().any(|covered| covered == name)
-                && hold.until_ms.is_some_and(|until| hold.since_ms < until && until <= at_ms)
+        self.protections.values().any(|stored| {
+            stored.covers.iter().any(|covered| covered == name)
+                && stored.until_ms.is_some_and(|until| stored.since_ms < until && until <= at_ms)
         })
     }
 }
@@ -60,24 +60,24 @@ fn draw_subject(state: &mut State, name: &str) -> (String, Vec<String>) {
 /// Adds a permanent, expiring or expired protection for a topic, or removes one that exists under the same spelling.
 pub(crate) async fn toggle(world: &World, name: &str) {
     let activity = Activity::new(world.store.clone(), TARGET);
-    let (subject, hold, existed) = {
+    let (subject, stored, existed) = {
         let mut state = world.lock();
         let (subject, covers) = draw_subject(&mut state, name);
         let since_ms = state.now_ms();
         let until_ms = state.rng.bool().then(|| since_ms + state.rng.i64(-30..120) * MINUTE);
         let existed = state.protections.remove(&subject).is_some();
-        state.say("person", format_args!("protects {subject} until {until_ms:?}: {}", !existed));
-        (subject, Hold { covers, since_ms, until_ms }, existed)
+        state.log_line("operator", format_args!("protects {subject} until {until_ms:?}: {}", !existed));
+        (subject, StoredProtection { covers, since_ms, until_ms }, existed)
     };
     if existed {
-        activity.unprotect(&subject).await.expect("the store in memory works");
+        activity.unprotect(&subject).await.expect("the in-memory store does not fail");
         return;
     }
-    let protection = Protection { subject: subject.clone(), by: "a person".to_owned(), until_ms: hold.until_ms };
-    activity.protect(&protection).await.expect("the store in memory works");
+    let protection = Protection { subject: subject.clone(), by: "a person".to_owned(), until_ms: stored.until_ms };
+    activity.protect(&protection).await.expect("the in-memory store does not fail");
     let mut state = world.lock();
-    if hold.covers.len() > 1 {
+    if stored.covers.len() > 1 {
         state.scenarios.insert(Scenario::PartitionedTopicProtected);
     }
-    state.protections.insert(subject, hold);
+    state.protections.insert(subject, stored);
 }

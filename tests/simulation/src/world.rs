@@ -1,4 +1,5 @@
-//! What all processes of a run share: the clock, the seed, the targets, and everything that is held against the promises.
+//! The state that all processes of a run share: the clock, the random generator, the targets and the data for the
+//! invariant checks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
@@ -13,84 +14,85 @@ use trimtab_events::{LedgerCandidate, SubscriberCandidate};
 use crate::cluster::{Cluster, MINUTE};
 use crate::hubs::Hubs;
 use crate::invariant::{Invariant, Violation};
-use crate::protections::Hold;
+use crate::protections::StoredProtection;
 use crate::scenario::Scenario;
 
-/// Where the clock stands at the beginning, milliseconds since 1970.
+/// The start time, in milliseconds since 1970.
 pub(crate) const EPOCH: i64 = 1_800_000_000_000;
-/// How long things go wrong.
-pub(crate) const FAULTY: Duration = Duration::from_secs(3 * 3600);
-/// How long a run lasts: what is due must be done well before the 24 hours are over that it may take.
-pub(crate) const WHOLE: Duration = Duration::from_secs(9 * 3600 + 1800);
-/// How far a reader may lag behind.
+/// How long faults are injected.
+pub(crate) const FAULT_DURATION: Duration = Duration::from_secs(3 * 3600);
+/// The length of a run. Due work must finish well within the 24 hours that it is allowed to take.
+pub(crate) const RUN_DURATION: Duration = Duration::from_secs(9 * 3600 + 1800);
+/// The maximum lag of a stale read.
 pub(crate) const LAG: Duration = Duration::from_secs(60);
 
-/// How a call goes wrong.
+/// A fault in a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// It fails, and did nothing.
+    /// The call fails without an effect.
     Fail,
-    /// It did what it was to do, and the answer was lost.
+    /// The call takes effect, and the response is lost.
     TimeOut,
-    /// It arrives late.
+    /// The request is delayed.
     Slow,
-    /// Its answer arrives late.
+    /// The response is delayed.
     Late,
-    /// The process ends right before it.
+    /// The process crashes just before the call.
     CrashBefore,
-    /// The process ends right after it.
+    /// The process crashes just after the call.
     CrashAfter,
 }
 
 impl Fault {
-    /// All kinds.
+    /// Every fault.
     pub const ALL: [Fault; 6] =
         [Fault::Fail, Fault::TimeOut, Fault::Slow, Fault::Late, Fault::CrashBefore, Fault::CrashAfter];
 }
 
-/// How often what goes wrong in a run: some things often, others never, or rare combinations would hide each other.
+/// The fault rates of a run. Each run makes some faults frequent and disables others, because faults would otherwise
+/// mask rare combinations.
 #[derive(Debug, Clone)]
-pub(crate) struct Weather {
-    /// One call in so many goes wrong.
+pub(crate) struct FaultProfile {
+    /// One call in this many suffers a fault.
     pub(crate) one_in: u32,
-    /// How much more often each kind of [`Fault`] than the others; 0 is never.
+    /// The relative frequency of each [`Fault`]; 0 is never.
     pub(crate) weights: [u32; 6],
-    /// One event in so many is lost, comes twice, comes late; 0 is never.
+    /// One event in this many is lost; 0 is never.
     pub(crate) lost: u32,
-    /// See `lost`.
+    /// One event in this many is duplicated; 0 is never.
     pub(crate) twice: u32,
-    /// See `lost`.
+    /// One event in this many is delayed; 0 is never.
     pub(crate) delayed: u32,
-    /// One read of the target in so many is of a server that lags; 0 is never.
+    /// One read of the target in this many is stale; 0 is never.
     pub(crate) stale: u32,
-    /// How long a target takes for an answer at most, milliseconds: only where that is long does anything happen in the middle of a scan.
-    pub(crate) answers_ms: u64,
-    /// What else happens to processes and to what they share, by the minutes between two on average; 0 is never.
-    pub(crate) accident_minutes: u32,
+    /// The target's maximum response time. Only slow responses let other things happen in the middle of a scan.
+    pub(crate) response_ms: u64,
+    /// The mean time between incidents; 0 is never.
+    pub(crate) incident_minutes: u32,
     /// A store call that often takes longer than a lease, so that its caller continues after being replaced.
     pub(crate) stalled_call: Option<&'static str>,
 }
 
-/// A process that is running, or was.
+/// The state of a simulated process.
 #[derive(Debug, Clone)]
-pub(crate) struct Proc {
-    /// Its name, as instance.
+pub(crate) struct ProcessState {
+    /// The instance name.
     pub(crate) name: String,
-    /// Which life of it this is.
-    pub(crate) life: u32,
-    /// It has ended.
+    /// How many times the process has started.
+    pub(crate) incarnation: u32,
+    /// Whether the process is down.
     pub(crate) dead: bool,
-    /// It stands still until then.
+    /// The end of the current pause.
     pub(crate) paused: Option<Instant>,
-    /// How far its clock is ahead, milliseconds.
+    /// The offset of the process's clock.
     pub(crate) ahead_ms: i64,
-    /// Its clock may be days off.
-    pub(crate) wild: bool,
-    /// Told when it is to end.
+    /// Whether the clock may be days off.
+    pub(crate) far_off: bool,
+    /// Notified to crash the process.
     pub(crate) crash: Arc<Notify>,
 }
 
-/// Versions of something, newest last, each with the time from which on it was so.
+/// The recent versions of a value, oldest first, each with the time at which it took effect.
 #[derive(Debug, Clone)]
 pub(crate) struct Versions<T>(VecDeque<(i64, Option<T>)>);
 
@@ -108,7 +110,7 @@ impl<T: Clone> Versions<T> {
         }
     }
 
-    /// What was there at that time.
+    /// Returns the value at that time.
     pub(crate) fn at(&self, ms: i64) -> Option<&T> {
         let found = self.0.iter().rev().find(|(since, _)| *since <= ms).or(self.0.front());
         found.and_then(|(_, value)| value.as_ref())
@@ -119,87 +121,84 @@ impl<T: Clone> Versions<T> {
         self.0.front().is_some_and(|(first, _)| *first <= ms) && self.since(ms).all(|value| value.is_some())
     }
 
-    /// Everything that was there at some time since then.
+    /// Returns every version that was current at some time since `ms`.
     pub(crate) fn since(&self, ms: i64) -> impl Iterator<Item = Option<&T>> {
         let begun = self.0.iter().rposition(|(since, _)| *since <= ms).unwrap_or(0);
         self.0.iter().skip(begun).map(|(_, value)| value.as_ref())
     }
 }
 
-/// What is known of a scan's gate: since when it has been open or closed, in order.
-pub(crate) type GateStory = Vec<(i64, bool)>;
+/// The states of a scan's gate in order, each as a start time and whether the gate was closed.
+pub(crate) type GateHistory = Vec<(i64, bool)>;
 
-/// Everything shared.
+/// The shared state of a run.
 pub(crate) struct State {
-    /// Draws whatever is not given.
+    /// The source of all randomness.
     pub(crate) rng: fastrand::Rng,
     began: Instant,
-    /// How things go wrong.
-    pub(crate) weather: Weather,
-    /// Nothing goes wrong any more.
+    pub(crate) fault_profile: FaultProfile,
+    /// Whether the faults have stopped.
     pub(crate) quiet: bool,
-    /// The processes.
-    pub(crate) procs: Vec<Proc>,
-    /// Everything that happened, a line each.
+    pub(crate) procs: Vec<ProcessState>,
+    /// One line for everything that happened.
     pub(crate) log: String,
     /// The invariants that broke, in order.
     pub(crate) violations: Vec<Violation>,
     /// The scenarios that occurred.
     pub(crate) scenarios: BTreeSet<Scenario>,
-    /// How often each call went wrong in each way, and how often it was made.
-    pub(crate) reached: BTreeMap<(String, Fault), u64>,
-    /// How often each call was made.
-    pub(crate) made: BTreeMap<String, u64>,
-    /// Pulsar's topics.
+    /// How many times each call suffered each fault.
+    pub(crate) fault_counts: BTreeMap<(String, Fault), u64>,
+    /// How many times each call was made.
+    pub(crate) call_counts: BTreeMap<String, u64>,
+    /// The Pulsar topics.
     pub(crate) cluster: Cluster,
-    /// Hedwig's.
+    /// The Hedwig topics.
     pub(crate) hubs: Hubs,
-    /// How topics were.
+    /// The history of each Pulsar topic.
     pub(crate) topics: BTreeMap<String, Versions<LedgerCandidate>>,
-    /// How Hedwig's logs were.
+    /// The history of each Hedwig topic.
     pub(crate) logs: BTreeMap<String, Versions<SubscriberCandidate>>,
-    /// Topics that clients use at this moment.
+    /// The topics that clients are using.
     pub(crate) used: BTreeSet<String>,
-    /// The queues.
     pub(crate) bus: Arc<InProcess>,
     /// Gates, by scan.
-    pub(crate) gates: BTreeMap<String, GateStory>,
-    /// The highest fencing number by key: of the leader, and of each scan's gate with whether that closes it.
+    pub(crate) gates: BTreeMap<String, GateHistory>,
+    /// The latest fencing token of the leader and of each gate, by key, and whether the gate is closed.
     pub(crate) fences: BTreeMap<String, (u64, bool)>,
-    /// How far scans are: which shards are in, and how many.
+    /// The merged shards and their count, by scan.
     pub(crate) progress: BTreeMap<String, (String, u64)>,
     /// Stored protections, by subject.
-    pub(crate) protections: BTreeMap<String, Hold>,
-    /// When an executor took a decision, by process, decision and scan.
+    pub(crate) protections: BTreeMap<String, StoredProtection>,
+    /// When an executor received a decision, by process, decision and scan.
     pub(crate) taken: BTreeMap<(String, String), i64>,
-    /// When an executor last looked at something, by process and subject.
-    pub(crate) looked: BTreeMap<(String, String), i64>,
-    /// Acts that a process began, by decision and scan.
+    /// When an executor last read a resource, by process and subject.
+    pub(crate) last_read: BTreeMap<(String, String), i64>,
+    /// How many times an action was started, by process, decision and scan.
     pub(crate) begun: BTreeMap<(String, String), u32>,
     /// The number of actions started and their bytes, by scan.
-    pub(crate) of_scan: BTreeMap<String, (u64, u64)>,
-    /// Decisions that nobody trusted made, as their executors would know them.
+    pub(crate) usage_by_scan: BTreeMap<String, (u64, u64)>,
+    /// The keys of forged decisions.
     pub(crate) forged: BTreeSet<String>,
-    /// Marks by subscriber's subject: since when, with which progress.
+    /// The time and progress digest of each mark, by subscriber.
     pub(crate) marked: BTreeMap<String, (i64, String)>,
-    /// The number of the last connection to a hub, and those that are closed.
+    /// The ID of the latest connection, and the IDs of the closed ones.
     pub(crate) connections: (u64, BTreeSet<u64>),
-    /// The last events that were published, to forge others from.
+    /// The most recently published events, from which decisions are forged.
     pub(crate) seen_events: VecDeque<trimtab_events::Event>,
     /// Intents that are on disk, by process, decision and scan.
     pub(crate) intents: BTreeSet<(String, String)>,
-    /// Topics that may be found loaded by nobody: the call that was to close them failed, one that loads them came late, or whoever was to
-    /// close them after a crash was shown them as they had been before.
+    /// Topics that may stay loaded because of a known race: the unload failed, a late call loaded the topic, or the
+    /// cleanup after a crash got a stale read.
     pub(crate) excused: BTreeSet<String>,
-    /// Acts that a scan may have carried out.
-    pub(crate) caps: u64,
-    /// Acts that a scan may propose: more than `caps` where only the executors were given a lower limit so far.
-    pub(crate) scanners_caps: u64,
+    /// The executors' `max_acts`.
+    pub(crate) max_acts: u64,
+    /// The scanners' `max_acts`. It exceeds the executors' if only they have received a lower limit so far.
+    pub(crate) scanner_max_acts: u64,
     /// A `max_bytes` that only the executors have, so that no gate enforces it.
     pub(crate) max_bytes: Option<u64>,
-    /// Acts that the targets carried out.
+    /// The number of actions started on the targets.
     pub(crate) acts: u64,
-    /// Subscribers that were moved.
+    /// The number of subscribers moved.
     pub(crate) moved: u64,
 }
 
@@ -212,19 +211,19 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// An empty one.
-    pub(crate) fn new(rng: fastrand::Rng, weather: Weather, bus: Arc<InProcess>) -> World {
+    /// Creates a world without topics or processes.
+    pub(crate) fn new(rng: fastrand::Rng, fault_profile: FaultProfile, bus: Arc<InProcess>) -> World {
         let state = State {
             rng,
             began: Instant::now(),
-            weather,
+            fault_profile,
             quiet: false,
             procs: Vec::new(),
             log: String::new(),
             violations: Vec::new(),
             scenarios: BTreeSet::new(),
-            reached: BTreeMap::new(),
-            made: BTreeMap::new(),
+            fault_counts: BTreeMap::new(),
+            call_counts: BTreeMap::new(),
             cluster: Cluster::default(),
             hubs: Hubs::default(),
             topics: BTreeMap::new(),
@@ -236,17 +235,17 @@ impl World {
             progress: BTreeMap::new(),
             protections: BTreeMap::new(),
             taken: BTreeMap::new(),
-            looked: BTreeMap::new(),
+            last_read: BTreeMap::new(),
             begun: BTreeMap::new(),
-            of_scan: BTreeMap::new(),
+            usage_by_scan: BTreeMap::new(),
             forged: BTreeSet::new(),
             marked: BTreeMap::new(),
             connections: (0, BTreeSet::new()),
             seen_events: VecDeque::new(),
             intents: BTreeSet::new(),
             excused: BTreeSet::new(),
-            caps: 0,
-            scanners_caps: 0,
+            max_acts: 0,
+            scanner_max_acts: 0,
             max_bytes: None,
             acts: 0,
             moved: 0,
@@ -254,94 +253,94 @@ impl World {
         World { state: Arc::new(Mutex::new(state)), store: Arc::default() }
     }
 
-    /// Looks at or changes what is shared. Never held over an await.
+    /// Locks the shared state. Never hold the guard across an await point.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    /// The targets' own time, milliseconds since 1970.
+    /// The targets' time, in milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> i64 {
         EPOCH + i64::try_from(self.began.elapsed().as_millis()).unwrap_or(0)
     }
 
     /// Adds a line to the log.
-    pub(crate) fn say(&mut self, who: &str, what: std::fmt::Arguments<'_>) {
+    pub(crate) fn log_line(&mut self, actor: &str, what: std::fmt::Arguments<'_>) {
         let ms = self.now_ms() - EPOCH;
-        let _ = writeln!(self.log, "{ms:>9} {who}: {what}");
+        let _ = writeln!(self.log, "{ms:>9} {actor}: {what}");
     }
 
     /// Records a violation.
-    pub(crate) fn broken(&mut self, invariant: Invariant, detail: String) {
+    pub(crate) fn record_violation(&mut self, invariant: Invariant, detail: String) {
         let violation = Violation { invariant, detail };
-        self.say("BROKEN", format_args!("{violation}"));
+        self.log_line("BROKEN", format_args!("{violation}"));
         self.violations.push(violation);
     }
 
-    /// One in so many; never when 0.
-    pub(crate) fn one_in(&mut self, many: u32) -> bool {
-        many > 0 && self.rng.u32(0..many) == 0
+    /// Returns true with probability 1 in `odds`, and never for 0.
+    pub(crate) fn one_in(&mut self, odds: u32) -> bool {
+        odds > 0 && self.rng.u32(0..odds) == 0
     }
 
-    /// How a call of a process goes wrong, if it does.
-    fn draw(&mut self, who: &str, label: &str) -> Option<(Fault, Duration)> {
-        match self.made.get_mut(label) {
+    /// Counts a call and draws its fault, if any.
+    fn draw_fault(&mut self, actor: &str, label: &str) -> Option<(Fault, Duration)> {
+        match self.call_counts.get_mut(label) {
             Some(count) => *count += 1,
-            None => drop(self.made.insert(label.to_owned(), 1)),
+            None => drop(self.call_counts.insert(label.to_owned(), 1)),
         }
-        if !self.quiet && self.weather.stalled_call == Some(label) && self.one_in(3) {
-            self.record_fault(who, label, Fault::Slow);
+        if !self.quiet && self.fault_profile.stalled_call == Some(label) && self.one_in(3) {
+            self.record_fault(actor, label, Fault::Slow);
             return Some((Fault::Slow, Duration::from_secs(self.rng.u64(30..300))));
         }
-        if self.quiet || self.rng.u32(0..self.weather.one_in) != 0 {
+        if self.quiet || self.rng.u32(0..self.fault_profile.one_in) != 0 {
             return None;
         }
-        let all: u32 = self.weather.weights.iter().sum();
+        let all: u32 = self.fault_profile.weights.iter().sum();
         let mut drawn = self.rng.u32(0..all.max(1));
-        let kinds = Fault::ALL.iter().zip(self.weather.weights);
+        let kinds = Fault::ALL.iter().zip(self.fault_profile.weights);
         let fault = kinds.into_iter().find_map(|(fault, weight)| {
             let hit = drawn < weight;
             drawn = drawn.saturating_sub(weight);
             hit.then_some(*fault)
         })?;
-        // Mostly a moment; sometimes longer than a lease, or than a taken event stays taken.
+        // Delays are usually short. Some outlast a lease or the acknowledgement timeout.
         let longest = if self.rng.u8(0..4) == 0 { 180_000 } else { 2_000 };
         let wait = Duration::from_millis(self.rng.u64(0..longest));
-        self.record_fault(who, label, fault);
+        self.record_fault(actor, label, fault);
         Some((fault, wait))
     }
 
-    fn record_fault(&mut self, who: &str, label: &str, fault: Fault) {
-        *self.reached.entry((label.to_owned(), fault)).or_default() += 1;
-        self.say(who, format_args!("{label} {fault:?}"));
+    fn record_fault(&mut self, actor: &str, label: &str, fault: Fault) {
+        *self.fault_counts.entry((label.to_owned(), fault)).or_default() += 1;
+        self.log_line(actor, format_args!("{label} {fault:?}"));
     }
 
-    /// Notes how a topic is from now on.
-    pub(crate) fn note_topic(&mut self, name: &str) {
+    /// Adds a Pulsar topic's current state to its history.
+    pub(crate) fn record_topic(&mut self, name: &str) {
         let now = self.now_ms();
         let topic = self.cluster.topics.get(name).cloned();
         self.topics.entry(name.to_owned()).or_default().note(now, topic);
     }
 
-    /// Notes how a log is from now on.
-    pub(crate) fn note_log(&mut self, name: &str) {
+    /// Adds a Hedwig topic's current state to its history.
+    pub(crate) fn record_log(&mut self, name: &str) {
         let now = self.now_ms();
         let log = self.hubs.topics.get(name).map(|topic| topic.candidate(name));
         self.logs.entry(name.to_owned()).or_default().note(now, log);
     }
 
-    /// A call that may have loaded a topic arrived: by a visit that is over, nobody closes it.
-    pub(crate) fn excuse(&mut self, topic: &str, visit: u64) {
-        if self.connections.1.contains(&visit) {
+    /// Handles a call that may have loaded a topic. If its action has already ended, no executor will unload the topic.
+    pub(crate) fn excuse(&mut self, topic: &str, connection: u64) {
+        if self.connections.1.contains(&connection) {
             self.excused.insert(topic.to_owned());
         }
     }
 
-    /// The time of which a read tells, now or somewhat earlier.
+    /// Draws the time that a read reflects: now, or earlier for a stale read.
     pub(crate) fn read_at(&mut self) -> i64 {
         let now = self.now_ms();
-        if self.quiet || !self.one_in(self.weather.stale) {
+        if self.quiet || !self.one_in(self.fault_profile.stale) {
             return now;
         }
         let lag = i64::try_from(LAG.as_millis()).unwrap_or(MINUTE);
@@ -349,34 +348,31 @@ impl State {
     }
 }
 
-/// How one life of a process reaches the world. Once that life has ended, nothing of it reaches anything any more.
+/// One incarnation's access to the world. After that incarnation has crashed, its calls never return.
 #[derive(Clone)]
-pub(crate) struct Hands {
-    /// The world.
+pub(crate) struct ProcessHandle {
     pub(crate) world: World,
-    /// Which process.
+    /// The index into [`State::procs`].
     pub(crate) process: usize,
-    /// Which life of it.
-    pub(crate) life: u32,
-    /// Its name.
+    pub(crate) incarnation: u32,
     pub(crate) name: Arc<str>,
 }
 
-impl Hands {
-    /// Whether this life goes on.
-    pub(crate) fn lives(&self) -> bool {
+impl ProcessHandle {
+    /// Whether this incarnation is still running.
+    pub(crate) fn is_alive(&self) -> bool {
         let state = self.world.lock();
         let proc = &state.procs[self.process];
-        proc.life == self.life && !proc.dead
+        proc.incarnation == self.incarnation && !proc.dead
     }
 
-    /// Returns when the process may go on: never once it has ended, later while it stands still.
-    async fn alive(&self) {
+    /// Waits while the process is paused. Never returns if it has crashed.
+    async fn wait_until_runnable(&self) {
         loop {
             let until = {
                 let state = self.world.lock();
                 let proc = &state.procs[self.process];
-                if proc.life != self.life || proc.dead { None } else { Some(proc.paused) }
+                if proc.incarnation != self.incarnation || proc.dead { None } else { Some(proc.paused) }
             };
             match until {
                 None => std::future::pending().await,
@@ -386,28 +382,28 @@ impl Hands {
         }
     }
 
-    /// The process ends here.
-    pub(crate) fn die(&self) {
+    /// Crashes the process.
+    pub(crate) fn crash(&self) {
         let mut state = self.world.lock();
         let proc = &mut state.procs[self.process];
-        if proc.life == self.life && !proc.dead {
+        if proc.incarnation == self.incarnation && !proc.dead {
             proc.dead = true;
             proc.crash.notify_one();
         }
     }
 
-    /// Makes a call, which may go wrong.
+    /// Makes a call with fault injection.
     ///
     /// # Errors
-    /// As `work`, or as `error` says when the call goes wrong.
+    /// Returns the error of `work`, or the result of `error` for an injected fault.
     pub(crate) async fn call<T, E>(
         &self,
         label: &str,
         work: impl Future<Output = Result<T, E>>,
         error: impl Fn(&str) -> E,
     ) -> Result<T, E> {
-        self.alive().await;
-        let fault = self.world.lock().draw(&self.name, label);
+        self.wait_until_runnable().await;
+        let fault = self.world.lock().draw_fault(&self.name, label);
         let result = match fault {
             None => work.await,
             Some((Fault::Fail, wait)) => {
@@ -415,37 +411,37 @@ impl Hands {
                 Err(error("the simulation says so"))
             }
             Some((Fault::TimeOut, wait)) => {
-                let worked = work.await;
+                let result = work.await;
                 sleep(wait).await;
-                worked.and_then(|_| Err(error("no answer came")))
+                result.and_then(|_| Err(error("no answer came")))
             }
             Some((Fault::Slow, wait)) => {
                 sleep(wait).await;
                 work.await
             }
             Some((Fault::Late, wait)) => {
-                let worked = work.await;
+                let result = work.await;
                 sleep(wait).await;
-                worked
+                result
             }
             Some((Fault::CrashBefore, _)) => {
-                self.die();
+                self.crash();
                 std::future::pending().await
             }
             Some((Fault::CrashAfter, _)) => {
                 let _ = work.await;
-                self.die();
+                self.crash();
                 std::future::pending().await
             }
         };
-        self.alive().await;
+        self.wait_until_runnable().await;
         result
     }
 
-    /// Sends something to a target, which may go wrong. What was sent arrives, whatever becomes of its sender.
+    /// Sends a request to a target with fault injection. A sent request arrives even if its sender crashes.
     ///
     /// # Errors
-    /// As `error` says when it goes wrong.
+    /// Returns the result of `error` for an injected fault.
     pub(crate) async fn send<T, E>(
         &self,
         label: &str,
@@ -457,7 +453,7 @@ impl Hands {
     {
         let slow = {
             let mut state = self.world.lock();
-            let (one_in, answers, quiet) = (state.weather.one_in, state.weather.answers_ms, state.quiet);
+            let (one_in, answers, quiet) = (state.fault_profile.one_in, state.fault_profile.response_ms, state.quiet);
             match quiet {
                 true => None,
                 false if state.one_in(one_in) => Some(state.rng.u64(0..120_000)),

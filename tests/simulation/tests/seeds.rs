@@ -1,11 +1,11 @@
-//! The seeds that are run each time.
+//! Runs a fixed range of seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use trimtab_simulation::{Fault, Scenario, each, run};
+use trimtab_simulation::{Fault, Scenario, run, run_seeds};
 
-/// With the system's allocator a sixth of a run is spent in it.
+/// The system allocator would take a sixth of the run time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -17,8 +17,8 @@ fn seed_count() -> u64 {
 #[derive(Default)]
 struct Totals {
     broken: Vec<String>,
-    reached: BTreeSet<(String, Fault)>,
-    made: BTreeSet<String>,
+    fault_counts: BTreeSet<(String, Fault)>,
+    call_counts: BTreeSet<String>,
     scenarios: BTreeMap<Scenario, u64>,
     acts: u64,
     moved: u64,
@@ -26,21 +26,21 @@ struct Totals {
 
 /// Each seed simulates one cluster with its own faults.
 #[test]
-fn every_promise_is_kept_with_every_seed() {
+fn invariants_hold_for_every_seed() {
     let count = seed_count();
     let totals = Mutex::new(Totals::default());
-    each(0..count, |seed, ran| {
+    run_seeds(0..count, |seed, result| {
         let mut totals = totals.lock().unwrap();
-        totals.broken.extend(ran.violations.first().map(|first| format!("seed {seed}: {first}")));
-        totals.reached.extend(ran.reached.into_keys());
-        totals.made.extend(ran.made.into_keys());
-        for scenario in ran.scenarios {
+        totals.broken.extend(result.violations.first().map(|first| format!("seed {seed}: {first}")));
+        totals.fault_counts.extend(result.fault_counts.into_keys());
+        totals.call_counts.extend(result.call_counts.into_keys());
+        for scenario in result.scenarios {
             *totals.scenarios.entry(scenario).or_default() += 1;
         }
-        totals.acts += ran.acts;
-        totals.moved += ran.moved;
+        totals.acts += result.acts;
+        totals.moved += result.moved;
     });
-    let Totals { broken, reached, made, scenarios, acts, moved } = totals.into_inner().unwrap();
+    let Totals { broken, fault_counts, call_counts, scenarios, acts, moved } = totals.into_inner().unwrap();
     assert!(
         broken.is_empty(),
         "{} of {count} seeds broke an invariant; `simulate SEED` prints the log:\n{}",
@@ -54,22 +54,22 @@ fn every_promise_is_kept_with_every_seed() {
         let seeds = scenarios.get(&scenario).copied().unwrap_or(0);
         assert!(seeds >= count / 50, "{scenario:?} occurred in only {seeds} of {count} seeds");
     }
-    let points = made.len() * Fault::ALL.len();
-    println!("{count} seeds: {} of {points} fault points reached", reached.len());
+    let points = call_counts.len() * Fault::ALL.len();
+    println!("{count} seeds: {} of {points} fault points reached", fault_counts.len());
     assert!(
-        count < 1_000 || reached.len() * 10 >= points * 8,
+        count < 1_000 || fault_counts.len() * 10 >= points * 8,
         "{} of {points} fault points were reached",
-        reached.len()
+        fault_counts.len()
     );
 }
 
-/// The same seed is the same run, to the last byte of everything that happened.
+/// Two runs of one seed produce identical logs.
 #[test]
-fn a_seed_is_one_run() {
-    each(0..seed_count().div_ceil(10).min(100), |seed, ran| {
-        let again = run(seed);
-        let differs = ran.log.lines().zip(again.log.lines()).find(|(one, other)| one != other);
-        assert!(ran.log == again.log, "seed {seed}: {differs:?}");
-        assert!(ran.log.len() > 10_000, "seed {seed} did next to nothing");
+fn same_seed_produces_the_same_log() {
+    run_seeds(0..seed_count().div_ceil(10).min(100), |seed, result| {
+        let rerun = run(seed);
+        let differs = result.log.lines().zip(rerun.log.lines()).find(|(one, other)| one != other);
+        assert!(result.log == rerun.log, "seed {seed}: {differs:?}");
+        assert!(result.log.len() > 10_000, "the log of seed {seed} is unexpectedly short");
     });
 }

@@ -1,5 +1,5 @@
-//! The bus, the store and the disk of a process, each of whose calls may go wrong. Behind them are the real bus inside one process and a
-//! store in memory; what goes through them is held against what may be said there.
+//! The bus, store and disk of a process, with fault injection on every call. They wrap the real in-process bus and an
+//! in-memory store, and check the invariants on the data that passes through.
 
 use std::fs::File;
 use std::io;
@@ -17,63 +17,63 @@ use trimtab_runtime::journal::Disk;
 
 use crate::invariant::Invariant;
 use crate::target::SHARDS;
-use crate::world::{EPOCH, Hands, State, World};
+use crate::world::{EPOCH, ProcessHandle, State, World};
 
 type Result<T> = std::result::Result<T, BusError>;
 
-fn failed(label: &str) -> impl Fn(&str) -> BusError {
+fn unavailable(label: &str) -> impl Fn(&str) -> BusError {
     move |why| BusError::Unavailable { what: label.to_owned(), why: why.to_owned() }
 }
 
-/// The bus, as one process reaches it.
-pub(crate) struct SimBus(pub Hands);
+/// The bus as one process accesses it.
+pub(crate) struct SimBus(pub ProcessHandle);
 
 impl SimBus {
     fn bus(&self) -> Arc<InProcess> {
         self.0.world.lock().bus.clone()
     }
 
-    /// Publishes, or has the network do something else with it.
+    /// Publishes an event, or loses, duplicates or delays it.
     async fn send(&self, event: &Event) -> Result<Published> {
-        enum Way {
+        enum Fate {
             Lost,
             Twice(Duration),
             Later(Duration),
-            Straight,
+            Delivered,
         }
-        let way = {
+        let fate = {
             let mut state = self.0.world.lock();
-            let weather = state.weather.clone();
+            let fault_profile = state.fault_profile.clone();
             state.seen_events.push_back(event.clone());
             if state.seen_events.len() > 32 {
                 state.seen_events.pop_front();
             }
             let wait = Duration::from_millis(state.rng.u64(0..600_000));
             let quiet = state.quiet;
-            let way = match quiet {
-                true => Way::Straight,
-                false if state.one_in(weather.lost) => Way::Lost,
-                false if state.one_in(weather.twice) => Way::Twice(wait),
-                false if state.one_in(weather.delayed) => Way::Later(wait),
-                false => Way::Straight,
+            let fate = match quiet {
+                true => Fate::Delivered,
+                false if state.one_in(fault_profile.lost) => Fate::Lost,
+                false if state.one_in(fault_profile.twice) => Fate::Twice(wait),
+                false if state.one_in(fault_profile.delayed) => Fate::Later(wait),
+                false => Fate::Delivered,
             };
-            let how = match way {
-                Way::Lost => " lost",
-                Way::Twice(_) => " twice",
-                Way::Later(_) => " late",
-                Way::Straight => "",
+            let how = match fate {
+                Fate::Lost => " lost",
+                Fate::Twice(_) => " twice",
+                Fate::Later(_) => " late",
+                Fate::Delivered => "",
             };
             let kind = trimtab_runtime::worker::short(&event.kind);
-            state.say(&self.0.name, format_args!("publishes {kind} {} {}{how}", event.id, event.subject));
+            state.log_line(&self.0.name, format_args!("publishes {kind} {} {}{how}", event.id, event.subject));
             if Role::of(event) == Some(Role::Audit) {
-                reported(&mut state, &self.0.name, event);
+                check_audit_event(&mut state, &self.0.name, event);
             }
-            way
+            fate
         };
-        match way {
-            Way::Lost => Ok(Published::Stored),
-            Way::Straight => self.bus().publish(event).await,
-            Way::Later(wait) => {
+        match fate {
+            Fate::Lost => Ok(Published::Stored),
+            Fate::Delivered => self.bus().publish(event).await,
+            Fate::Later(wait) => {
                 let (world, event) = (self.0.world.clone(), event.clone());
                 tokio::spawn(async move {
                     sleep(wait).await;
@@ -82,12 +82,12 @@ impl SimBus {
                 });
                 Ok(Published::Stored)
             }
-            Way::Twice(wait) => {
+            Fate::Twice(wait) => {
                 let (world, event) = (self.0.world.clone(), event.clone());
                 let published = self.bus().publish(&event).await?;
                 tokio::spawn(async move {
                     sleep(wait).await;
-                    again(&world, &event).await;
+                    force_publish(&world, &event).await;
                 });
                 Ok(published)
             }
@@ -95,64 +95,68 @@ impl SimBus {
     }
 }
 
-/// Holds what is told to the audit against the truth.
-fn reported(state: &mut State, who: &str, event: &Event) {
+/// Checks an event for the audit worker against the true state.
+fn check_audit_event(state: &mut State, process: &str, event: &Event) {
     match event.body() {
         Ok(Body::Outcome(outcome)) => {
             let why = outcome.reasons.first().map_or("", |reason| reason.says.as_str());
             let (status, freed) = (outcome.status.name(), &outcome.freed);
             let gone = outcome.reasons.first().is_some_and(|reason| reason.rule == "gone");
             if gone && outcome.status == Status::Skipped {
-                must_have_gone(state, &outcome.subject, "skipped");
+                check_absence(state, &outcome.subject, "skipped");
             }
-            state.say(who, format_args!("  {} {status}, freed {freed:?}: {why}", outcome.verdict));
+            state.log_line(process, format_args!("  {} {status}, freed {freed:?}: {why}", outcome.verdict));
         }
-        Ok(Body::ScanReport(report)) => ends(state, &report),
+        Ok(Body::ScanReport(report)) => check_scan_report(state, &report),
         Ok(Body::Notice(notice))
             if notice.announced == Announced::Cleared && notice.says.contains("does not exist") =>
         {
-            must_have_gone(state, &notice.subject, "cleared");
+            check_absence(state, &notice.subject, "cleared");
         }
         _ => {}
     }
 }
 
-/// Holds the end of a scan against what was read of it.
-fn ends(state: &mut State, report: &ScanReport) {
+/// Checks that a scan's report covers every shard and topic once.
+fn check_scan_report(state: &mut State, report: &ScanReport) {
     let id = report.scan.id;
     let shards = if report.scope.topic.is_some() { 1 } else { SHARDS.len() as u64 };
     if report.shards != shards {
-        state.broken(Invariant::ScanIsComplete, format!("scan {id} ends with {} of {shards} shards", report.shards));
+        state.record_violation(
+            Invariant::ScanIsComplete,
+            format!("scan {id} ends with {} of {shards} shards", report.shards),
+        );
     }
     let permanent = state.topics.values().filter(|versions| versions.is_present_since(EPOCH)).count();
     let least = (permanent + state.logs.len()) as u64;
     if report.complete && report.scope.is_all() && report.topics < least {
         let detail = format!("scan {id} is reported as complete with {} of at least {least} topics", report.topics);
-        state.broken(Invariant::ScanIsComplete, detail);
+        state.record_violation(Invariant::ScanIsComplete, detail);
     }
-    // A topic more or less may come or go while it is read, and each of them once.
+    // Topics can be created or deleted during the scan, but each is counted at most once.
     let most = state.topics.len() as u64 + state.logs.len() as u64;
     if report.topics > most {
-        state.broken(
+        state.record_violation(
             Invariant::ShardCountsOnce,
             format!("scan {id} has counted {} topics, and there were never more than {most}", report.topics),
         );
     }
 }
 
-/// Holds it against the truth when somebody says that something is not there.
-fn must_have_gone(state: &mut State, subject: &str, how: &str) {
-    let whole = split_subscriber(subject).map_or(subject, |(log, _)| log);
-    let hour = state.now_ms() - 3_600_000;
-    let topic = state.topics.get(whole).is_some_and(|versions| versions.since(hour).all(|topic| topic.is_some()));
-    let log = state.logs.get(whole).is_some_and(|versions| versions.since(hour).all(|log| log.is_some()));
+/// Checks that a resource that was reported as deleted really was.
+fn check_absence(state: &mut State, subject: &str, how: &str) {
+    let parent = split_subscriber(subject).map_or(subject, |(log, _)| log);
+    let hour_ago_ms = state.now_ms() - 3_600_000;
+    let topic =
+        state.topics.get(parent).is_some_and(|versions| versions.since(hour_ago_ms).all(|topic| topic.is_some()));
+    let log = state.logs.get(parent).is_some_and(|versions| versions.since(hour_ago_ms).all(|log| log.is_some()));
     if topic || log {
-        state.broken(Invariant::AbsenceIsReal, format!("{how} {subject}: it is said not to exist, and it does"));
+        state.record_violation(Invariant::AbsenceIsReal, format!("{how} {subject}: reported as deleted, but exists"));
     }
 }
 
-/// Puts an event into its queue, whatever de-duplication and keys say.
-pub(crate) async fn again(world: &World, event: &Event) {
+/// Puts an event into its queue, bypassing deduplication and keys.
+pub(crate) async fn force_publish(world: &World, event: &Event) {
     let bus = world.lock().bus.clone();
     if let (Some(role), Ok(bytes)) = (Role::of(event), event.to_bytes()) {
         let _ = bus.publish_bytes(role, bytes).await;
@@ -163,7 +167,7 @@ impl Bus for SimBus {
     fn publish<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, Result<Published>> {
         async move {
             let label = format!("publish {}", trimtab_runtime::worker::short(&event.kind));
-            self.0.call(&label, self.send(event), failed(&label)).await
+            self.0.call(&label, self.send(event), unavailable(&label)).await
         }
         .boxed()
     }
@@ -171,10 +175,10 @@ impl Bus for SimBus {
     fn take(&self, role: Role) -> BoxFuture<'_, Result<Delivery>> {
         async move {
             let label = format!("take {}", role.name());
-            let taken = self.0.call(&label, async { self.bus().take(role).await }, failed(&label)).await;
-            // The server lost the queue: its clients find another one there.
+            let taken = self.0.call(&label, async { self.bus().take(role).await }, unavailable(&label)).await;
+            // The server lost the queue, and clients will find its replacement.
             let taken = taken.map_err(|e| match e {
-                BusError::Closed => failed(&label)("the queue is gone"),
+                BusError::Closed => unavailable(&label)("the queue is gone"),
                 other => other,
             })?;
             if let (Role::Executor, Ok(event)) = (role, &taken.event)
@@ -183,10 +187,11 @@ impl Bus for SimBus {
                 let mut state = self.0.world.lock();
                 let now = state.now_ms();
                 let key = format!("{}/{}", decision.id, decision.scan.id);
-                // The first time: while it is at it, another task of it may be given the same event, and waits.
+                // Keep the first delivery: during the action, another task of the process may receive the same event
+                // and wait.
                 state.taken.entry((self.0.name.to_string(), key)).or_insert(now);
             }
-            let settle = SimSettle { settle: taken.settle, role, hands: self.0.clone() };
+            let settle = SimSettle { settle: taken.settle, role, handle: self.0.clone() };
             Ok(Delivery { settle: Box::new(settle), ..taken })
         }
         .boxed()
@@ -197,7 +202,7 @@ impl Bus for SimBus {
     }
 
     fn depth(&self, role: Role) -> BoxFuture<'_, Result<u64>> {
-        async move { self.0.call("depth", async { self.bus().depth(role).await }, failed("depth")).await }.boxed()
+        async move { self.0.call("depth", async { self.bus().depth(role).await }, unavailable("depth")).await }.boxed()
     }
 
     fn dead(&self, limit: usize) -> BoxFuture<'_, Result<Vec<DeadLetter>>> {
@@ -224,19 +229,19 @@ impl Bus for SimBus {
 struct SimSettle {
     settle: Box<dyn Settle>,
     role: Role,
-    hands: Hands,
+    handle: ProcessHandle,
 }
 
 impl SimSettle {
-    fn settled(
+    fn settle_with_faults(
         self: Box<Self>,
         how: &'static str,
         settle: impl FnOnce(Box<dyn Settle>) -> BoxFuture<'static, Result<()>> + Send + 'static,
     ) -> BoxFuture<'static, Result<()>> {
         async move {
-            let SimSettle { settle: inner, role, hands } = *self;
+            let SimSettle { settle: inner, role, handle } = *self;
             let label = format!("{how} {}", role.name());
-            hands.call(&label, settle(inner), failed(&label)).await
+            handle.call(&label, settle(inner), unavailable(&label)).await
         }
         .boxed()
     }
@@ -244,26 +249,29 @@ impl SimSettle {
 
 impl Settle for SimSettle {
     fn done(self: Box<Self>) -> BoxFuture<'static, Result<()>> {
-        self.settled("done", |settle| settle.done())
+        self.settle_with_faults("done", |settle| settle.done())
     }
 
     fn again(self: Box<Self>, after: Duration) -> BoxFuture<'static, Result<()>> {
-        self.settled("again", move |settle| settle.again(after))
+        self.settle_with_faults("again", move |settle| settle.again(after))
     }
 
     fn dead(self: Box<Self>, why: String) -> BoxFuture<'static, Result<()>> {
-        // Not why: that names keys, which no run has from its seed.
-        self.hands.world.lock().say(&self.hands.name, format_args!("gives up an event for {}", self.role.name()));
-        self.settled("dead", move |settle| settle.dead(why))
+        // Do not log the reason. It names signing keys, which the seed does not determine.
+        self.handle
+            .world
+            .lock()
+            .log_line(&self.handle.name, format_args!("dead-letters an event for {}", self.role.name()));
+        self.settle_with_faults("dead", move |settle| settle.dead(why))
     }
 
     fn working(&self) -> BoxFuture<'_, Result<()>> {
-        async move { self.hands.call("working", self.settle.working(), failed("working")).await }.boxed()
+        async move { self.handle.call("working", self.settle.working(), unavailable("working")).await }.boxed()
     }
 }
 
-/// The store, as one process reaches it.
-pub(crate) struct SimStore(pub Hands);
+/// The store as one process accesses it.
+pub(crate) struct SimStore(pub ProcessHandle);
 
 impl SimStore {
     fn store(&self) -> &MemoryStore {
@@ -271,14 +279,14 @@ impl SimStore {
     }
 
     async fn call<T>(&self, verb: &str, key: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
-        // `gate.<scan>` of every scan is one kind of call.
+        // The keys of all scans, such as `gate.<scan>`, count as one kind of call.
         let label = [verb, key.split(['.', '/']).next().unwrap_or_default()].join(" ");
-        self.0.call(&label, work, failed(&label)).await
+        self.0.call(&label, work, unavailable(&label)).await
     }
 }
 
-/// Holds what was written about scans against what may be.
-fn watch(state: &mut State, key: &str, value: &[u8]) {
+/// Checks a write to a scan's gate, progress or leader document.
+fn check_scan_write(state: &mut State, key: &str, value: &[u8]) {
     let Ok(value) = serde_json::from_slice::<serde_json::Value>(value) else { return };
     let fence = value["scan"]["fence"].as_u64().unwrap_or(0);
     let now = state.now_ms();
@@ -287,7 +295,7 @@ fn watch(state: &mut State, key: &str, value: &[u8]) {
         state.gates.entry(scan.to_owned()).or_default().push((now, closed));
         let before = state.fences.insert(key.to_owned(), (fence, closed));
         if let Some((known, was_closed)) = before.filter(|(known, _)| *known > fence) {
-            state.broken(
+            state.record_violation(
                 Invariant::GateIsFenced,
                 format!(
                     "the gate of scan {scan} by lease {known} (closed: {was_closed}) was replaced by lease {fence}'s"
@@ -298,13 +306,13 @@ fn watch(state: &mut State, key: &str, value: &[u8]) {
         // A read failure is listed under its shard, and a refusal by the safety check under its resource.
         let failures = value["report"]["failed_shards"].as_object().into_iter().flatten();
         for (subject, why) in failures.filter(|(part, _)| !SHARDS.contains(&part.as_str())) {
-            state.broken(Invariant::ScannerCheckPasses, format!("scan {scan}, {subject}: {why}"));
+            state.record_violation(Invariant::ScannerCheckPasses, format!("scan {scan}, {subject}: {why}"));
         }
         let done = value["done"].as_str().unwrap_or_default().to_owned();
         let shards = value["report"]["shards"].as_u64().unwrap_or(0);
         let before = state.progress.insert(scan.to_owned(), (done.clone(), shards));
         if let Some((known, count)) = before.filter(|(known, count)| (*known == done) != (*count == shards)) {
-            state.broken(
+            state.record_violation(
                 Invariant::ShardCountsOnce,
                 format!("scan {scan} has {shards} shards, {done}, after {count}, {known}"),
             );
@@ -312,12 +320,15 @@ fn watch(state: &mut State, key: &str, value: &[u8]) {
     } else if key.starts_with("leader/") {
         let before = state.fences.insert(key.to_owned(), (fence, false));
         if let Some((known, _)) = before.filter(|(known, _)| *known > fence) {
-            state.broken(Invariant::LeaderIsFenced, format!("lease {fence} leads after lease {known} has led"));
+            state.record_violation(
+                Invariant::LeaderIsFenced,
+                format!("lease {fence} leads after lease {known} has led"),
+            );
         }
     }
 }
 
-/// Remembers since when a subscriber has been announced.
+/// Records when a subscriber was first marked at its current position.
 fn note_mark(state: &mut State, value: &[u8]) {
     let Ok(mark) = serde_json::from_slice::<Mark>(value) else { return };
     let now = state.now_ms();
@@ -335,9 +346,9 @@ impl Store for SimStore {
         let put = async move {
             let revision = self.store().put(bucket, key, value, expect).await?;
             let mut state = self.0.world.lock();
-            state.say(&self.0.name, format_args!("writes {bucket}/{key}, {} bytes", value.len()));
+            state.log_line(&self.0.name, format_args!("writes {bucket}/{key}, {} bytes", value.len()));
             match bucket {
-                "scans" => watch(&mut state, key, value),
+                "scans" => check_scan_write(&mut state, key, value),
                 "marks" => note_mark(&mut state, value),
                 _ => {}
             }
@@ -368,7 +379,7 @@ impl Store for SimStore {
         async move {
             let (name, mut renewed) = (lease.name.clone(), lease.clone());
             self.call("renew", &name, self.store().renew(&mut renewed, holder)).await?;
-            // Who was not told the new revision has the old one.
+            // A caller that gets no response keeps the old revision.
             *lease = renewed;
             Ok(())
         }
@@ -384,43 +395,40 @@ impl Store for SimStore {
     }
 }
 
-/// What of a record's file is on disk for good.
+/// How much of an audit log file is durable.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Synced {
-    /// Bytes that a crash leaves.
+    /// The number of bytes that survive a crash.
     pub(crate) synced: u64,
-    /// Bytes that were written.
+    /// The number of bytes written.
     pub(crate) written: u64,
 }
 
-/// The disk of a record: what is not synced may be lost with its process, and an append that fails leaves a part behind.
+/// The disk of an audit log. A crash may lose unsynced bytes, and a failed append leaves a partial write.
 pub(crate) struct SimDisk {
-    /// The file.
     pub(crate) file: File,
-    /// Whose.
-    pub(crate) hands: Hands,
-    /// What of it is safe.
+    pub(crate) handle: ProcessHandle,
     pub(crate) state: Arc<std::sync::Mutex<Synced>>,
-    /// Intents that are written and not yet safe.
+    /// Intents that are written but not synced yet.
     pub(crate) intents: Vec<String>,
 }
 
 impl SimDisk {
-    fn goes_wrong(&self, what: &str) -> io::Result<bool> {
-        if !self.hands.lives() {
+    fn inject_fault(&self, what: &str) -> io::Result<bool> {
+        if !self.handle.is_alive() {
             return Err(io::Error::other("the process has ended"));
         }
         let (fails, crashes) = {
-            let mut state = self.hands.world.lock();
-            let one_in = state.weather.one_in;
-            let goes = !state.quiet && state.one_in(one_in);
-            (goes, goes && state.rng.bool())
+            let mut state = self.handle.world.lock();
+            let one_in = state.fault_profile.one_in;
+            let faulty = !state.quiet && state.one_in(one_in);
+            (faulty, faulty && state.rng.bool())
         };
         if fails {
-            self.hands.world.lock().say(&self.hands.name, format_args!("{what} fails, crash: {crashes}"));
+            self.handle.world.lock().log_line(&self.handle.name, format_args!("{what} fails, crash: {crashes}"));
         }
         if crashes {
-            self.hands.die();
+            self.handle.crash();
         }
         Ok(fails)
     }
@@ -430,8 +438,8 @@ impl SimDisk {
     }
 }
 
-/// The act that a line of a record announces, if it does.
-fn intent(line: &[u8]) -> Option<String> {
+/// Returns the action's key if the audit log line is an intent.
+fn intent_key(line: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(line).ok()?;
     if !text.contains("\"kind\":\"intent\"") {
         return None;
@@ -443,34 +451,34 @@ fn intent(line: &[u8]) -> Option<String> {
 
 impl Disk for SimDisk {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.goes_wrong("append")? {
-            let part = self.hands.world.lock().rng.usize(0..bytes.len());
+        if self.inject_fault("append")? {
+            let part = self.handle.world.lock().rng.usize(0..bytes.len());
             self.file.append(&bytes[..part])?;
             self.synced().written += part as u64;
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.append(bytes)?;
         self.synced().written += bytes.len() as u64;
-        self.intents.extend(bytes.split(|byte| *byte == b'\n').filter_map(intent));
+        self.intents.extend(bytes.split(|byte| *byte == b'\n').filter_map(intent_key));
         Ok(())
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        if self.goes_wrong("sync")? {
+        if self.inject_fault("sync")? {
             return Err(io::ErrorKind::TimedOut.into());
         }
         {
             let mut synced = self.synced();
             synced.synced = synced.written;
         }
-        let name = self.hands.name.to_string();
-        let safe = self.intents.drain(..).map(|key| (name.clone(), key));
-        self.hands.world.lock().intents.extend(safe);
+        let name = self.handle.name.to_string();
+        let durable = self.intents.drain(..).map(|key| (name.clone(), key));
+        self.handle.world.lock().intents.extend(durable);
         Ok(())
     }
 
     fn cut(&mut self, length: u64) -> io::Result<()> {
-        if self.goes_wrong("cut")? {
+        if self.inject_fault("cut")? {
             return Err(io::ErrorKind::TimedOut.into());
         }
         self.file.cut(length)?;

@@ -1,4 +1,4 @@
-//! Everybody else: clients of the targets, people, and accidents.
+//! Activity outside the workers: the targets' clients, operators and infrastructure incidents.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use trimtab_events::{Body, Event, Evidence, Loaded, Partition, Trace, key_of};
 use trimtab_runtime::sign::Signer;
 use trimtab_state::scans::Scans;
 
+use crate::backends::force_publish;
 use crate::cluster::{DAY, End, MINUTE, subject};
 use crate::process::TARGET;
 use crate::protections;
 use crate::target::SHARDS;
-use crate::wires::again;
-use crate::world::{EPOCH, GateStory, State, World};
+use crate::world::{EPOCH, GateHistory, State, World};
 
-/// The topics that are there at the beginning, each of them a case of its own.
-pub(crate) fn settle(state: &mut State) {
+/// Creates the initial topics. Each covers a different case.
+pub(crate) fn create_topics(state: &mut State) {
     const WEEK: i64 = 7 * 24 * 60;
     let old = EPOCH - 30 * DAY;
     let cluster = &mut state.cluster;
@@ -38,7 +38,7 @@ pub(crate) fn settle(state: &mut State) {
     cluster.add("b/clock", &[], 10, 0, End::Caught);
     cluster.add("b/held", &[old, old], WEEK, 0, End::Start);
     cluster.add("a/forever", &[old, old], -1, 0, End::Caught);
-    // Nobody knows when this was closed: no moment in 1970.
+    // A close time of 0 means unknown, not 1970.
     cluster.add("a/timeless", &[0, 0, 0], WEEK, 0, End::Caught);
     cluster.add("b/unknown", &[old, old], WEEK, 0, End::Caught);
     cluster.add("b/shadow", &[old, old], WEEK, 0, End::Caught);
@@ -51,25 +51,25 @@ pub(crate) fn settle(state: &mut State) {
     state.hubs.add("hedwig://acme/h/orders", 4, &[("gone", 0), ("here", 25)], EPOCH - DAY);
     state.hubs.add("hedwig://acme/h/mail", 3, &[("both", 7), ("gone", 7)], EPOCH - DAY);
     for name in topics(state) {
-        state.note_topic(&name);
+        state.record_topic(&name);
     }
     for log in logs(state) {
-        state.note_log(&log);
+        state.record_log(&log);
     }
 }
 
-/// Names of Hedwig's.
+/// Returns the names of the Hedwig topics.
 fn logs(state: &State) -> Vec<String> {
     state.hubs.topics.keys().cloned().collect()
 }
 
-/// Names of Pulsar's topics.
+/// Returns the names of the Pulsar topics.
 fn topics(state: &State) -> Vec<String> {
     state.cluster.topics.keys().cloned().collect()
 }
 
-/// What clients and owners do, from time to time, as long as things go on.
-pub(crate) async fn clients(world: World) {
+/// Generates client and operator activity at random intervals until the faults stop.
+pub(crate) async fn run_clients(world: World) {
     // Most actions happen in the first scan, so some protections must exist before it.
     for name in [&subject("a/parts-partition-0"), "hedwig://acme/h/mail"].repeat(2) {
         if world.lock().one_in(4) {
@@ -85,11 +85,11 @@ pub(crate) async fn clients(world: World) {
         if world.lock().quiet {
             return;
         }
-        something(&world).await;
+        run_client_step(&world).await;
     }
 }
 
-async fn something(world: &World) {
+async fn run_client_step(world: &World) {
     let (what, name, log, amount) = {
         let mut state = world.lock();
         let (names, logs) = (topics(&state), logs(&state));
@@ -98,16 +98,16 @@ async fn something(world: &World) {
         (state.rng.u8(0..9), name, log, state.rng.i64(1..20))
     };
     match what {
-        // A client uses a topic for a while, and writes to it.
+        // A client writes to a topic for a while.
         0 | 1 => {
             let used = {
                 let mut state = world.lock();
                 let now = state.now_ms();
                 let free = state.used.insert(name.clone());
                 if free {
-                    state.say("client", format_args!("uses {name}"));
+                    state.log_line("client", format_args!("uses {name}"));
                     state.cluster.load(&name, now);
-                    state.note_topic(&name);
+                    state.record_topic(&name);
                 }
                 free
             };
@@ -120,17 +120,17 @@ async fn something(world: &World) {
                     let now = state.now_ms();
                     state.used.remove(&name);
                     state.cluster.close(&name, amount, now);
-                    state.say("client", format_args!("leaves {name}"));
-                    state.note_topic(&name);
+                    state.log_line("client", format_args!("leaves {name}"));
+                    state.record_topic(&name);
                 });
             }
         }
-        // Somebody changes a policy.
+        // An operator changes a policy.
         2 => {
             let mut state = world.lock();
             let (now, ttl) = (state.now_ms(), state.rng.bool());
             let drawn = *state.rng.choice(&[0, 10, 60, 7 * 24 * 60, -1][..]).unwrap_or(&0);
-            state.say("owner", format_args!("changes policies of {name}: {drawn}, ttl {ttl}"));
+            state.log_line("owner", format_args!("changes policies of {name}: {drawn}, ttl {ttl}"));
             if let Some(topic) = state.cluster.topics.get_mut(&name)
                 && let Evidence::Present(policies) = &mut topic.policies
             {
@@ -140,9 +140,9 @@ async fn something(world: &World) {
                 }
             }
             state.cluster.touch(&name, now);
-            state.note_topic(&name);
+            state.record_topic(&name);
         }
-        // A subscriber comes back, for a while, and takes what it is owed, or a part of it.
+        // A subscriber reconnects for a while and consumes some or all of its backlog.
         3..=5 => {
             let member = {
                 let mut state = world.lock();
@@ -150,39 +150,39 @@ async fn something(world: &World) {
                 members[state.rng.usize(0..members.len())].clone()
             };
             let world = world.clone();
-            tokio::spawn(async move { visit(&world, &log, &member, amount).await });
+            tokio::spawn(async move { reconnect_subscriber(&world, &log, &member, amount).await });
         }
         // Messages are published.
         6 => {
             let mut state = world.lock();
             let now = state.now_ms();
-            state.hubs.grow(&log, now);
-            state.note_log(&log);
+            state.hubs.publish(&log, now);
+            state.record_log(&log);
         }
-        // A topic goes, or another comes.
+        // A topic is deleted or created.
         7 => {
             let mut state = world.lock();
             let now = state.now_ms();
             if name.contains("due") && state.cluster.topics.remove(&name).is_some() {
-                state.say("owner", format_args!("deletes {name}"));
+                state.log_line("owner", format_args!("deletes {name}"));
                 state.used.remove(&name);
-                state.note_topic(&name);
+                state.record_topic(&name);
             } else {
                 let name = format!("a/new-{amount}");
                 if !state.cluster.topics.contains_key(&subject(&name)) {
-                    state.say("owner", format_args!("makes {name}"));
+                    state.log_line("owner", format_args!("creates {name}"));
                     state.cluster.add(&name, &[now - 10 * MINUTE], 10, 0, End::Caught);
-                    state.note_topic(&subject(&name));
+                    state.record_topic(&subject(&name));
                 }
             }
         }
-        // Somebody asks for something to be left alone, or takes that back.
+        // An operator adds or removes a protection.
         _ => protections::toggle(world, if amount % 2 == 0 { &name } else { &log }).await,
     }
 }
 
-async fn visit(world: &World, log: &str, name: &str, messages: i64) {
-    // A client whose place is taken tries again.
+async fn reconnect_subscriber(world: &World, log: &str, name: &str, messages: i64) {
+    // The client retries while an action is attached in its place.
     for _ in 0..20 {
         {
             let mut state = world.lock();
@@ -204,8 +204,8 @@ async fn visit(world: &World, log: &str, name: &str, messages: i64) {
         if messages > 3 {
             member.alive_ms = now;
             state.hubs.consume(log, name, to, now);
-            state.say("client", format_args!("{name} of {log} takes messages up to {to}"));
-            state.note_log(log);
+            state.log_line("client", format_args!("{name} of {log} consumes up to {to}"));
+            state.record_log(log);
         }
     }
     let mut state = world.lock();
@@ -214,8 +214,8 @@ async fn visit(world: &World, log: &str, name: &str, messages: i64) {
     }
 }
 
-/// Brokers trim what they have loaded, and hubs collect, from time to time.
-pub(crate) async fn collect(world: World) {
+/// Periodically lets brokers trim their loaded topics and hubs collect consumed ranges.
+pub(crate) async fn collect_garbage(world: World) {
     loop {
         sleep(Duration::from_secs(300)).await;
         let mut state = world.lock();
@@ -223,24 +223,24 @@ pub(crate) async fn collect(world: World) {
         for name in topics(&state) {
             if state.cluster.topics[&name].loaded == Loaded::Yes {
                 state.cluster.trim(&name, now);
-                state.note_topic(&name);
+                state.record_topic(&name);
             }
         }
         for log in logs(&state) {
             if !state.hubs.collect(&log, now).is_empty() {
-                state.note_log(&log);
+                state.record_log(&log);
             }
         }
     }
 }
 
-/// Somebody looks now and then at scans that a limit has stopped, and lets them go on.
-pub(crate) async fn confirm(world: World) {
+/// Simulates an operator who periodically approves the scans that a safety limit has stopped.
+pub(crate) async fn approve_stopped_scans(world: World) {
     let scans = Scans::new(world.store.clone());
     loop {
         sleep(Duration::from_secs(1200)).await;
-        let closed = |(scan, story): (&String, &GateStory)| {
-            story.last().is_some_and(|(_, closed)| *closed).then(|| scan.parse().ok()).flatten()
+        let closed = |(scan, history): (&String, &GateHistory)| {
+            history.last().is_some_and(|(_, closed)| *closed).then(|| scan.parse().ok()).flatten()
         };
         let stopped: Vec<uuid::Uuid> = world.lock().gates.iter().filter_map(closed).collect();
         for scan in stopped {
@@ -248,7 +248,7 @@ pub(crate) async fn confirm(world: World) {
             let confirmed = scans.confirm(&seen, "a person").await;
             let mut state = world.lock();
             let now = state.now_ms();
-            state.say("person", format_args!("confirms {scan}: {}", confirmed.is_ok()));
+            state.log_line("operator", format_args!("confirms {scan}: {}", confirmed.is_ok()));
             if confirmed.is_ok() {
                 state.gates.entry(scan.to_string()).or_default().push((now, false));
             }
@@ -256,22 +256,22 @@ pub(crate) async fn confirm(world: World) {
     }
 }
 
-/// How far ahead a clock is that is nearly right, milliseconds.
+/// The offset of a nearly correct clock, in milliseconds.
 const NEAR_MS: Range<i64> = -120_000..120_000;
-/// How far ahead one is that is not: hours, a day, more than a year.
+/// The offsets of a clock that is far off: 2 hours, 1 day and 400 days, in either direction.
 const FAR_MS: [i64; 6] = [-34_560_000_000, -86_400_000, -7_200_000, 7_200_000, 86_400_000, 34_560_000_000];
 
-/// How far ahead a clock is, milliseconds.
-pub(crate) fn ahead(rng: &mut fastrand::Rng, wild: bool) -> i64 {
-    match wild && rng.bool() {
+/// Draws a clock offset in milliseconds.
+pub(crate) fn draw_clock_offset(rng: &mut fastrand::Rng, far_off: bool) -> i64 {
+    match far_off && rng.bool() {
         true => *rng.choice(&FAR_MS[..]).unwrap_or(&0),
         false => rng.i64(NEAR_MS),
     }
 }
 
-/// What happens to processes and to what they share.
-pub(crate) async fn accidents(world: World) {
-    let minutes = world.lock().weather.accident_minutes;
+/// Injects pauses, clock jumps, crashes, lost leases, lost queues and forged decisions.
+pub(crate) async fn inject_incidents(world: World) {
+    let minutes = world.lock().fault_profile.incident_minutes;
     if minutes == 0 {
         return;
     }
@@ -292,15 +292,15 @@ pub(crate) async fn accidents(world: World) {
                     let proc = &mut state.procs[one];
                     proc.paused = Some(Instant::now() + until);
                     let name = proc.name.clone();
-                    state.say("accident", format_args!("{name} stands still for {} ms", until.as_millis()));
+                    state.log_line("incident", format_args!("{name} is paused for {} ms", until.as_millis()));
                     None
                 }
                 1 => {
-                    let wild = state.procs[one].wild;
-                    let ahead = ahead(&mut state.rng, wild);
+                    let far_off = state.procs[one].far_off;
+                    let ahead = draw_clock_offset(&mut state.rng, far_off);
                     state.procs[one].ahead_ms = ahead;
                     let name = state.procs[one].name.clone();
-                    state.say("accident", format_args!("the clock of {name} is {ahead} ms ahead"));
+                    state.log_line("incident", format_args!("the clock of {name} is {ahead} ms ahead"));
                     None
                 }
                 2 => {
@@ -309,7 +309,7 @@ pub(crate) async fn accidents(world: World) {
                     if !proc.dead {
                         proc.dead = true;
                         crash.notify_one();
-                        state.say("accident", format_args!("{name} is killed"));
+                        state.log_line("incident", format_args!("{name} is killed"));
                     }
                     None
                 }
@@ -319,35 +319,35 @@ pub(crate) async fn accidents(world: World) {
                         true => format!("scan.{TARGET}"),
                         false => format!("shard.{TARGET}.{}", key_of(TARGET, shard)),
                     };
-                    state.say("accident", format_args!("the lease {name} is lost"));
+                    state.log_line("incident", format_args!("the lease {name} is lost"));
                     world.store.lose_lease(&name);
                     None
                 }
                 4 if state.rng.u8(0..4) == 0 => {
-                    state.say("accident", format_args!("all queues are lost"));
+                    state.log_line("incident", format_args!("all queues are lost"));
                     lost = Some(std::mem::replace(&mut state.bus, new_bus()));
                     None
                 }
-                _ => forge(&mut state),
+                _ => forge_decision(&mut state),
             }
         };
         if let Some(bus) = lost {
             bus.close().await;
         }
         if let Some(event) = forged {
-            again(&world, &event).await;
+            force_publish(&world, &event).await;
         }
     }
 }
 
-/// A bus for a run: nothing is given up before the workers give it up themselves.
+/// Creates a bus with a delivery limit so high that only the workers dead-letter events.
 pub(crate) fn new_bus() -> Arc<InProcess> {
     Arc::new(InProcess::new(BusOptions { max_deliver: 1_000, ..BusOptions::default() }))
 }
 
-/// An event like one that was published, as somebody would make it who can write to the queues: another decision, or the same with other
-/// words, unsigned, or signed with a key of their own, or with the old signature.
-fn forge(state: &mut State) -> Option<Event> {
+/// Forges a decision from a published one, as a client with write access to the queues could. It has a new ID and
+/// possibly another subject, and is unsigned, signed with an untrusted key, or carries the original signature.
+fn forge_decision(state: &mut State) -> Option<Event> {
     let decisions: Vec<Event> =
         state.seen_events.iter().filter(|event| &*event.kind == "dev.trimtab.decision.v1").cloned().collect();
     let event = state.rng.choice(&decisions).cloned()?;
@@ -371,13 +371,13 @@ fn forge(state: &mut State) -> Option<Event> {
         }
         _ => Signer::ephemeral().sign(&mut forged).ok()?,
     }
-    state.say("accident", format_args!("somebody forges {key} for {}", forged.subject));
+    state.log_line("incident", format_args!("forged decision {key} for {}", forged.subject));
     state.forged.insert(key);
     Some(forged)
 }
 
-/// Who is still there at the end: nobody holds a topic open that is nobody's.
-pub(crate) fn left_open(state: &State) -> Vec<String> {
+/// Returns the topics that are loaded although no client uses them and no known race explains it.
+pub(crate) fn leaked_topics(state: &State) -> Vec<String> {
     let open = |(name, topic): (&String, &trimtab_events::LedgerCandidate)| {
         let open = topic.loaded == Loaded::Yes && !state.used.contains(name) && !state.excused.contains(name);
         open.then(|| name.clone())
