@@ -1,4 +1,4 @@
-//! Any bytes as an event: reading never panics, and what has a body says the same when it is written and read again.
+//! Decodes arbitrary bytes as an event. Decoding never panics, and an event with a valid body survives a round trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -7,9 +7,9 @@ use trimtab_events::Event;
 fuzz_target!(|data: &[u8]| {
     let Ok(event) = Event::from_bytes(data) else { return };
     let (body, written) = (event.body(), event.to_bytes());
-    // Escapes are written in one way only, which may be longer than what came.
+    // Encoding normalises escapes, which can make the event too long to write.
     let (Ok(body), Ok(bytes)) = (body, written) else { return };
-    let again = Event::from_bytes(&bytes).expect("what was written is an event");
-    assert_eq!(again.body(), Ok(body));
-    assert_eq!(again.signed_bytes(), event.signed_bytes());
+    let decoded = Event::from_bytes(&bytes).expect("an encoded event can be decoded");
+    assert_eq!(decoded.body(), Ok(body));
+    assert_eq!(decoded.signed_bytes(), event.signed_bytes());
 });

@@ -1,4 +1,4 @@
-//! Any bytes as the values of Hedwig's nodes: decoding never panics, and what it yields makes sense.
+//! Decodes arbitrary bytes as Hedwig's znode values. Decoding never panics, and its results are consistent.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -6,14 +6,14 @@ use trimtab_targets::hedwig::znodes::{MAX_ID, MessageId, hub_info, hub_load, lay
 
 fuzz_target!(|data: &[u8]| {
     if let Ok(ranges) = ledger_ranges(data) {
-        let mut before = 0;
+        let mut previous_end = 0;
         for (index, range) in ranges.iter().enumerate() {
             assert!(range.end.is_some() || index + 1 == ranges.len());
             if let Some(end) = &range.end {
-                assert!(end.local() > before && end.local() <= MAX_ID);
-                before = end.local();
-                let again = MessageId::decode(end.raw().clone()).expect("it was decoded before");
-                assert_eq!(again.local(), end.local());
+                assert!(end.local() > previous_end && end.local() <= MAX_ID);
+                previous_end = end.local();
+                let decoded = MessageId::decode(end.raw().clone()).expect("the ID was decoded before");
+                assert_eq!(decoded.local(), end.local());
             }
         }
     }
@@ -21,8 +21,8 @@ fuzz_target!(|data: &[u8]| {
         assert!(subscription.pointer <= MAX_ID && !data.is_empty());
     }
     if let Ok(info) = hub_info(data) {
-        let again = info.address.to_string().parse();
-        assert_eq!(again, Ok(info.address));
+        let decoded = info.address.to_string().parse();
+        assert_eq!(decoded, Ok(info.address));
     }
     let _ = (hub_load(data), layout(data));
 });

@@ -1,20 +1,20 @@
-//! Any bytes as what NATS servers say of a stream and of its consumers: reading never panics, and whatever is read from it, what is decided
-//! by rules that allow everything keeps the promises.
+//! Decodes arbitrary bytes as a NATS server's stream and consumer responses. Decoding never panics, and the decisions
+//! of the most permissive rules pass the safety check.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use trimtab_events::{Candidate, History, ScanRef};
 use trimtab_policy::{Action, Context, Policy, PolicyConfig, Rule, abridge, check_any, decide_any};
-use trimtab_targets::jetstream::{StreamName, stream_of_answers};
+use trimtab_targets::jetstream::{StreamName, parse_stream_responses};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 
 fuzz_target!(|data: &[u8]| {
-    // The two answers, one on each line.
+    // The input has the two responses on separate lines.
     let Some(end) = data.iter().position(|byte| *byte == b'\n') else { return };
     let (stream, consumers) = (&data[..end], &data[end + 1..]);
-    let Ok(mut log) = stream_of_answers(&StreamName::new("A", "S"), stream, consumers) else { return };
-    assert_eq!(stream_of_answers(&StreamName::new("A", "S"), stream, consumers).ok().as_ref(), Some(&log));
+    let Ok(mut log) = parse_stream_responses(&StreamName::new("A", "S"), stream, consumers) else { return };
+    assert_eq!(parse_stream_responses(&StreamName::new("A", "S"), stream, consumers).ok().as_ref(), Some(&log));
     for subscriber in &mut log.subscribers {
         subscriber.history = Some(History { since_ms: 1, last_ms: NOW_MS - 1, sightings: 9 });
     }

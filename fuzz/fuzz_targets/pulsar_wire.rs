@@ -1,4 +1,5 @@
-//! Any bytes from a broker: frames come off or are an error, never a panic, and what was decoded is the same command again.
+//! Decodes arbitrary bytes as frames from a Pulsar broker. Decoding never panics, and a decoded command survives a
+//! round trip.
 #![no_main]
 
 use bytes::BytesMut;
@@ -8,7 +9,7 @@ use trimtab_targets::pulsar::wire::{Frame, MAX_FRAME, encode};
 fuzz_target!(|data: &[u8]| {
     let Some((&flags, rest)) = data.split_first() else { return };
     let mut received = BytesMut::from(rest);
-    // Lengths that fit, or hardly any frame would get past them.
+    // Correct the length fields, or almost every input would be rejected there.
     if flags & 1 == 0 && received.len() >= 8 {
         let length = u32::try_from(received.len()).expect("a short input");
         received[..4].copy_from_slice(&(length - 4).to_be_bytes());
@@ -22,10 +23,11 @@ fuzz_target!(|data: &[u8]| {
             Ok(Some(frame)) => {
                 assert!(received.len() + frame.rest.len() < before && before - received.len() <= MAX_FRAME + 4);
                 let mut encoded = BytesMut::new();
-                encode(&frame.command, &mut encoded).expect("it was a frame");
-                let again = Frame::take(&mut encoded).expect("what we write can be read").expect("all of it");
-                assert_eq!(again.command, frame.command);
-                assert!(again.rest.is_empty() && encoded.is_empty());
+                encode(&frame.command, &mut encoded).expect("a decoded command can be encoded");
+                let decoded =
+                    Frame::take(&mut encoded).expect("an encoded frame can be decoded").expect("the frame is complete");
+                assert_eq!(decoded.command, frame.command);
+                assert!(decoded.rest.is_empty() && encoded.is_empty());
             }
             Ok(None) | Err(_) => break,
         }

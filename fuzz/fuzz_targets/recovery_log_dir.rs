@@ -1,6 +1,8 @@
-//! Any bytes as the files of a log dir: checkpoints, epochs, indexes, snapshots, transaction indexes, metadata, journal.
+//! Recovers a Kafka log directory made of arbitrary bytes: checkpoints, epochs, indexes, snapshots, transaction
+//! indexes, metadata and the journal.
 //!
-//! Input: sections of (kind, length, bytes). A recovery never panics; if it succeeds, a second one has nothing to do.
+//! The input is a sequence of (kind, length, bytes) sections. Recovery never panics. If it succeeds, a second recovery
+//! has nothing to do.
 #![no_main]
 
 use std::fs;
@@ -28,27 +30,28 @@ const NAMES: [&str; 16] = [
     ".trimtab-recovery.journal",
 ];
 
-fn prepare(top: &Path, mut data: &[u8]) {
-    let _ = fs::remove_dir_all(top);
-    fs::create_dir_all(top.join("t-0")).expect("a folder");
-    fs::create_dir_all(top.join("__cluster_metadata-0")).expect("a folder");
-    fs::write(top.join("meta.properties"), "version=1\nnode.id=1\n").expect("written");
-    fs::write(top.join("t-0/partition.metadata"), "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ").expect("written");
+fn write_log_dir(log_dir: &Path, mut data: &[u8]) {
+    let _ = fs::remove_dir_all(log_dir);
+    fs::create_dir_all(log_dir.join("t-0")).expect("cannot create the directory");
+    fs::create_dir_all(log_dir.join("__cluster_metadata-0")).expect("cannot create the directory");
+    fs::write(log_dir.join("meta.properties"), "version=1\nnode.id=1\n").expect("cannot write the file");
+    fs::write(log_dir.join("t-0/partition.metadata"), "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ")
+        .expect("cannot write the file");
     while let [kind, high, low, rest @ ..] = data {
         let length = usize::from(u16::from_be_bytes([*high, *low])).min(rest.len());
         let (section, more) = rest.split_at(length);
-        fs::write(top.join(NAMES[usize::from(*kind) % NAMES.len()]), section).expect("written");
+        fs::write(log_dir.join(NAMES[usize::from(*kind) % NAMES.len()]), section).expect("cannot write the file");
         data = more;
     }
 }
 
 fuzz_target!(|data: &[u8]| {
     let memory = PathBuf::from("/dev/shm");
-    let folder = if memory.is_dir() { memory } else { std::env::temp_dir() };
-    let top = folder.join(format!("trimtab-fuzz-dir-{}", std::process::id()));
-    prepare(&top, data);
+    let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
+    let log_dir = parent.join(format!("trimtab-fuzz-dir-{}", std::process::id()));
+    write_log_dir(&log_dir, data);
     let options = Options {
-        dirs: vec![top],
+        dirs: vec![log_dir],
         optional_dirs: Vec::new(),
         metadata_dir: None,
         settings: Settings::new(Properties::parse(&String::from_utf8_lossy(data))),
@@ -61,7 +64,7 @@ fuzz_target!(|data: &[u8]| {
     };
     let Ok(report) = recover(&options, &Stop::default(), &|_| ()) else { return };
     if report.outcome == Outcome::Recovered {
-        let again = recover(&options, &Stop::default(), &|_| ()).expect("the same options");
-        assert_eq!(again.outcome, Outcome::NothingToDo);
+        let second = recover(&options, &Stop::default(), &|_| ()).expect("the options were accepted before");
+        assert_eq!(second.outcome, Outcome::NothingToDo);
     }
 });

@@ -1,5 +1,5 @@
-//! The captured metadata of a real cluster (`data/pulsar`), planned from the file: every topic gets the verdict, the ledgers and
-//! the bytes that were checked against the real broker.
+//! Plans the captured metadata of a real cluster (`data_path/pulsar`). Every topic must get the verdict, ledgers and
+//! bytes that were checked against the real broker.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,17 +15,17 @@ use trimtab_targets::{Inventory, Item, Reads};
 
 const NOW_MS: i64 = 1_795_986_124_974;
 
-fn data(name: &str) -> PathBuf {
+fn data_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar").join(name)
 }
 
 fn settings(with_topic_policies: bool) -> Settings {
-    let text = std::fs::read_to_string(data("topic-policies.json")).unwrap();
+    let text = std::fs::read_to_string(data_path("topic-policies.json")).unwrap();
     let known = with_topic_policies.then(|| Arc::new(topic_policies_file(&text).unwrap()));
     Settings { topic_policies: known, ..Settings::default() }
 }
 
-async fn topics(path: &Path, settings: Settings) -> (Vec<LedgerCandidate>, Vec<String>) {
+async fn read_topics(path: &Path, settings: Settings) -> (Vec<LedgerCandidate>, Vec<String>) {
     let snapshot = Snapshot::open(path, settings).unwrap();
     let scope = Scope::default();
     let mut items = snapshot.scan("", &scope, &|_| Reads::ALL);
@@ -33,7 +33,7 @@ async fn topics(path: &Path, settings: Settings) -> (Vec<LedgerCandidate>, Vec<S
     while let Some(item) = items.next().await {
         match item.unwrap() {
             Item::Candidate(Candidate::Ledger(topic)) => topics.push(*topic),
-            other @ (Item::Candidate(_) | Item::Surveyed(_)) => panic!("not asked for: {other:?}"),
+            other @ (Item::Candidate(_) | Item::Surveyed(_)) => panic!("unexpected item: {other:?}"),
             Item::Problem(problem) => problems.push(problem),
         }
     }
@@ -52,11 +52,11 @@ fn decide_all(topics: &[LedgerCandidate]) -> BTreeMap<String, Decision> {
     topics.iter().map(decided).collect()
 }
 
-/// What topics may have set since a broker opened `__change_events` only that broker knows. It heeds it when it trims, not when it
-/// is asked to expire.
+/// Only the broker that has `__change_events` open knows the topic policies set since it opened it. The broker applies
+/// them to a trim, but not to an expiry request.
 #[tokio::test]
-async fn an_open_topic_of_policies_allows_trims_and_no_expiry() {
-    let (topics, _) = topics(&data("metadata-small.jsonl.gz"), settings(true)).await;
+async fn open_change_events_topic_allows_trim_but_not_expiry() {
+    let (topics, _) = read_topics(&data_path("metadata-small.jsonl.gz"), settings(true)).await;
     let decided = |name: &str, unknown: &str| {
         let mut topic = topics.iter().find(|topic| topic.subject == name).unwrap().clone();
         let Evidence::Present(policies) = &mut topic.policies else { panic!("{topic:?}") };
@@ -71,23 +71,23 @@ async fn an_open_topic_of_policies_allows_trims_and_no_expiry() {
 }
 
 fn expected() -> Vec<Value> {
-    let text = std::fs::read_to_string(data("expected.jsonl")).unwrap();
+    let text = std::fs::read_to_string(data_path("expected.jsonl")).unwrap();
     let rows = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     rows.filter(|row| row["kind"] == "topic").collect()
 }
 
 #[tokio::test]
-async fn every_topic_of_the_fixture_gets_its_verdict() {
-    let (topics, problems) = topics(&data("metadata-small.jsonl.gz"), settings(true)).await;
+async fn every_captured_topic_gets_its_expected_verdict() {
+    let (topics, problems) = read_topics(&data_path("metadata-small.jsonl.gz"), settings(true)).await;
     assert_eq!(problems, Vec::<String>::new());
     let decisions = decide_all(&topics);
     let expected = expected();
     assert_eq!(decisions.len(), expected.len());
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for row in &expected {
         let subject = row["topic"].as_str().unwrap();
         let Some(decision) = decisions.get(subject) else {
-            wrong.push(format!("{subject}: not seen"));
+            mismatches.push(format!("{subject}: not seen"));
             continue;
         };
         let verdict = row["verdict"].as_str().unwrap();
@@ -97,7 +97,7 @@ async fn every_topic_of_the_fixture_gets_its_verdict() {
         let ledgers = if decision.verdict.acts() { ids("deletableAfterExpiry") } else { Vec::new() };
         let bytes = if decision.verdict.acts() { row["bytes"].as_i64().unwrap_or(0) } else { 0 };
         if (decision.verdict.name(), &decision.ledgers, decision.bytes) != (verdict, &ledgers, bytes) {
-            wrong.push(format!(
+            mismatches.push(format!(
                 "{subject}: {} {:?} {} instead of {verdict} {ledgers:?} {bytes}: {:?}",
                 decision.verdict, decision.ledgers, decision.bytes, decision.reasons
             ));
@@ -105,9 +105,9 @@ async fn every_topic_of_the_fixture_gets_its_verdict() {
         if verdict == "blocked" {
             let holder = decision.holder.as_ref().map(|holder| holder.cursor.as_str());
             if holder != row["slowestCursor"].as_str() {
-                wrong.push(format!("{subject}: held by {holder:?} instead of {}", row["slowestCursor"]));
+                mismatches.push(format!("{subject}: held by {holder:?} instead of {}", row["slowestCursor"]));
             }
         }
     }
-    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{} wrong:\n{}", mismatches.len(), mismatches.join("\n"));
 }

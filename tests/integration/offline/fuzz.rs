@@ -1,5 +1,6 @@
-//! A short run of every fuzz target on the stable compiler: kept seeds, mutated. The long runs, which are guided by coverage, are those
-//! of `cargo fuzz` (`docs/benchmarks.md`); this one is here so that no change breaks a target or what it promises unseen.
+//! Runs every fuzz target briefly on the stable compiler, with mutations of the stored seeds, so that the regular suite
+//! notices a broken target or invariant. `tests/README.md` describes the longer, coverage-guided runs with `cargo
+//! fuzz`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +40,7 @@ mod recovery_log_dir;
 #[expect(unused_attributes, reason = "`no_main` is for the linker of a fuzz target")]
 mod recovery_segment;
 
-// Behind the targets, so that they come to it by the name that they use.
+// Defined after the target modules, so that they resolve it through their `libfuzzer_sys` import.
 #[macro_export]
 macro_rules! fuzz_target {
     (|$data:ident: &[u8]| $body:block) => {
@@ -47,89 +48,89 @@ macro_rules! fuzz_target {
     };
 }
 
-/// Longer inputs cost time and find nothing that shorter ones do not.
-const LONGEST: usize = 16 * 1024;
+/// Longer inputs take more time and find nothing that shorter ones do not.
+const MAX_INPUT_BYTES: usize = 16 * 1024;
 
-/// One change of an input.
+/// A mutation of an input.
 #[derive(Debug, Clone)]
-enum Change {
+enum Mutation {
     Set(Index, u8),
     Flip(Index, u8),
-    /// A number of four bytes, as lengths and counts are.
+    /// Overwrites 4 bytes, the size of a length or count field.
     Number(Index, u32),
     Insert(Index, Vec<u8>),
     Remove(Index, usize),
     Repeat(Index, usize),
-    Cut(Index),
-    /// Goes on as another seed does.
+    Truncate(Index),
+    /// Replaces the tail with that of another seed.
     Splice(Index, Index, Index),
 }
 
-fn change() -> impl Strategy<Value = Change> {
+fn mutation() -> impl Strategy<Value = Mutation> {
     let at = any::<Index>;
     let number = prop_oneof![Just(0), Just(1), Just(u32::MAX), Just(1 << 31), Just(i32::MAX as u32), any::<u32>()];
     prop_oneof![
-        (at(), any::<u8>()).prop_map(|(at, byte)| Change::Set(at, byte)),
-        (at(), 0..8_u8).prop_map(|(at, bit)| Change::Flip(at, bit)),
-        (at(), number).prop_map(|(at, number)| Change::Number(at, number)),
-        (at(), vec(any::<u8>(), 1..16)).prop_map(|(at, bytes)| Change::Insert(at, bytes)),
-        (at(), 1..64_usize).prop_map(|(at, count)| Change::Remove(at, count)),
-        (at(), 1..256_usize).prop_map(|(at, count)| Change::Repeat(at, count)),
-        at().prop_map(Change::Cut),
-        (at(), at(), at()).prop_map(|(at, seed, from)| Change::Splice(at, seed, from)),
+        (at(), any::<u8>()).prop_map(|(at, byte)| Mutation::Set(at, byte)),
+        (at(), 0..8_u8).prop_map(|(at, bit)| Mutation::Flip(at, bit)),
+        (at(), number).prop_map(|(at, number)| Mutation::Number(at, number)),
+        (at(), vec(any::<u8>(), 1..16)).prop_map(|(at, bytes)| Mutation::Insert(at, bytes)),
+        (at(), 1..64_usize).prop_map(|(at, count)| Mutation::Remove(at, count)),
+        (at(), 1..256_usize).prop_map(|(at, count)| Mutation::Repeat(at, count)),
+        at().prop_map(Mutation::Truncate),
+        (at(), at(), at()).prop_map(|(at, seed, from)| Mutation::Splice(at, seed, from)),
     ]
 }
 
-fn apply(bytes: &mut Vec<u8>, change: &Change, seeds: &[Vec<u8>]) {
+fn apply(bytes: &mut Vec<u8>, mutation: &Mutation, seeds: &[Vec<u8>]) {
     let end = bytes.len();
     let place = |at: &Index| at.index(end + 1);
-    match change {
-        Change::Set(at, byte) => {
+    match mutation {
+        Mutation::Set(at, byte) => {
             if let Some(old) = bytes.get_mut(place(at)) {
                 *old = *byte;
             }
         }
-        Change::Flip(at, bit) => {
+        Mutation::Flip(at, bit) => {
             if let Some(old) = bytes.get_mut(place(at)) {
                 *old ^= 1 << bit;
             }
         }
-        Change::Number(at, number) => {
+        Mutation::Number(at, number) => {
             if let Some(old) = bytes[place(at)..].first_chunk_mut() {
                 *old = number.to_be_bytes();
             }
         }
-        Change::Insert(at, new) => drop(bytes.splice(place(at)..place(at), new.iter().copied())),
-        Change::Remove(at, count) => drop(bytes.drain(place(at)..(place(at) + count).min(end))),
-        Change::Repeat(at, count) => bytes.extend_from_within(place(at)..(place(at) + count).min(end)),
-        Change::Cut(at) => bytes.truncate(place(at)),
-        Change::Splice(at, seed, from) => {
+        Mutation::Insert(at, new) => drop(bytes.splice(place(at)..place(at), new.iter().copied())),
+        Mutation::Remove(at, count) => drop(bytes.drain(place(at)..(place(at) + count).min(end))),
+        Mutation::Repeat(at, count) => bytes.extend_from_within(place(at)..(place(at) + count).min(end)),
+        Mutation::Truncate(at) => bytes.truncate(place(at)),
+        Mutation::Splice(at, seed, from) => {
             let other = seed.get(seeds);
             bytes.truncate(place(at));
             bytes.extend_from_slice(&other[from.index(other.len() + 1)..]);
         }
     }
-    bytes.truncate(LONGEST);
+    bytes.truncate(MAX_INPUT_BYTES);
 }
 
-/// Every seed as it is, then `cases` changed ones.
+/// Runs the target on every seed, and then on `cases` mutated inputs.
 fn run(seeds: &[Vec<u8>], cases: u32, target: fn(&[u8])) {
     assert!(!seeds.is_empty());
     for seed in seeds {
-        target(&seed[..seed.len().min(LONGEST)]);
+        target(&seed[..seed.len().min(MAX_INPUT_BYTES)]);
     }
-    let input = (any::<Index>(), vec(change(), 1..6));
-    // The same inputs each time, unless told otherwise: what another finds is for who looks for it.
+    let input = (any::<Index>(), vec(mutation(), 1..6));
+    // The inputs are the same in every run unless `FUZZ_SEED` is set.
     let number: u64 = std::env::var("FUZZ_SEED").map_or(0, |text| text.parse().unwrap());
     let mut seed = [0; 32];
     seed[..8].copy_from_slice(&number.to_le_bytes());
     let cases = cases * std::env::var("FUZZ_TIMES").map_or(1, |text| text.parse().unwrap());
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &seed))
-        .run(&input, |(seed, changes)| {
+        .run(&input, |(seed, mutations)| {
             let mut bytes = seed.get(seeds).clone();
-            for change in &changes {
-                apply(&mut bytes, change, seeds);
+            for mutation in &mutations {
+                apply(&mut bytes, mutation, seeds);
             }
             target(&bytes);
             Ok(())
@@ -137,15 +138,15 @@ fn run(seeds: &[Vec<u8>], cases: u32, target: fn(&[u8])) {
         .unwrap();
 }
 
-fn kept(target: &str) -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds").join(target);
-    let mut files: Vec<PathBuf> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+fn stored_seeds(target: &str) -> Vec<Vec<u8>> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds").join(target);
+    let mut files: Vec<PathBuf> = fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files.iter().map(|file| fs::read(file).unwrap()).collect()
 }
 
-/// Values of a real cluster's nodes.
-fn values(fixture: &str) -> Vec<Vec<u8>> {
+/// Returns the znode values of a captured cluster.
+fn znode_values(fixture: &str) -> Vec<Vec<u8>> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("data").join(fixture);
     let mut text = String::new();
     let file = fs::File::open(path).unwrap();
@@ -157,22 +158,22 @@ fn values(fixture: &str) -> Vec<Vec<u8>> {
     text.lines().map(value).filter(|value| !value.is_empty()).collect()
 }
 
-/// Folders that the targets make by themselves.
-struct Folder(&'static str);
+/// Removes the directory that a fuzz target creates.
+struct DirectoryGuard(&'static str);
 
-impl Drop for Folder {
+impl Drop for DirectoryGuard {
     fn drop(&mut self) {
         let memory = PathBuf::from("/dev/shm");
-        let top = if memory.is_dir() { memory } else { std::env::temp_dir() };
-        let _ = fs::remove_dir_all(top.join(format!("{}-{}", self.0, std::process::id())));
+        let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
+        let _ = fs::remove_dir_all(parent.join(format!("{}-{}", self.0, std::process::id())));
     }
 }
 
 #[test]
-fn events() {
+fn event_decoding() {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../schemas/examples");
-    let folders = fs::read_dir(examples).unwrap().map(|entry| entry.unwrap().path());
-    let files = folders.flat_map(|folder| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()));
+    let directories = fs::read_dir(examples).unwrap().map(|entry| entry.unwrap().path());
+    let files = directories.flat_map(|directory| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()));
     let mut files: Vec<PathBuf> = files.collect();
     files.sort();
     let seeds: Vec<Vec<u8>> = files.iter().map(|file| fs::read(file).unwrap()).collect();
@@ -180,54 +181,55 @@ fn events() {
 }
 
 #[test]
-fn segments() {
-    let _folder = Folder("trimtab-fuzz");
-    run(&kept("recovery_segment"), 15_000, recovery_segment::target);
+fn kafka_segment_verification() {
+    let _guard = DirectoryGuard("trimtab-fuzz");
+    run(&stored_seeds("recovery_segment"), 15_000, recovery_segment::target);
 }
 
 #[test]
-fn log_dirs() {
-    let _folder = Folder("trimtab-fuzz-dir");
-    run(&kept("recovery_log_dir"), 4_000, recovery_log_dir::target);
+fn kafka_log_dir_recovery() {
+    let _guard = DirectoryGuard("trimtab-fuzz-dir");
+    run(&stored_seeds("recovery_log_dir"), 4_000, recovery_log_dir::target);
 }
 
 #[test]
-fn frames_of_hubs() {
-    run(&kept("hedwig_frames"), 40_000, hedwig_frames::target);
+fn hedwig_frame_decoding() {
+    run(&stored_seeds("hedwig_frames"), 40_000, hedwig_frames::target);
 }
 
 #[test]
-fn nodes_of_hubs() {
-    run(&kept("hedwig_znodes"), 40_000, hedwig_znodes::target);
+fn hedwig_znode_decoding() {
+    run(&stored_seeds("hedwig_znodes"), 40_000, hedwig_znodes::target);
 }
 
 #[test]
-fn answers_of_nats_servers() {
-    run(&kept("jetstream_answers"), 3_000, jetstream_answers::target);
+fn jetstream_response_decoding() {
+    run(&stored_seeds("jetstream_answers"), 3_000, jetstream_answers::target);
 }
 
 #[test]
-fn nodes_of_pulsar() {
-    let all = values("pulsar/metadata-small.jsonl.gz");
-    // The first byte says where the list ends and the cursor begins.
+fn pulsar_metadata_decoding() {
+    let all = znode_values("pulsar/metadata-small.jsonl.gz");
+    // The first byte is the offset at which the ledger list ends and the cursor begins.
     let seeds = all.into_iter().map(|value| [&[u8::try_from(value.len()).unwrap_or(u8::MAX)], &value[..]].concat());
     run(&seeds.collect::<Vec<_>>(), 40_000, pulsar_metadata::target);
 }
 
 #[test]
-fn names_of_ledgers() {
-    let mut seeds = values("pulsar/metadata-small.jsonl.gz");
-    // What the captured cluster does not have: a segment of a DistributedLog, what its allocator set aside, ledgers of older formats.
+fn ledger_reference_decoding() {
+    let mut seeds = znode_values("pulsar/metadata-small.jsonl.gz");
+    // Formats that the captured cluster lacks: a DistributedLog segment, its allocator's reservation, and older ledger
+    // metadata.
     seeds.extend([&b"4294967298;17;1;20;1;1;3;0"[..], b"17"].map(<[u8]>::to_vec));
-    let marks = "customMetadata {\n  key: \"application\"\n  value: \"pulsar\"\n}\n";
+    let properties = "customMetadata {\n  key: \"application\"\n  value: \"pulsar\"\n}\n";
     seeds.extend(
         [
-            format!("2\nquorumSize: 1\nlength: 7\nlastEntryId: 0\nstate: CLOSED\nsegment {{\n  firstEntryId: 0\n}}\nctime: 7\n{marks}"),
+            format!("2\nquorumSize: 1\nlength: 7\nlastEntryId: 0\nstate: CLOSED\nsegment {{\n  firstEntryId: 0\n}}\nctime: 7\n{properties}"),
             "1\n1\n1\n7\n0\t127.0.0.1:3181\n9\tCLOSED".to_owned(),
         ]
         .map(|text| format!("BookieMetadataFormatVersion\t{text}").into_bytes()),
     );
-    // Marks alone.
+    // Custom properties without ledger metadata.
     for more in [
         "component=managed-ledger\npulsar/managed-ledger=t/n/persistent/x+y\npulsar/cursor=a b/c",
         "component=managed-ledger\npulsar/managed-ledger=p/c/n/persistent/x",
@@ -238,13 +240,14 @@ fn names_of_ledgers() {
     ] {
         seeds.push(format!("application=pulsar\n{more}").into_bytes());
     }
-    seeds.extend(kept("hedwig_znodes"));
+    seeds.extend(stored_seeds("hedwig_znodes"));
     run(&seeds, 40_000, ledger_references::target);
 }
 
 #[test]
-fn frames_of_brokers() {
-    // The first byte says that the lengths are to be mended. A ping; a success; an error with a text; a message with 3 bytes behind.
+fn pulsar_frame_decoding() {
+    // The first byte asks the target to correct the lengths. The commands are a ping, a success, an error with a text,
+    // and a message with a 3-byte payload.
     let commands: [&[u8]; 4] = [
         b"\x00________\x08\x12\x92\x01\x00",
         b"\x00________\x08\x0d\x6a\x02\x08\x07",

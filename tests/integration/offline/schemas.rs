@@ -1,4 +1,4 @@
-//! The documents in `schemas/` say what the types say, and everything that was ever released still fits them.
+//! The documents in `schemas/` match the Rust types, and every released example still conforms to them.
 
 use std::path::{Path, PathBuf};
 
@@ -14,9 +14,9 @@ fn json(path: &Path) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// `TRIMTAB_UPDATE_SCHEMAS=1` writes them instead.
+/// With `TRIMTAB_UPDATE_SCHEMAS=1`, this test writes the documents.
 #[test]
-fn the_documents_are_those_of_the_types() {
+fn schema_files_match_the_types() {
     let update = std::env::var_os("TRIMTAB_UPDATE_SCHEMAS").is_some();
     let mut expected: Vec<String> = Vec::new();
     let console = ("console.openapi.json".to_owned(), trimtab_console::openapi());
@@ -27,19 +27,20 @@ fn the_documents_are_those_of_the_types() {
             std::fs::create_dir_all(schemas()).unwrap();
             std::fs::write(&path, &text).unwrap();
         }
-        let kept = std::fs::read_to_string(&path).unwrap_or_default();
+        let stored = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
-            kept == text,
-            "schemas/{name} is not what the types say; TRIMTAB_UPDATE_SCHEMAS=1 tests/run --quick schemas:: writes it"
+            stored == text,
+            "schemas/{name} does not match the types; regenerate it with TRIMTAB_UPDATE_SCHEMAS=1 tests/run \
+                 --quick schemas::"
         );
         expected.push(name);
     }
     let files = std::fs::read_dir(schemas()).unwrap().map(|entry| entry.unwrap());
-    let mut kept: Vec<String> =
+    let mut stored: Vec<String> =
         files.filter(|f| f.path().is_file()).map(|f| f.file_name().into_string().unwrap()).collect();
     expected.sort();
-    kept.sort();
-    assert_eq!(kept, expected, "a document in schemas/ that nothing generates");
+    stored.sort();
+    assert_eq!(stored, expected, "schemas/ contains a document that is not generated");
 }
 
 fn validator(name: &str) -> jsonschema::Validator {
@@ -50,7 +51,7 @@ fn errors(validator: &jsonschema::Validator, value: &Value) -> Vec<String> {
     validator.iter_errors(value).map(|e| format!("{}: {e}", e.instance_path())).collect()
 }
 
-/// Whether the types take it, and why not.
+/// Parses a document with the Rust types.
 fn parse(document: &Value) -> Result<(), String> {
     if document.get("format_version").is_some() {
         return serde_json::from_value::<PlanDocument>(document.clone()).map(|_| ()).map_err(|e| e.to_string());
@@ -59,7 +60,7 @@ fn parse(document: &Value) -> Result<(), String> {
     event.body().map(|_| ()).map_err(|e| e.to_string())
 }
 
-/// Whether the schemas take it: the envelope's and that of its data, or the plan's.
+/// Returns the schema errors of a plan, or of an event's envelope and data.
 fn validate(document: &Value) -> Vec<String> {
     if document.get("format_version").is_some() {
         return errors(&validator("plan.v1.json"), document);
@@ -71,7 +72,7 @@ fn validate(document: &Value) -> Vec<String> {
     [errors(&validator("event.v1.json"), document), errors(&validator(file), &document["data"])].concat()
 }
 
-/// Every kept example: path and document.
+/// Returns the path and content of every stored example.
 fn examples() -> Vec<(PathBuf, Value)> {
     let mut found = Vec::new();
     for version in std::fs::read_dir(schemas().join("examples")).unwrap() {
@@ -84,7 +85,7 @@ fn examples() -> Vec<(PathBuf, Value)> {
 }
 
 #[test]
-fn every_example_of_every_version_parses_and_fits_its_schema() {
+fn examples_of_every_version_parse_and_match_their_schema() {
     let examples = examples();
     for (path, document) in &examples {
         assert_eq!(parse(document), Ok(()), "{}", path.display());
@@ -106,55 +107,55 @@ fn every_event_belongs_to_a_queue() {
     }
 }
 
-/// Paths of all objects in a document that are not maps from free names to values.
-fn objects(value: &Value, at: &str, out: &mut Vec<String>) {
+/// Collects the JSON pointers of all objects, except maps with arbitrary keys.
+fn collect_objects(value: &Value, at: &str, out: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
-            let free = ["inputs", "verdicts", "failed_shards", "references", "incomplete", "named", "kept"]
+            let is_map = ["inputs", "verdicts", "failed_shards", "references", "incomplete", "named", "kept"]
                 .iter()
                 .any(|name| at.ends_with(&format!("/{name}")));
-            if !free {
+            if !is_map {
                 out.push(at.to_owned());
             }
-            fields.iter().for_each(|(name, value)| objects(value, &format!("{at}/{name}"), out));
+            fields.iter().for_each(|(name, value)| collect_objects(value, &format!("{at}/{name}"), out));
         }
         Value::Array(items) => {
-            items.iter().enumerate().for_each(|(i, value)| objects(value, &format!("{at}/{i}"), out))
+            items.iter().enumerate().for_each(|(i, value)| collect_objects(value, &format!("{at}/{i}"), out))
         }
         _ => {}
     }
 }
 
 #[test]
-fn an_unknown_field_anywhere_is_refused_by_types_and_schemas() {
+fn unknown_field_is_rejected_by_types_and_schemas() {
     for (path, document) in examples() {
         let mut all = Vec::new();
-        objects(&document, "", &mut all);
+        collect_objects(&document, "", &mut all);
         for at in all {
             let mut extra = document.clone();
             extra.pointer_mut(&at).unwrap()["surprise"] = json!(1);
-            assert!(parse(&extra).is_err(), "{}: the types take an unknown field at {at:?}", path.display());
-            assert!(!validate(&extra).is_empty(), "{}: the schema takes an unknown field at {at:?}", path.display());
+            assert!(parse(&extra).is_err(), "{}: the types accept an unknown field at {at:?}", path.display());
+            assert!(!validate(&extra).is_empty(), "{}: the schema accepts an unknown field at {at:?}", path.display());
         }
     }
 }
 
-/// Every `$ref` of the AsyncAPI document, in the document itself or in a file beside it.
+/// A `$ref` points into the document itself or to a file next to it.
 #[test]
-fn every_reference_of_the_asyncapi_document_resolves() {
-    fn refs(value: &Value, out: &mut Vec<String>) {
+fn every_asyncapi_reference_resolves() {
+    fn collect_refs(value: &Value, out: &mut Vec<String>) {
         match value {
             Value::Object(fields) => {
                 out.extend(fields.get("$ref").and_then(Value::as_str).map(str::to_owned));
-                fields.values().for_each(|value| refs(value, out));
+                fields.values().for_each(|value| collect_refs(value, out));
             }
-            Value::Array(items) => items.iter().for_each(|value| refs(value, out)),
+            Value::Array(items) => items.iter().for_each(|value| collect_refs(value, out)),
             _ => {}
         }
     }
     let document = json(&schemas().join("asyncapi.json"));
     let mut all = Vec::new();
-    refs(&document, &mut all);
+    collect_refs(&document, &mut all);
     for reference in &all {
         let found = match reference.strip_prefix('#') {
             Some(pointer) => document.pointer(pointer).is_some(),

@@ -1,5 +1,5 @@
-//! The snapshot file: whatever its order and compression, the same decisions; whatever is cut, damaged or missing, never more
-//! of them and never silence.
+//! Snapshot files. Line order and compression do not affect the decisions. A truncated, damaged or incomplete file
+//! never frees more data, and the damage is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -18,19 +18,19 @@ use trimtab_targets::{Inventory, Item, Reads};
 const NOW_MS: i64 = 1_795_986_124_974;
 const BASE64: base64::engine::GeneralPurpose = base64::engine::general_purpose::STANDARD;
 
-fn data(name: &str) -> PathBuf {
+fn data_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar").join(name)
 }
 
 /// The captured nodes, sorted by path.
 fn captured() -> Vec<Value> {
-    let file = std::fs::File::open(data("metadata-small.jsonl.gz")).unwrap();
-    let text = std::io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap();
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    let file = std::fs::File::open(data_path("metadata-small.jsonl.gz")).unwrap();
+    let content = std::io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap();
+    content.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// A few namespaces of it, with one topic or more for every verdict, and numbers of children that agree.
-fn few() -> Vec<Value> {
+/// A few of the captured namespaces, with at least one topic per verdict and with corrected child counts.
+fn small_capture() -> Vec<Value> {
     let wanted = ["acme/week", "acme/live", "acme/parts", "acme/ttl", "acme/misc2"];
     let nodes = captured();
     let ledgers: BTreeSet<String> = nodes
@@ -78,8 +78,8 @@ fn value(node: &Value) -> Vec<u8> {
     BASE64.decode(node["data"].as_str().unwrap()).unwrap()
 }
 
-/// The nodes as `trimtab snapshot` writes them: roots, then by namespace its own nodes, then by topic what it needs, itself, its
-/// cursors. Not the writer's code: what it must come to.
+/// Orders the nodes as `trimtab snapshot` writes them, without using the writer's code: first the roots, then for each
+/// namespace its own nodes, then for each topic the nodes that it depends on, the topic and its cursors.
 fn scan_order(nodes: &[Value]) -> Vec<Value> {
     let by_path: BTreeMap<&str, &Value> = nodes.iter().map(|node| (path(node), node)).collect();
     let mut out: Vec<Value> = vec![by_path["/"].clone()];
@@ -129,11 +129,11 @@ fn scan_order(nodes: &[Value]) -> Vec<Value> {
             );
         }
     }
-    closed(out)
+    with_header_and_footer(out)
 }
 
-/// With the header and the closing line that belong to so many lines.
-fn closed(mut nodes: Vec<Value>) -> Vec<Value> {
+/// Adds the header and the closing line with the line count.
+fn with_header_and_footer(mut nodes: Vec<Value>) -> Vec<Value> {
     nodes[0]["order"] = json!("scan-1");
     nodes[0]["source"] = json!("zk://test");
     let mut end = nodes[0].clone();
@@ -143,7 +143,7 @@ fn closed(mut nodes: Vec<Value>) -> Vec<Value> {
     nodes
 }
 
-fn text(nodes: &[Value]) -> Vec<u8> {
+fn to_jsonl(nodes: &[Value]) -> Vec<u8> {
     nodes.iter().flat_map(|node| format!("{node}\n").into_bytes()).collect()
 }
 
@@ -153,67 +153,67 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     out.finish().unwrap()
 }
 
-/// In frames of 64 KiB.
+/// Compresses in frames of 64 KiB.
 fn zstd(bytes: &[u8]) -> Vec<u8> {
     let level = ruzstd::encoding::CompressionLevel::Fastest;
     bytes.chunks(64 * 1024).flat_map(|chunk| ruzstd::encoding::compress_to_vec(chunk, level)).collect()
 }
 
-/// What was made of a file.
+/// The result of scanning a snapshot file.
 #[derive(Debug, PartialEq)]
-struct Read {
+struct ScanResult {
     topics: BTreeMap<String, LedgerCandidate>,
     decisions: BTreeMap<String, Decision>,
     problems: Vec<String>,
 }
 
-impl Read {
-    fn takes(&self, subject: &str) -> &[i64] {
+impl ScanResult {
+    fn freed_ledgers(&self, subject: &str) -> &[i64] {
         self.decisions.get(subject).filter(|d| d.verdict.acts()).map_or(&[], |d| &d.ledgers)
     }
 
-    /// No topic loses more than in `other`, and none is visited that was not.
-    fn no_more_than(&self, other: &Read) -> bool {
+    /// Whether every action also exists in `other` and frees at least the same ledgers there.
+    fn frees_no_more_than(&self, other: &ScanResult) -> bool {
         self.decisions.iter().filter(|(_, d)| d.verdict.acts()).all(|(subject, decision)| {
             let known = other.decisions.get(subject).is_some_and(|d| d.verdict.acts());
-            known && other.takes(subject).starts_with(&decision.ledgers)
+            known && other.freed_ledgers(subject).starts_with(&decision.ledgers)
         })
     }
 }
 
 fn settings(with_topic_policies: bool) -> Settings {
-    let text = std::fs::read_to_string(data("topic-policies.json")).unwrap();
-    let known = with_topic_policies.then(|| Arc::new(topic_policies_file(&text).unwrap()));
+    let content = std::fs::read_to_string(data_path("topic-policies.json")).unwrap();
+    let known = with_topic_policies.then(|| Arc::new(topic_policies_file(&content).unwrap()));
     Settings { topic_policies: known, ..Settings::default() }
 }
 
-/// Reads and decides a file with these bytes; or the error.
-fn read(bytes: &[u8]) -> Result<Read, String> {
+/// Scans a file with these bytes and decides on each topic.
+fn read(bytes: &[u8]) -> Result<ScanResult, String> {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(bytes).unwrap();
     read_file(file.path(), settings(true))
 }
 
-fn read_file(path: &Path, settings: Settings) -> Result<Read, String> {
+fn read_file(path: &Path, settings: Settings) -> Result<ScanResult, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let snapshot = Snapshot::open(path, settings).map_err(|e| e.to_string())?;
     let scope = Scope::default();
     let items: Vec<_> = runtime.block_on(async { snapshot.scan("", &scope, &|_| Reads::ALL).collect().await });
     let policy = Policy::new(PolicyConfig::default(), "test").unwrap();
     let context = Context { scan: ScanRef { id: uuid::Uuid::nil(), fence: 0 }, target: "pulsar", now_ms: NOW_MS };
-    let mut read = Read { topics: BTreeMap::new(), decisions: BTreeMap::new(), problems: Vec::new() };
+    let mut read = ScanResult { topics: BTreeMap::new(), decisions: BTreeMap::new(), problems: Vec::new() };
     for item in items {
         match item.map_err(|e| e.to_string())? {
             Item::Problem(problem) => read.problems.push(problem),
             other @ (Item::Candidate(Candidate::Subscriber(_) | Candidate::Orphan(_)) | Item::Surveyed(_)) => {
-                panic!("not asked for: {other:?}")
+                panic!("unexpected item: {other:?}")
             }
             Item::Candidate(Candidate::Ledger(topic)) => {
                 let decision = decide(&topic, &policy, &context);
                 check(&decision, &topic, NOW_MS).unwrap();
                 assert!(
                     read.decisions.insert(topic.subject.clone(), decision).is_none(),
-                    "{} came twice",
+                    "{} appeared twice",
                     topic.subject
                 );
                 read.topics.insert(topic.subject.clone(), *topic);
@@ -223,7 +223,7 @@ fn read_file(path: &Path, settings: Settings) -> Result<Read, String> {
     Ok(read)
 }
 
-/// A fixed order that is none.
+/// Shuffles with a fixed seed.
 fn shuffled(nodes: &[Value]) -> Vec<Value> {
     let mut nodes = nodes.to_vec();
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
@@ -235,19 +235,19 @@ fn shuffled(nodes: &[Value]) -> Vec<Value> {
 }
 
 #[test]
-fn order_and_compression_make_no_difference() {
+fn order_and_compression_do_not_affect_decisions() {
     let nodes = captured();
-    let plain = text(&nodes);
+    let plain = to_jsonl(&nodes);
     let expected = read(&plain).unwrap();
     assert_eq!(expected.problems, Vec::<String>::new());
     assert!(expected.decisions.len() > 150);
     let half = plain.len() / 2;
-    let ordered = text(&scan_order(&nodes));
+    let ordered = to_jsonl(&scan_order(&nodes));
     let files = [
         ("gzip", gzip(&plain)),
         ("two members of gzip", [gzip(&plain[..half]), gzip(&plain[half..])].concat()),
         ("zstd", zstd(&plain)),
-        ("shuffled", text(&shuffled(&nodes))),
+        ("shuffled", to_jsonl(&shuffled(&nodes))),
         ("scan order", ordered.clone()),
         ("scan order, gzip", gzip(&ordered)),
         ("scan order, zstd", zstd(&ordered)),
@@ -262,11 +262,11 @@ fn order_and_compression_make_no_difference() {
     }
 }
 
-/// Without the file that names them, a namespace that may have topic policies is left alone, in any order of lines.
+/// Without the topic policies file, a namespace that may have topic policies is skipped, in any line order.
 #[test]
-fn topic_policies_that_nobody_gave_are_unknown() {
+fn topic_policies_are_unknown_without_the_policies_file() {
     let nodes = captured();
-    for bytes in [text(&shuffled(&nodes)), text(&scan_order(&nodes))] {
+    for bytes in [to_jsonl(&shuffled(&nodes)), to_jsonl(&scan_order(&nodes))] {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(&bytes).unwrap();
         let read = read_file(file.path(), settings(false)).unwrap();
@@ -277,23 +277,24 @@ fn topic_policies_that_nobody_gave_are_unknown() {
             .filter(skipped)
             .map(|d| TopicName::of_subject(&d.subject).unwrap().namespace)
             .collect();
-        // Three more have `__change_events` open, and empty as far as it is closed: that keeps nobody from asking for a trim.
+        // Three more namespaces have an open `__change_events` whose closed ledgers are empty. That does not prevent a
+        // trim.
         let unknown = ["acme/misc", "acme/tpol"];
         assert_eq!(shards.into_iter().collect::<Vec<_>>(), unknown);
         assert!(read.decisions.values().any(|d| d.verdict == Verdict::Trim));
     }
 }
 
-/// Every few bytes, and the bytes at both ends.
-fn cuts(length: usize, samples: usize) -> impl Iterator<Item = usize> {
+/// Returns evenly spaced offsets, and every offset near either end.
+fn cut_offsets(length: usize, samples: usize) -> impl Iterator<Item = usize> {
     (0..length).filter(move |at| *at < 20 || length - at < 20 || at % (length / samples).max(1) == 0)
 }
 
 #[test]
-fn a_cut_file_is_an_error_that_names_the_line() {
-    let ordered = text(&scan_order(&few()));
+fn truncated_file_is_an_error_that_names_the_line() {
+    let ordered = to_jsonl(&scan_order(&small_capture()));
     assert!(read(&ordered).unwrap().decisions.len() > 20);
-    for at in cuts(ordered.len(), 60) {
+    for at in cut_offsets(ordered.len(), 60) {
         let error = read(&ordered[..at]).expect_err(&format!("cut at byte {at}"));
         let line = ordered[..at].iter().filter(|byte| **byte == b'\n').count();
         let named = [line, line + 1].iter().any(|line| error.contains(&format!("line {}: ", line.max(&1))));
@@ -304,33 +305,39 @@ fn a_cut_file_is_an_error_that_names_the_line() {
         let error = read(&ordered[..at]).expect_err(&format!("cut at byte {at}"));
         assert!(error.contains("the file is truncated") && error.contains("line "), "{error}");
     }
-    for (name, bytes) in [("gzip", gzip(&ordered)), ("zstd", zstd(&ordered)), ("sorted, gzip", gzip(&text(&few())))] {
-        for at in cuts(bytes.len(), 40) {
+    for (name, bytes) in
+        [("gzip", gzip(&ordered)), ("zstd", zstd(&ordered)), ("sorted, gzip", gzip(&to_jsonl(&small_capture())))]
+    {
+        for at in cut_offsets(bytes.len(), 40) {
             let error = read(&bytes[..at]).expect_err(&format!("{name} cut at byte {at}"));
             assert!(error.contains("line "), "{name} cut at byte {at}: {error}");
         }
     }
 }
 
-/// Such a file has no closing line, so that only the counts in its own nodes can tell.
+/// A file in another order has no closing line, so only the child counts in its nodes reveal the truncation.
 #[test]
-fn a_file_in_another_order_that_ends_between_two_lines_is_not_taken_for_complete() {
-    let nodes = few();
-    let full = read(&text(&nodes)).unwrap();
+fn truncation_at_a_line_boundary_is_detected_in_a_sorted_file() {
+    let nodes = small_capture();
+    let full = read(&to_jsonl(&nodes)).unwrap();
     assert_eq!(full.problems, Vec::<String>::new());
     for lines in 1..nodes.len() {
-        let cut = read(&text(&nodes[..lines])).unwrap();
-        assert!(cut.no_more_than(&full), "{lines} lines: {:#?}", cut.decisions);
+        let cut = read(&to_jsonl(&nodes[..lines])).unwrap();
+        assert!(cut.frees_no_more_than(&full), "{lines} lines: {:#?}", cut.decisions);
         let topics_missing = cut.topics.len() < full.topics.len();
-        let told =
+        let reported =
             !cut.problems.is_empty() || lines <= nodes.iter().position(|n| path(n) == "/managed-ledgers").unwrap();
-        assert!(!topics_missing || told, "{lines} lines, {} topics and no word of it", cut.topics.len());
+        assert!(
+            !topics_missing || reported,
+            "{lines} lines: only {} topics, and no problem was reported",
+            cut.topics.len()
+        );
     }
 }
 
 #[test]
-fn a_damaged_line_is_an_error_that_names_it() {
-    let sorted = few();
+fn damaged_line_is_an_error_that_names_the_line() {
+    let sorted = small_capture();
     type Damage = fn(&str) -> String;
     let damages: [(&str, Damage); 6] = [
         ("half of it", |line| line[..line.len() / 2].to_owned()),
@@ -354,62 +361,61 @@ fn a_damaged_line_is_an_error_that_names_it() {
 }
 
 #[test]
-fn more_after_the_closing_line_and_a_wrong_count_are_errors() {
-    let nodes = scan_order(&few());
+fn trailing_data_and_wrong_line_count_are_errors() {
+    let nodes = scan_order(&small_capture());
     let more = [nodes.as_slice(), &nodes[1..2]].concat();
-    assert!(read(&text(&more)).unwrap_err().contains("unexpected data after"));
+    assert!(read(&to_jsonl(&more)).unwrap_err().contains("unexpected data after"));
     let mut wrong = nodes.clone();
     wrong.remove(3);
-    assert!(read(&text(&wrong)).unwrap_err().contains("the closing line specifies"));
+    assert!(read(&to_jsonl(&wrong)).unwrap_err().contains("the closing line specifies"));
 }
 
-/// A listing that lies: one line is not there, whichever it is. The file is otherwise whole.
+/// Removes each line in turn from an otherwise complete file.
 #[test]
-fn a_missing_line_never_frees_more() {
-    let nodes = few();
-    let full = read(&text(&nodes)).unwrap();
+fn missing_line_never_frees_more() {
+    let nodes = small_capture();
+    let full = read(&to_jsonl(&nodes)).unwrap();
     let acting = full.decisions.values().filter(|d| d.verdict.acts()).count();
     assert!(acting >= 10, "{acting}");
     let mut ordered = scan_order(&nodes);
     ordered.pop();
-    assert_eq!(read(&text(&closed(ordered.clone()))).unwrap(), full);
-    // A last ledger that is not in a file in scan order did not exist when the file was written: the writer would have failed.
+    assert_eq!(read(&to_jsonl(&with_header_and_footer(ordered.clone()))).unwrap(), full);
+    // In scan order, a missing last ledger did not exist when the file was written, or the writer would have failed.
     let ledger = |node: &Value| path(node).starts_with("/ledgers/");
-    let sorted = (1..nodes.len()).map(|i| (nodes[i].clone(), text(&[&nodes[..i], &nodes[i + 1..]].concat())));
+    let sorted = (1..nodes.len()).map(|i| (nodes[i].clone(), to_jsonl(&[&nodes[..i], &nodes[i + 1..]].concat())));
     let ordered = (1..ordered.len())
         .filter(|i| !ledger(&ordered[*i]))
-        .map(|i| (ordered[i].clone(), text(&closed([&ordered[..i], &ordered[i + 1..]].concat()))));
-    for (gone, file) in sorted.chain(ordered) {
-        // A file in scan order that has cursors of no topic is refused.
-        let Ok(less) = read(&file) else { continue };
-        let parts: Vec<&str> = path(&gone).split('/').collect();
-        assert!(less.no_more_than(&full), "without {}: {:#?}", path(&gone), less.decisions);
-        for (subject, topic) in &less.topics {
+        .map(|i| (ordered[i].clone(), to_jsonl(&with_header_and_footer([&ordered[..i], &ordered[i + 1..]].concat()))));
+    for (removed, file) in sorted.chain(ordered) {
+        // A file in scan order with cursors but without their topic is rejected.
+        let Ok(partial) = read(&file) else { continue };
+        let parts: Vec<&str> = path(&removed).split('/').collect();
+        assert!(partial.frees_no_more_than(&full), "without {}: {:#?}", path(&removed), partial.decisions);
+        for (subject, topic) in &partial.topics {
             let before = &full.topics[subject];
             let lost = matches!(topic.last, LastLedger::Unknown { .. });
-            assert!(lost || topic.last == before.last, "without {}: {subject} {:?}", path(&gone), topic.last);
+            assert!(lost || topic.last == before.last, "without {}: {subject} {:?}", path(&removed), topic.last);
             let lost = matches!(topic.loaded, Loaded::Unknown { .. });
-            assert!(lost || topic.loaded == before.loaded, "without {}: {subject} {:?}", path(&gone), topic.loaded);
+            assert!(lost || topic.loaded == before.loaded, "without {}: {subject} {:?}", path(&removed), topic.loaded);
         }
         if let ["", "managed-ledgers", _, _, "persistent", topic, rest @ ..] = parts.as_slice() {
             let name = TopicName::of_managed_ledger(&format!("{}/{}/persistent/{topic}", parts[2], parts[3])).unwrap();
             if rest.is_empty() {
-                assert!(!less.problems.is_empty(), "nobody was told that {} is missing", path(&gone));
+                assert!(!partial.problems.is_empty(), "no problem was reported for the missing {}", path(&removed));
             } else {
-                let cursors = &less.topics[&name.subject()].cursors;
-                assert!(matches!(cursors, Evidence::Unknown(_)), "without {}: {cursors:?}", path(&gone));
-                assert!(!less.decisions[&name.subject()].verdict.acts());
+                let cursors = &partial.topics[&name.subject()].cursors;
+                assert!(matches!(cursors, Evidence::Unknown(_)), "without {}: {cursors:?}", path(&removed));
+                assert!(!partial.decisions[&name.subject()].verdict.acts());
             }
         }
     }
 }
 
-/// One value that cannot be decoded makes what it says unknown, and nothing else.
 #[test]
-fn a_value_that_cannot_be_decoded_is_unknown_and_the_rest_is_as_before() {
-    let nodes = few();
-    let full = read(&text(&nodes)).unwrap();
-    let mut spoiled = 0;
+fn undecodable_value_affects_only_its_own_topics() {
+    let nodes = small_capture();
+    let full = read(&to_jsonl(&nodes)).unwrap();
+    let mut corrupted = 0;
     for (i, node) in nodes.iter().enumerate() {
         let parts: Vec<&str> = path(node).split('/').collect();
         let affected = match parts.as_slice() {
@@ -422,24 +428,24 @@ fn a_value_that_cannot_be_decoded_is_unknown_and_the_rest_is_as_before() {
             }
             _ => continue,
         };
-        spoiled += 1;
+        corrupted += 1;
         for value in [&b"\xff\xff\xff"[..], b"\x47\x78\x00\x00\x00\x02\x08\x09", b"\x0a\x7f\x08"] {
             let mut nodes = nodes.clone();
             nodes[i]["data"] = json!(BASE64.encode(value));
-            let got = read(&text(&nodes)).unwrap();
+            let got = read(&to_jsonl(&nodes)).unwrap();
             assert_eq!(got.problems, full.problems);
             for (subject, decision) in &full.decisions {
                 let now = &got.decisions[subject];
-                let of_it = subject.strip_prefix(&affected);
-                if of_it
+                let suffix = subject.strip_prefix(&affected);
+                if suffix
                     .is_some_and(|rest| rest.is_empty() || affected.ends_with('/') || rest.starts_with("-partition-"))
                 {
-                    assert!(!now.verdict.acts(), "{} spoiled: {now:#?}", path(node));
+                    assert!(!now.verdict.acts(), "{} corrupted: {now:#?}", path(node));
                 } else {
-                    assert_eq!(now, decision, "{} spoiled", path(node));
+                    assert_eq!(now, decision, "{} corrupted", path(node));
                 }
             }
         }
     }
-    assert!(spoiled > 60, "{spoiled}");
+    assert!(corrupted > 60, "{corrupted}");
 }

@@ -1,4 +1,4 @@
-//! States that people met in the field, each named by its case: what is decided, and what a person is told.
+//! Topic states reported from production clusters, with the expected decisions and reasons.
 
 use trimtab_events::{
     Cursor, CursorKind, Decision, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Level, Loaded, Partition,
@@ -7,8 +7,8 @@ use trimtab_events::{
 use trimtab_policy::{Policy, PolicyConfig, Rule, check, decide};
 use trimtab_targets::pulsar::TopicName;
 
-use super::space::{DAY, MIB, NOW};
-use super::{context, decided};
+use super::generators::{DAY, MIB, NOW};
+use super::{context, decide_with_rules};
 
 const WEEK_MINUTES: i64 = 7 * 24 * 60;
 
@@ -24,7 +24,7 @@ fn closed(entries: i64, bytes: i64, age_ms: i64) -> LastLedger {
     LastLedger::Closed { entries, bytes, closed_ms: NOW - age_ms }
 }
 
-/// A plain topic that no broker has loaded, without cursors, retention 0/0, no TTL.
+/// An unloaded topic without cursors, retention or TTL.
 pub fn topic(ledgers: &[LedgerInfo], last: LastLedger) -> LedgerCandidate {
     LedgerCandidate {
         subject: "persistent://t/n/x".to_owned(),
@@ -65,12 +65,12 @@ fn cursors(all: &[(&str, CursorKind, i64, i64)]) -> Evidence<Vec<Cursor>> {
     Evidence::Present(all.iter().map(cursor).collect())
 }
 
-fn say(decision: &Decision) -> String {
+fn summarize(decision: &Decision) -> String {
     let reasons: Vec<String> = decision.reasons.iter().map(|r| format!("{}: {}", r.rule, r.says)).collect();
     format!("{} {:?} {} bytes | {}", decision.verdict, decision.ledgers, decision.bytes, reasons.join("; "))
 }
 
-fn by_default(topic: &LedgerCandidate) -> Decision {
+fn decide_with_defaults(topic: &LedgerCandidate) -> Decision {
     let decision = decide(topic, &Policy::new(PolicyConfig::default(), "test").unwrap(), &context(NOW));
     check(&decision, topic, NOW).unwrap();
     decision
@@ -79,32 +79,32 @@ fn by_default(topic: &LedgerCandidate) -> Decision {
 const SUB: CursorKind = CursorKind::Subscription;
 
 #[test]
-fn p_05_compaction_and_replication_cursors_are_not_moved() {
+fn compaction_and_replication_cursors_are_not_moved() {
     let list = [ledger(1, 10, MIB, 9 * DAY), ledger(2, 10, MIB, 8 * DAY), last(3)];
     let both = [("__compaction", CursorKind::Compaction, 1, 0), ("pulsar.repl.b", CursorKind::Replicator, 1, 0)];
     for protected in both {
         let mut topic = topic(&list, closed(10, MIB, DAY));
         (topic.cursors, topic.policies) = (cursors(&[protected, ("s", SUB, 1, -1)]), limits(0, 0, 3600));
-        let decision = by_default(&topic);
+        let decision = decide_with_defaults(&topic);
         assert_eq!((decision.verdict, decision.holder.unwrap().bytes), (Verdict::Blocked, 3 * MIB), "{protected:?}");
-        // What is held by the subscription alone expires, and only it.
+        // Only the data that the subscription alone holds is expired.
         topic.cursors = cursors(&[(protected.0, protected.1, 2, -1), ("s", SUB, 1, -1)]);
-        let decision = by_default(&topic);
+        let decision = decide_with_defaults(&topic);
         assert_eq!((decision.verdict, decision.ledgers.as_slice()), (Verdict::ExpireThenTrim, &[1][..]));
         assert_eq!(decision.expire.iter().map(|e| e.subscription.as_str()).collect::<Vec<_>>(), ["s"]);
     }
 }
 
-/// A reader is a cursor that is stored nowhere: it holds nothing back.
+/// A reader's cursor is not stored, so it holds nothing back.
 #[test]
-fn p_09_without_durable_cursors_retention_alone_decides() {
+fn retention_alone_decides_without_durable_cursors() {
     let mut topic = topic(&[ledger(1, 10, MIB, 9 * DAY), ledger(2, 10, MIB, DAY), last(3)], closed(10, MIB, DAY));
     topic.policies = limits(WEEK_MINUTES, -1, 0);
-    insta::assert_snapshot!(say(&by_default(&topic)), @"trim [1] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [1] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
 }
 
 #[test]
-fn p_10_system_topics_are_never_candidates() {
+fn system_topics_are_skipped() {
     for path in [
         "pulsar/c/127.0.0.1:8080/persistent/healthcheck",
         "t/n/persistent/__change_events",
@@ -115,83 +115,83 @@ fn p_10_system_topics_are_never_candidates() {
         let name = TopicName::of_managed_ledger(path).unwrap();
         let plain = topic(&[ledger(1, 10, MIB, 9 * DAY), last(2)], closed(10, MIB, 8 * DAY));
         let topic = LedgerCandidate { subject: name.subject(), class: name.class, ..plain };
-        let decision = by_default(&topic);
+        let decision = decide_with_defaults(&topic);
         assert_eq!((decision.verdict, &*decision.reasons[0].rule), (Verdict::Skip, "system-topic"), "{path}");
     }
 }
 
 #[test]
-fn p_20_a_topic_that_nobody_has_loaded_is_trimmed_by_retention() {
+fn unloaded_topic_is_trimmed_by_retention() {
     let mut topic = topic(&[ledger(10, 5, MIB, 9 * DAY), ledger(11, 5, MIB, 8 * DAY), last(12)], LastLedger::Open);
     (topic.cursors, topic.policies) = (cursors(&[("s", SUB, 12, -1)]), limits(WEEK_MINUTES, -1, 0));
     topic.loaded = Loaded::LeftOver;
-    insta::assert_snapshot!(say(&by_default(&topic)), @"trim [10, 11] 2097152 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [10, 11] 2097152 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
     topic.loaded = Loaded::Yes;
-    insta::assert_snapshot!(say(&by_default(&topic)), @"skip [] 0 bytes | loaded: a broker has the topic open and applies retention itself");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"skip [] 0 bytes | loaded: a broker has the topic open and applies retention itself");
 }
 
 #[test]
-fn p_21_a_cursor_on_the_last_entry_of_a_closed_ledger_has_passed_it() {
+fn cursor_on_the_last_entry_of_a_closed_ledger_has_passed_it() {
     let mut topic = topic(&[ledger(3, 100, MIB, DAY), last(4)], closed(0, 0, DAY));
     topic.cursors = cursors(&[("a", SUB, 3, 99), ("b", SUB, 3, 99)]);
-    insta::assert_snapshot!(say(&by_default(&topic)), @"trim [3] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [3] 1048576 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
     topic.cursors = cursors(&[("a", SUB, 3, 99), ("b", SUB, 3, 98)]);
-    insta::assert_snapshot!(say(&by_default(&topic)), @r#"blocked [] 0 bytes | cursor: 1 ledger is past retention, but cursor "b" has only acknowledged up to 3:98; if the subscription is abandoned, a rule with stale_after can move it"#);
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @r#"blocked [] 0 bytes | cursor: 1 ledger is past retention, but cursor "b" has only acknowledged up to 3:98; if the subscription is abandoned, a rule with stale_after can move it"#);
 }
 
 #[test]
-fn p_22_an_open_ledger_is_never_freed_and_needs_a_roll_over_first() {
+fn open_ledger_is_not_freed_before_a_rollover() {
     let mut topic = topic(&[last(1)], LastLedger::Open);
     (topic.loaded, topic.cursors) = (Loaded::LeftOver, cursors(&[("s", SUB, 1, 75_561)]));
-    insta::assert_snapshot!(say(&by_default(&topic)), @"keep [] 0 bytes | retention: no ledger is past the time or size limit; a failed broker left the last ledger open, and it must roll over first");
-    // Once BookKeeper says that it is closed, its size comes from there: the list has none.
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"keep [] 0 bytes | retention: no ledger is past the time or size limit; a failed broker left the last ledger open, and it must roll over first");
+    // Once BookKeeper shows the ledger as closed, its size comes from BookKeeper, because the list has none.
     (topic.last, topic.loaded) = (closed(75_562, 8_400 * MIB, 30 * DAY), Loaded::No);
-    insta::assert_snapshot!(say(&by_default(&topic)), @"trim [1] 8808038400 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
+    insta::assert_snapshot!(summarize(&decide_with_defaults(&topic)), @"trim [1] 8808038400 bytes | retention: ledgers are past the time or size limit, and no cursor holds them");
 }
 
 #[test]
-fn p_23_size_retention_leaves_at_least_the_limit() {
+fn size_retention_leaves_at_least_the_limit() {
     let list: Vec<LedgerInfo> = (1..=10).map(|id| ledger(id, 10, MIB, DAY)).chain([last(11)]).collect();
     let mut topic = topic(&list, closed(0, 0, DAY));
     topic.policies = limits(-1, 5, 0);
-    assert_eq!(by_default(&topic).ledgers, [1, 2, 3, 4, 5]);
+    assert_eq!(decide_with_defaults(&topic).ledgers, [1, 2, 3, 4, 5]);
     topic.policies = limits(-1, 10, 0);
-    assert_eq!(by_default(&topic).verdict, Verdict::Keep);
+    assert_eq!(decide_with_defaults(&topic).verdict, Verdict::Keep);
 }
 
 #[test]
 fn more_data_makes_size_retention_due() {
     let mut topic = topic(&[ledger(1, 10, MIB, DAY), last(2)], closed(1, MIB, DAY));
     topic.policies = limits(-1, 2, 0);
-    assert_eq!(by_default(&topic).verdict, Verdict::Keep);
+    assert_eq!(decide_with_defaults(&topic).verdict, Verdict::Keep);
     topic.last = closed(1, 2 * MIB, DAY);
-    assert_eq!(by_default(&topic).ledgers, [1]);
+    assert_eq!(decide_with_defaults(&topic).ledgers, [1]);
 }
 
 #[test]
-fn p_26_a_closing_time_of_zero_is_not_1970() {
+fn close_time_of_zero_is_unknown() {
     let mut topic = topic(&[ledger(1, 10, MIB, 3 * DAY), last(2)], closed(10, MIB, 3600));
     (topic.cursors, topic.policies) = (cursors(&[("s", SUB, 1, -1)]), limits(0, 0, 86_400));
-    let decision = by_default(&topic);
+    let decision = decide_with_defaults(&topic);
     assert_eq!((decision.verdict, decision.ledgers.as_slice()), (Verdict::ExpireThenTrim, &[1][..]));
-    // Nor is it in the middle of a list, where it is one of the times that are none.
-    for none in [0, -1, NOW + 1, NOW + 400 * DAY, i64::MAX, i64::MIN] {
-        let middle = LedgerInfo { closed_ms: none, ..ledger(1, 10, MIB, 0) };
+    // The same applies to an invalid close time in the middle of the list.
+    for invalid in [0, -1, NOW + 1, NOW + 400 * DAY, i64::MAX, i64::MIN] {
+        let middle = LedgerInfo { closed_ms: invalid, ..ledger(1, 10, MIB, 0) };
         topic.ledgers = Evidence::Present(vec![middle.clone(), ledger(2, 10, MIB, 3 * DAY), last(3)]);
-        assert_eq!(by_default(&topic).verdict, Verdict::Blocked, "expiry, {none}");
+        assert_eq!(decide_with_defaults(&topic).verdict, Verdict::Blocked, "expiry, {invalid}");
         let aged = LedgerCandidate { cursors: Evidence::Absent, policies: limits(60, -1, 0), ..topic.clone() };
-        assert_eq!(by_default(&aged).verdict, Verdict::Keep, "retention, {none}");
+        assert_eq!(decide_with_defaults(&aged).verdict, Verdict::Keep, "retention, {invalid}");
     }
 }
 
 #[test]
-fn p_27_either_limit_of_retention_is_enough() {
+fn either_retention_limit_frees_a_ledger() {
     let list: Vec<LedgerInfo> = (1..=7).map(|id| ledger(id, 10, MIB, (10 - id) * DAY)).chain([last(8)]).collect();
     let mut table = String::new();
     for minutes in [0, -1, WEEK_MINUTES] {
         for mib in [0, -1, 5] {
             let topic = LedgerCandidate { policies: limits(minutes, mib, 0), ..topic(&list, closed(10, MIB, DAY)) };
-            let decision = by_default(&topic);
+            let decision = decide_with_defaults(&topic);
             table += &format!("{minutes:>5} min {mib:>2} MiB: {} {:?}\n", decision.verdict, decision.ledgers);
         }
     }
@@ -209,20 +209,20 @@ fn p_27_either_limit_of_retention_is_enough() {
 }
 
 #[test]
-fn p_28_an_empty_last_ledger_does_not_hinder_expiry() {
+fn empty_last_ledger_does_not_block_expiry() {
     let mut topic = topic(&[ledger(1, 1000, MIB, 3 * DAY), last(2)], closed(0, 0, 3 * DAY));
     (topic.cursors, topic.policies) = (cursors(&[("s", SUB, 1, 10)]), limits(0, 0, 86_400));
-    let decision = by_default(&topic);
-    insta::assert_snapshot!(say(&decision), @"expire-then-trim [1] 1048576 bytes | ttl: expiring messages older than 86400 s frees these ledgers: expire, then trim");
+    let decision = decide_with_defaults(&topic);
+    insta::assert_snapshot!(summarize(&decision), @"expire-then-trim [1] 1048576 bytes | ttl: expiring messages older than 86400 s frees these ledgers: expire, then trim");
     assert_eq!((decision.expire.len(), decision.dropped_by_load), (1, vec![2]));
 }
 
 #[test]
-fn p_31_the_report_names_the_cursor_that_keeps_it() {
+fn decision_names_the_cursor_that_holds_the_data() {
     let list: Vec<LedgerInfo> = (5..40).map(|id| ledger(id, 10, MIB, 9 * DAY)).chain([last(40)]).collect();
     let mut topic = topic(&list, closed(0, 0, DAY));
     topic.cursors = cursors(&[("fast", SUB, 39, 9), ("stuck", SUB, 5, 3), ("slow", SUB, 20, -1)]);
-    let decision = by_default(&topic);
+    let decision = decide_with_defaults(&topic);
     assert_eq!(decision.verdict, Verdict::Blocked);
     insta::assert_json_snapshot!(decision.holder, @r#"
     {
@@ -235,15 +235,15 @@ fn p_31_the_report_names_the_cursor_that_keeps_it() {
       "since_ms": 1797408000000
     }
     "#);
-    // The same question of a topic that is trimmed up to it.
+    // The cursor is also named when the topic can be trimmed up to it.
     topic.cursors = cursors(&[("fast", SUB, 39, 9), ("stuck", SUB, 20, 3)]);
-    let decision = by_default(&topic);
+    let decision = decide_with_defaults(&topic);
     let holder = decision.holder.unwrap();
     assert_eq!((decision.verdict, holder.cursor.as_str(), holder.bytes), (Verdict::Trim, "stuck", 20 * MIB));
 }
 
 #[test]
-fn x_03_every_name_has_one_form_and_an_unknown_form_is_kept() {
+fn topic_names_are_normalised_and_unknown_forms_are_skipped() {
     let of = |path: &str| {
         let name = TopicName::of_managed_ledger(path).unwrap();
         let partition = match name.partition {
@@ -252,7 +252,7 @@ fn x_03_every_name_has_one_form_and_an_unknown_form_is_kept() {
         };
         let plain = topic(&[ledger(1, 10, MIB, 9 * DAY), last(2)], closed(10, MIB, 8 * DAY));
         let topic = LedgerCandidate { subject: name.subject(), class: name.class, partition, ..plain };
-        format!("{path} is {}: {}\n", name.subject(), by_default(&topic).verdict)
+        format!("{path} is {}: {}\n", name.subject(), decide_with_defaults(&topic).verdict)
     };
     let paths = [
         "t/n/persistent/a%2Fb",
@@ -275,31 +275,31 @@ fn x_03_every_name_has_one_form_and_an_unknown_form_is_kept() {
 }
 
 #[test]
-fn x_06_dead_letter_and_retry_topics_are_kept_by_the_default_profile() {
+fn dead_letter_and_retry_topics_are_protected_by_default() {
     for local in ["orders-sub-DLQ", "orders-sub-RETRY", "orders-sub-DLQ-partition-0"] {
         let mut topic = topic(&[ledger(1, 10, MIB, 9 * DAY), last(2)], closed(10, MIB, 8 * DAY));
         topic.subject = format!("persistent://t/n/{local}");
         if local.ends_with("-0") {
             topic.partition = Partition::Of { index: 0, count: Evidence::Present(1) };
         }
-        let decision = by_default(&topic);
+        let decision = decide_with_defaults(&topic);
         assert_eq!((decision.verdict, &*decision.reasons[0].rule), (Verdict::Keep, "protected"), "{local}");
-        // Naming other patterns replaces the default.
-        assert_eq!(decided(&topic, vec![], NOW).verdict, Verdict::Trim, "{local}");
+        // A configured `protect` list replaces the default patterns.
+        assert_eq!(decide_with_rules(&topic, vec![], NOW).verdict, Verdict::Trim, "{local}");
     }
 }
 
-/// The rule is obeyed; what stops the run is the cap, which is not the policy's. Here: it needs `override`, it takes no protected
-/// cursor with it, and everything it does is expiry that a person sees in the plan.
+/// The policy obeys such a rule, and only the safety limits outside it stop the run. The rule needs `override`, moves
+/// no protected cursor, and causes only expiry that is visible in the plan.
 #[test]
-fn x_07_a_ttl_of_zero_that_matches_everything() {
+fn zero_ttl_needs_override_and_spares_protected_cursors() {
     let mut topic = topic(&[ledger(1, 10, MIB, 9 * DAY), ledger(2, 10, MIB, DAY), last(3)], closed(0, 0, DAY));
     topic.cursors = cursors(&[("s", SUB, 1, -1)]);
     let zero = |overrides| vec![Rule { ttl_s: Some(0), overrides, ..Rule::default() }];
-    assert_eq!(decided(&topic, zero(false), NOW).verdict, Verdict::Blocked);
-    insta::assert_snapshot!(say(&decided(&topic, zero(true), NOW)), @"expire-then-trim [1, 2] 2097152 bytes | ttl: expiring messages older than 1 s, as a rule specifies, frees these ledgers: expire, then trim");
+    assert_eq!(decide_with_rules(&topic, zero(false), NOW).verdict, Verdict::Blocked);
+    insta::assert_snapshot!(summarize(&decide_with_rules(&topic, zero(true), NOW)), @"expire-then-trim [1, 2] 2097152 bytes | ttl: expiring messages older than 1 s, as a rule specifies, frees these ledgers: expire, then trim");
     topic.cursors = cursors(&[("s", SUB, 1, -1), ("pulsar.repl.b", CursorKind::Replicator, 1, -1)]);
-    assert_eq!(decided(&topic, zero(true), NOW).verdict, Verdict::Blocked);
+    assert_eq!(decide_with_rules(&topic, zero(true), NOW).verdict, Verdict::Blocked);
     assert!(
         Policy::new(
             PolicyConfig { rules: vec![Rule { ttl_s: Some(-1), ..Rule::default() }], ..PolicyConfig::default() },
@@ -309,10 +309,10 @@ fn x_07_a_ttl_of_zero_that_matches_everything() {
     );
 }
 
-/// The worker's clock is wrong, the metadata's times are right, and the other way round. Only a clock that is ahead takes more,
-/// and then a decision of it does not hold for anybody whose clock is right.
+/// Combines a wrong worker clock with wrong metadata times. Only a clock that is ahead frees more, and a worker with a
+/// correct clock rejects those decisions.
 #[test]
-fn clocks_that_are_wrong() {
+fn only_a_clock_that_is_ahead_frees_more() {
     let times = [NOW - 8 * DAY, 0, -1, NOW + 400 * DAY, i64::MAX, i64::MIN];
     let mut table = String::new();
     for (name, now) in
@@ -325,7 +325,7 @@ fn clocks_that_are_wrong() {
                 closed(10, MIB, 0),
             );
             topic.policies = limits(WEEK_MINUTES, -1, 0);
-            let decision = decided(&topic, vec![], now);
+            let decision = decide_with_rules(&topic, vec![], now);
             let written = if closed_ms == times[0] {
                 "8 d ago".to_owned()
             } else if closed_ms > NOW {
@@ -335,7 +335,10 @@ fn clocks_that_are_wrong() {
             };
             table += &format!("clock {name}, closed {written}: {:?}\n", decision.ledgers);
             if now > NOW && decision.verdict.acts() {
-                assert!(check(&decision, &topic, NOW).is_err(), "not valid yet for a clock that is right");
+                assert!(
+                    check(&decision, &topic, NOW).is_err(),
+                    "a correct clock must reject the decision as too early"
+                );
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `check` agrees with `decide`, and refuses whatever else a decision could say.
+//! `check` accepts the decisions of `decide` and rejects every corrupted variant.
 
 use proptest::prelude::*;
 use trimtab_events::{
@@ -7,14 +7,14 @@ use trimtab_events::{
 };
 use trimtab_policy::{AgeRule, Policy, PolicyConfig, act_on_any, check, decide};
 
-use super::space::{MIB, NOW, asked, candidates};
-use super::{config, context, decided, rule, unprotected};
+use super::generators::{MIB, NOW, candidates, spec};
+use super::{config, context, decide_with_rules, rule, unprotected};
 
 type Case = (Decision, LedgerCandidate, i64);
 type Add<'a> = dyn FnMut(&'static str, &dyn Fn(&mut Case)) + 'a;
 
-/// Every way in which a decision can be wrong for a topic, as far as this one can.
-fn damaged(good: &Decision, topic: &LedgerCandidate) -> Vec<(&'static str, Case)> {
+/// Returns every applicable way to make the decision invalid for the topic.
+fn corrupted_cases(good: &Decision, topic: &LedgerCandidate) -> Vec<(&'static str, Case)> {
     let mut all: Vec<(&'static str, Case)> = Vec::new();
     let mut add = |what, change: &dyn Fn(&mut Case)| {
         let mut case = (good.clone(), topic.clone(), NOW);
@@ -22,7 +22,7 @@ fn damaged(good: &Decision, topic: &LedgerCandidate) -> Vec<(&'static str, Case)
         all.push((what, case));
     };
     add("another version", &|c| c.0.seen.version += 1);
-    add("a node made again", &|c| c.0.seen.created_zxid += 1);
+    add("a recreated node", &|c| c.0.seen.created_zxid += 1);
     add("a later write", &|c| c.1.seen.modified_zxid += 1);
     add("another topic", &|c| c.0.subject.push('y'));
     add("expired", &|c| c.2 = good.expires_ms + 1);
@@ -60,7 +60,7 @@ fn damaged(good: &Decision, topic: &LedgerCandidate) -> Vec<(&'static str, Case)
     let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
     let plain = |info: &&LedgerInfo| info.offload.is_none();
     if let Some(info) = list.iter().find(plain) {
-        add("a copy that is in no tiered storage", &|c| c.0.offloaded_copies.push(info.id));
+        add("a copy that is not offloaded", &|c| c.0.offloaded_copies.push(info.id));
     }
     for kind in [CursorKind::Compaction, CursorKind::Replicator, CursorKind::Dedup, CursorKind::System] {
         let cursor = cursor("protected", kind, i64::MAX);
@@ -69,14 +69,14 @@ fn damaged(good: &Decision, topic: &LedgerCandidate) -> Vec<(&'static str, Case)
             c.0.expire.push(Expire { subscription: "protected".into(), ttl_s: 1 });
         });
     }
-    add("expiry of nobody", &|c| c.0.expire.push(Expire { subscription: "nobody".into(), ttl_s: 1 }));
+    add("expiry of an unknown subscription", &|c| c.0.expire.push(Expire { subscription: "nobody".into(), ttl_s: 1 }));
     if !good.ledgers.is_empty() {
-        with_ledgers(good, topic, &mut add);
+        add_ledger_cases(good, topic, &mut add);
     }
     all
 }
 
-fn with_ledgers(good: &Decision, topic: &LedgerCandidate, add: &mut Add<'_>) {
+fn add_ledger_cases(good: &Decision, topic: &LedgerCandidate, add: &mut Add<'_>) {
     let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
     let (first, highest) = (good.ledgers[0], good.ledgers[good.ledgers.len() - 1]);
     let last_id = list.last().map(|info| info.id);
@@ -112,7 +112,7 @@ fn with_ledgers(good: &Decision, topic: &LedgerCandidate, add: &mut Add<'_>) {
     });
     if good.verdict == Verdict::ExpireThenTrim {
         add("without expiry", &|c| (c.0.verdict, c.0.expire) = (Verdict::Trim, vec![]));
-        add("expiry named, but not asked for", &|c| c.0.verdict = Verdict::Trim);
+        add("expiry listed under a trim verdict", &|c| c.0.verdict = Verdict::Trim);
         add("with a longer TTL", &|c| c.0.expire.iter_mut().for_each(|e| e.ttl_s = i64::MAX));
         add("as if decided later", &|c| {
             c.0.decided_ms = i64::MAX;
@@ -146,66 +146,70 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn check_agrees_with_decide(topic in candidates(), asked in prop::option::of(asked()), pip in prop::bool::weighted(0.1)) {
+    fn check_agrees_with_decide(topic in candidates(), spec in prop::option::topic_ending_with(spec()), pip in prop::bool::weighted(0.1)) {
         let age_rule = if pip { AgeRule::Pip219 } else { AgeRule::Broker };
-        let config = PolicyConfig { rules: asked.iter().map(rule).collect(), age_rule, ..unprotected() };
+        let config = PolicyConfig { rules: spec.iter().map(rule).collect(), age_rule, ..unprotected() };
         let policy = Policy::new(config, "test").unwrap();
         let decision = decide(&topic, &policy, &context(NOW));
         prop_assert_eq!(check(&decision, &topic, NOW), Ok(()), "{:#?}", decision);
-        // Deciders ask for what acts only.
+        // Deciders request only the decisions that are actions.
         let acts = act_on_any(&Candidate::Ledger(Box::new(topic)), &policy, &context(NOW));
         let verdict = decision.verdict;
         prop_assert_eq!(acts, vec![if verdict.acts() { Ok(Box::new(decision)) } else { Err(verdict) }]);
     }
 
     #[test]
-    fn check_refuses_every_damage(topic in candidates()) {
-        let decision = decided(&topic, vec![], NOW);
+    fn check_rejects_every_corrupted_decision(topic in candidates()) {
+        let decision = decide_with_rules(&topic, vec![], NOW);
         if !decision.verdict.acts() {
-            let names_one = Decision { ledgers: vec![0], ..decision };
-            prop_assert!(check(&names_one, &topic, NOW).is_err());
+            let with_ledger = Decision { ledgers: vec![0], ..decision };
+            prop_assert!(check(&with_ledger, &topic, NOW).is_err());
             return Ok(());
         }
-        for (what, (decision, topic, now_ms)) in damaged(&decision, &topic) {
+        for (what, (decision, topic, now_ms)) in corrupted_cases(&decision, &topic) {
             prop_assert!(check(&decision, &topic, now_ms).is_err(), "{what} is not refused: {decision:#?}");
         }
     }
 
-    /// Figures that no cluster has, but a damaged value may.
+    /// Values that no real cluster has, but corrupted metadata may.
     #[test]
-    fn absurd_figures_do_no_harm(topic in candidates(), figures in prop::collection::vec(prop::sample::select(vec![i64::MAX, i64::MAX / 2, MIB, i64::MIN]), 12)) {
+    fn extreme_sizes_yield_valid_decisions(topic in candidates(), figures in prop::collection::vec(prop::sample::select(vec![i64::MAX, i64::MAX / 2, MIB, i64::MIN]), 12)) {
         let mut topic = topic;
         if let Evidence::Present(list) = &mut topic.ledgers {
             for (info, pair) in list.iter_mut().zip(figures.chunks(2)) {
                 (info.bytes, info.entries) = (Some(pair[0]), info.entries.map(|_| pair[1]));
             }
         }
-        let decision = decided(&topic, vec![], NOW);
+        let decision = decide_with_rules(&topic, vec![], NOW);
         prop_assert_eq!(check(&decision, &topic, NOW), Ok(()), "{:#?}", decision);
     }
 }
 
-/// What only retention or size lets go must be let go by them, also where the figures of the list mislead: a lost last ledger,
-/// and an empty one, leave nothing behind.
+/// Size retention counts only data that remains. A missing, empty or open last ledger contributes nothing, whatever
+/// size the list shows.
 #[test]
-fn what_is_lost_or_empty_does_not_count_as_what_stays() {
-    let of = |end: LedgerInfo, last| {
+fn missing_empty_or_open_last_ledger_is_not_retained_size() {
+    let topic_ending_with = |end: LedgerInfo, last| {
         let mut topic = super::cases::topic(&[super::cases::ledger(1, 10, MIB, 0)], last);
-        let Evidence::Present(list) = &mut topic.ledgers else { unreachable!("it has ledgers") };
+        let Evidence::Present(list) = &mut topic.ledgers else { unreachable!("the topic has ledgers") };
         list.push(end);
-        let Evidence::Present(policies) = &mut topic.policies else { unreachable!("it has policies") };
+        let Evidence::Present(policies) = &mut topic.policies else { unreachable!("the topic has policies") };
         policies.retention.value = Retention { minutes: -1, mib: 1 };
         topic
     };
     let listed =
         |entries| LedgerInfo { id: 2, entries: Some(entries), bytes: Some(9 * MIB), closed_ms: NOW - 1, offload: None };
     let closed = LastLedger::Closed { entries: 1, bytes: 9 * MIB, closed_ms: NOW - 1 };
-    let fine = of(listed(1), closed.clone());
-    let good = decided(&fine, vec![], NOW);
+    let fine = topic_ending_with(listed(1), closed.clone());
+    let good = decide_with_rules(&fine, vec![], NOW);
     assert_eq!((good.verdict, good.ledgers.as_slice()), (Verdict::Trim, &[1][..]));
     check(&good, &fine, NOW).unwrap();
-    for topic in [of(listed(1), LastLedger::Missing), of(listed(0), closed), of(listed(1), LastLedger::Open)] {
-        assert!(!decided(&topic, vec![], NOW).verdict.acts());
+    for topic in [
+        topic_ending_with(listed(1), LastLedger::Missing),
+        topic_ending_with(listed(0), closed),
+        topic_ending_with(listed(1), LastLedger::Open),
+    ] {
+        assert!(!decide_with_rules(&topic, vec![], NOW).verdict.acts());
         check(&good, &topic, NOW).unwrap_err();
     }
 }

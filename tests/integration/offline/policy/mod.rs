@@ -1,25 +1,25 @@
-//! Proofs of the rules: equal to a naive reference over the whole space of candidates, the properties that make a deletion
-//! safe, and the states that people met in the field.
+//! Tests of the topic rules: equivalence with a naive reference implementation, the properties that make a deletion
+//! safe, and states reported from production clusters.
 
 mod cases;
 mod checked;
 mod due;
+mod generators;
 mod properties;
 mod reference;
-mod space;
 
 use proptest::test_runner::{Config, FileFailurePersistence};
 use trimtab_events::{Decision, LedgerCandidate, ScanRef};
 use trimtab_policy::{Context, Policy, PolicyConfig, Rule, decide};
 
-use reference::Asked;
+use reference::RuleSpec;
 
-/// Every property is tried so often.
+/// The proptest configuration of every property.
 fn config() -> Config {
-    let seen = concat!(env!("CARGO_MANIFEST_DIR"), "/integration/offline/policy/regressions.txt");
+    let regressions = concat!(env!("CARGO_MANIFEST_DIR"), "/integration/offline/policy/regressions.txt");
     Config {
         cases: 10_000,
-        failure_persistence: Some(Box::new(FileFailurePersistence::Direct(seen))),
+        failure_persistence: Some(Box::new(FileFailurePersistence::Direct(regressions))),
         ..Config::default()
     }
 }
@@ -32,36 +32,36 @@ fn policy(rules: Vec<Rule>) -> Policy {
     Policy::new(PolicyConfig { rules, ..unprotected() }, "test").unwrap()
 }
 
-/// Without the globs of the default profile, which take longer to compile than ten thousand decisions.
+/// A policy without the default protection globs, which take longer to compile than 10,000 decisions.
 fn unprotected() -> PolicyConfig {
     PolicyConfig { protect: Vec::new(), ..PolicyConfig::default() }
 }
 
-fn decided(topic: &LedgerCandidate, rules: Vec<Rule>, now_ms: i64) -> Decision {
+fn decide_with_rules(topic: &LedgerCandidate, rules: Vec<Rule>, now_ms: i64) -> Decision {
     decide(topic, &policy(rules), &context(now_ms))
 }
 
-fn rule(asked: &Asked) -> Rule {
+fn rule(spec: &RuleSpec) -> Rule {
     use trimtab_policy::Action::{Keep, Reclaim, Report};
     Rule {
-        action: if asked.keep {
+        action: if spec.keep {
             Keep
-        } else if asked.report {
+        } else if spec.report {
             Report
         } else {
             Reclaim
         },
-        retention_s: asked.retention_s,
-        retention_bytes: asked.retention_bytes,
-        ttl_s: asked.ttl_s,
-        overrides: asked.overrides,
-        min_reclaim_bytes: asked.min_reclaim_bytes,
+        retention_s: spec.retention_s,
+        retention_bytes: spec.retention_bytes,
+        ttl_s: spec.ttl_s,
+        overrides: spec.overrides,
+        min_reclaim_bytes: spec.min_reclaim_bytes,
         ..Rule::default()
     }
 }
 
-/// Everything that a decision would have BookKeeper lose, in order of id.
-fn takes(decision: &Decision) -> Vec<i64> {
+/// Returns the sorted IDs of all ledgers that a decision would delete from BookKeeper.
+fn freed_ledgers(decision: &Decision) -> Vec<i64> {
     if !decision.verdict.acts() {
         return Vec::new();
     }
@@ -70,8 +70,8 @@ fn takes(decision: &Decision) -> Vec<i64> {
     all
 }
 
-/// The first decision takes nothing that the second does not.
-fn no_more(less: &Decision, more: &Decision) -> bool {
-    let most = takes(more);
-    takes(less).iter().all(|id| most.contains(id))
+/// Whether `less` frees only ledgers that `more` also frees.
+fn frees_no_more(less: &Decision, more: &Decision) -> bool {
+    let most = freed_ledgers(more);
+    freed_ledgers(less).iter().all(|id| most.contains(id))
 }

@@ -1,4 +1,4 @@
-//! Properties of `decide` and `needs`, each over the whole space.
+//! Properties of `decide` and `needs` over all generated candidates.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -10,21 +10,21 @@ use trimtab_events::{
 };
 use trimtab_policy::{AgeRule, Policy, PolicyConfig, Protect, Rule, decide, needs};
 
-use super::reference::{Asked, answer};
-use super::space::{DAY, MIB, MINUTE, NOW, asked, candidates};
-use super::{config, context, decided, no_more, policy, rule, takes, unprotected};
+use super::generators::{DAY, MIB, MINUTE, NOW, candidates, spec};
+use super::reference::{RuleSpec, reference_decision};
+use super::{config, context, decide_with_rules, freed_ledgers, frees_no_more, policy, rule, unprotected};
 
-/// A property over a space in which nothing is ever freed proves nothing.
+/// The properties would hold vacuously if the generator never produced an action.
 #[test]
-fn the_space_reaches_every_verdict() {
+fn generated_candidates_reach_every_verdict() {
     let mut runner = TestRunner::deterministic();
     let mut seen = std::collections::BTreeMap::new();
     for _ in 0..3000 {
         let topic = candidates().new_tree(&mut runner).unwrap().current();
-        *seen.entry(decided(&topic, vec![], NOW).verdict).or_insert(0) += 1;
+        *seen.entry(decide_with_rules(&topic, vec![], NOW).verdict).or_insert(0) += 1;
     }
-    let elsewhere = |verdict: Verdict| verdict.on_subscriber() || verdict == Verdict::DeleteOrphan;
-    let about_topics = Verdict::ALL.iter().filter(|verdict| !elsewhere(**verdict));
+    let not_for_topics = |verdict: Verdict| verdict.on_subscriber() || verdict == Verdict::DeleteOrphan;
+    let about_topics = Verdict::ALL.iter().filter(|verdict| !not_for_topics(**verdict));
     let rare: Vec<_> = about_topics.filter(|verdict| seen.get(verdict).is_none_or(|n| *n < 20)).collect();
     assert!(rare.is_empty(), "{rare:?} of {seen:?}");
 }
@@ -50,9 +50,9 @@ fn cursors(topic: &mut LedgerCandidate) -> &mut [Cursor] {
     }
 }
 
-/// The candidate with one piece of evidence lost, once for each piece. A closing time only when it lies in the past: one in the
-/// future is as good as none.
-fn with_less_known(topic: &LedgerCandidate) -> Vec<(&'static str, LedgerCandidate)> {
+/// Returns one copy of the candidate per piece of evidence, with that piece unknown. Only past close times are removed,
+/// because a future one already counts as unknown.
+fn with_unknown_evidence(topic: &LedgerCandidate) -> Vec<(&'static str, LedgerCandidate)> {
     let why = || "lost".to_owned();
     let mut all = Vec::new();
     let mut lose = |what, change: &dyn Fn(&mut LedgerCandidate)| {
@@ -106,9 +106,9 @@ fn any_cursor() -> impl Strategy<Value = Cursor> {
     })
 }
 
-/// Whether a cursor stands behind the last entry of its ledger: entries that come there would look acknowledged. No broker
-/// writes such a position.
-fn stands_beyond_an_end(topic: &LedgerCandidate) -> bool {
+/// Whether a cursor is beyond the last entry of its ledger, so that entries added there would appear acknowledged. No
+/// broker writes such a position.
+fn has_cursor_beyond_ledger_end(topic: &LedgerCandidate) -> bool {
     let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
     let entries = |info: &LedgerInfo| match topic.last {
         LastLedger::Closed { entries, .. } if list.last() == Some(info) && info.closed_ms <= 0 => Some(entries),
@@ -119,13 +119,13 @@ fn stands_beyond_an_end(topic: &LedgerCandidate) -> bool {
     topic.cursors.present().into_iter().flatten().any(|cursor| cursor.mark_delete.present().is_some_and(beyond))
 }
 
-/// Limits from lax to strict: 0, the numbers, then -1 (for ever).
+/// Orders limits from lax to strict: 0, positive values, then -1 (infinite).
 fn strictness(limit: i64) -> i64 {
     if limit < 0 { i64::MAX } else { limit }
 }
 
-/// Reads what `needs` asks for, in the order and as often as an inventory does.
-fn read_as_asked(full: &LedgerCandidate, policy: &Policy) -> LedgerCandidate {
+/// Reads only what `needs` requests, in the same order as an inventory.
+fn read_only_needed(full: &LedgerCandidate, policy: &Policy) -> LedgerCandidate {
     let mut topic = full.clone();
     topic.last = LastLedger::Unknown { why: trimtab_events::NOT_READ.to_owned() };
     topic.loaded = Loaded::Unknown { why: trimtab_events::NOT_READ.to_owned() };
@@ -151,9 +151,9 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn every_decision_equals_the_reference(topic in candidates(), asked in prop::option::of(asked())) {
-        let decision = decided(&topic, asked.iter().map(rule).collect(), NOW);
-        let expected = answer(&topic, asked.as_ref(), NOW);
+    fn every_decision_equals_the_reference(topic in candidates(), spec in prop::option::of(spec())) {
+        let decision = decide_with_rules(&topic, spec.iter().map(rule).collect(), NOW);
+        let expected = reference_decision(&topic, spec.as_ref(), NOW);
         prop_assert_eq!(decision.verdict, expected.verdict, "{:#?}", decision.reasons);
         prop_assert_eq!(&decision.ledgers, &expected.ledgers);
         prop_assert_eq!(decision.bytes, expected.bytes);
@@ -162,19 +162,19 @@ proptest! {
         prop_assert!(!decision.reasons.is_empty());
     }
 
-    /// The one that counts, stated without rows or walks: whatever goes has been acknowledged by every durable cursor, or is
-    /// older than the TTL and held by a plain subscription only.
+    /// The central safety property, stated independently of the implementation: every freed ledger is acknowledged by
+    /// every durable cursor, or is older than the TTL and held only by ordinary subscriptions.
     #[test]
-    fn nothing_goes_that_a_durable_cursor_has_not_passed(topic in candidates(), asked in prop::option::of(asked())) {
-        let decision = decided(&topic, asked.iter().map(rule).collect(), NOW);
+    fn freed_ledgers_are_acknowledged_or_expired_for_every_cursor(topic in candidates(), spec in prop::option::of(spec())) {
+        let decision = decide_with_rules(&topic, spec.iter().map(rule).collect(), NOW);
         let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
         for (id, cursor) in decision.ledgers.iter().flat_map(|id| topic.cursors.present().into_iter().flatten().map(move |c| (id, c))) {
-            let at = cursor.mark_delete.present().expect("nothing goes while a position is unknown");
-            let info = list.iter().find(|info| info.id == *id).expect("only listed ledgers go");
+            let at = cursor.mark_delete.present().expect("no ledger is freed while a position is unknown");
+            let info = list.iter().find(|info| info.id == *id).expect("only listed ledgers are freed");
             let is_last = list.last() == Some(info);
             let (entries, closed_ms) = match topic.last {
                 LastLedger::Closed { entries, closed_ms, .. } if is_last && info.closed_ms <= 0 => (entries, closed_ms),
-                _ => (info.entries.expect("nothing goes whose entries are unknown"), info.closed_ms),
+                _ => (info.entries.expect("a ledger with an unknown entry count is not freed"), info.closed_ms),
             };
             let acknowledged = at.ledger > *id || (at.ledger == *id && at.entry == entries - 1);
             let ttl_ms = decision.expire.iter().filter(|e| e.subscription == cursor.name).map(|e| e.ttl_s * 1000).max();
@@ -186,122 +186,123 @@ proptest! {
     }
 
     #[test]
-    fn what_is_not_known_keeps(topic in candidates()) {
-        let full = decided(&topic, vec![], NOW);
-        for (what, less) in with_less_known(&topic) {
-            let decision = decided(&less, vec![], NOW);
+    fn unknown_evidence_never_frees_more(topic in candidates()) {
+        let full = decide_with_rules(&topic, vec![], NOW);
+        for (what, less) in with_unknown_evidence(&topic) {
+            let decision = decide_with_rules(&less, vec![], NOW);
             prop_assert!(full.verdict.acts() || !decision.verdict.acts(), "{what}: {} became {decision:#?}", full.verdict);
-            prop_assert!(no_more(&decision, &full), "{what}: {:?} became {:?}", takes(&full), takes(&decision));
+            prop_assert!(frees_no_more(&decision, &full), "{what}: {:?} became {:?}", freed_ledgers(&full), freed_ledgers(&decision));
         }
     }
 
     #[test]
-    fn the_same_input_gives_the_same_answer_also_through_json(topic in candidates(), asked in asked()) {
-        let decision = decided(&topic, vec![rule(&asked)], NOW);
+    fn decision_is_the_same_after_a_json_round_trip(topic in candidates(), spec in spec()) {
+        let decision = decide_with_rules(&topic, vec![rule(&spec)], NOW);
         let sent: LedgerCandidate = serde_json::from_str(&serde_json::to_string(&topic).unwrap()).unwrap();
-        prop_assert_eq!(&decided(&sent, vec![rule(&asked)], NOW), &decision);
+        prop_assert_eq!(&decide_with_rules(&sent, vec![rule(&spec)], NOW), &decision);
     }
 
-    /// Without rules of our own: a rule refuses a visit as a whole, so that a target which is stricter itself may leave the rule
-    /// nothing to object to. Copies in tiered storage count: one that is due goes with its ledger or without it.
+    /// Tested without rules: a rule refuses an action as a whole, so stricter limits on the target could remove the
+    /// rule's objection. BookKeeper copies of offloaded ledgers count as freed, with or without their ledger.
     #[test]
-    fn a_target_with_stricter_limits_loses_no_more(
+    fn stricter_target_limits_never_free_more(
         topic in candidates(),
         minutes in prop::sample::select(vec![0, 1, 10, 11, 7 * 24 * 60, -1]),
         mib in prop::sample::select(vec![0, 1, 3, 6, -1]),
         ttl in prop::sample::select(vec![1, 60, 601, 30 * 86_400, 0]),
         lag in prop::sample::select(vec![0, 3_600_000, DAY, -1]),
     ) {
-        let lax = decided(&topic, vec![], NOW);
+        let lax = decide_with_rules(&topic, vec![], NOW);
         let mut strict = topic.clone();
         if let Some(p) = policies(&mut strict) {
             let limits = &mut p.retention.value;
             if strictness(minutes) > strictness(limits.minutes) { limits.minutes = minutes }
             if strictness(mib) > strictness(limits.mib) { limits.mib = mib }
-            // No TTL is the longest.
+            // A TTL of 0 means none, which is the strictest.
             if strictness(ttl - 1) > strictness(p.ttl_s.value - 1) { p.ttl_s.value = ttl }
             if strictness(lag) > strictness(p.offload_deletion_lag_ms) { p.offload_deletion_lag_ms = lag }
         }
-        let decision = decided(&strict, vec![], NOW);
-        prop_assert!(no_more(&decision, &lax), "{:?} became {:?}", takes(&lax), takes(&decision));
+        let decision = decide_with_rules(&strict, vec![], NOW);
+        prop_assert!(frees_no_more(&decision, &lax), "{:?} became {:?}", freed_ledgers(&lax), freed_ledgers(&decision));
     }
 
-    /// Only `override` may take more than the target itself would.
+    /// Only `override` may free more than the target itself would.
     #[test]
-    fn a_rule_without_override_takes_no_more_than_none(topic in candidates(), asked in asked()) {
-        let without = decided(&topic, vec![], NOW);
-        let with = decided(&topic, vec![rule(&Asked { overrides: false, ..asked })], NOW);
-        prop_assert!(no_more(&with, &without), "{:?} became {:?}", takes(&without), takes(&with));
+    fn rule_without_override_never_frees_more(topic in candidates(), spec in spec()) {
+        let without = decide_with_rules(&topic, vec![], NOW);
+        let with = decide_with_rules(&topic, vec![rule(&RuleSpec { overrides: false, ..spec })], NOW);
+        prop_assert!(frees_no_more(&with, &without), "{:?} became {:?}", freed_ledgers(&without), freed_ledgers(&with));
         prop_assert!(!with.verdict.acts() || without.verdict.acts());
     }
 
-    /// One field at a time; a longer TTL only where the rule has no other wish (see above: a visit is refused as a whole).
+    /// Tightens one field at a time. The TTL is lengthened only in a rule without other limits, because a rule refuses
+    /// an action as a whole.
     #[test]
-    fn a_stricter_rule_takes_no_more(topic in candidates(), asked in asked(), more in 1_i64..(40 * 86_400)) {
-        let ttl_only = Asked { ttl_s: asked.ttl_s, overrides: asked.overrides, ..Asked::default() };
+    fn stricter_rule_never_frees_more(topic in candidates(), spec in spec(), more in 1_i64..(40 * 86_400)) {
+        let ttl_only = RuleSpec { ttl_s: spec.ttl_s, overrides: spec.overrides, ..RuleSpec::default() };
         let by = |value: Option<i64>| Some(value.unwrap_or(0) + more);
-        // A longer retention also lengthens the TTL. The smaller expiry can then fit a size that refused the larger one.
-        let has_ttl = asked.ttl_s.is_some() || topic.policies.present().is_some_and(|p| p.ttl_s.value > 0);
-        let aged = Asked { retention_bytes: asked.retention_bytes.filter(|_| !has_ttl), ..asked.clone() };
+        // A longer retention also lengthens the TTL. The smaller expiry can then fit a size that refused the larger
+        // one.
+        let has_ttl = spec.ttl_s.is_some() || topic.policies.present().is_some_and(|p| p.ttl_s.value > 0);
+        let aged = RuleSpec { retention_bytes: spec.retention_bytes.filter(|_| !has_ttl), ..spec.clone() };
         let changes = [
-            (rule(&aged), rule(&Asked { retention_s: by(aged.retention_s), ..aged.clone() })),
-            (rule(&asked), rule(&Asked { retention_bytes: by(asked.retention_bytes), ..asked.clone() })),
-            (rule(&asked), rule(&Asked { min_reclaim_bytes: asked.min_reclaim_bytes + more, ..asked.clone() })),
-            (rule(&asked), rule(&Asked { report: true, ..asked.clone() })),
-            (rule(&asked), rule(&Asked { keep: true, ..asked.clone() })),
-            (rule(&asked), Rule { protect: Some(Protect { by: "x".into(), until_ms: Some(NOW + 1) }), ..rule(&asked) }),
-            (rule(&ttl_only), rule(&Asked { overrides: false, ..ttl_only.clone() })),
-            (rule(&ttl_only), rule(&Asked { ttl_s: ttl_only.ttl_s.map(|ttl| ttl + more), ..ttl_only.clone() })),
+            (rule(&aged), rule(&RuleSpec { retention_s: by(aged.retention_s), ..aged.clone() })),
+            (rule(&spec), rule(&RuleSpec { retention_bytes: by(spec.retention_bytes), ..spec.clone() })),
+            (rule(&spec), rule(&RuleSpec { min_reclaim_bytes: spec.min_reclaim_bytes + more, ..spec.clone() })),
+            (rule(&spec), rule(&RuleSpec { report: true, ..spec.clone() })),
+            (rule(&spec), rule(&RuleSpec { keep: true, ..spec.clone() })),
+            (rule(&spec), Rule { protect: Some(Protect { by: "x".into(), until_ms: Some(NOW + 1) }), ..rule(&spec) }),
+            (rule(&ttl_only), rule(&RuleSpec { overrides: false, ..ttl_only.clone() })),
+            (rule(&ttl_only), rule(&RuleSpec { ttl_s: ttl_only.ttl_s.map(|ttl| ttl + more), ..ttl_only.clone() })),
         ];
         for (lax, strict) in changes {
             let (lax_rule, strict_rule) = (lax.clone(), strict.clone());
-            let (lax, strict) = (decided(&topic, vec![lax], NOW), decided(&topic, vec![strict], NOW));
-            prop_assert!(no_more(&strict, &lax), "{lax_rule:?} {:?}, {strict_rule:?} {:?}", takes(&lax), takes(&strict));
+            let (lax, strict) = (decide_with_rules(&topic, vec![lax], NOW), decide_with_rules(&topic, vec![strict], NOW));
+            prop_assert!(frees_no_more(&strict, &lax), "{lax_rule:?} {:?}, {strict_rule:?} {:?}", freed_ledgers(&lax), freed_ledgers(&strict));
         }
     }
 
-    /// One more cursor of any kind, or any cursor further back.
+    /// Adds a cursor of any kind, or moves any cursor back.
     #[test]
-    fn more_cursors_and_cursors_further_back_take_no_more(topic in candidates(), cursor in any_cursor(), which in any::<Index>()) {
-        let before = decided(&topic, vec![], NOW);
+    fn additional_or_slower_cursor_never_frees_more(topic in candidates(), cursor in any_cursor(), which in any::<Index>()) {
+        let before = decide_with_rules(&topic, vec![], NOW);
         let mut more = topic.clone();
         more.cursors = match more.cursors {
             Evidence::Present(mut all) => { all.push(cursor.clone()); Evidence::Present(all) }
             Evidence::Absent => Evidence::Present(vec![cursor]),
             unknown @ Evidence::Unknown(_) => unknown,
         };
-        prop_assert!(no_more(&decided(&more, vec![], NOW), &before));
+        prop_assert!(frees_no_more(&decide_with_rules(&more, vec![], NOW), &before));
         let mut back = topic.clone();
-        if let (all @ [_, ..], false) = (cursors(&mut back), stands_beyond_an_end(&topic)) {
+        if let (all @ [_, ..], false) = (cursors(&mut back), has_cursor_beyond_ledger_end(&topic)) {
             let cursor = &mut all[which.index(all.len())];
             if let Evidence::Present(at) = &mut cursor.mark_delete {
                 *at = if at.entry >= 0 { Position { entry: at.entry - 1, ..*at } } else { Position { ledger: at.ledger - 1, ..*at } };
             }
         }
-        prop_assert!(no_more(&decided(&back, vec![], NOW), &before));
+        prop_assert!(frees_no_more(&decide_with_rules(&back, vec![], NOW), &before));
     }
 
-    /// Of what was there, no more goes when more comes. True without a limit of size only: with one, more data is what makes old
-    /// data due, by the broker's own rule (`more_data_makes_size_retention_due` shows it). A topic that was terminated or whose
-    /// last ledger is open gets no new ledger.
+    /// Holds only without a size limit. With one, new data makes old data due by the broker's own rule (see
+    /// `more_data_makes_size_retention_due`). A terminated topic, or one whose last ledger is open, gets no new ledger.
     #[test]
-    fn more_data_takes_no_more_of_what_was_there(topic in candidates(), entries in 1_i64..20) {
+    fn new_data_never_frees_more_old_data(topic in candidates(), entries in 1_i64..20) {
         let sized = topic.policies.present().is_some_and(|p| p.retention.value.mib >= 0);
-        let before = decided(&topic, vec![], NOW);
+        let before = decide_with_rules(&topic, vec![], NOW);
         if let (LastLedger::Closed { entries: had, bytes, .. }, false, false) = (&topic.last, sized, topic.terminated) {
             let mut grown = topic.clone();
             if let Evidence::Present(list) = &mut grown.ledgers && let Some(end) = list.last_mut() {
-                // Loading the topic to write to it is what closes the last ledger in the list.
+                // Loading the topic for a write closes the last ledger in the list.
                 let figures = if end.closed_ms <= 0 { (Some(*had), Some(*bytes)) } else { (end.entries, end.bytes) };
                 *end = LedgerInfo { entries: figures.0, bytes: figures.1, closed_ms: NOW, ..end.clone() };
                 let id = list.iter().map(|info| info.id).max().unwrap_or(0) + 1;
                 list.push(LedgerInfo { id, entries: None, bytes: None, closed_ms: 0, offload: None });
                 grown.last = LastLedger::Closed { entries, bytes: MIB, closed_ms: NOW };
-                let old: Vec<i64> = takes(&decided(&grown, vec![], NOW)).into_iter().filter(|taken| *taken != id).collect();
-                prop_assert!(old.iter().all(|id| takes(&before).contains(id)), "{:?} became {old:?}", takes(&before));
+                let old: Vec<i64> = freed_ledgers(&decide_with_rules(&grown, vec![], NOW)).into_iter().filter(|taken| *taken != id).collect();
+                prop_assert!(old.iter().all(|id| freed_ledgers(&before).contains(id)), "{:?} became {old:?}", freed_ledgers(&before));
             }
         }
-        // Without more ledgers, more entries in any of them: a cursor that stood at the end does so no more.
+        // Add entries to the existing ledgers instead, so that a cursor that was at the end no longer is.
         let mut fuller = topic.clone();
         list(&mut fuller).iter_mut().filter(|info| info.entries.is_some_and(|n| n > 0)).for_each(|info| {
             info.entries = info.entries.map(|n| n + entries);
@@ -309,42 +310,42 @@ proptest! {
         if let LastLedger::Closed { entries: n, .. } = &mut fuller.last && *n > 0 {
             *n += entries;
         }
-        let fuller = decided(&fuller, vec![], NOW);
-        if !stands_beyond_an_end(&topic) {
-            prop_assert!(no_more(&fuller, &before), "{:?} became {:?}", takes(&before), takes(&fuller));
+        let fuller = decide_with_rules(&fuller, vec![], NOW);
+        if !has_cursor_beyond_ledger_end(&topic) {
+            prop_assert!(frees_no_more(&fuller, &before), "{:?} became {:?}", freed_ledgers(&before), freed_ledgers(&fuller));
         }
     }
 
     #[test]
-    fn an_older_clock_takes_no_more(topic in candidates(), back in prop_oneof![0..(2 * MINUTE), 0..(40 * DAY)]) {
-        let (now, earlier) = (decided(&topic, vec![], NOW), decided(&topic, vec![], NOW - back));
-        prop_assert!(no_more(&earlier, &now), "{:?} became {:?}", takes(&now), takes(&earlier));
+    fn earlier_clock_never_frees_more(topic in candidates(), back in prop_oneof![0..(2 * MINUTE), 0..(40 * DAY)]) {
+        let (now, earlier) = (decide_with_rules(&topic, vec![], NOW), decide_with_rules(&topic, vec![], NOW - back));
+        prop_assert!(frees_no_more(&earlier, &now), "{:?} became {:?}", freed_ledgers(&now), freed_ledgers(&earlier));
     }
 
-    /// Reading only what `needs` asks for leads to the same act. Only acts are compared: where nothing is due, a topic that is
-    /// loaded is `keep` instead of `skip`, since nobody read what would tell. Holds because a last ledger that the list does not
-    /// close was closed no earlier than the list was written.
+    /// Only actions are compared: a loaded topic with nothing due gets `keep` instead of `skip`, because its load state
+    /// is not read. The property relies on a last ledger that is open in the list having been closed no earlier than
+    /// the list was written.
     #[test]
-    fn deciding_on_what_needs_asks_for_is_enough(topic in candidates(), asked in prop::option::of(asked()), pip in prop::bool::weighted(0.2)) {
+    fn reading_only_what_is_needed_yields_the_same_action(topic in candidates(), spec in prop::option::of(spec()), pip in prop::bool::weighted(0.2)) {
         let mut topic = topic;
         if let LastLedger::Closed { closed_ms, .. } = &mut topic.last {
             *closed_ms = (*closed_ms).max(topic.seen.modified_ms);
         }
         let age_rule = if pip { AgeRule::Pip219 } else { AgeRule::Broker };
-        let config = PolicyConfig { rules: asked.iter().map(rule).collect(), age_rule, ..unprotected() };
+        let config = PolicyConfig { rules: spec.iter().map(rule).collect(), age_rule, ..unprotected() };
         let policy = Policy::new(config, "test").unwrap();
         let full = decide(&topic, &policy, &context(NOW));
-        let asked_for = decide(&read_as_asked(&topic, &policy), &policy, &context(NOW));
-        if full.verdict.acts() || asked_for.verdict.acts() {
-            prop_assert_eq!(asked_for, full);
+        let partial = decide(&read_only_needed(&topic, &policy), &policy, &context(NOW));
+        if full.verdict.acts() || partial.verdict.acts() {
+            prop_assert_eq!(partial, full);
         }
     }
 
-    /// PIP-219's age rule says when to visit; what goes is the broker's word all the same.
+    /// PIP-219's age rule decides when to trim. The broker's rule still decides what is deleted.
     #[test]
-    fn pip_219_takes_no_more_than_the_broker(topic in candidates()) {
+    fn pip_219_rule_never_frees_more_than_the_broker_rule(topic in candidates()) {
         let config = PolicyConfig { age_rule: AgeRule::Pip219, ..unprotected() };
         let pip = decide(&topic, &Policy::new(config, "test").unwrap(), &context(NOW));
-        prop_assert!(no_more(&pip, &decide(&topic, &policy(vec![]), &context(NOW))));
+        prop_assert!(frees_no_more(&pip, &decide(&topic, &policy(vec![]), &context(NOW))));
     }
 }

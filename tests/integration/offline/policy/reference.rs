@@ -1,14 +1,14 @@
-//! The rules once more, written from the description of what a broker does, as slowly and as plainly as possible: nothing is
-//! walked, every set is found by asking each ledger on its own. Shares nothing with `trimtab-policy` but the events.
+//! A naive reference implementation of the rules, written from the description of the broker's behaviour. It evaluates
+//! each ledger separately instead of walking the list, and shares only the event types with `trimtab-policy`.
 
 use trimtab_events::{
     Cursor, CursorKind, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, Policies, Retention,
     TopicClass, Verdict,
 };
 
-/// What an operator's one rule asks for, in the reference's own words.
+/// The settings of one rule, independent of the product's `Rule` type.
 #[derive(Debug, Clone, Default)]
-pub struct Asked {
+pub struct RuleSpec {
     pub keep: bool,
     pub report: bool,
     pub retention_s: Option<i64>,
@@ -19,7 +19,7 @@ pub struct Asked {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Expected {
     pub verdict: Verdict,
     pub ledgers: Vec<i64>,
     pub bytes: i64,
@@ -27,25 +27,25 @@ pub struct Answer {
     pub copies: Vec<i64>,
 }
 
-/// A ledger as a broker sees it once it has loaded the topic.
+/// A ledger as a broker sees it after loading the topic.
 pub struct Row {
     pub id: i64,
-    /// None: not known.
+    /// `None` if unknown.
     pub entries: Option<i64>,
     pub bytes: i64,
-    /// What retention counts from; none: from the loading.
+    /// The time from which retention counts, or `None` to count from the load.
     pub counted_ms: Option<i64>,
-    /// What the age of messages is judged by.
+    /// The time that determines the age of the messages.
     pub closed_ms: Option<i64>,
     pub open: bool,
     pub last: bool,
 }
 
-fn moment(ms: i64) -> Option<i64> {
+fn valid_time(ms: i64) -> Option<i64> {
     if ms > 0 { Some(ms) } else { None }
 }
 
-/// The list after loading, and what loading drops from it.
+/// Returns the ledgers after a load, and the IDs that the load drops.
 pub fn rows(list: &[LedgerInfo], last: &LastLedger) -> (Vec<Row>, Vec<i64>) {
     let (mut rows, mut dropped) = (Vec::new(), Vec::new());
     for info in list {
@@ -55,8 +55,8 @@ pub fn rows(list: &[LedgerInfo], last: &LastLedger) -> (Vec<Row>, Vec<i64>) {
             id: info.id,
             entries: info.entries,
             bytes: info.bytes.unwrap_or(0).max(0),
-            counted_ms: if is_last { None } else { moment(info.closed_ms) },
-            closed_ms: moment(info.closed_ms),
+            counted_ms: if is_last { None } else { valid_time(info.closed_ms) },
+            closed_ms: valid_time(info.closed_ms),
             open: false,
             last: is_last,
         };
@@ -76,12 +76,12 @@ pub fn rows(list: &[LedgerInfo], last: &LastLedger) -> (Vec<Row>, Vec<i64>) {
     (rows, dropped)
 }
 
-/// Whether everything in a ledger closed then is older than that. A time that is no moment, or has not come yet, is not old.
+/// Whether a ledger closed at `closed_ms` is older than `seconds`. An invalid or future time is not old.
 fn older(closed_ms: Option<i64>, seconds: i128, now_ms: i64) -> bool {
     closed_ms.is_some_and(|closed| closed > 0 && i128::from(now_ms) - i128::from(closed) > seconds * 1000)
 }
 
-/// Whether retention lets this row go, seen for itself.
+/// Whether retention allows this ledger to be deleted, regardless of earlier ledgers.
 fn past_retention(rows: &[Row], row: &Row, limit: Retention, now_ms: i64) -> bool {
     let minutes = i128::from(limit.minutes);
     let by_time = match row.counted_ms {
@@ -93,7 +93,7 @@ fn past_retention(rows: &[Row], row: &Row, limit: Retention, now_ms: i64) -> boo
     by_time || (limit.mib >= 0 && behind >= i128::from(limit.mib) * 1_048_576)
 }
 
-/// Whether a cursor has not passed a row.
+/// Whether a cursor has not passed a ledger.
 pub fn holds(cursor: &Cursor, row: &Row) -> bool {
     let Evidence::Present(at) = &cursor.mark_delete else { return true };
     let on_its_last_entry =
@@ -101,8 +101,8 @@ pub fn holds(cursor: &Cursor, row: &Row) -> bool {
     row.id >= at.ledger && !on_its_last_entry
 }
 
-/// The same, after messages older than `ttl_s` were expired: a subscription moves on over what it held as long as all of it is
-/// older than that.
+/// Like [`holds`], after expiring messages older than `ttl_s`. A subscription advances over its backlog until it
+/// reaches a younger ledger.
 fn holds_after_expiry(cursor: &Cursor, rows: &[Row], row: &Row, ttl_s: i64, now_ms: i64) -> bool {
     if !holds(cursor, row) {
         return false;
@@ -120,9 +120,9 @@ struct Topic<'a> {
 }
 
 impl Topic<'_> {
-    /// The longest beginning of the list in which every ledger may go.
+    /// Returns the longest prefix of the list in which every ledger may be deleted.
     fn freed(&self, cursors: &[Cursor], ttl_s: Option<i64>) -> Vec<i64> {
-        let may_go = |row: &Row| {
+        let may_delete = |row: &Row| {
             let final_of_terminated = self.terminated && self.rows.last().is_some_and(|last| last.id == row.id);
             let held = cursors.iter().any(|cursor| match ttl_s {
                 Some(ttl) => holds_after_expiry(cursor, &self.rows, row, ttl, self.now_ms),
@@ -133,7 +133,7 @@ impl Topic<'_> {
                 && !held
                 && past_retention(&self.rows, row, self.policies.retention.value, self.now_ms)
         };
-        let longest = (0..=self.rows.len()).rev().find(|k| self.rows[..*k].iter().all(may_go)).unwrap_or(0);
+        let longest = (0..=self.rows.len()).rev().find(|k| self.rows[..*k].iter().all(may_delete)).unwrap_or(0);
         self.rows[..longest].iter().map(|row| row.id).collect()
     }
 
@@ -152,18 +152,18 @@ fn copies(list: &[LedgerInfo], lag_ms: i64, now_ms: i64) -> Vec<i64> {
     list.iter().filter(due).map(|info| info.id).collect()
 }
 
-pub fn answer(topic: &LedgerCandidate, asked: Option<&Asked>, now_ms: i64) -> Answer {
-    let only = |verdict| Answer { verdict, ledgers: vec![], bytes: 0, dropped: vec![], copies: vec![] };
-    match judge(topic, asked, now_ms) {
-        Ok(answer) => answer,
+pub fn reference_decision(topic: &LedgerCandidate, spec: Option<&RuleSpec>, now_ms: i64) -> Expected {
+    let only = |verdict| Expected { verdict, ledgers: vec![], bytes: 0, dropped: vec![], copies: vec![] };
+    match evaluate(topic, spec, now_ms) {
+        Ok(expected) => expected,
         Err(verdict) => only(verdict),
     }
 }
 
-fn judge(topic: &LedgerCandidate, asked: Option<&Asked>, now_ms: i64) -> Result<Answer, Verdict> {
+fn evaluate(topic: &LedgerCandidate, spec: Option<&RuleSpec>, now_ms: i64) -> Result<Expected, Verdict> {
     use Verdict::{Blocked, ExpireThenTrim, Keep, Report, Skip, StartClock, Trim};
-    let (policies, list) = gates(topic)?;
-    if asked.is_some_and(|asked| asked.keep) {
+    let (policies, list) = check_preconditions(topic)?;
+    if spec.is_some_and(|spec| spec.keep) {
         return Err(Keep);
     }
     if topic.loaded == Loaded::Yes || (topic.last == LastLedger::Open && matches!(topic.loaded, Loaded::Unknown { .. }))
@@ -175,7 +175,7 @@ fn judge(topic: &LedgerCandidate, asked: Option<&Asked>, now_ms: i64) -> Result<
     let due = all.freed(&[], None);
     let copies = copies(list, policies.offload_deletion_lag_ms, now_ms);
     let limit = policies.retention.value;
-    let mut answer = Answer { verdict: Keep, ledgers: vec![], bytes: 0, dropped, copies: vec![] };
+    let mut expected = Expected { verdict: Keep, ledgers: vec![], bytes: 0, dropped, copies: vec![] };
     if due.is_empty() && copies.is_empty() {
         let [only] = all.rows.as_slice() else { return Err(Keep) };
         let old = limit.minutes >= 0 && older(only.closed_ms, i128::from(limit.minutes) * 60, now_ms);
@@ -185,60 +185,60 @@ fn judge(topic: &LedgerCandidate, asked: Option<&Asked>, now_ms: i64) -> Result<
         if known_cursors(topic, list)?.iter().any(|cursor| holds(cursor, only)) {
             return Err(Keep);
         }
-        answer.verdict = StartClock;
+        expected.verdict = StartClock;
     } else {
         let cursors = known_cursors(topic, list)?;
         let now = all.freed(cursors, None);
-        let retention_s = asked.and_then(|asked| asked.retention_s).unwrap_or(0);
-        let later = ttl(policies, asked)
+        let retention_s = spec.and_then(|spec| spec.retention_s).unwrap_or(0);
+        let later = ttl(policies, spec)
             .map(|ttl| ttl.max(retention_s))
             .map_or_else(|| now.clone(), |ttl| all.freed(cursors, Some(ttl)));
-        answer.verdict = if later.len() > now.len() { ExpireThenTrim } else { Trim };
-        answer.copies = copies.into_iter().filter(|id| !later.contains(id)).collect();
-        answer.bytes = all.bytes(&later);
-        answer.ledgers = later;
-        if answer.ledgers.is_empty() && answer.copies.is_empty() {
+        expected.verdict = if later.len() > now.len() { ExpireThenTrim } else { Trim };
+        expected.copies = copies.into_iter().filter(|id| !later.contains(id)).collect();
+        expected.bytes = all.bytes(&later);
+        expected.ledgers = later;
+        if expected.ledgers.is_empty() && expected.copies.is_empty() {
             return Err(Blocked);
         }
     }
-    // Something is to be done: everything must be known, and the rule must like it.
+    // An action is due. It also requires complete evidence and the rule's consent.
     let unread = |partition: &Partition| matches!(partition, Partition::Of { count: Evidence::Unknown(_), .. });
     if unread(&topic.partition) || matches!(topic.loaded, Loaded::Unknown { .. }) {
         return Err(Skip);
     }
-    let Some(asked) = asked else { return Ok(answer) };
-    if asked.report {
+    let Some(spec) = spec else { return Ok(expected) };
+    if spec.report {
         return Err(Report);
     }
     let cursors = topic.cursors.present().map_or(&[][..], Vec::as_slice);
     let own =
         Some(policies.ttl_s.value).filter(|ttl| *ttl > 0).map_or_else(Vec::new, |ttl| all.freed(cursors, Some(ttl)));
-    let going = if own.len() > answer.ledgers.len() { &own } else { &answer.ledgers };
-    let gone = all.rows.iter().filter(|row| going.contains(&row.id));
-    let left: i64 = all.rows.iter().filter(|row| !going.contains(&row.id)).map(|row| row.bytes).sum();
-    let too_young = |row: &Row| asked.retention_s.is_some_and(|s| !older(row.closed_ms, i128::from(s), now_ms));
-    let too_much = asked.ttl_s.is_some() && own.len() > answer.ledgers.len();
-    let refused = answer.bytes < asked.min_reclaim_bytes
+    let deleted_ids = if own.len() > expected.ledgers.len() { &own } else { &expected.ledgers };
+    let deleted = all.rows.iter().filter(|row| deleted_ids.contains(&row.id));
+    let left: i64 = all.rows.iter().filter(|row| !deleted_ids.contains(&row.id)).map(|row| row.bytes).sum();
+    let too_young = |row: &Row| spec.retention_s.is_some_and(|s| !older(row.closed_ms, i128::from(s), now_ms));
+    let too_much = spec.ttl_s.is_some() && own.len() > expected.ledgers.len();
+    let refused = expected.bytes < spec.min_reclaim_bytes
         || too_much
-        || gone.into_iter().any(too_young)
-        || asked.retention_bytes.is_some_and(|bytes| left < bytes);
-    if refused { Err(Keep) } else { Ok(answer) }
+        || deleted.into_iter().any(too_young)
+        || spec.retention_bytes.is_some_and(|bytes| left < bytes);
+    if refused { Err(Keep) } else { Ok(expected) }
 }
 
-fn ttl(policies: &Policies, asked: Option<&Asked>) -> Option<i64> {
+fn ttl(policies: &Policies, spec: Option<&RuleSpec>) -> Option<i64> {
     let own = Some(policies.ttl_s.value).filter(|ttl| *ttl > 0);
-    let Some((wish, overrides)) = asked.and_then(|asked| asked.ttl_s.map(|ttl| (ttl.max(1), asked.overrides))) else {
+    let Some((requested, overrides)) = spec.and_then(|spec| spec.ttl_s.map(|ttl| (ttl.max(1), spec.overrides))) else {
         return own;
     };
     match own {
-        Some(_) if overrides => Some(wish),
-        Some(own) => Some(own.max(wish)),
-        None => overrides.then_some(wish),
+        Some(_) if overrides => Some(requested),
+        Some(own) => Some(own.max(requested)),
+        None => overrides.then_some(requested),
     }
 }
 
-/// What ends the matter before a ledger is looked at, in the order in which it is to be asked.
-fn gates(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), Verdict> {
+/// Applies the checks that decide a topic before any ledger is examined, in their required order.
+fn check_preconditions(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), Verdict> {
     if topic.class != TopicClass::User {
         return Err(Verdict::Skip);
     }
@@ -264,7 +264,7 @@ fn gates(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), Verdict>
     if rising && list[0].id >= 0 { Ok((policies, list)) } else { Err(Verdict::Skip) }
 }
 
-/// The cursors, where everything that an act depends on is known.
+/// Returns the cursors if all evidence that an action depends on is known.
 fn known_cursors<'a>(topic: &'a LedgerCandidate, list: &[LedgerInfo]) -> Result<&'a [Cursor], Verdict> {
     if matches!(topic.last, LastLedger::Unknown { .. }) {
         return Err(Verdict::Skip);

@@ -28,7 +28,7 @@ use trimtab_state::activity::Activity;
 use trimtab_state::scans::Scans;
 use trimtab_targets::{Act, Effect, Inventory, Item, Mode, Permit, ReadsOf, Record, TargetError};
 
-use super::make::{self, DAY, NOW};
+use super::builders::{self, DAY, NOW};
 
 type Reply<'a, T> = BoxFuture<'a, Result<T, TargetError>>;
 type Actions = BTreeMap<String, Decision>;
@@ -86,9 +86,9 @@ fn pick<T: Copy>(rng: &mut fastrand::Rng, values: &[T]) -> T {
 fn generate_target(rng: &mut fastrand::Rng) -> Arc<Target> {
     let mut candidates = Vec::new();
     let subscribers =
-        |rng: &mut fastrand::Rng| ["a", "b"].map(|name| make::subscriber(name, pick(rng, &[1, 9, 9]) * DAY));
+        |rng: &mut fastrand::Rng| ["a", "b"].map(|name| builders::subscriber(name, pick(rng, &[1, 9, 9]) * DAY));
     for (name, index) in [("p-partition-0", Some(0)), ("p-partition-1", Some(1)), ("x", None)] {
-        let mut topic = make::topic(&["a", "b"].map(|name| (name, CursorKind::Subscription, rng.i64(1..7), -1)));
+        let mut topic = builders::topic(&["a", "b"].map(|name| (name, CursorKind::Subscription, rng.i64(1..7), -1)));
         topic.subject = format!("persistent://t/n/{name}");
         topic.partition = index.map_or(Partition::None, |index| Partition::Of { index, count: Evidence::Present(2) });
         (topic.last, topic.loaded) = (LastLedger::Closed { entries: 0, bytes: 0, closed_ms: NOW - DAY }, Loaded::No);
@@ -96,19 +96,19 @@ fn generate_target(rng: &mut fastrand::Rng) -> Arc<Target> {
             policies.ttl_s.value = pick(rng, &[0, 0, 200_000]);
         }
         candidates.push(Candidate::Ledger(Box::new(topic.clone())));
-        candidates.push(Candidate::Subscriber(Box::new(make::pulsar(topic, subscribers(rng).into()))));
+        candidates.push(Candidate::Subscriber(Box::new(builders::pulsar(topic, subscribers(rng).into()))));
     }
     let positions = [(rng.i64(0..250), 0), (rng.i64(0..250), 0)];
-    let hedwig = make::hedwig(&[(11, Some(100)), (12, Some(200)), (13, None)], &positions, subscribers(rng).into());
+    let hedwig = builders::hedwig(&[(11, Some(100)), (12, Some(200)), (13, None)], &positions, subscribers(rng).into());
     let consumers = ["a", "b"].map(|name| {
         let floor = pick(rng, &[0, 300, 1_000]);
         (
             name,
-            JetStreamConsumer { last_active_ms: Some(1), ..make::consumer(floor, 1_000 - floor) },
+            JetStreamConsumer { last_active_ms: Some(1), ..builders::consumer(floor, 1_000 - floor) },
             pick(rng, &[1, 9, 9]),
         )
     });
-    let mut log = make::stream(consumers.into());
+    let mut log = builders::stream(consumers.into());
     if let Log::JetStream(stream) = &mut log.log {
         (stream.can_reset, stream.aged) = (rng.bool(), Some(Aged { age_s: 400_000, first_younger: 600 }));
     }
@@ -127,7 +127,7 @@ fn generate_rule(rng: &mut fastrand::Rng, glob: &str) -> Rule {
         overrides: rng.bool(),
         allow_unguarded: true,
         trust: Trust::Field,
-        ..make::rule()
+        ..builders::rule()
     }
 }
 
@@ -207,7 +207,7 @@ fn releases_no_more(after: &Decision, before: &Decision) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_protection_never_adds_an_action_and_plan_agrees_with_run() {
+async fn protection_never_adds_an_action_and_plan_agrees_with_run() {
     const NAMES: [&str; 9] =
         ["t", "t/n/p", "persistent://t/n/p-partition-1", "t/n/x", "t/*", "region/t", "acme", "**", "ledger/12"];
     let (mut removed, mut verdicts) = (0, std::collections::BTreeSet::new());

@@ -1,4 +1,4 @@
-//! JetStream: verdicts with their reasons, and what acts do to streams that a model keeps message by message.
+//! JetStream verdicts and their reasons, and the effect of actions on a per-message model of a stream.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -11,43 +11,43 @@ use trimtab_events::{
 };
 use trimtab_policy::{Action, Policy, PolicyConfig, Rule, Trust, abridge, narrow, reinstate};
 
-use super::make::*;
+use super::builders::*;
 
-/// Three days of idleness, no grace, and leave to act.
-fn bold() -> Rule {
+/// A rule with an idle time of 3 days and no grace period that allows unguarded actions.
+fn unguarded_rule() -> Rule {
     Rule { allow_unguarded: true, ..rule() }
 }
 
-fn inner(log: &mut SubscriberCandidate) -> &mut JetStreamStream {
+fn stream_mut(log: &mut SubscriberCandidate) -> &mut JetStreamStream {
     match &mut log.log {
         Log::JetStream(stream) => stream,
         other => panic!("{other:?}"),
     }
 }
 
-fn state(log: &mut SubscriberCandidate, index: usize) -> &mut JetStreamConsumer {
-    match &mut inner(log).consumers[index] {
+fn consumer_mut(log: &mut SubscriberCandidate, index: usize) -> &mut JetStreamConsumer {
+    match &mut stream_mut(log).consumers[index] {
         Evidence::Present(consumer) => consumer,
         other => panic!("{other:?}"),
     }
 }
 
-/// `active` is at the end, `old` stopped at 20 long ago.
+/// `active` is at the end, and `old` stopped at sequence 20 long ago.
 fn one_abandoned() -> SubscriberCandidate {
     stream(vec![("active", consumer(1_000, 0), 0), ("old", consumer(20, 980), 10)])
 }
 
-fn to(decision: &Decision) -> i64 {
+fn target_sequence(decision: &Decision) -> i64 {
     decision.consume.as_ref().map_or(-1, |consume| consume.to.entry)
 }
 
 #[test]
-fn an_abandoned_consumer_is_moved_to_the_end_as_it_was_seen() {
+fn abandoned_consumer_moves_to_the_observed_end() {
     let mut log = one_abandoned();
-    inner(&mut log).first = 21;
-    inner(&mut log).messages = 980;
-    inner(&mut log).bytes = 98_000;
-    let decisions = decided(&log, vec![bold()]);
+    stream_mut(&mut log).first = 21;
+    stream_mut(&mut log).messages = 980;
+    stream_mut(&mut log).bytes = 98_000;
+    let decisions = decide_checked(&log, vec![unguarded_rule()]);
     assert_eq!(decisions[0].verdict.name(), "nothing", "{:?}", decisions[0].reasons);
     let old = &decisions[1];
     assert_eq!((old.verdict.name(), old.bytes, old.ledgers.len()), ("consume", 98_000, 0));
@@ -59,53 +59,60 @@ fn an_abandoned_consumer_is_moved_to_the_end_as_it_was_seen() {
     assert_eq!(old.subject, "jetstream://acme/ORDERS?subscription=old");
 }
 
-/// Promise 3: nothing that its owner does not guard is offered unless a rule says so in so many words.
+/// An action that the server does not guard is proposed only if a rule allows it explicitly.
 #[test]
-fn without_leave_for_unguarded_acts_a_stale_consumer_is_only_reported() {
+fn stale_consumer_is_only_reported_without_allow_unguarded() {
     for action in [Action::Reclaim, Action::Delete, Action::Report] {
-        let told = Rule { action, ..rule() };
-        assert_eq!(verdicts(&one_abandoned(), vec![told.clone()]), ["nothing", "report"], "{action:?}");
-        let says = says(&one_abandoned(), vec![told], 1);
-        assert!(says.contains("98000 bytes could be freed"), "{says}");
-        assert_eq!(says.contains("allow_unguarded"), action != Action::Report, "{says}");
+        let guarded_rule = Rule { action, ..rule() };
+        assert_eq!(verdicts(&one_abandoned(), vec![guarded_rule.clone()]), ["nothing", "report"], "{action:?}");
+        let reasons = reasons(&one_abandoned(), vec![guarded_rule], 1);
+        assert!(reasons.contains("98000 bytes could be freed"), "{reasons}");
+        assert_eq!(reasons.contains("allow_unguarded"), action != Action::Report, "{reasons}");
     }
-    let told = Rule { action: Action::Report, ..bold() };
-    assert_eq!(verdicts(&one_abandoned(), vec![told])[1], "report");
-    assert_eq!(verdicts(&one_abandoned(), vec![Rule { action: Action::Delete, ..bold() }])[1], "delete-subscription");
-    assert_eq!(verdicts(&one_abandoned(), vec![])[1], "keep", "without a rule nobody is stale");
+    let guarded_rule = Rule { action: Action::Report, ..unguarded_rule() };
+    assert_eq!(verdicts(&one_abandoned(), vec![guarded_rule])[1], "report");
+    assert_eq!(
+        verdicts(&one_abandoned(), vec![Rule { action: Action::Delete, ..unguarded_rule() }])[1],
+        "delete-subscription"
+    );
+    assert_eq!(verdicts(&one_abandoned(), vec![])[1], "keep", "no consumer is stale without a rule");
 }
 
 #[test]
-fn each_kind_of_consumer_that_is_left_alone_has_its_reason() {
+fn each_exempt_consumer_has_its_reason() {
     type Change = fn(&mut SubscriberCandidate);
     let cases: [(&str, &str, &str, Change); 17] = [
-        ("keep", "paused", "until it is resumed", |log| state(log, 1).paused_until_ms = Some(NOW + 1000)),
-        ("keep", "inactive-threshold", "after 3600 s", |log| state(log, 1).inactive_threshold_ms = Some(3_600_000)),
-        ("keep", "protected", "trimtab.keep = \"billing\"", |log| state(log, 1).keep = Some("billing".into())),
-        ("keep", "protected", "trimtab.keep = \"\"", |log| inner(log).keep = Some(String::new())),
-        ("skip", "protected", "internal to the NATS server", |log| inner(log).owner = StreamOwner::System),
-        ("skip", "protected", "belongs to trimtab", |log| inner(log).owner = StreamOwner::Trimtab),
+        ("keep", "paused", "until it is resumed", |log| consumer_mut(log, 1).paused_until_ms = Some(NOW + 1000)),
+        ("keep", "inactive-threshold", "after 3600 s", |log| {
+            consumer_mut(log, 1).inactive_threshold_ms = Some(3_600_000)
+        }),
+        ("keep", "protected", "trimtab.keep = \"billing\"", |log| consumer_mut(log, 1).keep = Some("billing".into())),
+        ("keep", "protected", "trimtab.keep = \"\"", |log| stream_mut(log).keep = Some(String::new())),
+        ("skip", "protected", "internal to the NATS server", |log| stream_mut(log).owner = StreamOwner::System),
+        ("skip", "protected", "belongs to trimtab", |log| stream_mut(log).owner = StreamOwner::Trimtab),
         ("skip", "protected", "system itself", |log| log.subscribers[1].class = SubscriberClass::System),
         ("skip", "work-queue", "until a consumer acknowledges it", |log| {
-            inner(log).retention = StreamRetention::WorkQueue
+            stream_mut(log).retention = StreamRetention::WorkQueue
         }),
-        ("skip", "unknown", "retention policy that this trimtab release does not know", |log| inner(log).retention = StreamRetention::Unknown),
-        ("nothing", "limits", "holds no data", |log| inner(log).retention = StreamRetention::Limits),
-        ("nothing", "sealed", "no message can be removed", |log| inner(log).sealed = true),
-        ("nothing", "caught-up", "has acknowledged all its messages", |log| state(log, 1).pending = 0),
+        ("skip", "unknown", "retention policy that this trimtab release does not know", |log| {
+            stream_mut(log).retention = StreamRetention::Unknown
+        }),
+        ("nothing", "limits", "holds no data", |log| stream_mut(log).retention = StreamRetention::Limits),
+        ("nothing", "sealed", "no message can be removed", |log| stream_mut(log).sealed = true),
+        ("nothing", "caught-up", "has acknowledged all its messages", |log| consumer_mut(log, 1).pending = 0),
         ("keep", "online", "1 consumer is connected", |log| log.subscribers[1].connected = Evidence::Present(1)),
         ("skip", "unknown", "a node is down", |log| {
-            inner(log).consumers[1] = Evidence::Unknown("a node is down".into());
+            stream_mut(log).consumers[1] = Evidence::Unknown("a node is down".into());
         }),
-        ("skip", "unknown", "consumers were not read", |log| drop(inner(log).consumers.pop())),
-        ("skip", "unknown", "sequence numbers exceed", |log| inner(log).last = u64::MAX),
+        ("skip", "unknown", "consumers were not read", |log| drop(stream_mut(log).consumers.pop())),
+        ("skip", "unknown", "sequence numbers exceed", |log| stream_mut(log).last = u64::MAX),
         ("keep", "activity", "first observation", |log| log.subscribers[1].history = None),
     ];
     for (verdict, rule, text, change) in cases {
         let mut log = one_abandoned();
         change(&mut log);
         for action in [Action::Reclaim, Action::Delete] {
-            let decision = decided(&log, vec![Rule { action, ..bold() }]).pop().unwrap();
+            let decision = decide_checked(&log, vec![Rule { action, ..unguarded_rule() }]).pop().unwrap();
             let reason = &decision.reasons[0];
             assert_eq!((decision.verdict.name(), reason.rule.as_ref()), (verdict, rule), "{reason:?}");
             assert!(reason.says.contains(text), "{}", reason.says);
@@ -113,53 +120,59 @@ fn each_kind_of_consumer_that_is_left_alone_has_its_reason() {
     }
 }
 
-/// The servers keep `last_active` in memory: after a restart its absence proves nothing, whatever a rule trusts.
+/// Servers keep `last_active` only in memory, so after a restart its absence proves nothing, whatever a rule trusts.
 #[test]
-fn an_absent_time_of_activity_is_unknown_and_never_idle() {
-    let field = || vec![Rule { trust: Trust::Field, ..bold() }];
+fn missing_activity_time_does_not_count_as_idle() {
+    let field = || vec![Rule { trust: Trust::Field, ..unguarded_rule() }];
     let mut log = one_abandoned();
     log.subscribers[1].stored_ms = 0;
     assert_eq!(verdicts(&log, field())[1], "keep");
-    assert!(says(&log, field(), 1).contains("does not keep it across a restart"));
+    assert!(reasons(&log, field(), 1).contains("does not keep it across a restart"));
     let long_ago = NOW - 9 * DAY;
-    state(&mut log, 1).last_active_ms = Some(long_ago);
+    consumer_mut(&mut log, 1).last_active_ms = Some(long_ago);
     (log.subscribers[1].stored_ms, log.subscribers[1].alive_ms) = (long_ago, long_ago);
     assert_eq!(verdicts(&log, field())[1], "consume");
-    // And what our own scans saw is only ever shortened by it.
+    // The stored time can only shorten the idle time that scans observed.
     (log.subscribers[1].stored_ms, log.subscribers[1].alive_ms) = (NOW - DAY, NOW - DAY);
-    assert_eq!(verdicts(&log, vec![bold()])[1], "keep");
+    assert_eq!(verdicts(&log, vec![unguarded_rule()])[1], "keep");
 }
 
 #[test]
-fn what_others_have_not_taken_is_not_given_up() {
-    // A slow one that is alive has 500 of 1,000: the stale one is moved there and no further.
+fn move_stops_at_the_backlog_of_other_consumers() {
+    // A slow, active consumer is at 500 of 1,000, so the stale one moves no further.
     let log = stream(vec![("old", consumer(20, 980), 10), ("slow", consumer(500, 500), 0)]);
-    let decisions = decided(&log, vec![bold()]);
-    assert_eq!((decisions[0].verdict.name(), to(&decisions[0]), decisions[0].bytes), ("consume", 500, 48_000));
-    // One that is alive and stands lower: nothing would go.
+    let decisions = decide_checked(&log, vec![unguarded_rule()]);
+    assert_eq!(
+        (decisions[0].verdict.name(), target_sequence(&decisions[0]), decisions[0].bytes),
+        ("consume", 500, 48_000)
+    );
+    // An active consumer is further behind, so a move would free nothing.
     let log = stream(vec![("old", consumer(20, 980), 10), ("slow", consumer(10, 990), 0)]);
-    let decisions = decided(&log, vec![bold()]);
+    let decisions = decide_checked(&log, vec![unguarded_rule()]);
     assert_eq!(decisions[0].verdict.name(), "blocked");
     assert_eq!(decisions[0].holder.as_ref().map(|holder| holder.cursor.as_str()), Some("slow"));
-    // One that is alive and has a single message in hand since long ago holds that one only.
+    // An active consumer with one old unacknowledged message holds only that message.
     let mut log = stream(vec![("old", consumer(20, 980), 10), ("stuck", consumer(4, 0), 0)]);
-    (state(&mut log, 1).delivered, state(&mut log, 1).ack_pending) = (1_000, 1);
-    let decisions = decided(&log, vec![bold()]);
-    assert_eq!((decisions[0].verdict.name(), to(&decisions[0]), decisions[0].bytes), ("consume", 1_000, 97_900));
-    // One of which nothing is known may stand anywhere.
-    inner(&mut log).consumers[1] = Evidence::Unknown("its node is down".into());
-    assert_eq!(verdicts(&log, vec![bold()])[0], "skip");
+    (consumer_mut(&mut log, 1).delivered, consumer_mut(&mut log, 1).ack_pending) = (1_000, 1);
+    let decisions = decide_checked(&log, vec![unguarded_rule()]);
+    assert_eq!(
+        (decisions[0].verdict.name(), target_sequence(&decisions[0]), decisions[0].bytes),
+        ("consume", 1_000, 97_900)
+    );
+    // A consumer with an unknown state may be at any position.
+    stream_mut(&mut log).consumers[1] = Evidence::Unknown("its node is down".into());
+    assert_eq!(verdicts(&log, vec![unguarded_rule()])[0], "skip");
 }
 
 #[test]
-fn who_reads_other_subjects_holds_nothing_of_it() {
+fn consumer_with_a_disjoint_filter_does_not_block_a_move() {
     let filtered = |floor, pending, filter: &str| JetStreamConsumer {
         filters: vec![filter.to_owned()],
         ..consumer(floor, pending)
     };
     let with = |other: &str| {
         let log = stream(vec![("old", filtered(20, 300, "orders.a"), 10), ("slow", filtered(5, 300, other), 0)]);
-        verdicts(&log, vec![bold()])[0]
+        verdicts(&log, vec![unguarded_rule()])[0]
     };
     assert_eq!(with("orders.b"), "consume");
     assert_eq!(with("orders.a"), "blocked");
@@ -168,300 +181,302 @@ fn who_reads_other_subjects_holds_nothing_of_it() {
 }
 
 #[test]
-fn several_that_are_stale_let_go_together_and_each_counts_what_it_holds_alone() {
+fn stale_consumers_move_together_and_bytes_count_once() {
     let log = stream(vec![
         ("c", consumer(900, 100), 10),
         ("a", consumer(10, 990), 10),
         ("live", consumer(950, 50), 0),
         ("b", consumer(50, 950), 10),
     ]);
-    let decisions = decided(&log, vec![bold()]);
-    let got: Vec<_> = decisions.iter().map(|d| (d.verdict.name(), to(d), d.bytes)).collect();
+    let decisions = decide_checked(&log, vec![unguarded_rule()]);
+    let got: Vec<_> = decisions.iter().map(|d| (d.verdict.name(), target_sequence(d), d.bytes)).collect();
     assert_eq!(
         got,
         [("consume", 950, 5_000), ("consume", 950, 4_000), ("keep", -1, 0), ("consume", 950, 85_000)],
-        "what goes is counted once"
+        "freed bytes are counted once"
     );
-    // One that is only reported stays where it is.
-    let report = Rule { subscriptions: vec!["a".into()], action: Action::Report, ..bold() };
-    assert_eq!(verdicts(&log, vec![report, bold()]), ["blocked", "report", "keep", "blocked"]);
+    // A consumer that is only reported keeps holding its messages.
+    let report = Rule { subscriptions: vec!["a".into()], action: Action::Report, ..unguarded_rule() };
+    assert_eq!(verdicts(&log, vec![report, unguarded_rule()]), ["blocked", "report", "keep", "blocked"]);
 }
 
 #[test]
-fn those_in_their_grace_are_announced_and_not_counted_on() {
-    let graced = Rule { grace_s: Some(86_400), ..bold() };
+fn consumer_in_its_grace_period_is_marked_and_still_holds_data() {
+    let with_grace = Rule { grace_s: Some(86_400), ..unguarded_rule() };
     let mut log = stream(vec![("a", consumer(10, 990), 10), ("b", consumer(50, 950), 10)]);
-    assert_eq!(verdicts(&log, vec![graced.clone()]), ["mark", "mark"]);
+    assert_eq!(verdicts(&log, vec![with_grace.clone()]), ["mark", "mark"]);
     let mark = |log: &mut SubscriberCandidate, index: usize| {
         let progress = log.subscribers[index].progress.present().unwrap().clone();
         log.subscribers[index].mark = Some(Mark { subject: "x".into(), marked_ms: NOW - 2 * DAY, progress });
     };
     mark(&mut log, 1);
-    assert_eq!(verdicts(&log, vec![graced.clone()]), ["mark", "keep"], "a still holds what b would let go");
+    assert_eq!(verdicts(&log, vec![with_grace.clone()]), ["mark", "keep"], "a still holds what b would release");
     mark(&mut log, 0);
-    assert_eq!(verdicts(&log, vec![graced]), ["consume", "consume"]);
+    assert_eq!(verdicts(&log, vec![with_grace]), ["consume", "consume"]);
 }
 
 #[test]
-fn who_cannot_be_moved_is_purged_below_everybody_who_is_alive() {
+fn unmovable_consumer_leads_to_a_purge_below_active_consumers() {
     for deliver in [DeliverPolicy::New, DeliverPolicy::Last, DeliverPolicy::LastPerSubject, DeliverPolicy::Unknown] {
         let old = JetStreamConsumer { deliver, ..consumer(20, 980) };
         let mut log = stream(vec![("old", old, 10), ("slow", consumer(500, 500), 0)]);
-        let decisions = decided(&log, vec![bold()]);
-        assert_eq!((decisions[0].verdict, to(&decisions[0])), (Verdict::Purge, 500), "{deliver:?}");
-        // Everybody counts, whatever they read, and what was given up after max_deliver tries too.
+        let decisions = decide_checked(&log, vec![unguarded_rule()]);
+        assert_eq!((decisions[0].verdict, target_sequence(&decisions[0])), (Verdict::Purge, 500), "{deliver:?}");
+        // Every consumer limits a purge, regardless of its filter, including for messages that exceeded `max_deliver`.
         let mut poisoned = log.clone();
-        (state(&mut poisoned, 1).pending, state(&mut poisoned, 1).delivered) = (0, 1_000);
-        state(&mut poisoned, 1).filters = vec!["other".into()];
-        assert_eq!(to(&decided(&poisoned, vec![bold()])[0]), 500);
-        inner(&mut log).deny_purge = true;
-        assert_eq!(verdicts(&log, vec![bold()])[0], "report");
-        assert_eq!(verdicts(&log, vec![Rule { action: Action::Delete, ..bold() }])[0], "delete-subscription");
+        (consumer_mut(&mut poisoned, 1).pending, consumer_mut(&mut poisoned, 1).delivered) = (0, 1_000);
+        consumer_mut(&mut poisoned, 1).filters = vec!["other".into()];
+        assert_eq!(target_sequence(&decide_checked(&poisoned, vec![unguarded_rule()])[0]), 500);
+        stream_mut(&mut log).deny_purge = true;
+        assert_eq!(verdicts(&log, vec![unguarded_rule()])[0], "report");
+        assert_eq!(verdicts(&log, vec![Rule { action: Action::Delete, ..unguarded_rule() }])[0], "delete-subscription");
     }
     for deliver in [DeliverPolicy::All, DeliverPolicy::ByStartSequence, DeliverPolicy::ByStartTime] {
         let mut log = stream(vec![("old", JetStreamConsumer { deliver, ..consumer(20, 980) }, 10)]);
-        assert_eq!(verdicts(&log, vec![bold()])[0], "consume");
-        inner(&mut log).can_reset = false;
-        assert_eq!(verdicts(&log, vec![bold()])[0], "purge", "servers that cannot move anybody");
+        assert_eq!(verdicts(&log, vec![unguarded_rule()])[0], "consume");
+        stream_mut(&mut log).can_reset = false;
+        assert_eq!(verdicts(&log, vec![unguarded_rule()])[0], "purge", "the server cannot reset consumers");
     }
 }
 
 #[test]
-fn what_would_give_back_too_little_is_kept() {
-    let least = |min_reclaim_bytes| verdicts(&one_abandoned(), vec![Rule { min_reclaim_bytes, ..bold() }])[1];
+fn consumer_below_min_reclaim_bytes_is_kept() {
+    let least = |min_reclaim_bytes| verdicts(&one_abandoned(), vec![Rule { min_reclaim_bytes, ..unguarded_rule() }])[1];
     assert_eq!((least(98_001), least(98_000)), ("keep", "consume"));
 }
 
 #[test]
-fn a_decision_that_is_looked_at_again_has_its_end_whatever_came_since() {
+fn revalidation_keeps_the_original_end_position() {
     let mut log = stream(vec![("active", consumer(990, 10), 0), ("old", consumer(20, 980), 10)]);
-    let decision = decided(&log, vec![bold()]).pop().unwrap();
-    assert_eq!(to(&decision), 990);
-    // By now there are 500 more messages, which `active` has taken, and many more consumers.
-    (inner(&mut log).last, inner(&mut log).messages) = (1_500, 1_500);
-    *state(&mut log, 0) = consumer(1_500, 0);
-    state(&mut log, 1).pending = 1_480;
+    let decision = decide_checked(&log, vec![unguarded_rule()]).pop().unwrap();
+    assert_eq!(target_sequence(&decision), 990);
+    // Since the decision, `active` has consumed 500 new messages and 200 consumers were created.
+    (stream_mut(&mut log).last, stream_mut(&mut log).messages) = (1_500, 1_500);
+    *consumer_mut(&mut log, 0) = consumer(1_500, 0);
+    consumer_mut(&mut log, 1).pending = 1_480;
     for index in 0..200 {
         log.subscribers.push(subscriber(&format!("more{index}"), 0));
-        inner(&mut log).consumers.push(Evidence::Present(consumer(1_400, 100)));
+        stream_mut(&mut log).consumers.push(Evidence::Present(consumer(1_400, 100)));
     }
     log.subscribers.iter_mut().for_each(|subscriber| subscriber.history = None);
     let again = |mut log: SubscriberCandidate| {
         narrow(&mut log, &decision);
         reinstate(&mut log, &decision);
-        assert_eq!(log.subscribers.len(), 1, "only what the decision is about is recorded");
-        decided(&log, vec![bold()]).pop().unwrap()
+        assert_eq!(log.subscribers.len(), 1, "only the decision's subscriber is recorded");
+        decide_checked(&log, vec![unguarded_rule()]).pop().unwrap()
     };
     let same = again(log.clone());
     assert_eq!(
         (same.verdict, same.consume.as_ref().map(|c| (c.from, c.to))),
         (Verdict::Consume, decision.consume.as_ref().map(|c| (c.from, c.to)))
     );
-    // Somebody who stands lower by now holds it all.
+    // A new consumer that is further behind holds everything.
     let mut lower = log.clone();
     lower.subscribers.push(subscriber("new", 0));
-    inner(&mut lower).consumers.push(Evidence::Present(consumer(0, 1_500)));
+    stream_mut(&mut lower).consumers.push(Evidence::Present(consumer(0, 1_500)));
     assert_eq!(again(lower).verdict, Verdict::Blocked);
-    // It has taken something.
+    // The stale consumer has consumed a message.
     let mut moved = log.clone();
     moved.subscribers[1].progress = Evidence::Present("ffff".into());
     assert_eq!(again(moved).verdict, Verdict::Keep);
 }
 
-/// N-05: hundreds of consumers that were made at each start of a worker and left behind.
+/// A worker that creates a consumer at every start leaves hundreds behind.
 #[test]
-fn hundreds_that_are_stale_go_in_turns_and_fit_into_an_event() {
+fn many_stale_consumers_move_in_batches_that_fit_an_event() {
     let mut all: Vec<(String, JetStreamConsumer, i64)> =
         (0..587).map(|index| (format!("worker-{index:03}"), consumer(index, 1_000 - index), 10)).collect();
     all.push(("active".into(), consumer(990, 10), 0));
     let mut log = stream(all.iter().map(|(name, consumer, days)| (name.as_str(), consumer.clone(), *days)).collect());
-    let mut turns = 0;
+    let mut batches = 0;
     loop {
-        let decisions = decided(&log, vec![bold()]);
+        let decisions = decide_checked(&log, vec![unguarded_rule()]);
         let acting: Vec<&Decision> = decisions.iter().filter(|decision| decision.verdict.acts()).collect();
         if acting.is_empty() {
             break;
         }
-        turns += 1;
-        assert!(acting.len() <= 64 && acting.iter().all(|decision| to(decision) == 990), "{turns}");
-        // What travels is decided about in the same way.
-        let mut travels = log.clone();
-        abridge(&mut travels, &decisions);
-        let bytes = serde_json::to_vec(&travels).unwrap().len();
+        batches += 1;
+        assert!(acting.len() <= 64 && acting.iter().all(|decision| target_sequence(decision) == 990), "{batches}");
+        // The abridged candidate in the event leads to the same decisions.
+        let mut abridged = log.clone();
+        abridge(&mut abridged, &decisions);
+        let bytes = serde_json::to_vec(&abridged).unwrap().len();
         assert!(bytes < 100_000, "{bytes} bytes");
-        let again = decided(&travels, vec![bold()]);
-        let short = |decision: &&Decision| (decision.subject.clone(), decision.verdict, to(decision), decision.bytes);
+        let again = decide_checked(&abridged, vec![unguarded_rule()]);
+        let short = |decision: &&Decision| {
+            (decision.subject.clone(), decision.verdict, target_sequence(decision), decision.bytes)
+        };
         let acting_again: Vec<_> = again.iter().filter(|decision| decision.verdict.acts()).collect();
         assert_eq!(acting_again.iter().map(short).collect::<Vec<_>>(), acting.iter().map(short).collect::<Vec<_>>());
         for (index, decision) in decisions.iter().enumerate().filter(|(_, decision)| decision.verdict.acts()) {
-            *state(&mut log, index) = consumer(to(decision).unsigned_abs(), 10);
+            *consumer_mut(&mut log, index) = consumer(target_sequence(decision).unsigned_abs(), 10);
         }
     }
-    assert_eq!(turns, 10, "587 in turns of 64");
+    assert_eq!(batches, 10, "587 consumers in batches of 64");
 }
 
-/// A rule that lets messages go that are older than a day.
-fn aging() -> Rule {
+/// A rule that purges messages older than 1 day.
+fn ttl_rule() -> Rule {
     Rule { name: "age".to_owned(), ttl_s: Some(86_400), overrides: true, allow_unguarded: true, ..Rule::default() }
 }
 
-/// The decision about a stream as a whole, with 600 of its 1,000 messages older than a day.
-fn whole(log: &SubscriberCandidate, rule: Rule) -> Option<Decision> {
-    decided(log, vec![rule]).into_iter().find(|decision| decision.subject == log.subject)
+/// Returns the decision about the stream itself, if there is one.
+fn stream_decision(log: &SubscriberCandidate, rule: Rule) -> Option<Decision> {
+    decide_checked(log, vec![rule]).into_iter().find(|decision| decision.subject == log.subject)
 }
 
 #[test]
-fn old_messages_go_below_everybody_who_has_not_taken_them() {
+fn expired_messages_are_purged_only_below_every_backlog() {
     let old = |consumers: Vec<(&str, JetStreamConsumer, i64)>| {
         let mut log = stream(consumers);
-        inner(&mut log).aged = Some(Aged { age_s: 86_400, first_younger: 601 });
+        stream_mut(&mut log).aged = Some(Aged { age_s: 86_400, first_younger: 601 });
         log
     };
     let log = old(vec![("active", consumer(1_000, 0), 0)]);
-    let decision = whole(&log, aging()).unwrap();
-    assert_eq!((decision.verdict, to(&decision), decision.bytes), (Verdict::Purge, 600, 60_000));
+    let decision = stream_decision(&log, ttl_rule()).unwrap();
+    assert_eq!((decision.verdict, target_sequence(&decision), decision.bytes), (Verdict::Purge, 600, 60_000));
     assert_eq!(decision.consume.as_ref().map(|c| (c.subscription.as_str(), c.from.entry)), Some(("", 0)));
-    for rule in [Rule { ttl_s: None, ..aging() }, Rule { topics: vec!["acme/OTHER".into()], ..aging() }] {
-        assert_eq!(whole(&log, rule), None);
+    for rule in [Rule { ttl_s: None, ..ttl_rule() }, Rule { topics: vec!["acme/OTHER".into()], ..ttl_rule() }] {
+        assert_eq!(stream_decision(&log, rule), None);
     }
     for (rule, missing) in [
-        (Rule { overrides: false, ..aging() }, "add override = true to"),
-        (Rule { allow_unguarded: false, ..aging() }, "add allow_unguarded = true to"),
+        (Rule { overrides: false, ..ttl_rule() }, "add override = true to"),
+        (Rule { allow_unguarded: false, ..ttl_rule() }, "add allow_unguarded = true to"),
     ] {
-        let decision = whole(&log, rule).unwrap();
+        let decision = stream_decision(&log, rule).unwrap();
         assert!(decision.verdict == Verdict::Report && decision.reasons[0].says.contains(missing), "{decision:?}");
     }
-    // Whoever has not taken them holds them, idle or not; who has given some up after max_deliver tries too.
+    // A consumer holds the messages that it has not acknowledged, even if it is idle or they exceeded `max_deliver`.
     for (floor, delivered, pending) in [(100, 100, 900), (100, 1_000, 0)] {
         let behind = JetStreamConsumer { delivered, ..consumer(floor, pending) };
-        let decision = whole(&old(vec![("behind", behind, 10)]), aging()).unwrap();
-        assert_eq!((decision.verdict, to(&decision)), (Verdict::Purge, 100));
+        let decision = stream_decision(&old(vec![("behind", behind, 10)]), ttl_rule()).unwrap();
+        assert_eq!((decision.verdict, target_sequence(&decision)), (Verdict::Purge, 100));
     }
     let waits = old(vec![("none", consumer(0, 1_000), 10)]);
-    let kept = whole(&waits, aging()).unwrap();
+    let kept = stream_decision(&waits, ttl_rule()).unwrap();
     assert!(kept.verdict == Verdict::Keep && kept.reasons[0].says.contains("consumer \"none\""), "{kept:?}");
     type Change = fn(&mut SubscriberCandidate);
     let cases: [(&str, Change); 12] = [
-        ("keep", |log| inner(log).keep = Some("x".into())),
-        ("skip", |log| inner(log).owner = StreamOwner::System),
-        ("skip", |log| inner(log).owner = StreamOwner::Trimtab),
-        ("skip", |log| inner(log).retention = StreamRetention::WorkQueue),
-        ("skip", |log| inner(log).retention = StreamRetention::Unknown),
-        ("skip", |log| inner(log).mirror = true),
-        ("skip", |log| inner(log).deny_purge = true),
-        ("skip", |log| inner(log).aged = None),
-        ("skip", |log| inner(log).aged = Some(Aged { age_s: 86_399, first_younger: 601 })),
-        ("skip", |log| inner(log).consumers[0] = Evidence::Unknown("away".into())),
-        ("nothing", |log| inner(log).aged = Some(Aged { age_s: 86_400, first_younger: 1 })),
-        ("nothing", |log| (inner(log).messages, inner(log).first) = (0, 1_001)),
+        ("keep", |log| stream_mut(log).keep = Some("x".into())),
+        ("skip", |log| stream_mut(log).owner = StreamOwner::System),
+        ("skip", |log| stream_mut(log).owner = StreamOwner::Trimtab),
+        ("skip", |log| stream_mut(log).retention = StreamRetention::WorkQueue),
+        ("skip", |log| stream_mut(log).retention = StreamRetention::Unknown),
+        ("skip", |log| stream_mut(log).mirror = true),
+        ("skip", |log| stream_mut(log).deny_purge = true),
+        ("skip", |log| stream_mut(log).aged = None),
+        ("skip", |log| stream_mut(log).aged = Some(Aged { age_s: 86_399, first_younger: 601 })),
+        ("skip", |log| stream_mut(log).consumers[0] = Evidence::Unknown("away".into())),
+        ("nothing", |log| stream_mut(log).aged = Some(Aged { age_s: 86_400, first_younger: 1 })),
+        ("nothing", |log| (stream_mut(log).messages, stream_mut(log).first) = (0, 1_001)),
     ];
     for (verdict, change) in cases {
         let mut log = log.clone();
         change(&mut log);
-        let decision = whole(&log, aging()).unwrap();
+        let decision = stream_decision(&log, ttl_rule()).unwrap();
         assert_eq!(decision.verdict.name(), verdict, "{:?}", decision.reasons);
     }
-    // On a stream that only its limits bound, too.
+    // The rule also applies to a stream with limits retention.
     let mut limits = log.clone();
-    inner(&mut limits).retention = StreamRetention::Limits;
-    assert_eq!(whole(&limits, aging()).map(|decision| to(&decision)), Some(600));
-    // A rule may keep more: for longer, or more of it, as far as that can be told.
-    let longer = Rule { retention_s: Some(2 * 86_400), ..aging() };
-    assert_eq!(whole(&log, longer.clone()).map(|decision| decision.verdict), Some(Verdict::Skip));
+    stream_mut(&mut limits).retention = StreamRetention::Limits;
+    assert_eq!(stream_decision(&limits, ttl_rule()).map(|decision| target_sequence(&decision)), Some(600));
+    // A rule's retention time or size keeps more, as far as the evidence allows.
+    let longer = Rule { retention_s: Some(2 * 86_400), ..ttl_rule() };
+    assert_eq!(stream_decision(&log, longer.clone()).map(|decision| decision.verdict), Some(Verdict::Skip));
     let mut older = log.clone();
-    inner(&mut older).aged = Some(Aged { age_s: 2 * 86_400, first_younger: 301 });
-    assert_eq!(whole(&older, longer.clone()).map(|decision| to(&decision)), Some(300));
+    stream_mut(&mut older).aged = Some(Aged { age_s: 2 * 86_400, first_younger: 301 });
+    assert_eq!(stream_decision(&older, longer.clone()).map(|decision| target_sequence(&decision)), Some(300));
     let policy = Policy::new(PolicyConfig { rules: vec![longer], ..PolicyConfig::default() }, "test").unwrap();
-    assert_eq!(policy.ages_out("a", &log.subject), Some(2 * 86_400), "that is the age that is asked for");
-    let larger = Rule { retention_bytes: Some(60_000), ..aging() };
-    let in_steps = whole(&log, larger).unwrap();
-    assert_eq!((to(&in_steps), in_steps.bytes, in_steps.bytes_to_keep()), (600, 40_000, Some(60_000)));
-    let report = Rule { action: Action::Report, ..aging() };
-    assert_eq!(whole(&log, report).map(|decision| decision.verdict), Some(Verdict::Report));
-    // Looked at again a day later: no further than was decided.
+    assert_eq!(policy.ages_out("a", &log.subject), Some(2 * 86_400), "the inventory must look up the longer age");
+    let larger = Rule { retention_bytes: Some(60_000), ..ttl_rule() };
+    let in_steps = stream_decision(&log, larger).unwrap();
+    assert_eq!((target_sequence(&in_steps), in_steps.bytes, in_steps.bytes_to_keep()), (600, 40_000, Some(60_000)));
+    let report = Rule { action: Action::Report, ..ttl_rule() };
+    assert_eq!(stream_decision(&log, report).map(|decision| decision.verdict), Some(Verdict::Report));
+    // Revalidation 1 day later purges no further than the original decision.
     let mut later = log.clone();
-    inner(&mut later).aged = Some(Aged { age_s: 86_400, first_younger: 900 });
+    stream_mut(&mut later).aged = Some(Aged { age_s: 86_400, first_younger: 900 });
     narrow(&mut later, &decision);
-    assert_eq!(whole(&later, aging()).map(|decision| to(&decision)), Some(600));
+    assert_eq!(stream_decision(&later, ttl_rule()).map(|decision| target_sequence(&decision)), Some(600));
 }
 
-/// A stream as its server keeps it: who has not acknowledged what.
+/// A stream as its server stores it, with each consumer's unacknowledged messages.
 #[derive(Debug, Clone)]
 struct Model {
     subjects: Vec<char>,
     present: BTreeSet<u64>,
-    consumers: Vec<Reader>,
+    consumers: Vec<ModelConsumer>,
 }
 
 #[derive(Debug, Clone)]
-struct Reader {
+struct ModelConsumer {
     filter: Option<char>,
     deliver: DeliverPolicy,
-    /// Sent up to here.
+    /// The last delivered sequence.
     delivered: u64,
-    /// Not acknowledged of those.
-    in_hand: BTreeSet<u64>,
+    /// The delivered messages that are not acknowledged.
+    unacked: BTreeSet<u64>,
     idle: bool,
 }
 
-impl Reader {
+impl ModelConsumer {
     fn reads(&self, subject: char) -> bool {
         self.filter.is_none_or(|filter| filter == subject)
     }
 }
 
 impl Model {
-    fn owed(&self, reader: &Reader) -> BTreeSet<u64> {
+    fn backlog(&self, reader: &ModelConsumer) -> BTreeSet<u64> {
         let read = |seq: &&u64| reader.reads(self.subjects[(**seq - 1) as usize]);
-        let open = |seq: &&u64| **seq > reader.delivered || reader.in_hand.contains(seq);
+        let open = |seq: &&u64| **seq > reader.delivered || reader.unacked.contains(seq);
         self.present.iter().filter(read).filter(open).copied().collect()
     }
 
-    fn settle(&mut self) {
-        let held: BTreeSet<u64> = self.consumers.iter().flat_map(|reader| self.owed(reader)).collect();
+    fn drop_acknowledged(&mut self) {
+        let held: BTreeSet<u64> = self.consumers.iter().flat_map(|reader| self.backlog(reader)).collect();
         self.present.retain(|seq| held.contains(seq));
     }
 
     fn log(&self) -> SubscriberCandidate {
         let names: Vec<String> = (0..self.consumers.len()).map(|index| format!("c{index}")).collect();
-        let made = self.consumers.iter().zip(&names).map(|(reader, name)| {
-            let owed = self.owed(reader);
-            let in_hand = owed.iter().filter(|seq| **seq <= reader.delivered).count() as u64;
-            let floor = owed.first().map_or(reader.delivered, |first| (first - 1).min(reader.delivered));
+        let consumers = self.consumers.iter().zip(&names).map(|(reader, name)| {
+            let backlog = self.backlog(reader);
+            let unacked = backlog.iter().filter(|seq| **seq <= reader.delivered).count() as u64;
+            let floor = backlog.first().map_or(reader.delivered, |first| (first - 1).min(reader.delivered));
             let consumer = JetStreamConsumer {
                 delivered: reader.delivered,
-                ack_pending: in_hand,
+                ack_pending: unacked,
                 deliver: reader.deliver,
                 filters: reader.filter.iter().map(char::to_string).collect(),
-                ..consumer(floor, owed.len() as u64 - in_hand)
+                ..consumer(floor, backlog.len() as u64 - unacked)
             };
             (name.as_str(), consumer, if reader.idle { 10 } else { 0 })
         });
-        let mut log = stream(made.collect());
+        let mut log = stream(consumers.collect());
         let (first, messages) = (self.present.first().copied(), self.present.len() as u64);
         let last = self.subjects.len() as u64;
-        let stream = inner(&mut log);
+        let stream = stream_mut(&mut log);
         (stream.first, stream.last, stream.messages, stream.bytes) =
             (first.unwrap_or(last + 1), last, messages, messages * 100);
         log
     }
 
-    fn carry_out(&mut self, index: usize, decision: &Decision) {
-        let to = to(decision).unsigned_abs();
+    fn execute(&mut self, index: usize, decision: &Decision) {
+        let to = target_sequence(decision).unsigned_abs();
         let reader = &mut self.consumers[index];
         match decision.verdict {
             Verdict::Consume => {
                 reader.delivered = to;
-                reader.in_hand.clear();
+                reader.unacked.clear();
             }
             Verdict::DeleteSubscription => {
-                reader.in_hand.clear();
+                reader.unacked.clear();
                 reader.delivered = u64::MAX;
             }
             Verdict::Purge => self.present.retain(|seq| *seq > to || !reader.reads(self.subjects[(*seq - 1) as usize])),
             other => panic!("{other}"),
         }
-        self.settle();
+        self.drop_acknowledged();
     }
 }
 
@@ -469,36 +484,37 @@ fn model() -> impl Strategy<Value = Model> {
     let reader = |last: u64| {
         let filter = prop_oneof![3 => Just(None), 1 => Just(Some('a')), 1 => Just(Some('b'))];
         let deliver = prop_oneof![3 => Just(DeliverPolicy::All), 1 => Just(DeliverPolicy::New)];
-        let hand = proptest::collection::btree_set(1..=last, 0..4);
-        (filter, deliver, 0..=last, hand, any::<bool>()).prop_map(|(filter, deliver, delivered, in_hand, idle)| {
-            Reader {
+        let unacked_set = proptest::collection::btree_set(1..=last, 0..4);
+        (filter, deliver, 0..=last, unacked_set, any::<bool>()).prop_map(
+            |(filter, deliver, delivered, unacked, idle)| ModelConsumer {
                 filter,
                 deliver,
                 delivered,
-                in_hand: in_hand.into_iter().filter(|seq| *seq <= delivered).collect(),
+                unacked: unacked.into_iter().filter(|seq| *seq <= delivered).collect(),
                 idle,
-            }
-        })
+            },
+        )
     };
     proptest::collection::vec(prop_oneof![Just('a'), Just('b')], 1..30).prop_flat_map(move |subjects| {
         let last = subjects.len() as u64;
         proptest::collection::vec(reader(last), 1..6).prop_map(move |consumers| {
             let mut model = Model { subjects: subjects.clone(), present: (1..=last).collect(), consumers };
-            model.settle();
+            model.drop_acknowledged();
             model
         })
     })
 }
 
-/// Whatever is decided, nobody who is alive is owed a message that goes; and what is decided frees something, in whatever order.
+/// In either execution order, no action deletes a message that an active consumer still needs, and the actions free
+/// something.
 #[test]
-fn no_act_takes_a_message_from_anybody_who_is_alive() {
+fn no_action_deletes_a_message_of_an_active_consumer() {
     let (acted, purged) = (Cell::new(0_u32), Cell::new(0_u32));
     let mut runner = TestRunner::new(ProptestConfig { cases: 2_000, ..ProptestConfig::default() });
     runner
         .run(&(model(), any::<bool>(), any::<bool>()), |(model, delete, backwards)| {
             let action = if delete { Action::Delete } else { Action::Reclaim };
-            let decisions = decided(&model.log(), vec![Rule { action, ..bold() }]);
+            let decisions = decide_checked(&model.log(), vec![Rule { action, ..unguarded_rule() }]);
             let mut acting: Vec<(usize, &Decision)> =
                 decisions.iter().enumerate().filter(|(_, decision)| decision.verdict.acts()).collect();
             if backwards {
@@ -507,23 +523,27 @@ fn no_act_takes_a_message_from_anybody_who_is_alive() {
             let mut after = model.clone();
             for (index, decision) in &acting {
                 prop_assert!(model.consumers[*index].idle, "{decision:?}");
-                after.carry_out(*index, decision);
+                after.execute(*index, decision);
                 purged.set(purged.get() + u32::from(decision.verdict == Verdict::Purge));
             }
             for (before, now) in model.consumers.iter().zip(&after.consumers).filter(|(before, _)| !before.idle) {
-                prop_assert_eq!(model.owed(before), after.owed(now));
+                prop_assert_eq!(model.backlog(before), after.backlog(now));
             }
             let freed = model.present.len() - after.present.len();
-            // Where messages are missing in between, or somebody reads only some, there may be less than can be counted.
-            let plain = model.consumers.iter().all(|reader| reader.filter.is_none());
-            let whole = model.present.first().is_none_or(|first| {
+            // With gaps in the sequence or filtered consumers, less may be freed than the decision counted.
+            let unfiltered = model.consumers.iter().all(|reader| reader.filter.is_none());
+            let contiguous = model.present.first().is_none_or(|first| {
                 model.present.last().is_some_and(|last| last - first + 1 == model.present.len() as u64)
             });
-            prop_assert!(acting.is_empty() || freed > 0 || !(plain && whole), "nothing went: {:#?}", acting);
+            prop_assert!(
+                acting.is_empty() || freed > 0 || !(unfiltered && contiguous),
+                "nothing was freed: {:#?}",
+                acting
+            );
             acted.set(acted.get() + u32::from(!acting.is_empty()));
             Ok(())
         })
         .unwrap();
     let (acted, purged) = (acted.get(), purged.get());
-    assert!(acted > 500 && purged > 100, "the cases reach too little: {acted} acted on, {purged} purged");
+    assert!(acted > 500 && purged > 100, "too few cases: {acted} acted on, {purged} purged");
 }

@@ -1,10 +1,10 @@
-//! Who is stale, and what may be done about it: the rules over hand-made logs, and the history over many scans.
+//! Tests of the stale-subscriber rules on constructed logs, and of the activity history across scans.
 
 mod agreement;
+mod builders;
 mod cases;
 mod history;
 mod jetstream;
-mod jetstream_answers;
-mod keeping;
-mod make;
+mod jetstream_responses;
 mod reports;
+mod retention;

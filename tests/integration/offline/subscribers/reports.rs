@@ -9,7 +9,7 @@ use trimtab_policy::{
     decide_any,
 };
 
-use super::make::*;
+use super::builders::*;
 
 const SUB: CursorKind = CursorKind::Subscription;
 const CONTEXT: Context<'static> =
@@ -63,7 +63,7 @@ fn delayed_messages_survive_moves_and_overriding_ttl() {
     for action in [Action::Reclaim, Action::Delete] {
         let rules = || vec![Rule { action, overrides: true, ..rule() }];
         assert_eq!(verdicts(&log(&delayed), rules()), ["report"]);
-        assert!(check_subscriber(&decided(&log(&plain), rules())[0], &log(&delayed), NOW).is_err());
+        assert!(check_subscriber(&decide_checked(&log(&plain), rules())[0], &log(&delayed), NOW).is_err());
     }
     let ttl = policy(vec![Rule { ttl_s: Some(60), overrides: true, ..Rule::default() }]);
     let expiry = decide(&plain, &ttl, &CONTEXT);

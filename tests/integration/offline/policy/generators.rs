@@ -1,4 +1,4 @@
-//! The whole space of candidates: everything that a reader could hand over, sane or not.
+//! Generators for every candidate that an inventory could produce, valid or not.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -7,7 +7,7 @@ use trimtab_events::{
     Position, Retention, Seen, Setting, TopicClass,
 };
 
-use super::reference::Asked;
+use super::reference::RuleSpec;
 
 pub const NOW: i64 = 1_800_000_000_000;
 pub const MINUTE: i64 = 60_000;
@@ -18,7 +18,7 @@ fn unknown<T>() -> Evidence<T> {
     Evidence::Unknown("the test says so".to_owned())
 }
 
-/// Moments around every limit of the space, and values that are none.
+/// Generates times around every threshold, and invalid times.
 fn time() -> impl Strategy<Value = i64> {
     let around = [1, 1000, MINUTE, 10 * MINUTE, 7 * DAY];
     let edges: Vec<i64> = around.iter().flat_map(|age| [NOW - age - 1, NOW - age, NOW - age + 1]).collect();
@@ -69,9 +69,9 @@ fn loaded() -> impl Strategy<Value = Loaded> {
     ]
 }
 
-/// Where a cursor stands, relative to a list that is not known yet.
+/// A cursor position, relative to a ledger list that is generated later.
 #[derive(Debug, Clone, Copy)]
-enum Stand {
+enum CursorPlacement {
     Start,
     Middle,
     LastEntry,
@@ -83,7 +83,7 @@ enum Stand {
     Unknown,
 }
 
-impl Stand {
+impl CursorPlacement {
     fn position(self, at: &LedgerInfo, last: &LastLedger, list: &[LedgerInfo]) -> Evidence<Position> {
         let entries = match last {
             LastLedger::Closed { entries, .. } if list.last() == Some(at) && at.closed_ms <= 0 => *entries,
@@ -91,29 +91,30 @@ impl Stand {
         };
         let (first, end) = (list.first().map_or(0, |l| l.id), list.last().map_or(0, |l| l.id));
         let (ledger, entry) = match self {
-            Stand::Start => (at.id, -1),
-            Stand::Middle => (at.id, 0),
-            Stand::LastEntry => (at.id, entries - 1),
-            Stand::BeyondEnd => (at.id, entries),
-            Stand::BeforeFirst => (first - 1, 5),
-            Stand::AfterLast => (end + 1, -1),
-            Stand::Unlisted => (at.id + 1, -1),
-            Stand::Negative => (-1, -1),
-            Stand::Unknown => return unknown(),
+            CursorPlacement::Start => (at.id, -1),
+            CursorPlacement::Middle => (at.id, 0),
+            CursorPlacement::LastEntry => (at.id, entries - 1),
+            CursorPlacement::BeyondEnd => (at.id, entries),
+            CursorPlacement::BeforeFirst => (first - 1, 5),
+            CursorPlacement::AfterLast => (end + 1, -1),
+            CursorPlacement::Unlisted => (at.id + 1, -1),
+            CursorPlacement::Negative => (-1, -1),
+            CursorPlacement::Unknown => return unknown(),
         };
         Evidence::Present(Position { ledger, entry })
     }
 }
 
-fn cursor() -> impl Strategy<Value = (Index, Stand, CursorKind)> {
+fn cursor() -> impl Strategy<Value = (Index, CursorPlacement, CursorKind)> {
     use CursorKind::{Compaction, Dedup, Replicator, Subscription, System, Transaction};
-    let stand = prop_oneof![
-        4 => Just(Stand::Start), 2 => Just(Stand::Middle), 6 => Just(Stand::LastEntry), 1 => Just(Stand::BeyondEnd),
-        1 => Just(Stand::BeforeFirst), 6 => Just(Stand::AfterLast), 2 => Just(Stand::Unlisted),
+    let placement = prop_oneof![
+        4 => Just(CursorPlacement::Start), 2 => Just(CursorPlacement::Middle), 6 => Just(CursorPlacement::LastEntry), 1 => Just(CursorPlacement::BeyondEnd),
+        1 => Just(CursorPlacement::BeforeFirst), 6 => Just(CursorPlacement::AfterLast), 2 => Just(CursorPlacement::Unlisted),
     ];
-    let stand = prop_oneof![30 => stand, 1 => Just(Stand::Negative), 1 => Just(Stand::Unknown)];
+    let placement =
+        prop_oneof![30 => placement, 1 => Just(CursorPlacement::Negative), 1 => Just(CursorPlacement::Unknown)];
     let other = select(vec![Compaction, Dedup, Replicator, System, Transaction]);
-    (any::<Index>(), stand, prop_oneof![6 => Just(Subscription), 1 => other])
+    (any::<Index>(), placement, prop_oneof![6 => Just(Subscription), 1 => other])
 }
 
 fn policies() -> impl Strategy<Value = Evidence<Policies>> {
@@ -148,7 +149,7 @@ fn class() -> impl Strategy<Value = TopicClass> {
     prop_oneof![40 => Just(User), 1 => select(vec![System, LegacyName, UnknownName])]
 }
 
-/// Any candidate.
+/// Generates any candidate.
 pub fn candidates() -> impl Strategy<Value = LedgerCandidate> {
     let list = (
         0_i64..3,
@@ -176,12 +177,12 @@ pub fn candidates() -> impl Strategy<Value = LedgerCandidate> {
         let cursors: Vec<Cursor> = cursors
             .into_iter()
             .enumerate()
-            .map(|(number, (index, stand, kind))| Cursor {
+            .map(|(number, (index, placement, kind))| Cursor {
                 name: format!("c{number}"),
                 kind,
                 mark_delete: match list.as_slice() {
                     [] => Evidence::Present(Position { ledger: 0, entry: -1 }),
-                    list => stand.position(index.get(list), &last, list),
+                    list => placement.position(index.get(list), &last, list),
                 },
                 lower_bound: false,
                 modified_ms: NOW - DAY,
@@ -218,8 +219,8 @@ pub fn candidates() -> impl Strategy<Value = LedgerCandidate> {
     })
 }
 
-/// What one rule of an operator may ask for.
-pub fn asked() -> impl Strategy<Value = Asked> {
+/// Generates the settings of one rule.
+pub fn spec() -> impl Strategy<Value = RuleSpec> {
     let action =
         select(vec![(false, false), (false, false), (false, false), (false, false), (true, false), (false, true)]);
     let limits = (
@@ -228,7 +229,7 @@ pub fn asked() -> impl Strategy<Value = Asked> {
         maybe(1, select(vec![0, 1, 60, 600, 30 * 86_400])),
     );
     (action, limits, any::<bool>(), select(vec![0, 0, 0, 1, 2 * MIB])).prop_map(
-        |((keep, report), (retention_s, retention_bytes, ttl_s), overrides, min_reclaim_bytes)| Asked {
+        |((keep, report), (retention_s, retention_bytes, ttl_s), overrides, min_reclaim_bytes)| RuleSpec {
             keep,
             report,
             retention_s,

@@ -1,9 +1,9 @@
-//! Settings that keep data bind every action, in the rules and in the independent check.
+//! Settings that keep data apply to every action, in the rules and in the independent check.
 
 use trimtab_events::*;
 use trimtab_policy::{Action, Context, Policy, PolicyConfig, Protect, Rule, check_any, decide_any};
 
-use super::make::{self, DAY, NOW};
+use super::builders::{self, DAY, NOW};
 
 fn policy(rules: &[Rule]) -> Policy {
     Policy::new(PolicyConfig { rules: rules.to_vec(), ..PolicyConfig::default() }, "test").unwrap()
@@ -18,29 +18,33 @@ fn decide(candidate: &Candidate, rules: &[Rule]) -> Decision {
 
 fn topic(cursor_ledger: i64) -> LedgerCandidate {
     let last = LastLedger::Closed { entries: 0, bytes: 0, closed_ms: NOW - DAY };
-    LedgerCandidate { last, loaded: Loaded::No, ..make::topic(&[("s", CursorKind::Subscription, cursor_ledger, -1)]) }
+    LedgerCandidate {
+        last,
+        loaded: Loaded::No,
+        ..builders::topic(&[("s", CursorKind::Subscription, cursor_ledger, -1)])
+    }
 }
 
 /// A stale subscriber of Pulsar, JetStream and Hedwig.
 fn logs() -> [Candidate; 3] {
-    let stale = || vec![make::subscriber("s", 9 * DAY)];
-    let mut log = make::stream(vec![("s", make::consumer(0, 1_000), 9)]);
+    let stale = || vec![builders::subscriber("s", 9 * DAY)];
+    let mut log = builders::stream(vec![("s", builders::consumer(0, 1_000), 9)]);
     if let Log::JetStream(stream) = &mut log.log {
         stream.aged = Some(Aged { age_s: 300_000, first_younger: 401 });
     }
-    let hedwig = make::hedwig(&[(1, Some(100)), (2, None)], &[(0, 0)], stale());
-    [make::pulsar(topic(1), stale()), log, hedwig].map(|log| Candidate::Subscriber(Box::new(log)))
+    let hedwig = builders::hedwig(&[(1, Some(100)), (2, None)], &[(0, 0)], stale());
+    [builders::pulsar(topic(1), stale()), log, hedwig].map(|log| Candidate::Subscriber(Box::new(log)))
 }
 
 fn deleting() -> Rule {
-    Rule { ttl_s: Some(60), overrides: true, allow_unguarded: true, ..make::rule() }
+    Rule { ttl_s: Some(60), overrides: true, allow_unguarded: true, ..builders::rule() }
 }
 
 fn matching(glob: &str, rule: Rule) -> Rule {
     Rule { topics: vec![glob.to_owned()], ..rule }
 }
 
-fn hold() -> Rule {
+fn protecting() -> Rule {
     Rule { protect: Some(Protect { by: "legal".into(), until_ms: None }), ..Rule::default() }
 }
 
@@ -51,7 +55,7 @@ fn rules_and_check_each_refuse_an_action_on_kept_data() {
         let action = decide(&candidate, &[deleting()]);
         assert!(action.verdict.acts(), "{action:?}");
         for rules in [
-            vec![deleting(), matching(candidate.subject(), hold())],
+            vec![deleting(), matching(candidate.subject(), protecting())],
             vec![Rule { retention_s: Some(365 * 86_400), ..deleting() }],
             vec![matching(candidate.subject(), Rule { retention_bytes: Some(1 << 30), ..Rule::default() }), deleting()],
         ] {
@@ -62,7 +66,7 @@ fn rules_and_check_each_refuse_an_action_on_kept_data() {
 }
 
 #[test]
-fn a_move_stops_at_the_retention_or_size_and_a_deletion_waits() {
+fn retention_limits_a_move_and_postpones_a_deletion() {
     let [pulsar, stream, _] = logs();
     for (candidate, retention_s, retention_bytes, to) in [
         (&pulsar, Some(300_000), None, Position { ledger: 2, entry: 9 }),
@@ -78,7 +82,7 @@ fn a_move_stops_at_the_retention_or_size_and_a_deletion_waits() {
 }
 
 #[test]
-fn a_deleting_rule_is_not_widened() {
+fn deleting_rule_matches_only_its_exact_pattern() {
     let candidate = Candidate::Ledger(Box::new(topic(1)));
     assert_eq!(decide(&candidate, &[matching("t/n/*", deleting())]).verdict, Verdict::ExpireThenTrim);
     for spelling in ["persistent://t/n/*", "t/n", "t/*", "t", " t/n/*"] {
@@ -87,12 +91,12 @@ fn a_deleting_rule_is_not_widened() {
 }
 
 #[test]
-fn a_rule_ttl_does_not_expire_a_replicated_or_kept_subscription() {
+fn rule_ttl_spares_replicated_and_kept_subscriptions() {
     let keep = Rule { subscriptions: vec!["s".into()], action: Action::Keep, ..Rule::default() };
     assert_eq!(decide(&Candidate::Ledger(Box::new(topic(1))), &[keep, deleting()]).verdict, Verdict::Blocked);
     let mut topic = topic(1);
     if let Evidence::Present(cursors) = &mut topic.cursors {
-        let (seen, progress) = (make::seen(0), String::new());
+        let (seen, progress) = (builders::seen(0), String::new());
         cursors[0].detail = Some(CursorDetail { seen, progress, replicated: true, idle_since_ms: 0, told: None });
     }
     assert_eq!(decide(&Candidate::Ledger(Box::new(topic)), &[deleting()]).verdict, Verdict::Blocked);
@@ -111,6 +115,6 @@ fn lint_reports_only_unreachable_rules() {
     ] {
         assert_eq!(warnings(first, matching(second, deleting())), expected, "{first} before {second}");
     }
-    assert_eq!(warnings("**", hold()), 0);
-    assert_eq!(warnings("**", Rule { target: Some("typo".into()), ..hold() }), 1);
+    assert_eq!(warnings("**", protecting()), 0);
+    assert_eq!(warnings("**", Rule { target: Some("typo".into()), ..protecting() }), 1);
 }

@@ -1,4 +1,4 @@
-//! Logs, subscribers and policies to judge.
+//! Builders for logs, subscribers and rules, and helpers that decide on them.
 
 use trimtab_events::{
     Cursor, CursorKind, Decision, DeliverPolicy, Evidence, HedwigHub, HedwigPointer, HedwigRange, HedwigTopic, History,
@@ -15,7 +15,7 @@ pub fn seen(version: i32) -> Seen {
     Seen { version, created_zxid: 7, modified_zxid: 7 + i64::from(version), modified_ms: NOW - 40 * DAY }
 }
 
-/// A subscriber that three scans have seen unchanged for `idle` milliseconds.
+/// A subscriber that 5 scans have observed unchanged for `idle` milliseconds.
 pub fn subscriber(name: &str, idle: i64) -> Subscriber {
     Subscriber {
         name: name.to_owned(),
@@ -33,7 +33,8 @@ pub fn subscriber(name: &str, idle: i64) -> Subscriber {
     }
 }
 
-/// A topic with ledgers 1 to 5 of ten messages and 100 bytes each, closed one a day until a day ago, and an open one, 6.
+/// A topic with ledgers 1 to 5, each of 10 messages and 100 bytes, and the open ledger 6. One ledger was closed per
+/// day, the last 1 day ago.
 pub fn topic(cursors: &[(&str, CursorKind, i64, i64)]) -> LedgerCandidate {
     let closed = |id: i64| LedgerInfo {
         id,
@@ -78,7 +79,7 @@ pub fn pulsar(topic: LedgerCandidate, subscribers: Vec<Subscriber>) -> Subscribe
     SubscriberCandidate { subject: topic.subject.clone(), log: Log::Pulsar(Box::new(topic)), subscribers }
 }
 
-/// A Hedwig topic of these ranges (ledger, end) and subscribers at these positions, each with its bound.
+/// A Hedwig topic with these ranges (ledger, end) and subscriber positions (consumed, message bound).
 pub fn hedwig(ranges: &[(i64, Option<i64>)], at: &[(i64, u64)], subscribers: Vec<Subscriber>) -> SubscriberCandidate {
     let range = |(ledger, end): &(i64, Option<i64>)| HedwigRange { ledger: *ledger, end: *end };
     let pointer =
@@ -96,36 +97,36 @@ pub fn hedwig(ranges: &[(i64, Option<i64>)], at: &[(i64, u64)], subscribers: Vec
     }
 }
 
-/// Three days of idleness, no grace.
+/// A rule with an idle time of 3 days and no grace period.
 pub fn rule() -> Rule {
     Rule { name: "idle".to_owned(), stale_after_s: Some(3 * 86_400), grace_s: Some(0), ..Rule::default() }
 }
 
-/// Decides, and checks every decision by the promises.
-pub fn decided(log: &SubscriberCandidate, rules: Vec<Rule>) -> Vec<Decision> {
+/// Decides, and asserts that the decisions are deterministic and pass the safety check.
+pub fn decide_checked(log: &SubscriberCandidate, rules: Vec<Rule>) -> Vec<Decision> {
     let policy = Policy::new(PolicyConfig { rules, ..PolicyConfig::default() }, "test").unwrap();
     let context = Context { scan: ScanRef { id: uuid::Uuid::nil(), fence: 0 }, target: "a", now_ms: NOW };
     let decisions = decide_subscribers(log, &policy, &context);
     assert!([log.subscribers.len(), log.subscribers.len() + 1].contains(&decisions.len()));
-    assert_eq!(decisions, decide_subscribers(log, &policy, &context), "the same input gives the same answer");
+    assert_eq!(decisions, decide_subscribers(log, &policy, &context), "the same input must give the same decisions");
     for decision in &decisions {
         check_subscriber(decision, log, NOW).unwrap_or_else(|e| panic!("{e}: {decision:#?}"));
     }
     decisions
 }
 
-/// The verdicts by name.
+/// Returns the names of the verdicts.
 pub fn verdicts(log: &SubscriberCandidate, rules: Vec<Rule>) -> Vec<&'static str> {
-    decided(log, rules).iter().map(|decision| decision.verdict.name()).collect()
+    decide_checked(log, rules).iter().map(|decision| decision.verdict.name()).collect()
 }
 
-/// What the first reason of a subscriber's decision says.
-pub fn says(log: &SubscriberCandidate, rules: Vec<Rule>, index: usize) -> String {
-    let decisions = decided(log, rules);
+/// Returns the reasons of one subscriber's decision, one per line.
+pub fn reasons(log: &SubscriberCandidate, rules: Vec<Rule>, index: usize) -> String {
+    let decisions = decide_checked(log, rules);
     decisions[index].reasons.iter().map(|r| format!("{}: {}", r.rule, r.says)).collect::<Vec<_>>().join("\n")
 }
 
-/// A consumer that stands at `floor`, was sent everything up to there, and has `pending` messages before it.
+/// A consumer that has received and acknowledged everything up to `floor`, with `pending` messages left.
 pub fn consumer(floor: u64, pending: u64) -> JetStreamConsumer {
     JetStreamConsumer {
         created_ns: (NOW - 90 * DAY) * 1_000_000,
@@ -144,7 +145,7 @@ pub fn consumer(floor: u64, pending: u64) -> JetStreamConsumer {
     }
 }
 
-/// An interest stream of 1,000 messages of 100 bytes, none of which is gone, and these consumers, idle for so many days.
+/// An interest stream that still has all its 1,000 messages of 100 bytes. Each consumer is (name, state, idle days).
 pub fn stream(consumers: Vec<(&str, JetStreamConsumer, i64)>) -> SubscriberCandidate {
     let subscribers = consumers.iter().map(|(name, _, days)| subscriber(name, days * DAY)).collect();
     SubscriberCandidate {

@@ -1,11 +1,11 @@
-//! Decisions on server answers that no current nats-server gives.
+//! Decisions on server responses that no current nats-server sends.
 
 use serde_json::{Value, json};
 use trimtab_events::{Aged, Log, Verdict};
 use trimtab_policy::{Action, Rule, narrow};
 use trimtab_targets::jetstream::{StreamName, stream_of_answers};
 
-use super::make::*;
+use super::builders::*;
 
 fn merged(mut config: Value, more: &Value) -> Value {
     config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -28,19 +28,20 @@ fn verdicts_with(stream: &Value, consumer: &Value, action: Action) -> [Verdict; 
     let Log::JetStream(stream) = &mut log.log else { unreachable!() };
     stream.aged = Some(Aged { age_s: 60, first_younger: 101 });
     let rules = vec![Rule { action, allow_unguarded: true, overrides: true, ttl_s: Some(60), ..rule() }];
-    let decisions = decided(&log, rules.clone());
+    let decisions = decide_checked(&log, rules.clone());
     let verdicts = [decisions[0].verdict, decisions.last().unwrap().verdict];
 
     // An executor decides again on a shortened list, and must still see the option.
-    let mut earlier = decided(&super::make::stream(vec![("old", super::make::consumer(50, 50), 10)]), rules.clone());
+    let mut earlier =
+        decide_checked(&super::builders::stream(vec![("old", super::builders::consumer(50, 50), 10)]), rules.clone());
     narrow(&mut log, &earlier.remove(0));
-    let again = decided(&log, rules);
+    let again = decide_checked(&log, rules);
     assert_eq!([again[0].verdict, again.last().unwrap().verdict], verdicts);
     verdicts
 }
 
 #[test]
-fn an_unknown_option_makes_the_stream_report_only_if_it_is_set() {
+fn unknown_option_makes_the_stream_report_only_if_set() {
     for (action, verdict) in [(Action::Reclaim, Verdict::Consume), (Action::Delete, Verdict::DeleteSubscription)] {
         for value in [json!(true), json!(3), json!("on"), json!(["a"]), json!({ "a": 1 })] {
             let (option, none) = (json!({ "future_option": value }), json!({}));
@@ -55,7 +56,7 @@ fn an_unknown_option_makes_the_stream_report_only_if_it_is_set() {
 }
 
 #[test]
-fn the_version_of_the_streams_own_server_decides_whether_a_consumer_is_reset() {
+fn server_version_decides_between_reset_and_purge() {
     for (version, verdict) in
         [("2.11.17", Verdict::Purge), ("2.14.0-RC.1", Verdict::Consume), ("3.0.0", Verdict::Consume)]
     {
