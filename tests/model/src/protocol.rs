@@ -658,7 +658,7 @@ pub(crate) const FREES: &str = "something is freed";
 
 impl<K: ActionKind> Model for Protocol<K> {
     type State = State<K>;
-    type Transition = Transition<K::Change>;
+    type Action = Transition<K::Change>;
 
     fn init_states(&self) -> Vec<State<K>> {
         let Faults { crashes, redeliveries, lost, timeouts } = self.faults;
