@@ -105,7 +105,7 @@ impl Key {
 pub(crate) struct Process {
     world: World,
     index: usize,
-    process_role: ProcessRole,
+    role: ProcessRole,
     name: Arc<str>,
     journal: PathBuf,
     synced: Arc<Mutex<Synced>>,
@@ -113,7 +113,7 @@ pub(crate) struct Process {
 
 impl Process {
     /// Adds a process to the world, with its audit log in `directory`.
-    pub(crate) fn add(world: &World, process_role: ProcessRole, name: &str, directory: &Path) -> Process {
+    pub(crate) fn add(world: &World, role: ProcessRole, name: &str, directory: &Path) -> Process {
         let mut state = world.lock();
         let ahead_ms = environment::draw_clock_offset(&mut state.rng, false);
         state.procs.push(ProcessState {
@@ -128,7 +128,7 @@ impl Process {
         Process {
             world: world.clone(),
             index: state.procs.len() - 1,
-            process_role,
+            role,
             name: name.into(),
             journal: directory.join(format!("{name}.jsonl")),
             synced: Arc::default(),
@@ -142,7 +142,7 @@ impl Process {
 
     /// Whether the process executes actions and logs their intents.
     pub(crate) fn is_executor(&self) -> bool {
-        self.process_role.includes(ProcessRole::Executor)
+        self.role.includes(ProcessRole::Executor)
     }
 
     /// Runs the process, and restarts it whenever it exits or crashes.
@@ -190,7 +190,7 @@ impl Process {
         let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
         if synced.written > synced.synced {
             let left = self.world.lock().rng.u64(synced.synced..=synced.written);
-            let file = std::fs::OpenOptions::new().write(true).open_journal(&self.journal);
+            let file = std::fs::OpenOptions::new().write(true).open(&self.journal);
             file.and_then(|file| file.set_len(left)).expect("the simulated audit log can be truncated");
         }
         let length = std::fs::metadata(&self.journal).map_or(0, |metadata| metadata.len());
@@ -238,12 +238,11 @@ impl Process {
             let options = LoopOptions { at_once, delays, ..LoopOptions::default() };
             loops.spawn(worker::run(worker, bus.clone(), options, metrics.clone(), stop.clone()));
         };
-        let journal =
-            match self.process_role.includes(ProcessRole::Executor) || self.process_role.includes(ProcessRole::Audit) {
-                true => Some(self.open_journal(handle, &clock).await),
-                false => None,
-            };
-        if self.process_role.includes(ProcessRole::Scanner) {
+        let journal = match self.role.includes(ProcessRole::Executor) || self.role.includes(ProcessRole::Audit) {
+            true => Some(self.open_journal(handle, &clock).await),
+            false => None,
+        };
+        if self.role.includes(ProcessRole::Scanner) {
             let parts = ScannerParts {
                 target: TARGET.to_owned(),
                 cluster: TARGET.to_owned(),
@@ -258,11 +257,11 @@ impl Process {
             };
             start(Arc::new(Scanner::new(parts)), 2);
         }
-        if self.process_role.includes(ProcessRole::Decider) {
+        if self.role.includes(ProcessRole::Decider) {
             let signer = DECIDERS.signer();
             start(Arc::new(Decider::new(policy(), signer, clock.clone(), &self.name, metrics.clone())), 4);
         }
-        if let Some(journal) = journal.clone().filter(|_| self.process_role.includes(ProcessRole::Executor)) {
+        if let Some(journal) = journal.clone().filter(|_| self.role.includes(ProcessRole::Executor)) {
             let parts = ExecutorParts {
                 target: TARGET.to_owned(),
                 inventory: client.clone(),
@@ -282,12 +281,12 @@ impl Process {
             executor.close_open_intents(&Out::new(bus.clone())).await?;
             start(Arc::new(executor), 4);
         }
-        if let Some(journal) = journal.filter(|_| self.process_role.includes(ProcessRole::Audit)) {
-            let outcomes = self.process_role == ProcessRole::Audit;
+        if let Some(journal) = journal.filter(|_| self.role.includes(ProcessRole::Audit)) {
+            let outcomes = self.role == ProcessRole::Audit;
             let audit = Audit::new(journal, outcomes, EXECUTORS.trusted(), scans.clone(), metrics.clone(), None)?;
             start(Arc::new(audit), 4);
         }
-        if self.process_role.includes(ProcessRole::Trigger) {
+        if self.role.includes(ProcessRole::Trigger) {
             let world = self.world.clone();
             let ids = move || uuid::Uuid::from_u128(world.lock().rng.u128(..));
             let triggers = Triggers::new(bus.clone(), TARGET, clock, &self.name).with_ids(ids);

@@ -77,7 +77,7 @@ fn draw_processes(world: &World, directory: &Path) -> Vec<Process> {
         (state.rng.u8(0..3) > 0, state.rng.usize(1..=2), state.rng.usize(1..=3))
     };
     let mut all = Vec::new();
-    let mut add = |process_role, name: String| all.push(Process::add(world, process_role, &name, directory));
+    let mut add = |role, name: String| all.push(Process::add(world, role, &name, directory));
     if !separate_roles {
         // Several `run --every` processes that share one bus.
         (0..count).for_each(|n| add(ProcessRole::Everything, format!("all-{n}")));
