@@ -146,7 +146,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn check_agrees_with_decide(topic in candidates(), spec in prop::option::topic_ending_with(spec()), pip in prop::bool::weighted(0.1)) {
+    fn check_agrees_with_decide(topic in candidates(), spec in prop::option::of(spec()), pip in prop::bool::weighted(0.1)) {
         let age_rule = if pip { AgeRule::Pip219 } else { AgeRule::Broker };
         let config = PolicyConfig { rules: spec.iter().map(rule).collect(), age_rule, ..unprotected() };
         let policy = Policy::new(config, "test").unwrap();
