@@ -16,6 +16,6 @@ mod scans;
 mod systems;
 mod zookeeper;
 
-#[path = "../../offline/subscribers/make.rs"]
+#[path = "../../offline/subscribers/builders.rs"]
 #[allow(dead_code, reason = "the offline tests use the other builders")]
 mod candidates;
