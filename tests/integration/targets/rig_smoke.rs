@@ -1,4 +1,4 @@
-//! The rigs themselves: whether they boot, do what they are told, and stop.
+//! Tests of the rigs themselves: they start, obey their controls and stop.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use trimtab_tests::pulsar::{Part, PulsarRig};
 use trimtab_tests::zk_proxy::{Op, Record, ZkProxy};
 
 /// Runs last on another test's cluster, which has two brokers, tokens, TLS and an hourly retention check.
-pub(crate) fn two_brokers_ask_for_tokens_and_speak_tls(rig: &mut PulsarRig) {
+pub(crate) fn two_brokers_require_tokens_and_serve_tls(rig: &mut PulsarRig) {
     let mut clock = Instant::now();
     let brokers = rig.rest("GET", "brokers/rig", None).unwrap().ok().unwrap().json().unwrap();
     assert_eq!(brokers.as_array().unwrap().len(), 2);
@@ -20,13 +20,13 @@ pub(crate) fn two_brokers_ask_for_tokens_and_speak_tls(rig: &mut PulsarRig) {
     assert_eq!(rig.rest_as("nobody", "PUT", "tenants/smoke", tenant).unwrap().status, 401);
     rig.rest("PUT", "tenants/smoke", tenant).unwrap().ok().unwrap();
     rig.rest("PUT", "namespaces/smoke/n", None).unwrap().ok().unwrap();
-    // Whichever broker gets the topics, the call finds it.
+    // The request is redirected to whichever broker owns the topic.
     let mut client = rig.client().unwrap();
     for i in 0..4 {
         client.run(&format!("produce smoke/n/t{i} 15 100")).unwrap();
         rig.rest("POST", &format!("persistent/smoke/n/t{i}/trim"), None).unwrap().ok().unwrap();
     }
-    step(&mut clock, "topics on both");
+    log_step(&mut clock, "topics on both");
 
     rustls::crypto::ring::default_provider().install_default().ok();
     let certificate = reqwest::Certificate::from_pem(&std::fs::read(rig.ca()).unwrap()).unwrap();
@@ -38,7 +38,7 @@ pub(crate) fn two_brokers_ask_for_tokens_and_speak_tls(rig: &mut PulsarRig) {
         .unwrap();
     assert_eq!(reply.status(), 200);
     assert!(reply.text().unwrap().contains("smoke"));
-    step(&mut clock, "asked by TLS");
+    log_step(&mut clock, "sent a request over TLS");
 
     rig.process(Part::Bookie).unwrap().freeze().unwrap();
     assert!(client.run("bg x produce smoke/n/t0 1 1").is_ok());
@@ -46,20 +46,20 @@ pub(crate) fn two_brokers_ask_for_tokens_and_speak_tls(rig: &mut PulsarRig) {
     std::thread::sleep(Duration::from_millis(300));
     rig.process(Part::Bookie).unwrap().thaw().unwrap();
     client.run("join").unwrap();
-    step(&mut clock, "bookie frozen and thawed");
+    log_step(&mut clock, "bookie frozen and thawed");
     rig.crash_and_restart_broker(Part::Broker2).unwrap();
-    step(&mut clock, "second broker killed and started");
+    log_step(&mut clock, "second broker killed and started");
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn a_zookeeper_behind_a_proxy_can_go_away_and_fall_silent() {
+fn zookeeper_proxy_drops_stalls_and_cuts_connections() {
     let rig = PulsarRig::builder().null_metadata().start().unwrap();
     let proxy = ZkProxy::start(&rig.zk()).unwrap();
     let mut client = rig.client_through(proxy.address()).unwrap();
     client.run("put /a/b/c").unwrap();
     proxy.proxy().drop_connections();
-    // the session survives: the client comes back by itself
+    // The session survives, and the client reconnects by itself.
     eventually!("the client reconnects", client.run("ls /a").err(), |error| error.is_none());
     proxy.proxy().stall();
     client.run("bg x ls /a").unwrap();
@@ -72,7 +72,7 @@ fn a_zookeeper_behind_a_proxy_can_go_away_and_fall_silent() {
     eventually!("no open connections", proxy.proxy().open(), |open| *open == 0);
 }
 
-fn step(since: &mut Instant, what: &str) {
+fn log_step(since: &mut Instant, what: &str) {
     eprintln!("{:6.1} s  {what}", since.elapsed().as_secs_f64());
     *since = Instant::now();
 }
@@ -84,34 +84,34 @@ pub(crate) fn a_cluster_survives_a_killed_broker(rig: &mut PulsarRig) {
     rig.rest("PUT", "namespaces/smoke/week", None).unwrap().ok().unwrap();
     let mut client = rig.client().unwrap();
     client.run_all(["sub smoke/week/t s", "produce smoke/week/t 45 1000", "consume smoke/week/t s 12"]).unwrap();
-    step(&mut clock, "45 messages written, 12 read");
+    log_step(&mut clock, "45 messages written, 12 read");
 
     let before = rig.zk_last_zxid().unwrap();
     rig.crash_and_restart_broker(Part::Broker).unwrap();
-    step(&mut clock, "broker killed and started again");
+    log_step(&mut clock, "broker killed and started again");
     assert!(rig.zk_last_zxid().unwrap() > before);
 
-    // The ports are the same, so the client connects again by itself. What was acknowledged may come again, what was
-    // not must come.
+    // The ports are unchanged, so the client reconnects by itself. Acknowledged messages may be redelivered, and
+    // unacknowledged ones must be.
     let got = client.run("drain smoke/week/t s").unwrap();
     let got: Vec<u32> = got.split(' ').map(|n| n.parse().unwrap()).collect();
     assert!((12..45).all(|n| got.contains(&n)), "{got:?}");
-    step(&mut clock, "the other 33 read");
+    log_step(&mut clock, "the other 33 read");
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn many_topics_are_there_in_seconds_and_the_proxies_count_every_request() {
+fn bulk_seeding_works_and_proxies_count_every_request() {
     let mut clock = Instant::now();
     let mut rig = PulsarRig::builder().null_metadata().clock(Shift::days_ago(30)).start().unwrap();
-    step(&mut clock, "booted ZooKeeper");
+    log_step(&mut clock, "booted ZooKeeper");
     let mut client = rig.client().unwrap();
     let nodes: u64 = client.run("fill fill 20000 3").unwrap().parse().unwrap();
-    step(&mut clock, "20,000 topics");
+    log_step(&mut clock, "20,000 topics");
     assert!(nodes > 20_000 * 4, "{nodes}");
     rig.set_clock(Shift::NONE);
     rig.restart(Part::ZooKeeper).unwrap();
-    step(&mut clock, "restarted ZooKeeper");
+    log_step(&mut clock, "restarted ZooKeeper");
     let known: u64 = rig.zk_figures().unwrap()["zk_znode_count"].parse().unwrap();
     assert!(known >= nodes, "{known} nodes");
 
@@ -122,7 +122,7 @@ fn many_topics_are_there_in_seconds_and_the_proxies_count_every_request() {
         let listed = client.run("ls /managed-ledgers/fill/n0003/persistent").unwrap();
         assert_eq!(listed.split(' ').count(), 1000);
         client.run("get /managed-ledgers/fill/n0003/persistent/t03005/s").unwrap();
-        // ages in the nodes are those of the shifted clock
+        // The node timestamps come from the shifted clock.
         let stat = client.run("stat /managed-ledgers/fill/n0003/persistent/t03005").unwrap();
         let ctime = stat.split(' ').find_map(|w| w.strip_prefix("ctime=")).unwrap();
         let age_ms = trimtab_tests::now_ms() - ctime.parse::<i64>().unwrap();
@@ -135,22 +135,22 @@ fn many_topics_are_there_in_seconds_and_the_proxies_count_every_request() {
     client.run("put /somewhere/new").unwrap();
     assert!(!record.writes().is_empty());
     assert!(record.peak(Duration::from_secs(1)) <= record.operations());
-    step(&mut clock, "requests counted");
+    log_step(&mut clock, "requests counted");
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn nats_keeps_what_it_acknowledged_when_it_is_killed() {
+fn nats_keeps_acknowledged_messages_after_a_kill() {
     let mut clock = Instant::now();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut rig = NatsRig::single().unwrap();
-    step(&mut clock, "booted nats-server");
+    log_step(&mut clock, "booted nats-server");
     runtime.block_on(publish(&rig.urls(), 1, 100));
-    step(&mut clock, "100 messages");
+    log_step(&mut clock, "100 messages");
     rig.kill9(0).unwrap();
     rig.start(0).unwrap();
     assert_eq!(runtime.block_on(stored(&rig.url())), 100);
-    step(&mut clock, "killed and started again");
+    log_step(&mut clock, "killed and started again");
     rig.stop(0).unwrap();
     rig.clean_store(0).unwrap();
     rig.start(0).unwrap();
@@ -158,13 +158,13 @@ fn nats_keeps_what_it_acknowledged_when_it_is_killed() {
     assert_eq!(runtime.block_on(stored(&rig.url())), 1);
 }
 
-/// Where the victim below writes what it started.
-const VICTIM: &str = "TRIMTAB_TEST_VICTIM";
+/// Names the file in which the child process records the pid and directory of its server.
+const CHILD_NOTE: &str = "TRIMTAB_TEST_VICTIM";
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn nothing_outlives_a_killed_test() {
-    if let Ok(note) = std::env::var(VICTIM) {
+    if let Ok(note) = std::env::var(CHILD_NOTE) {
         let mut rig = PulsarRig::builder().null_metadata().start().unwrap();
         let pid = rig.process(Part::ZooKeeper).unwrap().pid();
         std::fs::write(&note, format!("{pid} {}", rig.folder().display())).unwrap();
@@ -174,9 +174,9 @@ fn nothing_outlives_a_killed_test() {
     }
     let folder = tempfile::tempdir().unwrap();
     let note = folder.path().join("note");
-    let mut victim = std::process::Command::new(std::env::current_exe().unwrap())
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "--exact", "rig_smoke::nothing_outlives_a_killed_test"])
-        .env(VICTIM, &note)
+        .env(CHILD_NOTE, &note)
         .env("TMPDIR", folder.path())
         .stdin(std::process::Stdio::piped())
         .stdout(std::process::Stdio::null())
@@ -187,9 +187,9 @@ fn nothing_outlives_a_killed_test() {
     let (pid, _) = text.split_once(' ').unwrap();
     let process = std::path::Path::new("/proc").join(pid);
     assert!(process.exists());
-    victim.kill().unwrap();
-    victim.wait().unwrap();
-    // gone, or waiting for somebody to take note of its end
+    child.kill().unwrap();
+    child.wait().unwrap();
+    // The process is gone or a zombie.
     let stat = process.join("stat");
     eventually!("ZooKeeper exits", std::fs::read_to_string(&stat).ok(), |stat| {
         stat.as_ref().is_none_or(|stat| stat.contains(") Z "))
@@ -198,22 +198,22 @@ fn nothing_outlives_a_killed_test() {
 
 #[test]
 #[ignore = "needs nats-server"]
-fn a_nats_cluster_works_on_with_two_of_three() {
+fn nats_cluster_works_with_two_of_three_nodes() {
     let mut clock = Instant::now();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut rig = NatsRig::builder().cluster().start().unwrap();
-    step(&mut clock, "booted three nodes");
+    log_step(&mut clock, "booted three nodes");
     runtime.block_on(publish(&rig.urls(), 3, 20));
     rig.kill9(1).unwrap();
     runtime.block_on(publish(&[rig.node_url(0)], 3, 20));
     rig.start(1).unwrap();
     eventually!("40 stored messages", runtime.block_on(stored(&rig.node_url(0))), |count| *count >= 40);
-    step(&mut clock, "published over a dead node");
+    log_step(&mut clock, "published over a dead node");
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn nats_users_have_only_their_rights() {
+fn nats_requires_the_configured_credentials() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let rig = NatsRig::builder()
         .extra_config(

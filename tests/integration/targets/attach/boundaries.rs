@@ -1,4 +1,4 @@
-//! Where an acknowledgement ends, and what it is that moves.
+//! The exact position at which an acknowledgement ends, and the identity of the subscription that it moves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,183 +9,186 @@ use trimtab_targets::pulsar::wire::{AckType, SubType};
 use trimtab_tests::java::{JavaClient, word};
 use trimtab_tests::pulsar::PulsarRig;
 
-use super::ground::{At, Ground, Hook, done, name, online, permit, skipped};
+use super::fixture::{At, Fixture, Hook, expect_done, expect_online, expect_skipped, name, permit};
 
-/// The transaction that last wrote a node.
-fn written(java: &mut JavaClient, path: &str) -> String {
+/// The zxid of the last write to a node.
+fn last_write_zxid(java: &mut JavaClient, path: &str) -> String {
     let stat = java.run(&format!("stat {}", word(path))).unwrap();
     stat.split_whitespace().find(|field| field.starts_with("mzxid=")).unwrap_or("none").to_owned()
 }
 
-fn mark_delete(ground: &Ground, topic: &str, subscription: &str) -> Position {
-    ground.cursor(topic, subscription).unwrap().info.mark_delete
+fn mark_delete(fixture: &Fixture, topic: &str, subscription: &str) -> Position {
+    fixture.cursor(topic, subscription).unwrap().info.mark_delete
 }
 
-pub(crate) fn ends_and_identity(rig: &Arc<PulsarRig>) {
-    let ground = Ground::at(rig, "n");
-    exactly(&ground);
-    no_such_entry(&ground);
-    not_the_same(&ground);
-    created_by_the_attach(&ground);
-    protected(&ground);
+pub(crate) fn check_boundaries_and_identity(rig: &Arc<PulsarRig>) {
+    let fixture = Fixture::new(rig, "n");
+    cursor_stops_exactly_at_the_target(&fixture);
+    nonexistent_entry_is_skipped(&fixture);
+    changed_cursor_is_skipped(&fixture);
+    attach_leaves_no_new_subscription(&fixture);
+    system_subscriptions_are_skipped(&fixture);
 }
 
-pub(crate) fn names_runs_and_deletions(rig: &Arc<PulsarRig>) {
-    let ground = Ground::at(rig, "p");
-    names_and_partitions(&ground);
-    acknowledged_one_by_one(&ground);
-    loaded_topics(&ground);
-    deleted(&ground);
+pub(crate) fn check_names_acks_and_deletions(rig: &Arc<PulsarRig>) {
+    let fixture = Fixture::new(rig, "p");
+    special_names_and_partitions_work(&fixture);
+    individual_acks_are_preserved(&fixture);
+    topic_in_use_stays_loaded(&fixture);
+    only_an_idle_subscription_is_deleted(&fixture);
 }
 
-pub(crate) fn batches_chunks_and_transactions(rig: &Arc<PulsarRig>) {
-    let ground = Ground::at(rig, "b");
+pub(crate) fn check_batches_chunks_and_transactions(rig: &Arc<PulsarRig>) {
+    let fixture = Fixture::new(rig, "b");
     let mut java = rig.client().unwrap();
-    batches(&ground, &mut java);
-    chunks(&ground);
-    transactions(&ground, &mut java);
-    the_neighbours_stay_closed(&Ground::at(rig, "e"), &mut java);
+    batches_are_not_split(&fixture, &mut java);
+    chunked_messages_are_not_split(&fixture);
+    open_transactions_limit_the_target(&fixture, &mut java);
+    other_topics_of_the_bundle_stay_unloaded(&Fixture::new(rig, "e"), &mut java);
 }
 
-fn exactly(ground: &Ground) {
-    // To the end of a ledger, into the middle of one, to the very last message, and twice.
+fn cursor_stops_exactly_at_the_target(fixture: &Fixture) {
+    // The end of a ledger, the middle of one, the last message, the first message, and a topic with 1 message.
     for (number, messages, up_to) in [(0, 35, 19), (1, 35, 24), (2, 35, 34), (3, 35, 0), (4, 1, 0)] {
         let topic = format!("acme/n/exact-{number}");
-        let entries = ground.topic(&topic, "s", messages);
+        let entries = fixture.create_topic(&topic, "s", messages);
         assert_eq!(entries.len(), messages);
-        let before = ground.ledgers(&topic);
-        let subscriber = ground.subscriber(&topic, "s");
+        let before = fixture.ledgers(&topic);
+        let subscriber = fixture.subscriber(&topic, "s");
         assert!(!subscriber.loaded);
         let freed: BTreeSet<i64> = entries[..=up_to].iter().map(|p| p.ledger).collect();
         let kept: BTreeSet<i64> = entries[up_to + 1..].iter().map(|p| p.ledger).collect();
         let freed: Vec<i64> = freed.difference(&kept).copied().collect();
         let job = Consume { subscriber, up_to: entries[up_to], trim: Trim::These(freed.clone()) };
-        let acted = done(ground.runtime.block_on(ground.subscriptions.consume(&job, &Hook::none(), &permit())));
-        assert_eq!((acted.up_to, acted.now), (Some(entries[up_to]), Some(entries[up_to])));
-        assert_eq!(acted.before.resume_at, Some(entries[0]));
-        assert_eq!(acted.node.as_ref().map(|node| node.info.mark_delete), Some(entries[up_to]), "{acted:?}");
-        assert!(acted.unloaded && !acted.pending && acted.notes.is_empty(), "{acted:?}");
-        assert!(!ground.loaded(&topic));
-        let left = ground.ledgers(&topic);
+        let result =
+            expect_done(fixture.runtime.block_on(fixture.subscriptions.consume(&job, &Hook::none(), &permit())));
+        assert_eq!((result.up_to, result.now), (Some(entries[up_to]), Some(entries[up_to])));
+        assert_eq!(result.before.resume_at, Some(entries[0]));
+        assert_eq!(result.node.as_ref().map(|node| node.info.mark_delete), Some(entries[up_to]), "{result:?}");
+        assert!(result.unloaded && !result.pending && result.notes.is_empty(), "{result:?}");
+        assert!(!fixture.is_loaded(&topic));
+        let left = fixture.ledgers(&topic);
         assert!(freed.iter().all(|id| before.contains(id) && !left.contains(id)), "{freed:?} of {before:?}, {left:?}");
         assert!(kept.iter().all(|id| left.contains(id)));
-        println!("attached for {:?}", acted.attached);
-        // Again: there already, from the metadata alone.
+        println!("attached for {:?}", result.attached);
+        // A second attempt finds from the metadata alone that the cursor is already there.
         let hook = Hook::none();
-        let again = skipped(ground.consume_watched(&topic, "s", entries[up_to], &hook));
+        let again = expect_skipped(fixture.consume_with_hook(&topic, "s", entries[up_to], &hook));
         assert_eq!((again, hook.reached(At::Ask)), (Skip::Already(entries[up_to]), false));
-        assert_eq!(ground.rest.owed(&topic, "s"), &entries[up_to + 1..]);
+        assert_eq!(fixture.rest.backlog(&topic, "s"), &entries[up_to + 1..]);
     }
 }
 
-fn no_such_entry(ground: &Ground) {
+fn nonexistent_entry_is_skipped(fixture: &Fixture) {
     let topic = "acme/n/nowhere";
-    let entries = ground.topic(topic, "s", 15);
-    let begin = mark_delete(ground, topic, "s");
+    let entries = fixture.create_topic(topic, "s", 15);
+    let begin = mark_delete(fixture, topic, "s");
     let (first, last) = (entries[0].ledger, entries[14].ledger);
-    // Behind the end of a closed ledger, of the last one, in a ledger that is not the topic's, in one that will be.
+    // Past the end of a closed ledger, past the end of the last ledger, in a future ledger, and extreme entry ids.
     for (ledger, entry) in [(first, 10), (last, 5), (last + 1000, 0), (first, -1), (first, i64::MAX)] {
-        let skip = skipped(ground.consume(topic, "s", Position { ledger, entry }));
+        let skip = expect_skipped(fixture.consume(topic, "s", Position { ledger, entry }));
         let before_it = Position { ledger, entry } <= begin;
         assert!(
             matches!(skip, Skip::NoSuchEntry(_) if !before_it) || matches!(skip, Skip::Already(_) if before_it),
             "{skip:?}"
         );
     }
-    assert_eq!(ground.rest.owed(topic, "s"), entries);
-    // A topic that somebody writes: what its open ledger holds only the broker can say.
+    assert_eq!(fixture.rest.backlog(topic, "s"), entries);
+    // With an active producer, only the broker knows what the open ledger holds.
     let topic = "acme/n/written";
-    let mut entries = ground.topic(topic, "s", 3);
-    let mut producer = ground.rest.producer(topic);
+    let mut entries = fixture.create_topic(topic, "s", 3);
+    let mut producer = fixture.rest.producer(topic);
     entries.push(producer.send());
     let beyond = Position { entry: entries[3].entry + 1, ..entries[3] };
-    assert!(matches!(skipped(ground.consume(topic, "s", beyond)), Skip::NoSuchEntry(_)));
-    let acted = done(ground.consume(topic, "s", entries[3]));
-    assert!(!acted.unloaded && acted.pending, "{acted:?}");
-    assert_eq!(acted.now, Some(entries[3]));
+    assert!(matches!(expect_skipped(fixture.consume(topic, "s", beyond)), Skip::NoSuchEntry(_)));
+    let result = expect_done(fixture.consume(topic, "s", entries[3]));
+    assert!(!result.unloaded && result.pending, "{result:?}");
+    assert_eq!(result.now, Some(entries[3]));
     let next = producer.send();
-    assert_eq!(ground.rest.owed(topic, "s"), [next]);
+    assert_eq!(fixture.rest.backlog(topic, "s"), [next]);
 }
 
-fn not_the_same(ground: &Ground) {
+fn changed_cursor_is_skipped(fixture: &Fixture) {
     let topic = "acme/n/same";
-    let entries = ground.topic(topic, "s", 15);
+    let entries = fixture.create_topic(topic, "s", 15);
     let consume = |subscription: &str, cursor: Seen| {
-        let mut subscriber = ground.subscriber(topic, "s");
+        let mut subscriber = fixture.subscriber(topic, "s");
         subscriber.subscription = subscription.to_owned();
         subscriber.cursor = cursor;
         let job = Consume { subscriber, up_to: entries[9], trim: Trim::Nothing };
-        skipped(ground.runtime.block_on(ground.subscriptions.consume(&job, &Hook::none(), &permit())))
+        expect_skipped(fixture.runtime.block_on(fixture.subscriptions.consume(&job, &Hook::none(), &permit())))
     };
-    let seen = ground.cursor(topic, "s").unwrap().seen;
+    let seen = fixture.cursor(topic, "s").unwrap().seen;
     assert_eq!(consume("t", seen), Skip::Gone);
     assert_eq!(consume("s", Seen { created_zxid: seen.created_zxid - 1, ..seen }), Skip::MadeAnew);
     let (then, now) = (seen.version - 1, seen.version);
     assert_eq!(consume("s", Seen { version: then, ..seen }), Skip::Written(then, now));
-    assert_eq!(ground.cursor(topic, "s").unwrap().seen, seen, "nothing was written");
-    assert!(!ground.loaded(topic), "nobody was asked");
-    assert!(ground.cursor(topic, "t").is_none());
-    assert_eq!(ground.rest.owed(topic, "s"), entries);
+    assert_eq!(fixture.cursor(topic, "s").unwrap().seen, seen, "the cursor node must not be written");
+    assert!(!fixture.is_loaded(topic), "no broker must be contacted");
+    assert!(fixture.cursor(topic, "t").is_none());
+    assert_eq!(fixture.rest.backlog(topic, "s"), entries);
 }
 
-/// What a subscribe creates when the subscription went away at the last moment.
-fn created_by_the_attach(ground: &Ground) {
+/// Subscribing creates a subscription that was deleted just before. The action must not leave it behind.
+fn attach_leaves_no_new_subscription(fixture: &Fixture) {
     let topic = "acme/keep/vanishes";
-    let entries = ground.topic(topic, "s", 15);
-    let rest = ground.rest.clone();
+    let entries = fixture.create_topic(topic, "s", 15);
+    let rest = fixture.rest.clone();
     let hook = Hook::before(At::Attach, move || rest.unsubscribe(topic, "s"));
-    assert_eq!(skipped(ground.consume_watched(topic, "s", entries[9], &hook)), Skip::CreatedAndRemoved);
-    assert!(ground.cursor(topic, "s").is_none(), "it is gone again");
-    assert_eq!(ground.rest.stats(topic)["subscriptions"], serde_json::json!({}));
+    assert_eq!(expect_skipped(fixture.consume_with_hook(topic, "s", entries[9], &hook)), Skip::CreatedAndRemoved);
+    assert!(fixture.cursor(topic, "s").is_none(), "the accidentally created subscription must be removed");
+    assert_eq!(fixture.rest.stats(topic)["subscriptions"], serde_json::json!({}));
 
-    // Somebody else has made one of that name: theirs is left alone, wherever it is.
+    // Another client has recreated the subscription. The new one stays unchanged.
     let topic = "acme/keep/made-anew";
-    let entries = ground.topic(topic, "s", 15);
-    let rest = ground.rest.clone();
+    let entries = fixture.create_topic(topic, "s", 15);
+    let rest = fixture.rest.clone();
     let hook = Hook::before(At::Attach, move || {
         rest.unsubscribe(topic, "s");
         rest.subscribe(topic, "s");
     });
-    assert_eq!(skipped(ground.consume_watched(topic, "s", entries[9], &hook)), Skip::MadeAnew);
-    assert_eq!(ground.rest.owed(topic, "s"), entries);
+    assert_eq!(expect_skipped(fixture.consume_with_hook(topic, "s", entries[9], &hook)), Skip::MadeAnew);
+    assert_eq!(fixture.rest.backlog(topic, "s"), entries);
 
-    // Before a broker is asked: it says so, and nothing is made.
+    // Deleted before the broker is queried: the broker reports that, and nothing is created.
     let topic = "acme/keep/unsubscribed";
-    let entries = ground.topic(topic, "s", 15);
-    let rest = ground.rest.clone();
+    let entries = fixture.create_topic(topic, "s", 15);
+    let rest = fixture.rest.clone();
     let hook = Hook::before(At::Ask, move || rest.unsubscribe(topic, "s"));
-    assert_eq!(skipped(ground.consume_watched(topic, "s", entries[9], &hook)), Skip::Gone);
-    assert!(!hook.reached(At::Attach) && ground.cursor(topic, "s").is_none());
+    assert_eq!(expect_skipped(fixture.consume_with_hook(topic, "s", entries[9], &hook)), Skip::Gone);
+    assert!(!hook.reached(At::Attach) && fixture.cursor(topic, "s").is_none());
 
-    // The topic itself goes: it is not made again.
+    // A deleted topic is not recreated.
     let topic = "acme/n/deleted";
-    let entries = ground.topic(topic, "s", 15);
-    let rest = ground.rest.clone();
+    let entries = fixture.create_topic(topic, "s", 15);
+    let rest = fixture.rest.clone();
     let hook = Hook::before(At::Attach, move || {
         rest.call("DELETE", "admin/v2/persistent/acme/n/deleted?force=true", None);
     });
-    assert_eq!(skipped(ground.consume_watched(topic, "s", entries[9], &hook)), Skip::Gone);
-    assert!(ground.runtime.block_on(ground.inventory.list(&name(topic))).unwrap().is_none());
+    assert_eq!(expect_skipped(fixture.consume_with_hook(topic, "s", entries[9], &hook)), Skip::Gone);
+    assert!(fixture.runtime.block_on(fixture.inventory.list(&name(topic))).unwrap().is_none());
 
-    // An existing subscription never gets the property that says whose it is.
+    // An existing subscription never gets the `CREATED_BY` property.
     let topic = "acme/n/existing";
-    let entries = ground.topic(topic, "s", 15);
-    done(ground.consume(topic, "s", entries[9]));
-    let properties = ground.cursor(topic, "s").unwrap().info.cursor_properties;
+    let entries = fixture.create_topic(topic, "s", 15);
+    expect_done(fixture.consume(topic, "s", entries[9]));
+    let properties = fixture.cursor(topic, "s").unwrap().info.cursor_properties;
     assert!(!properties.iter().any(|(key, _)| key == CREATED_BY), "{properties:?}");
 }
 
-fn protected(ground: &Ground) {
+fn system_subscriptions_are_skipped(fixture: &Fixture) {
     let topic = "acme/n/protected";
-    let entries = ground.topic(topic, "s", 15);
+    let entries = fixture.create_topic(topic, "s", 15);
     let attempt = |topic: &str, subscription: &str| {
-        let mut subscriber = ground.subscriber("acme/n/protected", "s");
+        let mut subscriber = fixture.subscriber("acme/n/protected", "s");
         subscriber.topic = name(topic);
         subscriber.subscription = subscription.to_owned();
         let job = Consume { subscriber: subscriber.clone(), up_to: entries[9], trim: Trim::Nothing };
-        let consumed = skipped(ground.runtime.block_on(ground.subscriptions.consume(&job, &Hook::none(), &permit())));
+        let consumed =
+            expect_skipped(fixture.runtime.block_on(fixture.subscriptions.consume(&job, &Hook::none(), &permit())));
         let job = Delete { subscriber, trim: Trim::Nothing };
-        let deleted = skipped(ground.runtime.block_on(ground.subscriptions.delete(&job, &Hook::none(), &permit())));
+        let deleted =
+            expect_skipped(fixture.runtime.block_on(fixture.subscriptions.delete(&job, &Hook::none(), &permit())));
         assert!(matches!((&consumed, &deleted), (Skip::Protected(_), Skip::Protected(_))), "{consumed:?} {deleted:?}");
     };
     for cursor in
@@ -196,224 +199,224 @@ fn protected(ground: &Ground) {
     for topic in ["acme/n/__change_events", "pulsar/system/t", "acme/n/x__transaction_pending_ack"] {
         attempt(topic, "s");
     }
-    // One that is kept in step with other clusters.
-    ground.rest.subscribe(topic, "r");
+    // A replicated subscription.
+    fixture.rest.subscribe(topic, "r");
     let path = "admin/v2/persistent/acme/n/protected/subscription/r/replicatedSubscriptionStatus";
-    ground.rest.call("POST", path, Some("true"));
-    ground.rest.unload(topic);
-    assert!(ground.cursor(topic, "r").unwrap().info.replicated());
-    let skip = skipped(ground.consume(topic, "r", entries[9]));
+    fixture.rest.call("POST", path, Some("true"));
+    fixture.rest.unload(topic);
+    assert!(fixture.cursor(topic, "r").unwrap().info.replicated());
+    let skip = expect_skipped(fixture.consume(topic, "r", entries[9]));
     assert!(matches!(skip, Skip::Protected(_)), "{skip:?}");
 }
 
-fn names_and_partitions(ground: &Ground) {
+fn special_names_and_partitions_work(fixture: &Fixture) {
     for (topic, subscription) in
         [("acme/p/a b+c", "a/b ü#?"), ("acme/p/per%25cent ü", "%2F"), ("acme/p/trimtab:", "trimtab:x")]
     {
-        let entries = ground.topic(topic, subscription, 12);
-        let acted = done(ground.consume(topic, subscription, entries[4]));
-        assert_eq!(acted.now, Some(entries[4]), "{topic} {subscription}");
-        assert_eq!(ground.rest.owed(topic, subscription), &entries[5..]);
+        let entries = fixture.create_topic(topic, subscription, 12);
+        let result = expect_done(fixture.consume(topic, subscription, entries[4]));
+        assert_eq!(result.now, Some(entries[4]), "{topic} {subscription}");
+        assert_eq!(fixture.rest.backlog(topic, subscription), &entries[5..]);
     }
     // Each partition has its own positions.
-    ground.rest.call("PUT", "admin/v2/persistent/acme/p/parts/partitions", Some("2"));
+    fixture.rest.call("PUT", "admin/v2/persistent/acme/p/parts/partitions", Some("2"));
     let parts = ["acme/p/parts-partition-0", "acme/p/parts-partition-1"];
     let entries = parts.map(|part| {
-        ground.rest.subscribe(part, "s");
-        ground.produce(part, 12)
+        fixture.rest.subscribe(part, "s");
+        fixture.produce(part, 12)
     });
     for part in parts {
-        ground.rest.unload(part);
+        fixture.rest.unload(part);
     }
-    let acted = done(ground.consume(parts[1], "s", entries[1][9]));
-    assert_eq!(acted.node.map(|node| node.info.mark_delete), Some(entries[1][9]));
-    assert_eq!(ground.rest.owed(parts[0], "s"), entries[0]);
-    assert_eq!(ground.rest.owed(parts[1], "s"), &entries[1][10..]);
+    let result = expect_done(fixture.consume(parts[1], "s", entries[1][9]));
+    assert_eq!(result.node.map(|node| node.info.mark_delete), Some(entries[1][9]));
+    assert_eq!(fixture.rest.backlog(parts[0], "s"), entries[0]);
+    assert_eq!(fixture.rest.backlog(parts[1], "s"), &entries[1][10..]);
 }
 
-fn acknowledged_one_by_one(ground: &Ground) {
+fn individual_acks_are_preserved(fixture: &Fixture) {
     let topic = "acme/p/holes";
-    let entries = ground.topic(topic, "s", 25);
-    let mut consumer = ground.rest.consumer(topic, "s", SubType::Shared).unwrap();
-    assert_eq!(ground.rest.receive(&mut consumer), entries);
-    let one_by_one = [entries[5], entries[6], entries[12], entries[13], entries[20]];
-    consumer.acknowledge(AckType::Individual, &one_by_one);
+    let entries = fixture.create_topic(topic, "s", 25);
+    let mut consumer = fixture.rest.consumer(topic, "s", SubType::Shared).unwrap();
+    assert_eq!(fixture.rest.receive(&mut consumer), entries);
+    let individual = [entries[5], entries[6], entries[12], entries[13], entries[20]];
+    consumer.acknowledge(AckType::Individual, &individual);
     consumer.close();
-    ground.rest.unload(topic);
-    let info = ground.cursor(topic, "s").unwrap().info;
+    fixture.rest.unload(topic);
+    let info = fixture.cursor(topic, "s").unwrap().info;
     let holes: Vec<(Position, Position)> = info.holes.iter().map(|hole| (hole.after, hole.last)).collect();
     let begin = Position { entry: -1, ..entries[20] };
     assert_eq!(holes, [(entries[4], entries[6]), (entries[11], entries[13]), (begin, entries[20])]);
-    // The position moves on over what follows and is acknowledged already; it does not touch what is not.
-    let acted = done(ground.consume(topic, "s", entries[11]));
-    assert_eq!((acted.up_to, acted.now), (Some(entries[11]), Some(entries[13])));
+    // The cursor advances over the individually acknowledged entries that follow, and stops at the first gap.
+    let result = expect_done(fixture.consume(topic, "s", entries[11]));
+    assert_eq!((result.up_to, result.now), (Some(entries[11]), Some(entries[13])));
     let left: Vec<Position> = entries[14..].iter().copied().filter(|p| *p != entries[20]).collect();
-    assert_eq!(ground.rest.owed(topic, "s"), left);
+    assert_eq!(fixture.rest.backlog(topic, "s"), left);
 }
 
-/// An entry is a batch: all of it, or nothing.
-fn batches(ground: &Ground, java: &mut JavaClient) {
+/// A batch is one entry, so it is acknowledged completely or not at all.
+fn batches_are_not_split(fixture: &Fixture, java: &mut JavaClient) {
     let topic = "acme/b/batches";
-    ground.topic(topic, "s", 0);
+    fixture.create_topic(topic, "s", 0);
     java.run(&format!("produce persistent://{topic} 30 20 batch=5")).unwrap();
-    ground.rest.unload(topic);
-    let (list, last) = ground.runtime.block_on(ground.inventory.list(&name(topic))).unwrap().unwrap();
+    fixture.rest.unload(topic);
+    let (list, last) = fixture.runtime.block_on(fixture.inventory.list(&name(topic))).unwrap().unwrap();
     let row = trimtab_targets::pulsar::Row::new(&list.ledgers, &last);
     let first = row.after(Position { ledger: -1, entry: -1 }).unwrap();
     let second = row.after(first).unwrap();
-    done(ground.consume(topic, "s", second));
+    expect_done(fixture.consume(topic, "s", second));
     let drained = java.run(&format!("drain persistent://{topic} s")).unwrap();
     let left: Vec<u32> = drained.split_whitespace().map(|number| number.parse().unwrap()).collect();
-    // Five messages an entry, or fewer where the client was slow: what is left is whole entries from the third on.
+    // An entry holds 5 messages, or fewer if the client was slow. Whole entries remain, starting with the third.
     assert_eq!(left, (30 - u32::try_from(left.len()).unwrap()..30).collect::<Vec<_>>());
     assert!(!left.is_empty() && left.len() < 30, "{left:?}");
 }
 
-/// A message in several entries: all of it, or nothing.
-fn chunks(ground: &Ground) {
+/// A chunked message spans several entries, and is acknowledged completely or not at all.
+fn chunked_messages_are_not_split(fixture: &Fixture) {
     let topic = "acme/b/chunks";
-    ground.topic(topic, "s", 0);
-    let mut producer = ground.rest.producer(topic);
+    fixture.create_topic(topic, "s", 0);
+    let mut producer = fixture.rest.producer(topic);
     let plain: Vec<Position> = (0..3).map(|_| producer.send()).collect();
     let mut between = Vec::new();
     let chunks = producer.send_chunks("one", 4, |producer| between.push(producer.send()));
     let after = producer.send();
     drop(producer);
-    ground.rest.unload(topic);
-    // The end lies on a chunk, or on a message between two: before the first chunk. On the last chunk: there.
+    fixture.rest.unload(topic);
+    // A target on or between the earlier chunks moves back to before the first chunk. The last chunk is a valid target.
     for (up_to, end) in [(chunks[1], plain[2]), (between[0], plain[2]), (between[2], plain[2]), (chunks[0], plain[2])] {
         let subscription = format!("s-{}-{}", up_to.ledger, up_to.entry);
-        ground.rest.subscribe(topic, &subscription);
-        ground.rest.unload(topic);
-        let acted = done(ground.consume(topic, &subscription, up_to));
-        assert_eq!((acted.up_to, acted.now), (Some(end), Some(end)), "{up_to}");
-        assert!(acted.notes.iter().any(|note| note.contains("inside a chunked message")), "{acted:?}");
+        fixture.rest.subscribe(topic, &subscription);
+        fixture.rest.unload(topic);
+        let result = expect_done(fixture.consume(topic, &subscription, up_to));
+        assert_eq!((result.up_to, result.now), (Some(end), Some(end)), "{up_to}");
+        assert!(result.notes.iter().any(|note| note.contains("inside a chunked message")), "{result:?}");
     }
-    let acted = done(ground.consume(topic, "s", chunks[3]));
-    assert_eq!((acted.up_to, acted.now, acted.notes.len()), (Some(chunks[3]), Some(chunks[3]), 0));
-    assert_eq!(ground.rest.owed(topic, "s"), [after]);
-    // Nothing before it that could be acknowledged.
+    let result = expect_done(fixture.consume(topic, "s", chunks[3]));
+    assert_eq!((result.up_to, result.now, result.notes.len()), (Some(chunks[3]), Some(chunks[3]), 0));
+    assert_eq!(fixture.rest.backlog(topic, "s"), [after]);
+    // No entry precedes the chunked message, so nothing can be acknowledged.
     let topic = "acme/b/all-chunks";
-    ground.topic(topic, "s", 0);
-    let mut producer = ground.rest.producer(topic);
+    fixture.create_topic(topic, "s", 0);
+    let mut producer = fixture.rest.producer(topic);
     let chunks = producer.send_chunks("two", 3, |_| {});
     drop(producer);
-    ground.rest.unload(topic);
-    let skip = skipped(ground.consume(topic, "s", chunks[1]));
+    fixture.rest.unload(topic);
+    let skip = expect_skipped(fixture.consume(topic, "s", chunks[1]));
     assert!(matches!(skip, Skip::NoSuchEntry(_)), "{skip:?}");
-    assert_eq!(ground.rest.owed(topic, "s"), chunks);
+    assert_eq!(fixture.rest.backlog(topic, "s"), chunks);
 }
 
-fn transactions(ground: &Ground, java: &mut JavaClient) {
-    // Messages of an open transaction cannot be delivered yet, so they are not acknowledged either, nor what lies behind them.
+fn open_transactions_limit_the_target(fixture: &Fixture, java: &mut JavaClient) {
+    // Messages of an open transaction cannot be delivered yet, so neither they nor later messages are acknowledged.
     let topic = "acme/b/open-txn";
-    let before = ground.topic(topic, "s", 5);
+    let before = fixture.create_topic(topic, "s", 5);
     java.run(&format!("txn-produce persistent://{topic} 3 open")).unwrap();
-    let after = ground.produce(topic, 8);
-    let skip = skipped(ground.consume(topic, "s", after[0]));
+    let after = fixture.produce(topic, 8);
+    let skip = expect_skipped(fixture.consume(topic, "s", after[0]));
     assert!(matches!(&skip, Skip::NoSuchEntry(why) if why.contains("delivered now")), "{skip:?}");
-    let acted = done(ground.consume(topic, "s", before[4]));
-    assert_eq!(acted.now, Some(before[4]));
-    ground.rest.unload(topic);
+    let result = expect_done(fixture.consume(topic, "s", before[4]));
+    assert_eq!(result.now, Some(before[4]));
+    fixture.rest.unload(topic);
 
-    // One that is over leaves a marker at the end of the ledger, which nobody is owed.
+    // A finished transaction leaves a marker at the end of the ledger, which is never delivered.
     let topic = "acme/b/aborted-txn";
-    let before = ground.topic(topic, "s", 5);
+    let before = fixture.create_topic(topic, "s", 5);
     java.run(&format!("txn-produce persistent://{topic} 2 abort")).unwrap();
-    ground.rest.unload(topic);
-    let (list, last) = ground.runtime.block_on(ground.inventory.list(&name(topic))).unwrap().unwrap();
+    fixture.rest.unload(topic);
+    let (list, last) = fixture.runtime.block_on(fixture.inventory.list(&name(topic))).unwrap().unwrap();
     let row = trimtab_targets::pulsar::Row::new(&list.ledgers, &last);
     let mut end = before[4];
     while let Some(next) = row.after(end).filter(|next| row.place(*next) == trimtab_targets::pulsar::Place::Entry) {
         end = next;
     }
     assert!(end > before[4]);
-    let acted = done(ground.consume(topic, "s", end));
-    assert_eq!(acted.now, Some(end));
-    let next = ground.produce(topic, 1);
-    assert_eq!(ground.rest.owed(topic, "s"), next);
+    let result = expect_done(fixture.consume(topic, "s", end));
+    assert_eq!(result.now, Some(end));
+    let next = fixture.produce(topic, 1);
+    assert_eq!(fixture.rest.backlog(topic, "s"), next);
 
-    // Acknowledged in a transaction that is still open: passed over, and the transaction can end either way.
+    // The cursor passes entries that an open transaction has acknowledged, after an earlier commit or abort.
     for (topic, how) in [("acme/b/ack-commit", "commit"), ("acme/b/ack-abort", "abort")] {
-        let entries = ground.topic(topic, "s", 15);
+        let entries = fixture.create_topic(topic, "s", 15);
         java.run(&format!("txn-ack persistent://{topic} s 3 {how}")).unwrap();
         java.run(&format!("txn-ack persistent://{topic} s 2 open")).unwrap();
-        ground.rest.stored(topic);
-        let acted = done(ground.consume(topic, "s", entries[9]));
-        assert_eq!(acted.now, Some(entries[9]), "{how}: {acted:?}");
-        let owed = ground.rest.owed(topic, "s");
+        fixture.rest.await_stored_acks(topic);
+        let result = expect_done(fixture.consume(topic, "s", entries[9]));
+        assert_eq!(result.now, Some(entries[9]), "{how}: {result:?}");
+        let owed = fixture.rest.backlog(topic, "s");
         assert_eq!(owed, &entries[10..], "{how}");
     }
 }
 
-/// With the default load manager, a look-up that makes a broker take a bundle loads every topic of it.
-fn the_neighbours_stay_closed(ground: &Ground, java: &mut JavaClient) {
+/// With the default load manager, a lookup that assigns a bundle to a broker loads every topic of the bundle.
+fn other_topics_of_the_bundle_stay_unloaded(fixture: &Fixture, java: &mut JavaClient) {
     // The broker's own clients reconnect to system topics, which preloads their bundles. Use another bundle.
-    let system = ["acme/e/__change_events", "acme/e/__transaction_buffer_snapshot"].map(|t| ground.rest.bundle(t));
+    let system = ["acme/e/__change_events", "acme/e/__transaction_buffer_snapshot"].map(|t| fixture.rest.bundle(t));
     let names = || (0..1000).map(|i| format!("acme/e/neighbour-{i}"));
-    let bundle = names().map(|topic| ground.rest.bundle(&topic)).find(|bundle| !system.contains(bundle)).unwrap();
-    let topics: Vec<String> = names().filter(|topic| ground.rest.bundle(topic) == bundle).take(8).collect();
-    let entries: Vec<Vec<Position>> = topics.iter().map(|topic| ground.topic(topic, "s", 15)).collect();
-    ground.rest.call("PUT", &format!("admin/v2/namespaces/acme/e/{bundle}/unload"), None);
-    let before: Vec<String> = topics.iter().map(|topic| written(java, &name(topic).path())).collect();
-    done(ground.consume(&topics[0], "s", entries[0][9]));
+    let bundle = names().map(|topic| fixture.rest.bundle(&topic)).find(|bundle| !system.contains(bundle)).unwrap();
+    let topics: Vec<String> = names().filter(|topic| fixture.rest.bundle(topic) == bundle).take(8).collect();
+    let entries: Vec<Vec<Position>> = topics.iter().map(|topic| fixture.create_topic(topic, "s", 15)).collect();
+    fixture.rest.call("PUT", &format!("admin/v2/namespaces/acme/e/{bundle}/unload"), None);
+    let before: Vec<String> = topics.iter().map(|topic| last_write_zxid(java, &name(topic).path())).collect();
+    expect_done(fixture.consume(&topics[0], "s", entries[0][9]));
     for (topic, before) in topics.iter().zip(&before).skip(1) {
-        assert_eq!(&written(java, &name(topic).path()), before, "{topic} was loaded");
+        assert_eq!(&last_write_zxid(java, &name(topic).path()), before, "{topic} was loaded");
     }
 }
 
-/// A topic that others use is not closed, and its cursor's node shows it later.
-fn loaded_topics(ground: &Ground) {
+/// A topic that is in use is not unloaded, so its cursor node shows the new position only later.
+fn topic_in_use_stays_loaded(fixture: &Fixture) {
     let topic = "acme/p/loaded";
-    let entries = ground.topic(topic, "s", 35);
-    let producer = ground.rest.producer(topic);
+    let entries = fixture.create_topic(topic, "s", 35);
+    let producer = fixture.rest.producer(topic);
     let mut other = {
-        ground.rest.subscribe(topic, "other");
-        ground.rest.consumer(topic, "other", SubType::Shared).unwrap()
+        fixture.rest.subscribe(topic, "other");
+        fixture.rest.consumer(topic, "other", SubType::Shared).unwrap()
     };
-    let subscriber = ground.subscriber(topic, "s");
+    let subscriber = fixture.subscriber(topic, "s");
     assert!(subscriber.loaded);
     let job = Consume { subscriber, up_to: entries[19], trim: Trim::Nothing };
-    let acted = done(ground.runtime.block_on(ground.subscriptions.consume(&job, &Hook::none(), &permit())));
-    assert!(acted.pending && !acted.unloaded && acted.now == Some(entries[19]), "{acted:?}");
+    let result = expect_done(fixture.runtime.block_on(fixture.subscriptions.consume(&job, &Hook::none(), &permit())));
+    assert!(result.pending && !result.unloaded && result.now == Some(entries[19]), "{result:?}");
     assert!(!other.is_closed() && !producer.is_closed());
-    assert_eq!(ground.rest.receive(&mut other), entries);
+    assert_eq!(fixture.rest.receive(&mut other), entries);
     drop((producer, other));
-    ground.rest.unload(topic);
-    assert_eq!(mark_delete(ground, topic, "s"), entries[19]);
-    assert_eq!(ground.rest.owed(topic, "s"), &entries[20..]);
+    fixture.rest.unload(topic);
+    assert_eq!(mark_delete(fixture, topic, "s"), entries[19]);
+    assert_eq!(fixture.rest.backlog(topic, "s"), &entries[20..]);
 }
 
-fn deleted(ground: &Ground) {
+fn only_an_idle_subscription_is_deleted(fixture: &Fixture) {
     let topic = "acme/p/deletion";
-    let entries = ground.topic(topic, "s", 35);
-    ground.rest.subscribe(topic, "kept");
-    let mut consumer = ground.rest.consumer(topic, "kept", SubType::Exclusive).unwrap();
+    let entries = fixture.create_topic(topic, "s", 35);
+    fixture.rest.subscribe(topic, "kept");
+    let mut consumer = fixture.rest.consumer(topic, "kept", SubType::Exclusive).unwrap();
     consumer.acknowledge(AckType::Cumulative, &[entries[24]]);
-    // The first one after a load makes the broker write the cursor's node anew.
-    ground.rest.stored(topic);
+    // The first acknowledgement after a load makes the broker rewrite the cursor node.
+    fixture.rest.await_stored_acks(topic);
     let delete = |hook: &Hook<'_>, subscription: &str, ledgers: Vec<i64>| {
-        let job = Delete { subscriber: ground.subscriber(topic, subscription), trim: Trim::These(ledgers) };
-        ground.runtime.block_on(ground.subscriptions.delete(&job, hook, &permit()))
+        let job = Delete { subscriber: fixture.subscriber(topic, subscription), trim: Trim::These(ledgers) };
+        fixture.runtime.block_on(fixture.subscriptions.delete(&job, hook, &permit()))
     };
-    // Never by force.
-    let refused = online(delete(&Hook::none(), "kept", Vec::new()));
+    // A subscription with a consumer is never force-deleted.
+    let refused = expect_online(delete(&Hook::none(), "kept", Vec::new()));
     assert_eq!(refused.who[0].consumer_name, "a test's");
     assert!(!consumer.is_closed());
     consumer.close();
-    ground.rest.unload(topic);
+    fixture.rest.unload(topic);
     let freed: BTreeSet<i64> = entries[..20].iter().map(|p| p.ledger).collect();
-    let acted = done(delete(&Hook::none(), "s", freed.iter().copied().collect()));
-    assert!(ground.cursor(topic, "s").is_none() && acted.unloaded && !acted.pending, "{acted:?}");
-    assert!(!ground.ledgers(topic).iter().any(|id| freed.contains(id)));
-    assert_eq!(ground.rest.owed(topic, "kept"), &entries[25..]);
-    // Deleted and made anew at the last moment: that one is left.
-    ground.rest.unload(topic);
-    let rest = ground.rest.clone();
+    let result = expect_done(delete(&Hook::none(), "s", freed.iter().copied().collect()));
+    assert!(fixture.cursor(topic, "s").is_none() && result.unloaded && !result.pending, "{result:?}");
+    assert!(!fixture.ledgers(topic).iter().any(|id| freed.contains(id)));
+    assert_eq!(fixture.rest.backlog(topic, "kept"), &entries[25..]);
+    // A subscription that is deleted and recreated at the last moment is kept.
+    fixture.rest.unload(topic);
+    let rest = fixture.rest.clone();
     let hook = Hook::before(At::Attach, move || {
         rest.unsubscribe(topic, "kept");
         rest.subscribe(topic, "kept");
     });
     assert!(matches!(delete(&hook, "kept", Vec::new()), Ok(Outcome::Skipped(Skip::MadeAnew))));
-    assert!(ground.cursor(topic, "kept").is_some());
+    assert!(fixture.cursor(topic, "kept").is_some());
 }

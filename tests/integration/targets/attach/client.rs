@@ -1,5 +1,5 @@
-//! A Pulsar client that does what a test wants, and no more: a producer that knows which entry each message became, and consumers of
-//! every kind, also ones that do not answer.
+//! A minimal Pulsar client: a producer that returns the entry of each message, and consumers of every subscription
+//! type, which can also stop answering pings.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -57,7 +57,7 @@ struct Flow {
     permits: u32,
 }
 
-/// One command, with the fields that the crate under test leaves out.
+/// A protocol command, including the fields that trimtab's own definition omits.
 #[derive(Clone, PartialEq, Message)]
 struct Command {
     #[prost(int32, required, tag = "1")]
@@ -90,7 +90,7 @@ const PRODUCER: i32 = 5;
 const SEND: i32 = 6;
 const FLOW: i32 = 11;
 
-/// What stands before a message.
+/// The metadata that precedes a message payload.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Metadata {
     #[prost(string, required, tag = "1")]
@@ -112,10 +112,10 @@ pub(crate) struct Metadata {
 /// A connection with one producer or one consumer.
 pub(crate) struct Client {
     stream: Arc<Mutex<TcpStream>>,
-    heard: Receiver<Command>,
+    incoming: Receiver<Command>,
     requests: AtomicU64,
-    /// Cleared, it does not answer probes, as a paused process.
-    answers: Arc<AtomicBool>,
+    /// If false, the client ignores pings, like a paused process.
+    answers_pings: Arc<AtomicBool>,
     sent: u64,
     /// The full topic name and the subscription of a consumer.
     pub(crate) subscribed: Option<(String, String)>,
@@ -128,15 +128,15 @@ impl Client {
         stream.set_nodelay(true).unwrap();
         let mut reader = stream.try_clone().unwrap();
         let stream = Arc::new(Mutex::new(stream));
-        let answers = Arc::new(AtomicBool::new(true));
-        let (sender, heard) = channel();
-        let (writer, answering) = (stream.clone(), answers.clone());
+        let answers_pings = Arc::new(AtomicBool::new(true));
+        let (sender, incoming) = channel();
+        let (writer, answering) = (stream.clone(), answers_pings.clone());
         std::thread::spawn(move || {
             while let Some(command) = read(&mut reader) {
                 match CommandType::try_from(command.kind) {
                     Ok(CommandType::Ping) if answering.load(Ordering::SeqCst) => {
                         let pong = Command { kind: CommandType::Pong as i32, ..Command::default() };
-                        // Its body is empty, but must be there.
+                        // The `pong` field is empty but must be present.
                         write(&writer, &pong, &[0x9a, 0x01, 0x00], &[]);
                     }
                     Ok(CommandType::Ping) => {}
@@ -148,7 +148,8 @@ impl Client {
                 }
             }
         });
-        let mut client = Client { stream, heard, requests: AtomicU64::new(0), answers, sent: 0, subscribed: None };
+        let mut client =
+            Client { stream, incoming, requests: AtomicU64::new(0), answers_pings, sent: 0, subscribed: None };
         let connect = CommandConnect {
             client_version: "test".to_owned(),
             auth_data: token.map(|token| token.as_bytes().to_vec()),
@@ -156,21 +157,24 @@ impl Client {
             auth_method_name: token.map(|_| "token".to_owned()),
             proxy_to_broker_url: None,
         };
-        client.tell(Command { kind: CommandType::Connect as i32, connect: Some(connect), ..Command::default() }, &[]);
-        let greeting = client.hear().expect("a greeting");
+        client.send_command(
+            Command { kind: CommandType::Connect as i32, connect: Some(connect), ..Command::default() },
+            &[],
+        );
+        let greeting = client.next_command().expect("a CONNECTED response");
         assert_eq!(greeting.kind, CommandType::Connected as i32, "{greeting:?}");
         client
     }
 
-    /// From now on, probes are not answered.
+    /// Stops answering pings.
     pub(crate) fn freeze(&self) {
-        self.answers.store(false, Ordering::SeqCst);
+        self.answers_pings.store(false, Ordering::SeqCst);
     }
 
     /// Whether the broker has closed the connection.
     pub(crate) fn is_closed(&self) -> bool {
         loop {
-            match self.heard.try_recv() {
+            match self.incoming.try_recv() {
                 Ok(_) => {}
                 Err(std::sync::mpsc::TryRecvError::Empty) => return false,
                 Err(std::sync::mpsc::TryRecvError::Disconnected) => return true,
@@ -178,22 +182,22 @@ impl Client {
         }
     }
 
-    fn tell(&mut self, command: Command, payload: &[u8]) {
+    fn send_command(&mut self, command: Command, payload: &[u8]) {
         write(&self.stream, &command, &[], payload);
     }
 
-    fn request(&self) -> u64 {
+    fn next_request_id(&self) -> u64 {
         self.requests.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    fn hear(&mut self) -> Option<Command> {
-        self.heard.recv_timeout(LIMIT).ok()
+    fn next_command(&mut self) -> Option<Command> {
+        self.incoming.recv_timeout(LIMIT).ok()
     }
 
     /// Waits for the answer to a request.
-    fn answer(&mut self, request: u64) -> Result<(), String> {
+    fn await_response(&mut self, request: u64) -> Result<(), String> {
         loop {
-            let command = self.hear().ok_or("no answer")?;
+            let command = self.next_command().ok_or("no answer")?;
             if command.success.as_ref().is_some_and(|success| success.request_id == request) {
                 return Ok(());
             }
@@ -203,22 +207,22 @@ impl Client {
         }
     }
 
-    /// A producer of a topic.
+    /// Connects and creates a producer for `topic`.
     pub(crate) fn producer(service: &str, token: Option<&str>, topic: &str) -> Client {
         let mut client = Client::connect(service, token);
-        let producer = Producer { topic: topic.to_owned(), producer_id: 1, request_id: client.request() };
-        client.tell(Command { kind: PRODUCER, producer: Some(producer), ..Command::default() }, &[]);
-        let made = client.hear().expect("a producer");
-        assert!(made.error.is_none(), "{made:?}");
+        let producer = Producer { topic: topic.to_owned(), producer_id: 1, request_id: client.next_request_id() };
+        client.send_command(Command { kind: PRODUCER, producer: Some(producer), ..Command::default() }, &[]);
+        let response = client.next_command().expect("a response to PRODUCER");
+        assert!(response.error.is_none(), "{response:?}");
         client
     }
 
-    /// Sends one message, numbered in its body; its entry.
+    /// Sends one message with its sequence number as the body, and returns its entry.
     pub(crate) fn send(&mut self) -> Position {
         self.send_as(Metadata::default())
     }
 
-    /// Sends one message in chunks, with `between` called after each but the last; its entries.
+    /// Sends one chunked message and returns its entries. Calls `between` after each chunk except the last.
     pub(crate) fn send_chunks(
         &mut self,
         uuid: &str,
@@ -252,17 +256,17 @@ impl Client {
         metadata.encode(&mut payload).unwrap();
         payload.extend_from_slice(format!("{sequence_id:<10}").as_bytes());
         let send = Send { producer_id: 1, sequence_id, num_messages: None, is_chunk };
-        self.tell(Command { kind: SEND, send: Some(send), ..Command::default() }, &payload);
+        self.send_command(Command { kind: SEND, send: Some(send), ..Command::default() }, &payload);
         loop {
-            let heard = self.hear().expect("a receipt");
-            assert!(heard.error.is_none(), "{heard:?}");
-            if let Some(id) = heard.receipt.and_then(|receipt| receipt.message_id) {
-                return place(&id);
+            let incoming = self.next_command().expect("a receipt");
+            assert!(incoming.error.is_none(), "{incoming:?}");
+            if let Some(id) = incoming.receipt.and_then(|receipt| receipt.message_id) {
+                return position_of(&id);
             }
         }
     }
 
-    /// A consumer of an existing subscription.
+    /// Connects and subscribes to an existing subscription.
     pub(crate) fn subscribe(
         service: &str,
         token: Option<&str>,
@@ -276,35 +280,36 @@ impl Client {
         Ok(client)
     }
 
-    /// The same, on this connection.
+    /// Subscribes on this connection.
     pub(crate) fn try_subscribe(&mut self, topic: &str, subscription: &str, kind: SubType) -> Result<(), String> {
-        let request_id = self.request();
+        let request_id = self.next_request_id();
         let subscribe = CommandSubscribe {
             topic: topic.to_owned(),
             subscription: subscription.to_owned(),
             sub_type: kind as i32,
-            // A number that failed once is not taken again.
+            // A consumer id cannot be reused after a failed attempt.
             consumer_id: request_id,
             request_id,
             consumer_name: Some("a test's".to_owned()),
             initial_position: Some(1),
             ..CommandSubscribe::default()
         };
-        self.tell(
+        self.send_command(
             Command { kind: CommandType::Subscribe as i32, subscribe: Some(subscribe), ..Command::default() },
             &[],
         );
-        self.answer(request_id)
+        self.await_response(request_id)
     }
 
     /// Receives `count` entries on the subscription of this connection's first request.
     pub(crate) fn receive(&mut self, count: usize) -> Vec<Position> {
         let flow = Flow { consumer_id: 1, permits: 1000 };
-        self.tell(Command { kind: FLOW, flow: Some(flow), ..Command::default() }, &[]);
+        self.send_command(Command { kind: FLOW, flow: Some(flow), ..Command::default() }, &[]);
         let mut entries = Vec::new();
         while entries.len() < count {
-            let command = self.hear().unwrap_or_else(|| panic!("expected {count} entries, received {entries:?}"));
-            entries.extend(command.message.and_then(|message| message.message_id).as_ref().map(place));
+            let command =
+                self.next_command().unwrap_or_else(|| panic!("expected {count} entries, received {entries:?}"));
+            entries.extend(command.message.and_then(|message| message.message_id).as_ref().map(position_of));
         }
         entries
     }
@@ -320,21 +325,21 @@ impl Client {
             consumer_id: 1,
             ack_type: how as i32,
             message_id: message_id.collect(),
-            request_id: Some(self.request()),
+            request_id: Some(self.next_request_id()),
         };
-        self.tell(Command { kind: CommandType::Ack as i32, ack: Some(ack), ..Command::default() }, &[]);
-        while self.hear().expect("an answer").kind != CommandType::AckResponse as i32 {}
+        self.send_command(Command { kind: CommandType::Ack as i32, ack: Some(ack), ..Command::default() }, &[]);
+        while self.next_command().expect("an ACK_RESPONSE").kind != CommandType::AckResponse as i32 {}
     }
 
-    /// Disconnects in good order.
+    /// Closes the consumer gracefully.
     pub(crate) fn close(mut self) {
-        let request_id = self.request();
+        let request_id = self.next_request_id();
         let close = CommandCloseConsumer { consumer_id: 1, request_id };
-        self.tell(
+        self.send_command(
             Command { kind: CommandType::CloseConsumer as i32, close_consumer: Some(close), ..Command::default() },
             &[],
         );
-        self.answer(request_id).unwrap();
+        self.await_response(request_id).unwrap();
     }
 }
 
@@ -345,7 +350,7 @@ impl Drop for Client {
     }
 }
 
-fn place(id: &MessageIdData) -> Position {
+fn position_of(id: &MessageIdData) -> Position {
     Position { ledger: id.ledger_id.cast_signed(), entry: id.entry_id.cast_signed() }
 }
 
@@ -357,7 +362,7 @@ fn write(stream: &Mutex<TcpStream>, command: &Command, more: &[u8], payload: &[u
     frame.extend_from_slice(&length(encoded.len()));
     frame.extend_from_slice(&encoded);
     frame.extend_from_slice(payload);
-    // The broker may have closed it; whoever waits for an answer notices.
+    // If the broker has closed the connection, the caller notices when it waits for the response.
     let _ = stream.lock().unwrap().write_all(&frame);
 }
 

@@ -1,12 +1,12 @@
-//! Acts on subscriptions of a real Pulsar: what is acknowledged is exactly what was decided on, and nobody who is connected, or comes
-//! back at any moment, loses anything.
+//! Actions on subscriptions of a real Pulsar cluster. Exactly the decided entries are acknowledged, and a consumer that
+//! is connected, or reconnects at any step, loses nothing.
 
 mod boundaries;
 mod client;
-mod ground;
+mod connection;
+mod fixture;
+mod loaded_cursors;
 mod online;
-mod reach;
-mod story;
+mod scenario;
 mod together;
-mod told;
 mod undo;

@@ -1,29 +1,35 @@
-//! What leaves a cluster as it found it shares one, and happens at once, each in a namespace of its own.
+//! Runs the tests that need no cluster of their own concurrently on one cluster, each in its own namespace.
 
 use std::sync::Arc;
 
 use trimtab_tests::pulsar::PulsarRig;
 use trimtab_tests::together::side_by_side;
 
-use super::ground::cluster;
-use super::{boundaries, online, story, told, undo};
+use super::fixture::cluster;
+use super::{boundaries, expect_online, loaded_cursors, scenario, undo};
 use crate::rig_smoke;
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn acts_on_subscriptions() {
+fn subscription_actions_on_a_shared_cluster() {
     let mut shared = cluster(PulsarRig::builder());
     let rig = &shared;
     side_by_side(vec![
-        ("where acknowledgements end, and of whom".into(), Box::new(|| boundaries::ends_and_identity(rig))),
-        ("names, runs and deletions".into(), Box::new(|| boundaries::names_runs_and_deletions(rig))),
-        ("batches, chunks, transactions".into(), Box::new(|| boundaries::batches_chunks_and_transactions(rig))),
-        ("who is connected or comes back".into(), Box::new(|| online::connected_or_back(rig))),
-        ("who comes back while we are attached".into(), Box::new(|| online::back_while_attached(rig))),
-        ("put back while the data is there".into(), Box::new(|| undo::put_back_while_the_data_is_there(rig))),
-        ("found, announced and moved".into(), Box::new(|| story::found_announced_and_moved(rig))),
-        ("where loaded ones stand".into(), Box::new(|| told::where_loaded_ones_stand(rig))),
-        ("freed, and not put back".into(), Box::new(|| story::freed_and_not_put_back(rig))),
+        ("acknowledgement boundaries and identity".into(), Box::new(|| boundaries::check_boundaries_and_identity(rig))),
+        (
+            "names, individual acknowledgements and deletions".into(),
+            Box::new(|| boundaries::check_names_acks_and_deletions(rig)),
+        ),
+        ("batches, chunks, transactions".into(), Box::new(|| boundaries::check_batches_chunks_and_transactions(rig))),
+        ("connected and reconnecting consumers".into(), Box::new(|| online::check_connected_consumers(rig))),
+        ("reconnect while attached".into(), Box::new(|| online::check_reconnect_while_attached(rig))),
+        ("undo while the data exists".into(), Box::new(|| undo::check_undo(rig))),
+        ("stale subscription life cycle".into(), Box::new(|| scenario::stale_subscription_is_marked_and_moved(rig))),
+        (
+            "positions of loaded cursors".into(),
+            Box::new(|| loaded_cursors::broker_reports_loaded_cursor_positions(rig)),
+        ),
+        ("undo after the data is freed".into(), Box::new(|| scenario::undo_is_refused_after_the_data_is_freed(rig))),
     ]);
     rig_smoke::a_cluster_survives_a_killed_broker(Arc::get_mut(&mut shared).unwrap());
 }

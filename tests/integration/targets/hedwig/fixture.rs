@@ -1,5 +1,5 @@
-//! The captured tree of a real region (`data/hedwig`), read from the file in its own order and in scan order: every subscriber is seen as it
-//! is, and gets the verdict that was worked out by hand.
+//! The captured metadata of a real region (`data/hedwig`), read in file order and in scan order. Each subscriber must
+//! have the state and the verdict in `expected.jsonl`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,12 +28,12 @@ fn expected() -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-async fn logs(path: &Path, settings: Settings) -> Vec<SubscriberCandidate> {
+async fn scan_snapshot(path: &Path, settings: Settings) -> Vec<SubscriberCandidate> {
     scan(&HedwigSnapshot::open(path, settings).unwrap()).await
 }
 
-/// Thirty days, by the stored times alone.
-fn decided(logs: &[SubscriberCandidate]) -> BTreeMap<(String, String), Decision> {
+/// Decides with a 30-day rule that trusts the stored times.
+fn decide_all(logs: &[SubscriberCandidate]) -> BTreeMap<(String, String), Decision> {
     let rule = Rule {
         name: "month".to_owned(),
         stale_after_s: Some(30 * 86_400),
@@ -55,8 +55,8 @@ fn decided(logs: &[SubscriberCandidate]) -> BTreeMap<(String, String), Decision>
 }
 
 #[tokio::test]
-async fn every_subscriber_is_seen_as_it_is() {
-    let logs = logs(&data("metadata-small.jsonl.gz"), settings()).await;
+async fn scan_reports_the_state_of_every_subscriber() {
+    let logs = scan_snapshot(&data("metadata-small.jsonl.gz"), settings()).await;
     let seen = |row: &Value, name: &str| {
         let log = logs.iter().find(|log| log.subject == format!("hedwig://local/{}", row["topic"].as_str().unwrap()));
         let log = log.unwrap_or_else(|| panic!("no topic {}", row["topic"]));
@@ -81,34 +81,34 @@ async fn every_subscriber_is_seen_as_it_is() {
         assert_eq!(bound, row["bound"].as_u64().unwrap_or(0), "{row}");
     }
     let count: usize = logs.iter().map(|log| log.subscribers.len()).sum();
-    assert_eq!(count, expected.len(), "nobody else");
+    assert_eq!(count, expected.len(), "the scan found unexpected subscribers");
 }
 
 #[tokio::test]
 async fn every_subscriber_gets_its_verdict() {
-    let decided = decided(&logs(&data("metadata-small.jsonl.gz"), settings()).await);
+    let decisions = decide_all(&scan_snapshot(&data("metadata-small.jsonl.gz"), settings()).await);
     let mut freed = BTreeMap::<String, Vec<i64>>::new();
     for row in expected() {
         let (topic, name) = (row["topic"].as_str().unwrap().to_owned(), row["subscriber"].as_str().unwrap().to_owned());
-        let decision = &decided[&(topic.clone(), name.clone())];
+        let decision = &decisions[&(topic.clone(), name.clone())];
         let why = &decision.reasons[0];
         match row["kept"].as_str() {
             None => {
                 let consume = decision.consume.as_ref().unwrap_or_else(|| panic!("{row} {decision:#?}"));
                 assert_eq!((decision.verdict.name(), Some(consume.to.entry)), ("consume", row["to"].as_i64()), "{row}");
-                // What goes when several have moved is counted once.
+                // Ledgers that are freed only after several subscribers move are counted once.
                 freed.entry(topic).or_default().extend(&decision.ledgers);
             }
             Some(kept) => {
                 assert!(!decision.verdict.acts() && decision.ledgers.is_empty(), "{row} {decision:#?}");
-                let says = format!("{} {}", why.rule, why.says);
+                let message = format!("{} {}", why.rule, why.message);
                 let wanted = match kept {
                     "recent" => "activity idle for",
                     "hub-subscriber" => "protected the subscriber belongs to the system itself",
                     "unreadable" => "unknown cannot read the topic's ledger ranges",
                     other => other,
                 };
-                assert!(says.contains(wanted), "{row} {says}");
+                assert!(message.contains(wanted), "{row} {message}");
             }
         }
     }
@@ -119,12 +119,12 @@ async fn every_subscriber_gets_its_verdict() {
 }
 
 #[tokio::test]
-async fn a_region_that_is_gone_for_good_can_be_named() {
+async fn subscriber_of_a_region_declared_gone_is_consumed() {
     let gone = Settings { gone_regions: ["__gone".to_owned()].into(), ..settings() };
-    let decided = decided(&logs(&data("metadata-small.jsonl.gz"), gone).await);
-    let one = &decided[&("t16-gone-region".to_owned(), "__gone".to_owned())];
+    let decisions = decide_all(&scan_snapshot(&data("metadata-small.jsonl.gz"), gone).await);
+    let one = &decisions[&("t16-gone-region".to_owned(), "__gone".to_owned())];
     assert_eq!((one.verdict.name(), one.consume.as_ref().unwrap().to.entry), ("consume", 100));
-    assert!(!decided[&("t15-hub-sub".to_owned(), "__remote".to_owned())].verdict.acts());
+    assert!(!decisions[&("t15-hub-sub".to_owned(), "__remote".to_owned())].verdict.acts());
 }
 
 fn lines() -> Vec<Value> {
@@ -134,14 +134,14 @@ fn lines() -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn file_of(folder: &Path, lines: &[Value]) -> PathBuf {
+fn write_snapshot(folder: &Path, lines: &[Value]) -> PathBuf {
     let path = folder.join(format!("{}.jsonl", uuid::Uuid::new_v4()));
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
     std::fs::write(&path, text).unwrap();
     path
 }
 
-/// What a scan of a file yields: what it found, and what was wrong.
+/// Scans a file and returns the subjects and the problems.
 async fn read(path: &Path) -> Result<(Vec<String>, Vec<String>), String> {
     let snapshot = HedwigSnapshot::open(path, settings()).map_err(|e| e.to_string())?;
     let scope = Scope::default();
@@ -158,62 +158,72 @@ async fn read(path: &Path) -> Result<(Vec<String>, Vec<String>), String> {
 }
 
 #[tokio::test]
-async fn any_order_of_lines_yields_the_same() {
+async fn line_order_does_not_change_the_scan() {
     let folder = tempfile::tempdir().unwrap();
     let mut lines = lines();
     let (found, problems) = read(&data("metadata-small.jsonl.gz")).await.unwrap();
     assert!(found.is_sorted() && problems.is_empty(), "{problems:?}");
     assert_eq!(found.len(), 21);
     lines.reverse();
-    let path = file_of(folder.path(), &lines);
+    let path = write_snapshot(folder.path(), &lines);
     assert_eq!(read(&path).await.unwrap(), (found, vec![]));
-    assert_eq!(logs(&path, settings()).await, logs(&data("metadata-small.jsonl.gz"), settings()).await);
+    assert_eq!(
+        scan_snapshot(&path, settings()).await,
+        scan_snapshot(&data("metadata-small.jsonl.gz"), settings()).await
+    );
 }
 
 #[tokio::test]
-async fn what_is_missing_is_said_and_frees_nothing() {
+async fn missing_nodes_are_reported_and_free_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let all = lines();
     let without = |gone: &dyn Fn(&str) -> bool| {
         let kept: Vec<Value> = all.iter().filter(|line| !gone(line["path"].as_str().unwrap())).cloned().collect();
-        file_of(folder.path(), &kept)
+        write_snapshot(folder.path(), &kept)
     };
     let topics = "/hedwig/local/topics";
-    // A subscriber: whoever is missing may stand before everybody else.
+    // A subscriber is missing. It could be the one that is furthest behind.
     let path = without(&|path| path == format!("{topics}/t06-pinned/subscribers/slow"));
     let (found, problems) = read(&path).await.unwrap();
     assert!(!found.iter().any(|subject| subject.ends_with("t06-pinned")));
-    assert!(problems.len() == 1 && problems[0].contains("subscriber count mismatch for t06-pinned: the snapshot has 1,"), "{problems:?}");
-    // The node that says how many there are.
+    assert!(
+        problems.len() == 1 && problems[0].contains("subscriber count mismatch for t06-pinned: the snapshot has 1,"),
+        "{problems:?}"
+    );
+    // The parent node, which holds the subscriber count, is missing.
     let path = without(&|path| path == format!("{topics}/t06-pinned/subscribers"));
     let (found, problems) = read(&path).await.unwrap();
     assert!(!found.iter().any(|subject| subject.ends_with("t06-pinned")) && problems.len() == 1, "{problems:?}");
-    // A whole topic.
+    // A whole topic is missing.
     let path = without(&|path| path.starts_with(&format!("{topics}/t06-pinned")));
     let (_, problems) = read(&path).await.unwrap();
-    assert!(problems.len() == 1 && problems[0].contains("child count mismatch for /hedwig/local/topics: the snapshot has 21,"), "{problems:?}");
-    // The hosts: nobody knows which hub lives.
+    assert!(
+        problems.len() == 1
+            && problems[0].contains("child count mismatch for /hedwig/local/topics: the snapshot has 21,"),
+        "{problems:?}"
+    );
+    // The hosts are missing, so the liveness of the hubs is unknown.
     let path = without(&|path| path.starts_with("/hedwig/local/hosts"));
-    let logs = logs(&path, settings()).await;
+    let logs = scan_snapshot(&path, settings()).await;
     let owners = logs.iter().filter_map(|log| match &log.log {
         Log::Hedwig(topic) => topic.hub.unknown(),
         Log::Pulsar(_) | Log::JetStream(_) => None,
     });
     assert_eq!(owners.count(), 5);
-    // Everything.
+    // The whole region is missing.
     let path = without(&|path| path.starts_with("/hedwig"));
     let (found, problems) = read(&path).await.unwrap();
     assert!(found.is_empty() && problems[0].contains("check zk_prefix and region"), "{problems:?}");
 }
 
 #[tokio::test]
-async fn another_layout_is_refused() {
+async fn unsupported_layout_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let mut lines = lines();
     let layout = lines.iter_mut().find(|line| line["path"].as_str().unwrap().ends_with("/LAYOUT")).unwrap();
     let other = "managerImpl: \"org.apache.hedwig.server.meta.MsMetadataManagerFactory\"\nmanagerVersion: 1\n";
     layout["data"] = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, other).into();
-    let error = read(&file_of(folder.path(), &lines)).await.unwrap_err();
+    let error = read(&write_snapshot(folder.path(), &lines)).await.unwrap_err();
     assert!(error.contains("MsMetadataManagerFactory"), "{error}");
 }
 
@@ -221,7 +231,9 @@ async fn another_layout_is_refused() {
 async fn one_topic_can_be_observed() {
     let snapshot = HedwigSnapshot::open(&data("metadata-small.jsonl.gz"), settings()).unwrap();
     let subject = "hedwig://local/ns/t18-slash?subscription=idle";
-    let Some(Candidate::Subscriber(log)) = snapshot.observe(subject).await.unwrap() else { panic!("nothing") };
+    let Some(Candidate::Subscriber(log)) = snapshot.observe(subject).await.unwrap() else {
+        panic!("the topic was not found")
+    };
     assert_eq!((log.subject.as_str(), log.subscribers.len()), ("hedwig://local/ns/t18-slash", 1));
     assert!(matches!(log.subscribers[0].progress, Evidence::Present(_)));
     assert!(snapshot.observe("hedwig://local/ns").await.unwrap().is_none());

@@ -1,10 +1,10 @@
-//! Hedwig: the formats against what real hubs wrote and sent, the inventory, and acts on real hubs.
+//! Hedwig: the formats, checked against recordings of real hubs, the inventory, and actions on real hubs.
 
-mod acts;
+mod actions;
 mod fixture;
 mod hubs;
 mod region;
+mod scenario;
 mod steps;
-mod story;
 mod together;
 mod wire;

@@ -1,4 +1,4 @@
-//! What the tests on real hubs share: a region, our inventory and act on it, and Hedwig's own client beside them.
+//! Shared by the tests on real hubs: trimtab's inventory and action for a region, and proxies in front of the hubs.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -25,15 +25,15 @@ pub(crate) async fn zk(address: &str) -> Zk {
     Zk::connect(Connection::parse(&format!("zk://{address}")).unwrap(), ZkOptions::default(), pace).await.unwrap()
 }
 
-/// Our side of a region.
-pub(crate) struct Ours {
+/// trimtab's inventory and action for one region.
+pub(crate) struct Target {
     pub(crate) inventory: Arc<HedwigInventory>,
     pub(crate) act: HedwigAct,
     pub(crate) permit: Permit,
 }
 
-/// Times that a test can wait for.
-pub(crate) fn quick() -> ActOptions {
+/// Action options with short waits.
+pub(crate) fn fast_options() -> ActOptions {
     ActOptions {
         settle: Duration::from_millis(300),
         first_delivery: Duration::from_secs(5),
@@ -43,26 +43,31 @@ pub(crate) fn quick() -> ActOptions {
     }
 }
 
-impl Ours {
-    pub(crate) async fn at(rig: &HedwigRig) -> Ours {
-        Ours::with(rig, settings(), HubOptions::default(), quick()).await
+impl Target {
+    pub(crate) async fn connect(rig: &HedwigRig) -> Target {
+        Target::connect_with(rig, settings(), HubOptions::default(), fast_options()).await
     }
 
-    pub(crate) async fn with(rig: &HedwigRig, settings: Settings, hubs: HubOptions, options: ActOptions) -> Ours {
-        Ours::of(zk(&rig.zk()).await, settings, hubs, options)
+    pub(crate) async fn connect_with(
+        rig: &HedwigRig,
+        settings: Settings,
+        hubs: HubOptions,
+        options: ActOptions,
+    ) -> Target {
+        Target::new(zk(&rig.zk()).await, settings, hubs, options)
     }
 
-    fn of(zk: Zk, settings: Settings, hubs: HubOptions, options: ActOptions) -> Ours {
+    fn new(zk: Zk, settings: Settings, hubs: HubOptions, options: ActOptions) -> Target {
         let inventory = Arc::new(HedwigInventory::new(zk, settings));
         let act = HedwigAct::new(Hubs::new(hubs).unwrap(), inventory.clone(), options).unwrap();
-        Ours { inventory, act, permit: Permit::for_mode(Mode::Apply).unwrap() }
+        Target { inventory, act, permit: Permit::for_mode(Mode::Apply).unwrap() }
     }
 
     pub(crate) async fn topic(&self, name: &str) -> Topic {
         self.inventory.look(name).await.unwrap().unwrap_or_else(|| panic!("no topic {name}"))
     }
 
-    /// Consumes as a subscriber, on what is seen now, up to the end of the last closed range or `up_to`.
+    /// Observes the topic and moves the subscriber to `up_to`, or to the end of the last closed range.
     pub(crate) async fn consume(&self, topic: &str, subscriber: &str, up_to: Option<u64>) -> (Outcome, Visit) {
         self.try_consume(topic, subscriber, up_to).await.unwrap_or_else(|e| panic!("{topic} {subscriber}: {e}"))
     }
@@ -74,20 +79,20 @@ impl Ours {
         up_to: Option<u64>,
     ) -> Result<(Outcome, Visit), TargetError> {
         let seen = self.topic(topic).await;
-        let what = decided(&seen, subscriber, up_to);
-        self.act.carry_out(&what, &self.permit).await
+        let planned = planned_move(&seen, subscriber, up_to);
+        self.act.carry_out(&planned, &self.permit).await
     }
 }
 
-/// Our side, with ZooKeeper at another address: a proxy's.
-pub(crate) async fn ours_through(address: &str, hubs: HubOptions, options: ActOptions) -> Ours {
+/// Connects through a ZooKeeper proxy at `address`.
+pub(crate) async fn target_through_proxy(address: &str, hubs: HubOptions, options: ActOptions) -> Target {
     let pace = Arc::new(Pace::new(0.0).unwrap());
     let one = ZkOptions { sessions: 1, ..ZkOptions::default() };
     let connection = Connection::parse(&format!("zk://{address}")).unwrap();
-    Ours::of(Zk::connect(connection, one, pace).await.unwrap(), settings(), hubs, options)
+    Target::new(Zk::connect(connection, one, pace).await.unwrap(), settings(), hubs, options)
 }
 
-/// What would be decided on what was seen.
+/// The move that a decision on this observation would request.
 pub(crate) fn decided<'a>(topic: &'a Topic, subscriber: &'a str, up_to: Option<u64>) -> Move<'a> {
     let found = topic.subscribers.iter().find(|found| found.id == subscriber);
     let found = found.unwrap_or_else(|| panic!("{} has no subscriber {subscriber}", topic.name));
@@ -122,23 +127,23 @@ fn log(item: &Item) -> &SubscriberCandidate {
     }
 }
 
-/// The type of a request on its way to a hub.
-pub(crate) fn request(frame: Frame<'_>) -> Option<i32> {
+/// The request type, if the frame is a request to a hub.
+pub(crate) fn request_type(frame: Frame<'_>) -> Option<i32> {
     let request = PubSubRequest::decode(frame.body).ok()?;
     request.r#type.filter(|_| frame.from_client)
 }
 
 type Hook = Box<dyn FnMut(Frame<'_>) -> Fate + Send>;
 
-/// Proxies before both hubs, which all show their frames to the same hook.
-pub(crate) struct Watched {
+/// Proxies in front of both hubs, which pass every frame to one hook.
+pub(crate) struct HubProxies {
     pub(crate) options: HubOptions,
     hook: Arc<Mutex<Hook>>,
     _proxies: Vec<FrameProxy>,
 }
 
-impl Watched {
-    pub(crate) fn hubs(rig: &HedwigRig) -> Watched {
+impl HubProxies {
+    pub(crate) fn start(rig: &HedwigRig) -> HubProxies {
         let hook: Arc<Mutex<Hook>> = Arc::new(Mutex::new(Box::new(|_| Fate::Pass)));
         let (mut options, mut proxies) = (HubOptions::default(), Vec::new());
         for hub in [Part::Hub1, Part::Hub2] {
@@ -147,22 +152,22 @@ impl Watched {
             options.addresses.insert(rig.hub_plain(hub), proxy.address().to_owned());
             proxies.push(proxy);
         }
-        Watched { options, hook, _proxies: proxies }
+        HubProxies { options, hook, _proxies: proxies }
     }
 
     pub(crate) fn set(&self, hook: impl FnMut(Frame<'_>) -> Fate + Send + 'static) {
         *self.hook.lock().unwrap() = Box::new(hook);
     }
 
-    /// Everything passes again.
+    /// Removes the hook, so that every frame passes.
     pub(crate) fn unset(&self) {
         self.set(|_| Fate::Pass);
     }
 
-    /// At the first request of a type, once.
-    pub(crate) fn at(&self, kind: i32, action: impl FnOnce() -> Fate + Send + 'static) {
+    /// Runs `action` once, at the first request of this type.
+    pub(crate) fn on_request(&self, kind: i32, action: impl FnOnce() -> Fate + Send + 'static) {
         let mut action = Some(action);
-        self.set(move |frame| match request(frame) {
+        self.set(move |frame| match request_type(frame) {
             Some(found) if found == kind => action.take().map_or(Fate::Pass, |action| action()),
             _ => Fate::Pass,
         });

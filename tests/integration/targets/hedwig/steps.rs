@@ -1,5 +1,5 @@
-//! Something happens between any two steps of an act: the subscriber comes back, takes messages, unsubscribes. Every request that the act
-//! sends, to ZooKeeper and to hubs, is a place where it happens.
+//! The subscriber reconnects, consumes or unsubscribes between any two steps of an action. Every request that the
+//! action sends to ZooKeeper or to a hub counts as a step.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,9 +10,9 @@ use trimtab_tests::eventually;
 use trimtab_tests::frame_proxy::{Fate, Frame, FrameProxy};
 use trimtab_tests::hedwig::{Hands, HedwigRig, Part};
 
-use super::region::{Ours, decided, ours_through, quick};
+use super::region::{Target, fast_options, planned_move, target_through_proxy};
 
-/// Counts the requests of our side, and does something before one of them goes on.
+/// Counts trimtab's requests, and runs a callback before it forwards a chosen one.
 #[derive(Clone, Default)]
 struct Tripwire {
     seen: Arc<AtomicU64>,
@@ -27,7 +27,7 @@ impl Tripwire {
         *self.armed.lock().unwrap() = Some((at, Box::new(action)));
     }
 
-    /// Whether it was stepped on.
+    /// Removes the callback and returns whether it has run.
     fn disarm(&self) -> bool {
         self.armed.lock().unwrap().take().is_none()
     }
@@ -35,7 +35,7 @@ impl Tripwire {
     fn hook(&self) -> impl Fn(Frame<'_>) -> Fate + Send + Sync + 'static {
         let this = self.clone();
         move |frame| {
-            // Pings of a session come when they like.
+            // Session pings arrive at arbitrary times and are not counted.
             let ping = frame.body.len() == 8 && frame.body[4..] == [0, 0, 0, 11];
             if frame.from_client && !ping {
                 let number = this.seen.fetch_add(1, Ordering::SeqCst);
@@ -49,88 +49,98 @@ impl Tripwire {
     }
 }
 
-struct Stage {
-    hands: Arc<Mutex<Hands>>,
-    ours: Ours,
-    wire: Tripwire,
+struct Fixture {
+    client: Arc<Mutex<Hands>>,
+    target: Target,
+    tripwire: Tripwire,
     _proxies: Vec<FrameProxy>,
 }
 
-async fn stage(rig: &HedwigRig) -> Stage {
-    let hands = Arc::new(Mutex::new(rig.hands().unwrap()));
-    let wire = Tripwire::default();
-    let zk = FrameProxy::start(&rig.zk(), wire.hook()).unwrap();
+async fn start_fixture(rig: &HedwigRig) -> Fixture {
+    let client = Arc::new(Mutex::new(rig.hands().unwrap()));
+    let tripwire = Tripwire::default();
+    let zk = FrameProxy::start(&rig.zk(), tripwire.hook()).unwrap();
     // The other client's commands run while the action is attached, and count against its hold.
     let (mut proxies, mut options) = (Vec::new(), HubOptions { hold: eventually::LIMIT, ..HubOptions::default() });
     for hub in [Part::Hub1, Part::Hub2] {
-        let proxy = FrameProxy::start(&rig.hub_plain(hub), wire.hook()).unwrap();
+        let proxy = FrameProxy::start(&rig.hub_plain(hub), tripwire.hook()).unwrap();
         options.addresses.insert(rig.hub_plain(hub), proxy.address().to_owned());
         proxies.push(proxy);
     }
-    let ours = ours_through(zk.address(), options, quick()).await;
+    let target = target_through_proxy(zk.address(), options, fast_options()).await;
     proxies.push(zk);
-    Stage { hands, ours, wire, _proxies: proxies }
+    Fixture { client, target, tripwire, _proxies: proxies }
 }
 
-/// What somebody does in the middle of an act.
+/// What the real subscriber does during an action.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Adversary {
+pub(crate) enum Interference {
     ComesOnline,
     TakesSixty,
     Unsubscribes,
 }
 
-impl Adversary {
-    pub(crate) const ALL: [Adversary; 3] = [Adversary::ComesOnline, Adversary::TakesSixty, Adversary::Unsubscribes];
+impl Interference {
+    pub(crate) const ALL: [Interference; 3] =
+        [Interference::ComesOnline, Interference::TakesSixty, Interference::Unsubscribes];
 }
 
-/// Runs one act with an adversary at its `step`-th request. False when the act was over before.
-async fn played(stage: &Stage, topic: &str, adversary: Adversary, step: u64, held: &mut usize) -> bool {
-    let Stage { hands, ours, wire, .. } = stage;
+/// Runs one action and interferes at request number `step`. Returns false if the action ended before that.
+async fn run_with_interference(
+    fixture: &Fixture,
+    topic: &str,
+    interference: Interference,
+    step: u64,
+    held: &mut usize,
+) -> bool {
+    let Fixture { client, target, tripwire, .. } = fixture;
     {
-        let mut hands = hands.lock().unwrap();
-        hands.prepare(topic, &["idle"]).unwrap();
-        hands.run(&format!("publish {topic} 110")).unwrap();
+        let mut client = client.lock().unwrap();
+        client.prepare(topic, &["idle"]).unwrap();
+        client.run(&format!("publish {topic} 110")).unwrap();
     }
-    let seen = ours.topic(topic).await;
+    let seen = target.topic(topic).await;
     let result: Arc<Mutex<Option<Result<String, String>>>> = Arc::default();
-    let (theirs, said, name) = (hands.clone(), result.clone(), topic.to_owned());
-    wire.arm(step, move || {
-        let command = match adversary {
-            Adversary::ComesOnline => format!("online {name} {name} idle comeback=false mode=attach"),
-            Adversary::TakesSixty => format!("consume {name} idle 60 mode=attach end=110"),
-            Adversary::Unsubscribes => format!("unsubscribe {name} idle"),
+    let (shared_client, client_result, name) = (client.clone(), result.clone(), topic.to_owned());
+    tripwire.arm(step, move || {
+        let command = match interference {
+            Interference::ComesOnline => format!("online {name} {name} idle comeback=false mode=attach"),
+            Interference::TakesSixty => format!("consume {name} idle 60 mode=attach end=110"),
+            Interference::Unsubscribes => format!("unsubscribe {name} idle"),
         };
-        let ran = theirs.lock().unwrap().run(&command);
-        *said.lock().unwrap() = Some(ran.map_err(|e| e.to_string()));
+        let ran = shared_client.lock().unwrap().run(&command);
+        *client_result.lock().unwrap() = Some(ran.map_err(|e| e.to_string()));
     });
-    let (outcome, visit) = ours.act.carry_out(&decided(&seen, "idle", None), &ours.permit).await.unwrap();
-    let stepped = wire.disarm();
-    let said = result.lock().unwrap().take();
-    let mut hands = hands.lock().unwrap();
-    let shown = hands.show(topic).unwrap();
-    let stands = shown.subscribers.get("idle").copied();
-    let context = format!("{adversary:?} at {step}: {outcome:?} {visit:?} they: {said:?} now: {shown:?}");
-    match (&said, adversary) {
-        (None, _) => assert!(!stepped, "{context}"),
-        (Some(Ok(_)), Adversary::ComesOnline) => {
-            let heard = eventually!("deliveries", hands.run(&format!("heard {topic}")).unwrap(), |heard| !heard
-                .contains("first=0"));
-            let first: u64 = heard.split("first=").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
-            // Whoever was let in before us gets everything, and we nothing. Whoever comes after us gets what is left.
+    let (outcome, visit) = target.act.carry_out(&planned_move(&seen, "idle", None), &target.permit).await.unwrap();
+    let triggered = tripwire.disarm();
+    let client_result = result.lock().unwrap().take();
+    let mut client = client.lock().unwrap();
+    let shown = client.show(topic).unwrap();
+    let state = shown.subscribers.get("idle").copied();
+    let context =
+        format!("{interference:?} at {step}: {outcome:?} {visit:?} subscriber: {client_result:?} now: {shown:?}");
+    match (&client_result, interference) {
+        (None, _) => assert!(!triggered, "{context}"),
+        (Some(Ok(_)), Interference::ComesOnline) => {
+            let deliveries =
+                eventually!("deliveries", client.run(&format!("heard {topic}")).unwrap(), |deliveries| !deliveries
+                    .contains("first=0"));
+            let first: u64 = deliveries.split("first=").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
+            // A subscriber that attaches first receives everything. One that attaches after the action receives the
+            // rest.
             match outcome {
-                Outcome::Consumed => assert_eq!((first, stands.unwrap().0), (101, 100), "{context} {heard}"),
-                _ => assert_eq!((first, stands.unwrap().0, stands.unwrap().1), (1, 0, 0), "{context} {heard}"),
+                Outcome::Consumed => assert_eq!((first, state.unwrap().0), (101, 100), "{context} {deliveries}"),
+                _ => assert_eq!((first, state.unwrap().0, state.unwrap().1), (1, 0, 0), "{context} {deliveries}"),
             }
-            hands.run(&format!("release {topic}")).unwrap();
+            client.run(&format!("release {topic}")).unwrap();
         }
-        (Some(Ok(_)), Adversary::TakesSixty) => {
-            // Those sixty were the first ones, or they came after us; then there were not so many left.
+        (Some(Ok(_)), Interference::TakesSixty) => {
+            // Consuming 60 messages can only succeed before the action, because fewer remain after it.
             assert_ne!(outcome, Outcome::Consumed, "{context}");
-            eventually!(context, hands.show(topic).unwrap(), |shown| shown.subscribers["idle"].0 == 60);
+            eventually!(context, client.show(topic).unwrap(), |shown| shown.subscribers["idle"].0 == 60);
         }
-        (Some(Ok(_)), Adversary::Unsubscribes) => assert_eq!(stands, None, "{context}"),
-        // Refused, because we had it; or, after us, because sixty were not left. The hold itself is short.
+        (Some(Ok(_)), Interference::Unsubscribes) => assert_eq!(state, None, "{context}"),
+        // The hub refused because trimtab was attached, which is brief, or fewer than 60 messages were left.
         (Some(Err(why)), _) => {
             *held += 1;
             assert_eq!(outcome, Outcome::Consumed, "{context}");
@@ -138,21 +148,22 @@ async fn played(stage: &Stage, topic: &str, adversary: Adversary, step: u64, hel
             assert!(busy, "{context}");
         }
     }
-    stepped
+    triggered
 }
 
-/// So many go through the steps side by side, each taking every so manieth.
+/// The number of concurrent runs. Each covers every `LANES`-th step.
 pub(crate) const LANES: u64 = 2;
 
-pub(crate) fn at_every_step(rig: &HedwigRig, adversary: Adversary, lane: u64) {
+pub(crate) fn interfere_at_every_step(rig: &HedwigRig, interference: Interference, lane: u64) {
     Runtime::new().unwrap().block_on(async {
-        let stage = stage(rig).await;
+        let fixture = start_fixture(rig).await;
         let (mut step, mut held) = (lane, 0);
-        while played(&stage, &format!("{adversary:?}{step}"), adversary, step, &mut held).await {
+        while run_with_interference(&fixture, &format!("{interference:?}{step}"), interference, step, &mut held).await {
             step += LANES;
             assert!(step < 60);
         }
-        // ZooKeeper: layout, owner and liveness twice, subscriber and ledgers before, during and after; the hub: three requests.
+        // ZooKeeper: layout, owner and liveness twice, and subscriber and ledgers before, during and after. The hub: 3
+        // requests.
         assert!(step > 12, "{step}");
         assert!(held < 5, "{held} of {step}");
     });

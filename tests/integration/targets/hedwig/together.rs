@@ -1,28 +1,31 @@
-//! What leaves a region as it found it shares one, and happens at once, each on topics of its own.
+//! Runs the tests that need no region of their own concurrently in one region, each on its own topics.
 
 use trimtab_tests::hedwig::{HedwigRig, Part};
 use trimtab_tests::together::{self, side_by_side};
 
-use super::{acts, steps};
+use super::{actions, steps};
 
 #[test]
 #[ignore = "needs Hedwig"]
-fn acts_on_a_region_that_works() {
+fn actions_on_a_healthy_region() {
     let rig = &HedwigRig::builder().start().unwrap();
     let mut parts: Vec<together::Part<'_>> = vec![
-        ("who is idle is freed, who is online left alone".into(), Box::new(|| acts::idle_is_freed_online_is_not(rig))),
-        ("what was decided is never overstepped".into(), Box::new(|| acts::never_overstepped(rig))),
-        ("doubt keeps".into(), Box::new(|| acts::doubt_keeps(rig))),
-        ("what a hub never collects is said".into(), Box::new(|| acts::never_collected(rig))),
+        (
+            "idle subscriber is freed, online one is skipped".into(),
+            Box::new(|| actions::idle_subscriber_is_freed_and_online_one_skipped(rig)),
+        ),
+        ("action stays within the decision".into(), Box::new(|| actions::action_stays_within_the_decision(rig))),
+        ("uncertain cases are kept".into(), Box::new(|| actions::uncertain_cases_are_kept(rig))),
+        ("missing collection is reported".into(), Box::new(|| actions::missing_collection_is_reported(rig))),
     ];
-    for adversary in steps::Adversary::ALL {
+    for interference in steps::Interference::ALL {
         for lane in 0..steps::LANES {
-            let name = format!("{adversary:?} at every step, lane {lane}");
-            parts.push((name, Box::new(move || steps::at_every_step(rig, adversary, lane))));
+            let name = format!("{interference:?} at every step, lane {lane}");
+            parts.push((name, Box::new(move || steps::interfere_at_every_step(rig, interference, lane))));
         }
     }
     side_by_side(parts);
-    // Nobody stayed attached while a hub collected: that can make it lose a topic.
+    // No client stayed attached during a hub's collection, which can make the hub lose a topic.
     assert!(!rig.log_has(Part::Hub1, "Invalid RangeScan") && !rig.log_has(Part::Hub2, "Invalid RangeScan"));
-    acts::old_hubs_are_left_alone(rig);
+    actions::hubs_before_4_2_are_refused(rig);
 }

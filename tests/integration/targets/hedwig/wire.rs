@@ -1,5 +1,5 @@
-//! Recorded frames of real hubs and of Hedwig's own client: each decodes, and encodes to the same bytes; and our requests are those
-//! that the hubs were seen to answer.
+//! Recorded frames of real hubs and of Hedwig's own client. Each decodes and encodes to the same bytes, and trimtab's
+//! requests equal recorded ones that a hub answered.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -79,7 +79,7 @@ fn recorded_frames_decode_and_encode_to_the_same_bytes() {
 }
 
 #[test]
-fn our_requests_are_the_recorded_ones() {
+fn requests_equal_the_recorded_ones() {
     let about = |txn| About { txn, topic: "wt", subscriber: "idle" };
     let first: HubAddress = "127.0.0.1:17020:17040".parse().unwrap();
     let redirect = writes("redirect");
@@ -92,14 +92,14 @@ fn our_requests_are_the_recorded_ones() {
 }
 
 #[test]
-fn an_attach_names_its_mode_and_asks_for_nothing_else() {
+fn attach_request_sets_only_its_mode() {
     let request = About { txn: 1, topic: "t", subscriber: "s" }.attach(&[]).subscribe.unwrap();
     assert_eq!(request.create_or_attach, Some(1));
     assert_eq!((request.force_attach, request.preferences, request.message_bound), (None, None, None));
 }
 
 #[test]
-fn recorded_answers_are_understood() {
+fn recorded_responses_are_parsed() {
     let answer = |incoming: &Incoming| match incoming {
         Incoming::Answer { txn, status, said, .. } => (*txn, *status, said.clone()),
         other => panic!("{other:?}"),

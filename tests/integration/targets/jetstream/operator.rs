@@ -8,7 +8,7 @@ use trimtab_tests::eventually;
 use trimtab_tests::proxy::Proxy;
 use trimtab_tests::trimtab::{Ended, run};
 
-use super::ground::{Ground, api};
+use super::fixture::{Fixture, api};
 
 /// Releases consumers named `stale*` after one second without progress.
 pub(super) const STALE: &str =
@@ -25,12 +25,12 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub(super) fn new(ground: &Ground, rules: &[String]) -> Operator {
+    pub(super) fn new(fixture: &Fixture, rules: &[String]) -> Operator {
         let folder = tempfile::tempdir().unwrap();
-        // The tests empty whole streams, and nobody returns during the probe.
+        // The tests empty whole streams, and no client returns during the probe.
         let settings = "[caps]\nmax_share = 1.0\n[jetstream]\nprobe = \"2s\"\n";
         std::fs::write(folder.path().join("rules.toml"), format!("{settings}{}", rules.concat())).unwrap();
-        Operator { folder, url: ground.rig.url() }
+        Operator { folder, url: fixture.rig.url() }
     }
 
     /// Connects through a proxy that calls `change` before the first consumer listing that follows an intent.
@@ -103,11 +103,11 @@ impl Planned {
     }
 }
 
-impl Ground {
+impl Fixture {
     /// Pulls `count` messages and returns their acknowledgement subjects.
     pub(super) async fn pull(&self, stream: &str, consumer: &str, count: usize) -> Vec<async_nats::Subject> {
         let mut reader = self.reader(stream, consumer).await;
-        reader.ask(count).await;
+        reader.request_batch(count).await;
         let mut replies = Vec::new();
         for _ in 0..count {
             replies.push(reader.message().await.unwrap());
@@ -146,6 +146,6 @@ impl Ground {
     }
 
     pub(super) async fn await_messages(&self, stream: &str, count: u64) {
-        eventually!(async format!("{count} messages in {stream}"), self.held(stream).await.0, |held| *held == count);
+        eventually!(async format!("{count} messages in {stream}"), self.stream_state(stream).await.0, |held| *held == count);
     }
 }

@@ -1,4 +1,5 @@
-//! Each permission that is missing is named, and nothing is half done. And a connection that is lost asks for nothing later.
+//! A missing permission is named in the error and leaves no partial change. A request on a lost connection is not sent
+//! later.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -14,25 +15,27 @@ use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::proxy::Proxy;
 
-use super::ground::{Ground, QUICK, Taken, account, account_with, at, client, inventory, permit, wire};
+use super::fixture::{
+    FAST_TIMES, Fixture, RecordedEvidence, account, account_with, client, inventory, permit, wire, with_hook,
+};
 
-/// What a user may ask of the JetStream interface; each has an inbox of its own.
-fn user(name: &str, may: &[&str]) -> String {
-    let may: Vec<String> = may.iter().map(|tail| format!("\"$JS.API.{tail}\"")).collect();
+/// The configuration of a user that may call these JetStream APIs. Each user has its own inbox.
+fn user(name: &str, allowed: &[&str]) -> String {
+    let allowed: Vec<String> = allowed.iter().map(|tail| format!("\"$JS.API.{tail}\"")).collect();
     format!(
         "{{ user: {name}, password: {name}, permissions: {{ publish: {{ allow: [{}] }}, subscribe: {{ allow: [\"_INBOX_{name}.>\"] }} }} }}",
-        may.join(", ")
+        allowed.join(", ")
     )
 }
 
-const LOOKS: [&str; 4] = ["STREAM.NAMES", "STREAM.INFO.*", "CONSUMER.LIST.*", "CONSUMER.INFO.*.*"];
+const READ_APIS: [&str; 4] = ["STREAM.NAMES", "STREAM.INFO.*", "CONSUMER.LIST.*", "CONSUMER.INFO.*.*"];
 
-pub(crate) async fn a_permission_that_is_missing_is_named_and_nothing_is_half_done() {
-    let with = |more: &[&'static str]| [&LOOKS[..], more].concat();
+pub(crate) async fn missing_permission_is_named_and_changes_nothing() {
+    let with = |more: &[&'static str]| [&READ_APIS[..], more].concat();
     let users = [
         "{ user: admin, password: admin }".to_owned(),
         user("blind", &["CONSUMER.INFO.*.*"]),
-        user("scans", &LOOKS),
+        user("scans", &READ_APIS),
         user("holds", &with(&["CONSUMER.PAUSE.*.*"])),
         user("moves", &with(&["CONSUMER.PAUSE.*.*", "CONSUMER.RESET.*.*"])),
     ];
@@ -42,13 +45,13 @@ pub(crate) async fn a_permission_that_is_missing_is_named_and_nothing_is_half_do
     let url = rig.url();
     let admin = client(&rig, Some("admin")).await;
     let full = inventory(vec![account(&url, Some("A"), Some("moves")).await.unwrap()]);
-    let ground = Ground { rig, client: admin, inventory: full };
-    ground.stream("P", json!({})).await;
-    ground.consumer("P", "old", json!({})).await;
-    ground.publish("p.a", 100).await;
-    ground.await_pending_count("P", "old").await;
+    let fixture = Fixture { rig, client: admin, inventory: full };
+    fixture.stream("P", json!({})).await;
+    fixture.consumer("P", "old", json!({})).await;
+    fixture.publish("p.a", 100).await;
+    fixture.await_pending_count("P", "old").await;
 
-    // What the account is called must be known: a name in the configuration, or leave to ask.
+    // The account name must be configured, or the user must be permitted to query it.
     let unnamed = account(&url, None, Some("scans")).await.err().unwrap();
     assert!(unnamed.class() == Class::Refused && unnamed.to_string().contains("jetstream.accounts"), "{unnamed}");
     let blind = inventory(vec![account(&url, Some("A"), Some("blind")).await.unwrap()]);
@@ -56,30 +59,38 @@ pub(crate) async fn a_permission_that_is_missing_is_named_and_nothing_is_half_do
     let refused = blind.shards(&trimtab_events::Scope::default()).await.unwrap_err();
     assert!(refused.class() == Class::Refused && refused.to_string().contains("$JS.API.STREAM.NAMES\""), "{refused}");
     // 6 s is the product's request timeout. A refusal takes milliseconds.
-    assert!(begun.elapsed() < Duration::from_secs(6), "a refusal is not waited for: {:?}", begun.elapsed());
+    assert!(
+        begun.elapsed() < Duration::from_secs(6),
+        "a permission error must not wait for the timeout: {:?}",
+        begun.elapsed()
+    );
 
-    for (who, lacks, action) in [
+    for (who, missing, action) in [
         ("scans", "CONSUMER.PAUSE.P.old\"", Action::Reclaim),
         ("holds", "CONSUMER.RESET.P.old\"", Action::Reclaim),
         ("moves", "CONSUMER.DELETE.P.old\"", Action::Delete),
     ] {
         let inventory = inventory(vec![account(&url, Some("A"), Some(who)).await.unwrap()]);
-        let (decision, seen) = decided(&ground, action).await;
-        let act = JetStreamAct::new(inventory, QUICK);
-        let refused = act.act(&decision, &seen, &Taken::default(), &permit()).await.unwrap_err();
-        assert!(refused.class() == Class::Refused && refused.to_string().contains(lacks), "{who}: {refused}");
-        let info = ground.info("P", "old").await;
-        assert!(!info["paused"].as_bool().unwrap_or(false), "{who}: it goes on");
-        assert_eq!((info["ack_floor"]["stream_seq"].as_u64(), ground.held("P").await.0), (Some(0), 100), "{who}");
+        let (decision, seen) = decide_as_idle(&fixture, action).await;
+        let act = JetStreamAct::new(inventory, FAST_TIMES);
+        let refused = act.act(&decision, &seen, &RecordedEvidence::default(), &permit()).await.unwrap_err();
+        assert!(refused.class() == Class::Refused && refused.to_string().contains(missing), "{who}: {refused}");
+        let info = fixture.info("P", "old").await;
+        assert!(!info["paused"].as_bool().unwrap_or(false), "{who}: the consumer must not stay paused");
+        assert_eq!(
+            (info["ack_floor"]["stream_seq"].as_u64(), fixture.stream_state("P").await.0),
+            (Some(0), 100),
+            "{who}"
+        );
     }
-    let (decision, seen) = decided(&ground, Action::Reclaim).await;
-    let act = JetStreamAct::new(ground.inventory.clone(), QUICK);
-    let effect = act.act(&decision, &seen, &Taken::default(), &permit()).await.unwrap();
-    assert_eq!((effect.skipped, ground.held("P").await.0), (None, 0));
+    let (decision, seen) = decide_as_idle(&fixture, Action::Reclaim).await;
+    let act = JetStreamAct::new(fixture.inventory.clone(), FAST_TIMES);
+    let effect = act.act(&decision, &seen, &RecordedEvidence::default(), &permit()).await.unwrap();
+    assert_eq!((effect.skipped, fixture.stream_state("P").await.0), (None, 0));
 }
 
-async fn decided(ground: &Ground, action: Action) -> (trimtab_events::Decision, Candidate) {
-    let mut log = match ground.inventory.observe("jetstream://A/P").await.unwrap() {
+async fn decide_as_idle(fixture: &Fixture, action: Action) -> (trimtab_events::Decision, Candidate) {
+    let mut log = match fixture.inventory.observe("jetstream://A/P").await.unwrap() {
         Some(Candidate::Subscriber(log)) => *log,
         other => panic!("{other:?}"),
     };
@@ -87,10 +98,10 @@ async fn decided(ground: &Ground, action: Action) -> (trimtab_events::Decision, 
     for subscriber in &mut log.subscribers {
         subscriber.history = Some(trimtab_events::History { since_ms, last_ms: since_ms, sightings: 9 });
     }
-    (super::ground::decide(&log, action).remove(0), Candidate::Subscriber(Box::new(log)))
+    (super::fixture::decide(&log, action).remove(0), Candidate::Subscriber(Box::new(log)))
 }
 
-pub(crate) async fn an_account_without_jetstream_is_told_so() {
+pub(crate) async fn account_without_jetstream_is_reported() {
     let accounts = "accounts { A { users: [{ user: a, password: a }] }, B { jetstream: enabled } }";
     let rig =
         tokio::task::spawn_blocking(move || NatsRig::builder().extra_config(accounts).start().unwrap()).await.unwrap();
@@ -99,14 +110,14 @@ pub(crate) async fn an_account_without_jetstream_is_told_so() {
     assert!(refused.contains("JetStream"), "{refused}");
 }
 
-/// The connection is lost between the last look and the call. What was asked for is not asked for again when it comes back: by then the
-/// hold is over, and somebody may be there.
-pub(crate) async fn a_call_on_a_lost_connection_is_not_made_later() {
-    let ground = Ground::new().await;
-    ground.stream("V", json!({})).await;
-    ground.consumer("V", "old", json!({})).await;
-    ground.publish("v.a", 100).await;
-    let target = ground.rig.node_url(0).strip_prefix("nats://").unwrap().to_owned();
+/// The connection is lost between the last revalidation and the request. The request must not be resent after the
+/// reconnect, because the pause may have ended and a client may have returned.
+pub(crate) async fn request_on_a_lost_connection_is_not_resent() {
+    let fixture = Fixture::new().await;
+    fixture.stream("V", json!({})).await;
+    fixture.consumer("V", "old", json!({})).await;
+    fixture.publish("v.a", 100).await;
+    let target = fixture.rig.node_url(0).strip_prefix("nats://").unwrap().to_owned();
     let proxy = Arc::new(Mutex::new(Proxy::start(&target, || |_: &[u8]| {}).unwrap()));
     let url = format!("nats://{}", proxy.lock().unwrap().address());
     let (dialed, connections) = std::sync::mpsc::channel();
@@ -115,24 +126,24 @@ pub(crate) async fn a_call_on_a_lost_connection_is_not_made_later() {
         wire(connection)
     };
     let through = inventory(vec![account_with(&url, Some("$G"), None, on_dial).await.unwrap()]);
-    let cuts = proxy.clone();
-    let short = Times { hold: Duration::from_secs(10), within: Duration::from_secs(9), ..QUICK };
-    let act = at(JetStreamAct::new(through.clone(), short), Moment::Looked, move || {
+    let shared_proxy = proxy.clone();
+    let short = Times { hold: Duration::from_secs(10), within: Duration::from_secs(9), ..FAST_TIMES };
+    let act = with_hook(JetStreamAct::new(through.clone(), short), Moment::Looked, move || {
         async move {
-            cuts.lock().unwrap().cut();
+            shared_proxy.lock().unwrap().cut();
             let client = connections.try_iter().last().unwrap();
             eventually!(async "a disconnect", client.connection_state(), |state| *state != State::Connected);
         }
         .boxed()
     });
-    let (decision, seen) = ground.decided("V", "old", &[], Action::Reclaim).await;
+    let (decision, seen) = fixture.decide_and_revalidate("V", "old", &[], Action::Reclaim).await;
     let seen = Candidate::Subscriber(Box::new(seen));
-    let lost = act.act(&decision, &seen, &Taken::default(), &permit()).await.unwrap_err();
+    let lost = act.act(&decision, &seen, &RecordedEvidence::default(), &permit()).await.unwrap_err();
     assert_eq!(lost.class(), Class::Transient, "{lost}");
     proxy.lock().unwrap().resume();
     eventually!(async "a reconnect", through.observe("jetstream://$G/V").await.err(), |error| error.is_none());
-    eventually!(async "the hold expires", ground.info("V", "old").await, |info| info["paused"] != true);
-    let info = ground.api("CONSUMER.INFO.V.old", Value::Null).await;
+    eventually!(async "the hold expires", fixture.info("V", "old").await, |info| info["paused"] != true);
+    let info = fixture.api("CONSUMER.INFO.V.old", Value::Null).await;
     assert_eq!((info["ack_floor"]["stream_seq"].as_u64(), info["paused"].as_bool().unwrap_or(false)), (Some(0), false));
-    assert_eq!(ground.owed("V", "old", 100).await.len(), 100);
+    assert_eq!(fixture.drain_backlog("V", "old", 100).await.len(), 100);
 }

@@ -2,24 +2,24 @@
 
 use serde_json::json;
 
-use super::ground::Ground;
+use super::fixture::Fixture;
 use super::operator::{Operator, STALE, TTL, rule};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server 2.10"]
-async fn a_plan_reports_what_an_old_server_holds_and_has_no_action() {
-    let ground = Ground::new().await;
-    assert!(!ground.client.is_server_compatible(2, 11, 0), "set TRIMTAB_TEST_NATS_VERSION=v2.10.27");
-    ground.stream("HELD", json!({})).await;
-    ground.consumer("HELD", "stale", json!({})).await;
-    ground.stream("AGED", json!({ "retention": "limits" })).await;
+async fn plan_for_an_old_server_only_reports() {
+    let fixture = Fixture::new().await;
+    assert!(!fixture.client.is_server_compatible(2, 11, 0), "set TRIMTAB_TEST_NATS_VERSION=v2.10.27");
+    fixture.stream("HELD", json!({})).await;
+    fixture.consumer("HELD", "stale", json!({})).await;
+    fixture.stream("AGED", json!({ "retention": "limits" })).await;
     for subject in ["held.a", "aged.a"] {
-        ground.publish(subject, 20).await;
+        fixture.publish(subject, 20).await;
     }
-    let operator = Operator::new(&ground, &[rule("AGED", TTL), rule("*", STALE)]);
+    let operator = Operator::new(&fixture, &[rule("AGED", TTL), rule("*", STALE)]);
     let planned = operator.plan().await;
     planned.has("HELD?subscription=stale", "report", "need nats-server 2.11");
     planned.has("AGED", "report", "need nats-server 2.11");
     let _ = operator.run(&["run", "--apply"]).exits(0);
-    assert_eq!((ground.held("HELD").await.0, ground.held("AGED").await.0), (20, 20));
+    assert_eq!((fixture.stream_state("HELD").await.0, fixture.stream_state("AGED").await.0), (20, 20));
 }

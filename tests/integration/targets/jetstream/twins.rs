@@ -10,7 +10,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use trimtab_tests::eventually;
 
-use super::ground::Ground;
+use super::fixture::Fixture;
 use super::operator::{Operator, STALE, TTL, rule};
 
 const MESSAGES: u64 = 24;
@@ -108,44 +108,44 @@ impl Scenario {
         (1..=MESSAGES).filter(|seq| FILTERS[filter].1.contains(&self.subjects[*seq as usize - 1])).collect()
     }
 
-    async fn publish(&self, ground: &Ground, subject: usize, number: u64) {
+    async fn publish(&self, fixture: &Fixture, subject: usize, number: u64) {
         let request = async_nats::Request::new().payload(number.to_string().into()).timeout(Some(eventually::LIMIT));
-        ground.client.send_request(self.subject(SUBJECTS[subject]), request).await.unwrap();
+        fixture.client.send_request(self.subject(SUBJECTS[subject]), request).await.unwrap();
     }
 
     /// Returns the acknowledgement subjects of the messages in flight.
-    async fn build(&self, ground: &Ground) -> BTreeMap<String, Vec<async_nats::Subject>> {
+    async fn build(&self, fixture: &Fixture) -> BTreeMap<String, Vec<async_nats::Subject>> {
         let stream = &self.stream;
         let config = json!({ "subjects": [self.subject(">")], "retention": self.retention, "storage": self.storage });
-        ground.stream(stream, config).await;
+        fixture.stream(stream, config).await;
         for consumer in &self.consumers {
             let config = json!({
                 "filter_subjects": self.filters(consumer.filter), "deliver_policy": consumer.deliver_policy,
-                "max_deliver": consumer.max_deliver, "ack_wait": super::ground::seconds(3_600),
+                "max_deliver": consumer.max_deliver, "ack_wait": super::fixture::seconds(3_600),
             });
-            ground.consumer(stream, &consumer.name, config).await;
+            fixture.consumer(stream, &consumer.name, config).await;
         }
         for (seq, subject) in (1..).zip(&self.subjects) {
-            self.publish(ground, *subject, seq).await;
+            self.publish(fixture, *subject, seq).await;
         }
         let mut in_flight = BTreeMap::new();
         for Consumer { name, filter, max_deliver, progress, in_flight: holds_one, .. } in &self.consumers {
             let mut left = self.matching(*filter).len();
-            ground.says(stream, name, "num_pending", left).await;
+            fixture.await_info(stream, name, "num_pending", left).await;
             let mut acknowledged = left * progress / 100;
             if *max_deliver > 0 {
-                ground.reject(stream, name, 1, *max_deliver).await;
+                fixture.reject(stream, name, 1, *max_deliver).await;
                 (left, acknowledged) = (left - 1, acknowledged.max(1));
             } else if *holds_one {
-                in_flight.insert(name.clone(), ground.pull(stream, name, 1).await);
+                in_flight.insert(name.clone(), fixture.pull(stream, name, 1).await);
                 left -= 1;
             }
             if acknowledged > 0 {
-                ground.answer(ground.pull(stream, name, acknowledged.min(left)).await, "+ACK").await;
+                fixture.answer(fixture.pull(stream, name, acknowledged.min(left)).await, "+ACK").await;
             }
         }
         // Copies come last: before 2.14, what they get from an interest stream otherwise depends on timing.
-        let stored = ground.stored(stream, MESSAGES).await;
+        let stored = fixture.stored(stream, MESSAGES).await;
         for copy in &self.copies {
             let transforms: Vec<Value> = self.filters(copy.filter).iter().map(|src| json!({ "src": src })).collect();
             let link = json!({ "name": stream, "subject_transforms": transforms });
@@ -155,16 +155,16 @@ impl Scenario {
             if let Some(capacity) = copy.capacity {
                 (config["max_msgs"], config["discard"]) = (json!(capacity), json!("new"));
             }
-            ground.stream(&copy.name, config).await;
+            fixture.stream(&copy.name, config).await;
             let available = self.matching(copy.filter).into_iter().filter(|seq| stored.contains(seq)).count();
-            ground.await_messages(&copy.name, available.min(copy.capacity.unwrap_or(usize::MAX)) as u64).await;
+            fixture.await_messages(&copy.name, available.min(copy.capacity.unwrap_or(usize::MAX)) as u64).await;
         }
         in_flight
     }
 
     /// The numbers in a copy's messages, and whether a marker that was published after all of them has arrived.
-    async fn copied(&self, ground: &Ground, copy: &str) -> (Vec<u64>, bool) {
-        let stream = async_nats::jetstream::new(ground.client.clone()).get_stream_no_info(copy).await.unwrap();
+    async fn copied(&self, fixture: &Fixture, copy: &str) -> (Vec<u64>, bool) {
+        let stream = async_nats::jetstream::new(fixture.client.clone()).get_stream_no_info(copy).await.unwrap();
         let (mut numbers, mut next) = (Vec::new(), 1);
         while let Ok(message) = stream.get_first_raw_message_by_subject(">", next).await {
             match String::from_utf8_lossy(&message.payload).parse().unwrap() {
@@ -178,7 +178,7 @@ impl Scenario {
 
     async fn receive(
         &self,
-        ground: &Ground,
+        fixture: &Fixture,
         mut in_flight: BTreeMap<String, Vec<async_nats::Subject>>,
         released: &BTreeSet<String>,
     ) -> Received {
@@ -186,26 +186,26 @@ impl Scenario {
         let kept = |consumer: &&Consumer| {
             !released.contains(&format!("jetstream://$G/{stream}?subscription={}", consumer.name))
         };
-        let stored = ground.stored(stream, MESSAGES).await;
+        let stored = fixture.stored(stream, MESSAGES).await;
         for consumer in self.consumers.iter().filter(|consumer| consumer.max_deliver > 0) {
             let dead_letter = self.matching(consumer.filter).into_iter().take(1).filter(|seq| stored.contains(seq));
             received.insert(format!("dead letters of {}", consumer.name), dead_letter.collect());
         }
         for copy in self.copies.iter().filter(|copy| copy.capacity.is_some()) {
-            ground.unblock(&copy.name).await;
+            fixture.unblock(&copy.name).await;
         }
         for copy in &self.copies {
             let (numbers, _) = eventually!(async format!("a marker in {}", copy.name), {
-                self.publish(ground, FILTERS[copy.filter].1[0], 0).await;
+                self.publish(fixture, FILTERS[copy.filter].1[0], 0).await;
                 // Markers are repeated because an interest stream drops them while an old server reconnects the copy.
                 tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-                self.copied(ground, &copy.name).await
+                self.copied(fixture, &copy.name).await
             }, |(_, complete)| *complete);
             received.insert(copy.name.clone(), numbers);
         }
         for consumer in self.consumers.iter().filter(kept) {
-            ground.answer(in_flight.remove(&consumer.name).unwrap_or_default(), "-NAK").await;
-            let mut sequences = ground.owed(stream, &consumer.name, 0).await;
+            fixture.answer(in_flight.remove(&consumer.name).unwrap_or_default(), "-NAK").await;
+            let mut sequences = fixture.drain_backlog(stream, &consumer.name, 0).await;
             sequences.retain(|seq| *seq <= MESSAGES);
             sequences.sort_unstable();
             received.insert(consumer.name.clone(), sequences);
@@ -214,8 +214,8 @@ impl Scenario {
     }
 }
 
-async fn total_messages(ground: &Ground, scenarios: &[Scenario]) -> u64 {
-    futures::future::join_all(scenarios.iter().map(|one| ground.held(&one.stream)))
+async fn total_messages(fixture: &Fixture, scenarios: &[Scenario]) -> u64 {
+    futures::future::join_all(scenarios.iter().map(|one| fixture.stream_state(&one.stream)))
         .await
         .iter()
         .map(|held| held.0)
@@ -224,11 +224,11 @@ async fn total_messages(ground: &Ground, scenarios: &[Scenario]) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn readers_that_are_not_stale_receive_the_same_messages_as_without_trimtab() {
+async fn active_readers_receive_the_same_messages_as_without_trimtab() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
     let first = number("TRIMTAB_STREAM_SEED", 0);
     let scenarios: Vec<Scenario> = (first..first + number("TRIMTAB_STREAM_SEEDS", 40)).map(Scenario::random).collect();
-    let (control, treated) = tokio::join!(Ground::new(), Ground::new());
+    let (control, treated) = tokio::join!(Fixture::new(), Fixture::new());
     let built = scenarios.iter().map(|one| async { tokio::join!(one.build(&control), one.build(&treated)) });
     let in_flight: Vec<_> = futures::stream::iter(built).buffered(8).collect().await;
 
@@ -238,8 +238,8 @@ async fn readers_that_are_not_stale_receive_the_same_messages_as_without_trimtab
     let applied = operator.apply();
     // Two purges of one stream pause the same consumers, and then one of them is skipped.
     assert!([0, 4].contains(&applied.code) && applied.out.contains(" 0 failed"), "{applied:?}");
-    let acts = planned.iter().filter(|decision| decision["decision"].is_object());
-    let released: BTreeSet<String> = acts.map(|decision| decision["subject"].as_str().unwrap().to_owned()).collect();
+    let actions = planned.iter().filter(|decision| decision["decision"].is_object());
+    let released: BTreeSet<String> = actions.map(|decision| decision["subject"].as_str().unwrap().to_owned()).collect();
     assert!(released.iter().all(|subject| !subject.contains("=live")), "{released:?}");
 
     let done = operator.audit().into_iter().filter(|record| record["status"] == "done");

@@ -1,13 +1,13 @@
-//! The captured tree against what is to be said of each of its ledgers.
+//! Compares the verdict for each ledger of the captured metadata with `expected.jsonl`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::fake::Judged;
-use super::fake::{Fake, Nodes, captured_file, live, snapshot, snapshot_file};
+use super::fake::ScanResult;
+use super::fake::{FakeTree, Nodes, captured_file, scan_live, scan_snapshot, scan_snapshot_file};
 
-/// What is to be said of each ledger, by verdict.
+/// The expected ledger ids, by verdict.
 fn expected() -> BTreeMap<String, BTreeSet<i64>> {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar/expected.jsonl");
     let text = std::fs::read_to_string(path).unwrap();
@@ -21,26 +21,26 @@ fn expected() -> BTreeMap<String, BTreeSet<i64>> {
     all
 }
 
-fn as_expected(judged: &Judged) {
+fn assert_expected_verdicts(result: &ScanResult) {
     let expected = expected();
-    assert_eq!(judged.orphans(), expected["orphan"]);
-    assert_eq!(judged.orphans().len(), 15);
-    let rule = |rule: &str| judged.by_rule(rule).into_iter().collect::<BTreeSet<i64>>();
+    assert_eq!(result.orphans(), expected["orphan"]);
+    assert_eq!(result.orphans().len(), 15);
+    let rule = |rule: &str| result.by_rule(rule).into_iter().collect::<BTreeSet<i64>>();
     assert_eq!(rule("unlisted-data"), expected["unlisted-data"]);
     assert_eq!(rule("foreign"), expected["foreign"]);
     assert_eq!(rule("suspect-open"), expected["suspect-open"]);
     let young: BTreeSet<i64> = rule("too-young").union(&rule("ceiling")).copied().collect();
     assert_eq!(young, expected["too-young"]);
-    assert_eq!(judged.decisions.len(), 15 + 1 + 3 + 1 + 2);
-    assert_eq!(judged.report.ledgers, 622);
-    assert_eq!(judged.report.lonely, 22);
-    let missing: BTreeSet<i64> = judged.report.missing_examples.iter().map(|missing| missing.ledger).collect();
+    assert_eq!(result.decisions.len(), 15 + 1 + 3 + 1 + 2);
+    assert_eq!(result.report.ledgers, 622);
+    assert_eq!(result.report.lonely, 22);
+    let missing: BTreeSet<i64> = result.report.missing_examples.iter().map(|missing| missing.ledger).collect();
     assert_eq!(missing, expected["missing"]);
-    assert_eq!(judged.report.namespaces_missing_examples, ["acme/halfgone"]);
-    assert_eq!(judged.report.incomplete, BTreeMap::new());
-    assert_eq!((&judged.report.broken, judged.report.strays), (&None, 0));
-    // What a set difference against the topics' lists would delete: the 22, and what something else names.
-    let comparison = &judged.report.comparison;
+    assert_eq!(result.report.namespaces_missing_examples, ["acme/halfgone"]);
+    assert_eq!(result.report.incomplete, BTreeMap::new());
+    assert_eq!((&result.report.broken, result.report.strays), (&None, 0));
+    // A plain difference from the topics' ledger lists would delete the 22 unreferenced ledgers and 82 referenced ones.
+    let comparison = &result.report.comparison;
     let named: BTreeMap<&str, u64> =
         comparison.named.iter().map(|(kind, kept)| (kind.as_str(), kept.ledgers)).collect();
     assert_eq!(named, BTreeMap::from([("compacted", 1), ("cursor", 8), ("delayed-bucket", 2), ("schema", 71)]));
@@ -48,17 +48,18 @@ fn as_expected(judged: &Judged) {
 }
 
 #[test]
-fn a_snapshot_has_the_expected_orphans_and_no_other() {
-    as_expected(&snapshot_file(&captured_file()).unwrap());
-    as_expected(&snapshot(&Nodes::captured()).unwrap());
+fn snapshot_scan_finds_exactly_the_expected_orphans() {
+    assert_expected_verdicts(&scan_snapshot_file(&captured_file()).unwrap());
+    assert_expected_verdicts(&scan_snapshot(&Nodes::captured()).unwrap());
 }
 
 #[test]
-fn a_live_tree_has_the_expected_orphans_and_no_other() {
-    let tree = Fake::new(&Nodes::captured());
-    as_expected(&live(&tree).unwrap());
-    // At most one look at each ledger that nothing names, and at the three that are named and not there; none at the others.
+fn live_scan_finds_exactly_the_expected_orphans() {
+    let tree = FakeTree::new(&Nodes::captured());
+    assert_expected_verdicts(&scan_live(&tree).unwrap());
+    // The scan reads each unreferenced ledger once, checks the 3 referenced ledgers that are missing, and reads no
+    // other.
     let log = tree.log.lock().unwrap();
-    let looks = |what: &str| log.iter().filter(|call| call.starts_with(what) && call.contains("/L0")).count();
-    assert_eq!((looks("get"), looks("stat"), looks("children")), (22, 3, 0));
+    let count_calls = |what: &str| log.iter().filter(|call| call.starts_with(what) && call.contains("/L0")).count();
+    assert_eq!((count_calls("get"), count_calls("stat"), count_calls("children")), (22, 3, 0));
 }

@@ -1,4 +1,4 @@
-//! What people who do this job really met: public reports, cut down to the state that each is about.
+//! Cases from public bug reports, each reduced to the relevant metadata.
 
 use std::collections::BTreeSet;
 
@@ -6,33 +6,33 @@ use trimtab_events::Verdict;
 use trimtab_policy::decide_orphan;
 use trimtab_tests::formats::{self, Stage, ledger_path};
 
-use super::fake::{Fake, Fault, Judged, NOW_MS, context, live, policy};
+use super::fake::{FakeTree, Fault, NOW_MS, ScanResult, context, policy, scan_live};
 use super::world::{DAY_MS, World};
 
 fn orphans(world: &World) -> Vec<i64> {
-    world.judged().orphans().into_iter().collect()
+    world.scan().orphans().into_iter().collect()
 }
 
-fn rule_of(judged: &Judged, id: i64) -> &str {
-    &judged.decisions[&id].reasons[0].rule
+fn rule_of(result: &ScanResult, id: i64) -> &str {
+    &result.decisions[&id].reasons[0].rule
 }
 
 /// apache/pulsar#12131: a ledger carries a topic's name, and the topic does not list it.
 #[test]
-fn a_ledger_that_its_topic_does_not_list_goes_after_two_sightings() {
+fn unlisted_ledger_is_deleted_after_two_observations() {
     let mut world = World::new();
-    world.handed_out(2_000_000);
+    world.set_allocated_ids(2_000_000);
     world.topic("t/n/persistent/x", &[1_110_150, 1_110_200]);
     for id in [1_110_150, 1_110_144, 1_110_200] {
         world.ledger(id, "t/n/persistent/x");
     }
-    let judged = world.judged();
-    assert_eq!(judged.orphans(), BTreeSet::from([1_110_144]));
-    let mut first = judged.candidates[&1_110_144].clone();
+    let result = world.scan();
+    assert_eq!(result.orphans(), BTreeSet::from([1_110_144]));
+    let mut first = result.candidates[&1_110_144].clone();
     let decide = |candidate: &_| decide_orphan(candidate, policy(), &context());
     let earlier = std::mem::take(&mut first.sightings);
     assert_eq!(decide(&first).verdict, Verdict::Keep);
-    // The same scan again is no second sighting, nor is one of another version of the node, nor one a minute ago.
+    // An earlier observation does not count if it is from the same scan, of another node version, or too recent.
     first.sightings = earlier.clone();
     first.sightings[0].scan = context().scan.id;
     assert_eq!(decide(&first).reasons[0].rule, "sightings");
@@ -50,7 +50,7 @@ fn a_ledger_that_its_topic_does_not_list_goes_after_two_sightings() {
 
 /// apache/pulsar#13238: a broker died between "remove from list" and "delete in BookKeeper".
 #[test]
-fn what_was_taken_off_the_list_goes() {
+fn ledger_removed_from_the_list_is_an_orphan() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[12, 13]);
     for id in [11, 12, 13] {
@@ -61,26 +61,26 @@ fn what_was_taken_off_the_list_goes() {
 
 /// BOOKKEEPER-449: a process died between creating a ledger and recording it.
 #[test]
-fn a_ledger_in_creation_stays() {
+fn ledger_being_created_is_kept() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[49]);
     world.ledger(49, "t/n/persistent/x");
-    world.staged(50, "t/n/persistent/x", Stage::Open);
-    world.written_ms(50, NOW_MS - 70_000);
-    assert_eq!(rule_of(&world.judged(), 50), "ceiling");
+    world.ledger_in_stage(50, "t/n/persistent/x", Stage::Open);
+    world.set_ledger_time(50, NOW_MS - 70_000);
+    assert_eq!(rule_of(&world.scan(), 50), "ceiling");
     world.topic("t/n/persistent/y", &[9_000]);
     world.ledger(9_000, "t/n/persistent/y");
-    assert_eq!(rule_of(&world.judged(), 50), "too-young");
-    // Thirty days later it is still open: whoever made it may live, so a person is told.
-    world.written_ms(50, NOW_MS - 30 * DAY_MS);
-    let judged = world.judged();
-    assert_eq!((rule_of(&judged, 50), judged.decisions[&50].verdict), ("suspect-open", Verdict::Report));
-    // Recovered, which fences its writer and closes it, it is one.
-    world.staged(50, "t/n/persistent/x", Stage::Closed(0, 0));
+    assert_eq!(rule_of(&world.scan(), 50), "too-young");
+    // After 30 days it is still open. Its writer may be alive, so it is only reported.
+    world.set_ledger_time(50, NOW_MS - 30 * DAY_MS);
+    let result = world.scan();
+    assert_eq!((rule_of(&result, 50), result.decisions[&50].verdict), ("suspect-open", Verdict::Report));
+    // Recovery fences the writer and closes the ledger, which makes it an orphan.
+    world.ledger_in_stage(50, "t/n/persistent/x", Stage::Closed(0, 0));
     assert_eq!(orphans(&world), [50]);
-    // Not if that id was handed out after the scan began.
-    world.handed_out(50);
-    assert_eq!(rule_of(&world.judged(), 50), "ceiling");
+    // It is kept if its id was allocated after the scan began.
+    world.set_allocated_ids(50);
+    assert_eq!(rule_of(&world.scan(), 50), "ceiling");
 }
 
 /// apache/pulsar#11195: nodes of managed ledgers that outlived their namespace.
@@ -91,42 +91,42 @@ fn a_namespace_without_policies_is_only_reported() {
     for id in [4, 5, 7] {
         world.ledger(id, "t/gone/persistent/x");
     }
-    let judged = world.judged();
-    assert_eq!(judged.report.namespaces_missing_examples, ["t/gone"]);
-    assert_eq!(judged.decisions[&4].verdict, Verdict::Report);
-    assert_eq!(rule_of(&judged, 4), "namespace-missing");
+    let result = world.scan();
+    assert_eq!(result.report.namespaces_missing_examples, ["t/gone"]);
+    assert_eq!(result.decisions[&4].verdict, Verdict::Report);
+    assert_eq!(rule_of(&result, 4), "namespace-missing");
     world.node("/admin/policies/t/gone", br#"{"deleted":true}"#);
-    assert_eq!(rule_of(&world.judged(), 4), "namespace-deleted");
+    assert_eq!(rule_of(&world.scan(), 4), "namespace-deleted");
     world.node("/admin/policies/t/gone", b"no json");
-    assert_eq!(rule_of(&world.judged(), 4), "unknown");
+    assert_eq!(rule_of(&world.scan(), 4), "unknown");
     world.node("/admin/policies/t/gone", b"{}");
     assert_eq!(orphans(&world), [4]);
     // Policies may be kept in another store altogether.
     world.nodes.remove("/admin/policies");
-    assert_eq!(rule_of(&world.judged(), 4), "unknown");
+    assert_eq!(rule_of(&world.scan(), 4), "unknown");
 }
 
-/// apache/pulsar#21942: function packages lie in ledgers without any mark.
+/// apache/pulsar#21942: function packages are stored in ledgers without custom metadata.
 #[test]
-fn ledgers_without_marks_stay_and_are_counted() {
+fn ledgers_without_custom_metadata_are_kept_and_counted() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[90]);
     world.ledger(90, "t/n/persistent/x");
-    world.marked(5, Stage::Closed(1, 1), &[]);
-    world.marked(6, Stage::Closed(1, 1), &[("application", "backup")]);
-    world.marked(7, Stage::Closed(1, 1), &[("application", "pulsar"), ("component", "functions")]);
-    world.marked(8, Stage::Closed(1, 1), &[("mine", "1")]);
+    world.ledger_with_metadata(5, Stage::Closed(1, 1), &[]);
+    world.ledger_with_metadata(6, Stage::Closed(1, 1), &[("application", "backup")]);
+    world.ledger_with_metadata(7, Stage::Closed(1, 1), &[("application", "pulsar"), ("component", "functions")]);
+    world.ledger_with_metadata(8, Stage::Closed(1, 1), &[("mine", "1")]);
     world.node("/pulsar/functions/a/b/f/<default>/ledgers/inprogress_000", b"5;9;1;1;0;0");
-    world.marked(9, Stage::Open, &[]);
-    let judged = world.judged();
-    assert!(judged.orphans().is_empty());
-    assert_eq!(judged.by_rule("foreign"), [5, 6]);
-    assert_eq!(judged.by_rule("unknown"), [7, 8]);
-    assert_eq!(judged.report.references["distributed-log"], 1);
-    assert_eq!(judged.report.comparison.named["distributed-log"].examples, [9]);
+    world.ledger_with_metadata(9, Stage::Open, &[]);
+    let result = world.scan();
+    assert!(result.orphans().is_empty());
+    assert_eq!(result.by_rule("foreign"), [5, 6]);
+    assert_eq!(result.by_rule("unknown"), [7, 8]);
+    assert_eq!(result.report.references["distributed-log"], 1);
+    assert_eq!(result.report.comparison.named["distributed-log"].examples, [9]);
 }
 
-/// apache/pulsar#9962: what BookKeeper no longer has because a copy lies in tiered storage is not missing.
+/// apache/pulsar#9962: a ledger that was offloaded to tiered storage and deleted from BookKeeper is not missing.
 #[test]
 fn tiered_copies_are_not_missing() {
     let mut world = World::new();
@@ -134,36 +134,36 @@ fn tiered_copies_are_not_missing() {
     world.topic("t/n/persistent/y", &[90]);
     world.ledger(90, "t/n/persistent/y");
     world.ledger(4, "t/n/persistent/x");
-    let judged = world.judged();
-    assert_eq!((judged.report.missing, judged.orphans()), (0, BTreeSet::from([4])));
-    // One whose copy in BookKeeper outlived the crash is reported.
+    let result = world.scan();
+    assert_eq!((result.report.missing, result.orphans()), (0, BTreeSet::from([4])));
+    // An offloaded ledger whose BookKeeper copy survived a crash is reported.
     world.ledger(5, "t/n/persistent/x");
-    assert_eq!(world.judged().by_rule("offloaded-copy"), [5]);
+    assert_eq!(world.scan().by_rule("offloaded-copy"), [5]);
     assert_eq!(orphans(&world), [4]);
 }
 
 /// apache/pulsar#1571: a list names a ledger that BookKeeper does not have.
 #[test]
-fn nothing_of_a_topic_goes_while_a_ledger_that_it_names_is_missing() {
+fn missing_ledger_blocks_deletions_for_its_topic() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[5, 6, 7]);
     for id in [4, 5, 7] {
         world.ledger(id, "t/n/persistent/x");
     }
-    let judged = world.judged();
-    assert_eq!(judged.report.missing, 1);
-    assert_eq!(judged.report.missing_examples[0].ledger, 6);
-    assert_eq!(rule_of(&judged, 4), "missing-ledgers");
-    // The same for one that a cursor of it names.
+    let result = world.scan();
+    assert_eq!(result.report.missing, 1);
+    assert_eq!(result.report.missing_examples[0].ledger, 6);
+    assert_eq!(rule_of(&result, 4), "missing-ledgers");
+    // The same applies to a missing ledger that one of the topic's cursors references.
     world.ledger(6, "t/n/persistent/x");
     assert_eq!(orphans(&world), [4]);
     world.cursor("t/n/persistent/x", "s", &formats::cursor(3, None, &[]));
-    assert_eq!(rule_of(&world.judged(), 4), "missing-ledgers");
+    assert_eq!(rule_of(&world.scan(), 4), "missing-ledgers");
 }
 
-/// tomjo/pulsar-bookie-utils: a call that failed became an empty set, and all ledgers of a live topic orphans.
+/// tomjo/pulsar-bookie-utils: a failed call was treated as an empty set, so all ledgers of a live topic became orphans.
 #[test]
-fn a_topic_that_cannot_be_read_loses_nothing() {
+fn unreadable_topic_loses_no_ledger() {
     let mut world = World::new();
     world.topic("t/n/persistent/orders", &[1, 2, 3]);
     world.topic("t/m/persistent/x", &[90]);
@@ -175,62 +175,62 @@ fn a_topic_that_cannot_be_read_loses_nothing() {
     world.ledger(50, "t/m/persistent/x");
     assert_eq!(orphans(&world), [50]);
     let tree = world.tree();
-    live(&tree).unwrap();
+    scan_live(&tree).unwrap();
     let log = tree.log.lock().unwrap().clone();
     let of_orders = |call: &&str| call.contains("orders");
     let calls = log.iter().map(String::as_str).enumerate().filter(|(_, call)| of_orders(call));
-    let mut met = 0;
+    let mut injected = 0;
     for (at, _) in calls {
         for fault in Fault::ALL {
-            let tree = Fake::with_fault(world.tree().shared(), at as u64, fault);
-            let orphans = live(&tree).unwrap().orphans();
-            // Neighbouring namespaces are not concerned.
+            let tree = FakeTree::with_fault(world.tree().shared(), at as u64, fault);
+            let orphans = scan_live(&tree).unwrap().orphans();
+            // Other namespaces are not affected.
             assert_eq!(orphans, BTreeSet::from([50]), "{fault:?} at {}", log[at]);
-            met += 1;
+            injected += 1;
         }
     }
-    assert!(met >= Fault::ALL.len());
+    assert!(injected >= Fault::ALL.len());
 }
 
-/// pravega/pravega#1165: ids above the highest one that is named stay.
+/// pravega/pravega#1165: ids above the highest referenced id are kept.
 #[test]
-fn what_is_above_the_highest_name_stays() {
+fn ids_above_the_highest_reference_are_kept() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[3, 9, 15]);
     for id in 1..=20 {
-        world.staged(id, "t/n/persistent/x", Stage::Closed(0, 0));
+        world.ledger_in_stage(id, "t/n/persistent/x", Stage::Closed(0, 0));
     }
     assert_eq!(orphans(&world), [1, 2, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14]);
-    assert_eq!(world.judged().by_rule("ceiling"), [16, 17, 18, 19, 20]);
+    assert_eq!(world.scan().by_rule("ceiling"), [16, 17, 18, 19, 20]);
 }
 
-/// YahooArchive/bookkeeper#15: a level that is missing is no end, and a folder that vanishes is no empty one.
+/// YahooArchive/bookkeeper#15: a missing level does not end the listing, and a node that vanishes is not an empty one.
 #[test]
-fn gaps_in_the_levels_are_no_ends() {
+fn gaps_in_the_hierarchy_do_not_end_the_listing() {
     let mut world = World::new();
     let ids = [4_200_000_001, 4_200_040_001, 4_200_040_002, 5_000_000_000];
     for id in ids {
-        let marks =
+        let custom_metadata =
             [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", "t/n/persistent/x")];
-        let value = formats::ledger(Stage::Closed(1, 1), &["b:1".to_owned()], None, &marks);
+        let value = formats::ledger(Stage::Closed(1, 1), &["b:1".to_owned()], None, &custom_metadata);
         world.node(&trimtab_targets::pulsar::ledger_path("/ledgers", false, false, id), &value);
     }
     world.topic("t/n/persistent/x", &[4_200_040_002, 5_000_000_000]);
-    let judged = world.judged();
-    assert_eq!(judged.report.ledgers, 4);
-    assert_eq!(judged.orphans(), BTreeSet::from([4_200_000_001, 4_200_040_001]));
-    // The folder of one that is named vanishes: whether it exists is not known, and nothing of its topic goes.
+    let result = world.scan();
+    assert_eq!(result.report.ledgers, 4);
+    assert_eq!(result.orphans(), BTreeSet::from([4_200_000_001, 4_200_040_001]));
+    // The parent node of a referenced ledger vanishes. The ledger's existence is unknown, so its topic loses nothing.
     let tree = world.tree();
-    live(&tree).unwrap();
+    scan_live(&tree).unwrap();
     let log = tree.log.lock().unwrap().clone();
     let at = log.iter().position(|call| call == "children /ledgers/000/0000/0050/0000").unwrap();
-    let judged = live(&Fake::with_fault(tree.shared(), at as u64, Fault::Gone)).unwrap();
-    assert_eq!((judged.report.unread[0].from, judged.report.unread[0].to), (5_000_000_000, 5_000_009_999));
-    assert!(judged.orphans().is_empty());
-    assert_eq!(judged.report.missing, 0);
+    let result = scan_live(&FakeTree::with_fault(tree.shared(), at as u64, Fault::Gone)).unwrap();
+    assert_eq!((result.report.unread[0].from, result.report.unread[0].to), (5_000_000_000, 5_000_009_999));
+    assert!(result.orphans().is_empty());
+    assert_eq!(result.report.missing, 0);
 }
 
-/// apache/bookkeeper#2802: sessions die over large folders.
+/// apache/bookkeeper#2802: sessions expire while large nodes are listed.
 #[test]
 fn a_range_is_listed_again_after_a_lost_session() {
     let mut world = World::new();
@@ -239,16 +239,16 @@ fn a_range_is_listed_again_after_a_lost_session() {
         world.ledger(id, "t/n/persistent/x");
     }
     let tree = world.tree();
-    live(&tree).unwrap();
+    scan_live(&tree).unwrap();
     let at = tree.log.lock().unwrap().iter().position(|call| call == "children /ledgers/00/0000").unwrap();
-    let judged = live(&Fake::with_fault(tree.shared(), at as u64, Fault::Behind)).unwrap();
-    assert_eq!((judged.report.ledgers, judged.report.unread.len()), (5_001, 0));
-    assert_eq!(judged.orphans().len(), 5_000);
+    let result = scan_live(&FakeTree::with_fault(tree.shared(), at as u64, Fault::LaggingSession)).unwrap();
+    assert_eq!((result.report.ledgers, result.report.unread.len()), (5_001, 0));
+    assert_eq!(result.orphans().len(), 5_000);
 }
 
 /// iceberg#4194: two spellings of one address, and a kind of referrer that was forgotten.
 #[test]
-fn names_have_one_spelling_and_unknown_ones_stay() {
+fn ledgers_with_non_canonical_topic_names_are_kept() {
     let mut world = World::new();
     let known = [
         "t/n/persistent/a%2Fb",
@@ -267,15 +267,15 @@ fn names_have_one_spelling_and_unknown_ones_stay() {
     }
     world.topic("p/c/n/persistent/x", &[99]);
     world.ledger(99, "p/c/n/persistent/x");
-    let judged = world.judged();
-    assert_eq!(judged.orphans(), BTreeSet::from([10, 11, 12, 13]));
-    assert_eq!(rule_of(&judged, 21), "legacy-name");
-    assert_eq!(judged.by_rule("unknown"), [20, 22, 23]);
+    let result = world.scan();
+    assert_eq!(result.orphans(), BTreeSet::from([10, 11, 12, 13]));
+    assert_eq!(rule_of(&result, 21), "legacy-name");
+    assert_eq!(result.by_rule("unknown"), [20, 22, 23]);
 }
 
-/// Every kind of name keeps, whoever's marks the ledger has.
+/// Every kind of reference keeps a ledger, whichever owner its custom metadata names.
 #[test]
-fn every_kind_of_name_keeps() {
+fn every_kind_of_reference_keeps_a_ledger() {
     let base = || {
         let mut world = World::new();
         world.topic("t/n/persistent/x", &[90]);
@@ -284,8 +284,8 @@ fn every_kind_of_name_keeps() {
         world
     };
     assert_eq!(orphans(&base()), [5]);
-    type Name = fn(&mut World);
-    let names: [(&str, Name); 12] = [
+    type AddReference = fn(&mut World);
+    let references: [(&str, AddReference); 12] = [
         ("topic", |w| w.topic("t/n/persistent/x", &[5, 90])),
         ("another topic", |w| w.topic("t/m/persistent/y", &[5, 90])),
         ("transaction log", |w| w.topic("pulsar/system/persistent/__transaction_log_0", &[5])),
@@ -301,18 +301,18 @@ fn every_kind_of_name_keeps() {
         }),
         ("Hedwig", |w| w.node("/hedwig/r/topics/a/b/ledgers", &formats::hedwig_ranges(&[5]))),
     ];
-    for (name, add) in names {
+    for (name, add) in references {
         let mut world = base();
         add(&mut world);
-        let judged = world.judged();
-        assert!(judged.orphans().is_empty(), "{name}");
-        assert!(!judged.candidates.contains_key(&5), "{name}");
+        let result = world.scan();
+        assert!(result.orphans().is_empty(), "{name}");
+        assert!(!result.candidates.contains_key(&5), "{name}");
     }
 }
 
-/// What may be named in a ledger that only a broker reads stays.
+/// A ledger is kept if the reference to it may be in a cursor ledger, which only a broker reads.
 #[test]
-fn a_name_that_may_be_hidden_keeps() {
+fn possibly_hidden_reference_keeps_a_ledger() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[90]);
     world.ledger(90, "t/n/persistent/x");
@@ -324,7 +324,7 @@ fn a_name_that_may_be_hidden_keeps() {
         ("pulsar/compactedTopic", "persistent://t/n/x"),
         ("pulsar/compactedTo", "?"),
     ];
-    world.marked(5, Stage::Closed(1, 1), &compacted);
+    world.ledger_with_metadata(5, Stage::Closed(1, 1), &compacted);
     let bucket = [
         pulsar,
         ("component", "delayed-index-bucket"),
@@ -332,17 +332,17 @@ fn a_name_that_may_be_hidden_keeps() {
         ("pulsar/delayedIndexTopic", "persistent://t/n/x"),
         ("pulsar/delayedIndexCursor", "s"),
     ];
-    world.marked(6, Stage::Closed(1, 1), &bucket);
+    world.ledger_with_metadata(6, Stage::Closed(1, 1), &bucket);
     world.cursor("t/n/persistent/x", "__compaction", &formats::cursor(-1, None, &[]));
     world.cursor("t/n/persistent/x", "s", &formats::cursor(-1, None, &[]));
     assert_eq!(orphans(&world), [5, 6, 80]);
     world.cursor("t/n/persistent/x", "__compaction", &formats::cursor(90, None, &[]));
     world.cursor("t/n/persistent/x", "s", &formats::cursor(90, None, &[]));
     assert_eq!(orphans(&world), [80]);
-    assert_eq!(world.judged().by_rule("unknown"), [5, 6]);
+    assert_eq!(world.scan().by_rule("unknown"), [5, 6]);
 }
 
-/// What a later version of Pulsar may add could name ledgers too.
+/// A field that a later Pulsar version adds could also reference ledgers.
 #[test]
 fn unknown_fields_leave_a_namespace_undecided() {
     for (path, mut value) in [
@@ -358,8 +358,8 @@ fn unknown_fields_leave_a_namespace_undecided() {
             world.ledger(first, &name);
             world.ledger(first - 50, &name);
         }
-        world.marked(91, Stage::Open, &[]);
-        world.marked(92, Stage::Open, &[]);
+        world.ledger_with_metadata(91, Stage::Open, &[]);
+        world.ledger_with_metadata(92, Stage::Open, &[]);
         world.node(path, &value);
         assert_eq!(orphans(&world), [40, 45], "{path}");
         value.extend([15 << 3, 1]);
@@ -368,23 +368,23 @@ fn unknown_fields_leave_a_namespace_undecided() {
     }
 }
 
-/// Clocks: 0, before 0, far ahead, a server whose clock was behind, a client whose clock is ahead.
+/// Timestamps that are 0, negative or far ahead, a server clock that was behind, and a client clock that is ahead.
 #[test]
-fn times_that_cannot_be_trusted_make_nothing_old() {
+fn implausible_timestamps_do_not_make_a_ledger_old() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[90]);
     world.ledger(90, "t/n/persistent/x");
     world.ledger(5, "t/n/persistent/x");
     assert_eq!(orphans(&world), [5]);
     for odd in [0, -1, NOW_MS + DAY_MS, i64::MAX, i64::MIN] {
-        world.written_ms(5, odd);
-        assert_eq!(rule_of(&world.judged(), 5), "unknown", "{odd}");
+        world.set_ledger_time(5, odd);
+        assert_eq!(rule_of(&world.scan(), 5), "unknown", "{odd}");
     }
-    // Written after something that is a minute old, whatever it says of itself.
+    // By zxid the ledger was written after a node that is 1 minute old, which overrides its own timestamp.
     world.ledger(6, "t/n/persistent/x");
-    world.written_ms(6, NOW_MS - 400 * DAY_MS);
+    world.set_ledger_time(6, NOW_MS - 400 * DAY_MS);
     world.nodes.0.get_mut("/managed-ledgers/t/n/persistent/x").unwrap().created_ms = NOW_MS - 500 * DAY_MS;
-    world.written_ms(5, NOW_MS - 30 * DAY_MS);
+    world.set_ledger_time(5, NOW_MS - 30 * DAY_MS);
     assert_eq!(orphans(&world), [5, 6]);
     world.nodes.put("/managed-ledgers/t/n/persistent/x", &formats::managed_ledger(&[90]));
     let topic = world.nodes.0.get_mut("/managed-ledgers/t/n/persistent/x").unwrap();
@@ -392,10 +392,10 @@ fn times_that_cannot_be_trusted_make_nothing_old() {
     let before = topic.modified_zxid;
     let late = world.nodes.0.get_mut(&ledger_path(6)).unwrap();
     assert!(late.modified_zxid > before);
-    assert_eq!(rule_of(&world.judged(), 6), "too-young");
-    // Ours is a year ahead: ages count from what ZooKeeper wrote last.
-    let judged = world.judged();
-    let mut candidate = judged.candidates[&5].clone();
+    assert_eq!(rule_of(&world.scan(), 6), "too-young");
+    // The local clock is far ahead. Ages count from ZooKeeper's newest write.
+    let result = world.scan();
+    let mut candidate = result.candidates[&5].clone();
     for (newest_ms, rule) in
         [(candidate.created_ms + 60_000, "too-young"), (candidate.created_ms - 1, "unknown"), (0, "unknown")]
     {
@@ -405,28 +405,28 @@ fn times_that_cannot_be_trusted_make_nothing_old() {
     }
 }
 
-/// Another cluster in the same BookKeeper looks like a heap of orphans.
+/// The ledgers of another cluster on the same BookKeeper look like many orphans.
 #[test]
 fn ledgers_of_an_active_second_cluster_stop_all_deletions() {
     let mut world = World::new();
     let here: Vec<i64> = (1..200).step_by(2).collect();
     world.topic("t/n/persistent/x", &here);
     for id in 1..=200 {
-        world.staged(id, "t/n/persistent/x", Stage::Closed(0, 0));
+        world.ledger_in_stage(id, "t/n/persistent/x", Stage::Closed(0, 0));
     }
-    assert_eq!(world.judged().orphans().len(), 99);
+    assert_eq!(world.scan().orphans().len(), 99);
     for id in (150..200).step_by(2) {
-        world.written_ms(id, NOW_MS - 3_600_000);
+        world.set_ledger_time(id, NOW_MS - 3_600_000);
     }
-    let judged = world.judged();
-    assert!(judged.orphans().is_empty());
-    assert!(judged.report.broken.is_some_and(|why| why.contains("another cluster")));
-    assert!(live(&world.tree()).unwrap().orphans().contains(&2), "exclusive use was declared");
+    let result = world.scan();
+    assert!(result.orphans().is_empty());
+    assert!(result.report.broken.is_some_and(|why| why.contains("another cluster")));
+    assert!(scan_live(&world.tree()).unwrap().orphans().contains(&2), "exclusive use was declared");
 }
 
-/// Metadata that moves to another store, or moved, does not tell the truth.
+/// Metadata that is being migrated, or was migrated, to another store may be outdated.
 #[test]
-fn nothing_is_decided_while_metadata_moves() {
+fn nothing_is_decided_during_a_metadata_migration() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[90]);
     world.ledger(90, "t/n/persistent/x");
@@ -434,14 +434,14 @@ fn nothing_is_decided_while_metadata_moves() {
     world.node("/pulsar/migration-coordinator", b"");
     assert_eq!(orphans(&world), [5]);
     world.node("/pulsar/migration-coordinator/migration", br#"{"phase":"COMPLETED","targetUrl":"oxia://x"}"#);
-    assert_eq!(rule_of(&world.judged(), 5), "unknown");
+    assert_eq!(rule_of(&world.scan(), 5), "unknown");
     for flag in [r#"{"phase":"FAILED"}"#, r#"{"phase":"NOT_STARTED"}"#] {
         world.node("/pulsar/migration-coordinator/migration", flag.as_bytes());
         assert_eq!(orphans(&world), [5]);
     }
 }
 
-/// All layouts, and what lies where nobody looks for it.
+/// Covers every ledger layout, and nodes that do not fit the layout.
 #[test]
 fn every_layout_is_read() {
     let factories = [
@@ -460,20 +460,20 @@ fn every_layout_is_read() {
             let value = format!("2\norg.apache.bookkeeper.meta.{factory}:1");
             world.node("/ledgers/LAYOUT", value.as_bytes());
         }
-        let marks =
+        let custom_metadata =
             [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", "t/n/persistent/x")];
-        let value = formats::ledger(Stage::Closed(1, 1), &["b:1".to_owned()], None, &marks);
+        let value = formats::ledger(Stage::Closed(1, 1), &["b:1".to_owned()], None, &custom_metadata);
         for id in [0, 1234, 90_000] {
             world.node(&trimtab_targets::pulsar::ledger_path("/ledgers", flat, long, id), &value);
         }
         world.topic("t/n/persistent/x", &[90_000]);
         world.node(&trimtab_targets::pulsar::ledger_path("/ledgers", !flat, false, 77), &value);
         world.node("/ledgers/mine", b"");
-        let judged = world.judged();
-        assert_eq!(judged.orphans(), BTreeSet::from([0, 1234]), "{factory:?}");
-        assert!(judged.report.strays >= 2, "{factory:?}");
+        let result = world.scan();
+        assert_eq!(result.orphans(), BTreeSet::from([0, 1234]), "{factory:?}");
+        assert!(result.report.strays >= 2, "{factory:?}");
     }
     let mut world = World::new();
     world.node("/ledgers/LAYOUT", b"2\norg.example.Mine:1");
-    assert!(live(&world.tree()).is_err());
+    assert!(scan_live(&world.tree()).is_err());
 }

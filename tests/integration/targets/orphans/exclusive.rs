@@ -5,8 +5,8 @@ use trimtab_events::Verdict;
 use trimtab_targets::bookkeeper::Topology;
 use trimtab_tests::formats::{Stage, ledger_path};
 
-use super::fake::{Fake, Fault, NOW_MS, live_with, snapshot_file};
-use super::look::{decided, looked_with};
+use super::fake::{FakeTree, Fault, NOW_MS, scan_live_with, scan_snapshot_file};
+use super::revalidation::{decide_after_revalidation, observe_ledger_with};
 use super::world::{DAY_MS, World};
 
 const TOPIC: &str = "t/n/persistent/x";
@@ -25,12 +25,14 @@ fn lone_cluster() -> World {
 }
 
 fn revalidate(world: &World, id: i64, topology: Topology) -> String {
-    decided(looked_with(&world.tree(), id, topology).unwrap().unwrap()).reasons[0].rule.to_string()
+    decide_after_revalidation(observe_ledger_with(&world.tree(), id, topology).unwrap().unwrap()).reasons[0]
+        .rule
+        .to_string()
 }
 
 fn add_schema_ledger(world: &mut World, id: i64, schema: &str) {
-    let marks = [("application", "pulsar"), ("component", "schema"), ("pulsar/schemaId", schema)];
-    world.marked(id, Stage::Closed(1, 1), &marks);
+    let custom_metadata = [("application", "pulsar"), ("component", "schema"), ("pulsar/schemaId", schema)];
+    world.ledger_with_metadata(id, Stage::Closed(1, 1), &custom_metadata);
 }
 
 #[test]
@@ -38,12 +40,12 @@ fn second_cluster_makes_orphans_report_only_unless_declared_exclusive() {
     for sign in ["/admin/clusters/west", "/west/managed-ledgers", "/pulsar/west/managed-ledgers"] {
         let mut world = lone_cluster();
         world.node(sign, b"");
-        let judged = world.judged();
-        assert_eq!(judged.by_rule(SHARED), [5, 6], "{sign}");
-        assert_eq!(judged.decisions[&5].verdict, Verdict::Report);
-        assert!(judged.decisions[&5].reasons[0].says.contains("bookkeeper.exclusive = true"));
+        let result = world.scan();
+        assert_eq!(result.by_rule(SHARED), [5, 6], "{sign}");
+        assert_eq!(result.decisions[&5].verdict, Verdict::Report);
+        assert!(result.decisions[&5].reasons[0].says.contains("bookkeeper.exclusive = true"));
         assert_eq!(revalidate(&world, 5, Topology::default()), SHARED);
-        assert_eq!(world.judged_with(Topology::EXCLUSIVE).orphans(), [5, 6].into());
+        assert_eq!(world.scan_with(Topology::EXCLUSIVE).orphans(), [5, 6].into());
         assert_eq!(revalidate(&world, 5, Topology::EXCLUSIVE), "orphan");
     }
 }
@@ -54,11 +56,12 @@ fn read_errors_do_not_hide_a_second_cluster() {
         let mut world = lone_cluster();
         world.node(sign, b"");
         let clean = world.tree();
-        live_with(&clean, Topology::default()).unwrap();
+        scan_live_with(&clean, Topology::default()).unwrap();
         for (at, call) in clean.log.lock().unwrap().iter().enumerate() {
-            for fault in [Fault::Fails, Fault::FailsForGood, Fault::Refused] {
-                let judged = live_with(&Fake::with_fault(clean.shared(), at as u64, fault), Topology::default());
-                assert!(!judged.is_ok_and(|judged| !judged.orphans().is_empty()), "{fault:?} at {call}");
+            for fault in [Fault::Fails, Fault::FailsPermanently, Fault::Refused] {
+                let result =
+                    scan_live_with(&FakeTree::with_fault(clean.shared(), at as u64, fault), Topology::default());
+                assert!(!result.is_ok_and(|result| !result.orphans().is_empty()), "{fault:?} at {call}");
             }
         }
     }
@@ -71,14 +74,14 @@ fn lone_cluster_needs_no_declaration() {
     world.node("/kafka/brokers/ids", b"");
     world.namespace("managed-ledgers/managed-ledgers");
     // A crash during a rollover leaves an empty ledger anywhere in the list.
-    world.staged(55, TOPIC, Stage::Closed(0, 0));
+    world.ledger_in_stage(55, TOPIC, Stage::Closed(0, 0));
     // Many producers raced to create a schema an hour ago.
     world.schema("t/n/x", &[20]);
     for id in 20..40 {
         add_schema_ledger(&mut world, id, "t/n/x");
-        world.written_ms(id, NOW_MS - 3_600_000);
+        world.set_ledger_time(id, NOW_MS - 3_600_000);
     }
-    assert_eq!(world.judged().orphans(), [5, 6, 55].into());
+    assert_eq!(world.scan().orphans(), [5, 6, 55].into());
 }
 
 #[test]
@@ -87,27 +90,27 @@ fn messages_that_no_trim_removed_are_never_deleted() {
     for (id, age_days, suspended) in [(55, 30, &[5, 6][..]), (70, 30, &[5]), (4, 40, &[])] {
         let mut world = lone_cluster();
         world.ledger(id, TOPIC);
-        world.written_ms(id, NOW_MS - age_days * DAY_MS);
-        assert_eq!(world.judged().by_rule(SHARED), suspended);
-        assert_eq!(world.judged_with(Topology::EXCLUSIVE).orphans(), [5, 6].into());
+        world.set_ledger_time(id, NOW_MS - age_days * DAY_MS);
+        assert_eq!(world.scan().by_rule(SHARED), suspended);
+        assert_eq!(world.scan_with(Topology::EXCLUSIVE).orphans(), [5, 6].into());
         for topology in [Topology::default(), Topology::EXCLUSIVE] {
-            assert_eq!(world.judged_with(topology).by_rule("unlisted-data"), [id]);
+            assert_eq!(world.scan_with(topology).by_rule("unlisted-data"), [id]);
             assert_eq!(revalidate(&world, id, topology), "unlisted-data");
         }
     }
     let mut world = lone_cluster();
     world.topic(TOPIC, &[]);
-    assert_eq!(world.judged_with(Topology::EXCLUSIVE).by_rule("unlisted-data"), [5, 50, 60]);
+    assert_eq!(world.scan_with(Topology::EXCLUSIVE).by_rule("unlisted-data"), [5, 50, 60]);
 }
 
 #[test]
 fn schema_ledger_needs_a_topic_in_this_cluster() {
     let mut world = lone_cluster();
     add_schema_ledger(&mut world, 7, "t/n/z");
-    assert_eq!(world.judged().by_rule(SHARED), [7]);
+    assert_eq!(world.scan().by_rule(SHARED), [7]);
     assert_eq!(revalidate(&world, 7, Topology::default()), SHARED);
     world.topic("t/n/persistent/z-partition-0", &[]);
-    assert_eq!(world.judged().orphans(), [5, 6, 7].into());
+    assert_eq!(world.scan().orphans(), [5, 6, 7].into());
     assert_eq!(revalidate(&world, 7, Topology::default()), "orphan");
 }
 
@@ -118,10 +121,10 @@ fn zxids_of_another_store_do_not_affect_ages() {
         assert!(nodes.0[node].modified_zxid < nodes.0[&ledger_path(5)].modified_zxid);
         nodes.0.get_mut(node).unwrap().modified_ms = NOW_MS - 70_000;
         let file = nodes.file();
-        assert_eq!(snapshot_file(file.path()).unwrap().by_rule("too-young"), [5, 6]);
+        assert_eq!(scan_snapshot_file(file.path()).unwrap().by_rule("too-young"), [5, 6]);
         let origin = json!({"stores": {"separate_configuration": !bookkeeper, "separate_bookkeeper": bookkeeper}});
         let text = std::fs::read_to_string(&file).unwrap();
         std::fs::write(&file, format!("{{\"ledger_origin\":{origin},{}", &text[1..])).unwrap();
-        assert_eq!(snapshot_file(file.path()).unwrap().orphans(), [5, 6].into());
+        assert_eq!(scan_snapshot_file(file.path()).unwrap().orphans(), [5, 6].into());
     }
 }

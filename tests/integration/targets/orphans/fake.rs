@@ -1,4 +1,4 @@
-//! A tree of nodes in memory that can be told to fail or lie, and what the rules make of it.
+//! An in-memory ZooKeeper tree that can fail or return wrong data, and the decisions that a scan of it yields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -15,12 +15,12 @@ use trimtab_targets::bookkeeper::{Named, Others, Topology, Tree, Valued, survey_
 use trimtab_targets::{Class, Stat, TargetError};
 use uuid::Uuid;
 
-/// The moment that the captured tree is judged at.
+/// The time at which the captured tree is evaluated.
 pub(crate) const NOW_MS: i64 = 1_795_986_124_974;
 const DAY_MS: i64 = 86_400_000;
 const BASE64: base64::engine::GeneralPurpose = base64::engine::general_purpose::STANDARD;
 
-/// One node.
+/// A ZooKeeper node.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
     pub(crate) value: Vec<u8>,
@@ -32,7 +32,7 @@ pub(crate) struct Node {
     pub(crate) children_version: i32,
 }
 
-/// Nodes by path. Numbers of children follow from the paths.
+/// Nodes by path. Child counts are derived from the paths.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Nodes(pub(crate) BTreeMap<String, Node>);
 
@@ -59,8 +59,9 @@ impl Nodes {
         Nodes(text.lines().map(node).collect())
     }
 
-    /// A part of it: some namespaces, with a topic of every kind that names ledgers, and those ledgers. All ledgers that nothing names.
-    pub(crate) fn few() -> Nodes {
+    /// A subset of the captured tree: a few namespaces that cover every kind of reference, their ledgers, and all
+    /// unreferenced ledgers.
+    pub(crate) fn captured_subset() -> Nodes {
         let mut nodes = Nodes::captured();
         let wanted = [
             "acme/week",
@@ -82,13 +83,13 @@ impl Nodes {
             let shard = relative.split('/').take(2).collect::<Vec<_>>().join("/");
             (shard.contains('/') && !wanted.contains(&shard.as_str())).then_some(())
         };
-        let before = live(&Fake::new(&nodes)).unwrap();
+        let before = scan_live(&FakeTree::new(&nodes)).unwrap();
         nodes.0.retain(|path, _| dropped(path).is_none());
         nodes.0.retain(|path, _| {
             !["/admin/local-policies/", "/loadbalance/bundle-data/"].iter().any(|r| path.starts_with(r))
         });
-        // Ledgers of what was dropped are named by nothing now.
-        let after = live(&Fake::new(&nodes)).unwrap();
+        // Remove the ledgers that only the dropped namespaces referenced.
+        let after = scan_live(&FakeTree::new(&nodes)).unwrap();
         for id in after.candidates.keys().filter(|id| !before.candidates.contains_key(id)) {
             nodes.remove(&format!("/ledgers/00/0000/L{id:04}"));
         }
@@ -110,7 +111,7 @@ impl Nodes {
     pub(crate) fn stat(&self, path: &str) -> Option<Stat> {
         let node = self.0.get(path)?;
         let children = self.children(path).len();
-        // Of a node that was made up: as many changes as it has children.
+        // A synthetic node has 1 change per child.
         let children_version = node.children_version.max(i32::try_from(children).unwrap());
         Some(Stat {
             created_zxid: node.created_zxid,
@@ -125,7 +126,7 @@ impl Nodes {
         })
     }
 
-    /// For trees.
+    /// The form that [`FakeTree`] reads.
     pub(crate) fn shared(&self) -> Shared {
         let node = |(path, node): (&String, &Node)| {
             (path.clone(), (node.clone(), self.stat(path).unwrap(), self.children(path)))
@@ -133,7 +134,7 @@ impl Nodes {
         Arc::new(self.0.iter().map(node).collect())
     }
 
-    /// Puts a node where there is none, or another value into one.
+    /// Creates a node or replaces its value.
     pub(crate) fn put(&mut self, path: &str, value: &[u8]) {
         let newest = self.0.values().map(|node| node.modified_zxid).max().unwrap_or(0) + 1;
         let old = NOW_MS - 30 * DAY_MS;
@@ -150,13 +151,13 @@ impl Nodes {
         node.version = i32::from(!value.is_empty());
     }
 
-    /// Takes a node away, with everything below it.
+    /// Removes a node and its descendants.
     pub(crate) fn remove(&mut self, path: &str) {
         let below = format!("{path}/");
         self.0.retain(|known, _| known != path && !known.starts_with(&below));
     }
 
-    /// As a snapshot file.
+    /// Writes the nodes to a snapshot file.
     pub(crate) fn file(&self) -> tempfile::NamedTempFile {
         let mut file = tempfile::NamedTempFile::new().unwrap();
         for (path, node) in &self.0 {
@@ -176,82 +177,82 @@ impl Nodes {
 /// How a call goes wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// It fails, and would not have another time.
+    /// The call fails once.
     Fails,
-    /// It fails, and so does every later one about the same node.
-    FailsForGood,
-    /// The server says that it may not be read, this time and every time.
+    /// The call fails, and so does every later call for the same node.
+    FailsPermanently,
+    /// The server denies access to the node, and every later call for it fails.
     Refused,
-    /// The server says that there is no such node.
+    /// The server reports that the node does not exist.
     Gone,
     /// The value is empty.
     Empty,
     /// The value is cut in half.
     Cut,
-    /// The value is not what it was.
+    /// The value is corrupted.
     Garbage,
-    /// Listed: no children at all; otherwise no children in the stat.
+    /// A listing is empty, or a stat reports no children.
     NoChildren,
     /// Half of the children, and a count that agrees.
-    HalfTheChildren,
-    /// The session is lost and another one opened, which is behind: the node is not there.
-    Behind,
+    HalfOfChildren,
+    /// The session is replaced by one on a lagging server, which does not have the node.
+    LaggingSession,
 }
 
 impl Fault {
     pub(crate) const ALL: [Fault; 10] = [
         Fault::Fails,
-        Fault::FailsForGood,
+        Fault::FailsPermanently,
         Fault::Refused,
         Fault::Gone,
         Fault::Empty,
         Fault::Cut,
         Fault::Garbage,
         Fault::NoChildren,
-        Fault::HalfTheChildren,
-        Fault::Behind,
+        Fault::HalfOfChildren,
+        Fault::LaggingSession,
     ];
 }
 
 /// Nodes with the names of their children.
 pub(crate) type Shared = Arc<BTreeMap<String, (Node, Stat, Vec<String>)>>;
 
-/// A tree that counts calls, and gets the n-th wrong.
-pub(crate) struct Fake {
+/// A tree that counts calls and injects faults at chosen ones.
+pub(crate) struct FakeTree {
     nodes: Shared,
     faults: BTreeMap<u64, Fault>,
     calls: AtomicU64,
     generation: AtomicU64,
-    /// What fails for good.
+    /// The paths for which every call fails.
     broken: Mutex<BTreeSet<String>>,
-    /// The fault was met.
-    pub(crate) met: AtomicU64,
+    /// The number of faults that were injected.
+    pub(crate) injected: AtomicU64,
     pub(crate) log: Mutex<Vec<String>>,
 }
 
-impl Fake {
-    pub(crate) fn new(nodes: &Nodes) -> Fake {
-        Fake::of(nodes.shared())
+impl FakeTree {
+    pub(crate) fn new(nodes: &Nodes) -> FakeTree {
+        FakeTree::of(nodes.shared())
     }
 
-    pub(crate) fn of(nodes: Shared) -> Fake {
-        Fake {
+    pub(crate) fn of(nodes: Shared) -> FakeTree {
+        FakeTree {
             nodes,
             faults: BTreeMap::new(),
             calls: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             broken: Mutex::default(),
-            met: AtomicU64::new(0),
+            injected: AtomicU64::new(0),
             log: Mutex::default(),
         }
     }
 
-    pub(crate) fn with_fault(nodes: Shared, at: u64, fault: Fault) -> Fake {
-        Fake::with_faults(nodes, BTreeMap::from([(at, fault)]))
+    pub(crate) fn with_fault(nodes: Shared, at: u64, fault: Fault) -> FakeTree {
+        FakeTree::with_faults(nodes, BTreeMap::from([(at, fault)]))
     }
 
-    pub(crate) fn with_faults(nodes: Shared, faults: BTreeMap<u64, Fault>) -> Fake {
-        Fake { faults, ..Fake::of(nodes) }
+    pub(crate) fn with_faults(nodes: Shared, faults: BTreeMap<u64, Fault>) -> FakeTree {
+        FakeTree { faults, ..FakeTree::of(nodes) }
     }
 
     pub(crate) fn shared(&self) -> Shared {
@@ -266,14 +267,14 @@ impl Fake {
             return error(Class::Transient);
         }
         let Some(fault) = self.faults.get(&call).copied() else { return Ok(None) };
-        self.met.fetch_add(1, Ordering::Relaxed);
+        self.injected.fetch_add(1, Ordering::Relaxed);
         match fault {
             Fault::Fails => error(Class::Transient),
-            Fault::FailsForGood | Fault::Refused => {
+            Fault::FailsPermanently | Fault::Refused => {
                 self.broken.lock().unwrap().insert(path.to_owned());
                 error(if fault == Fault::Refused { Class::Refused } else { Class::Transient })
             }
-            Fault::Behind => {
+            Fault::LaggingSession => {
                 self.generation.fetch_add(1, Ordering::Relaxed);
                 Ok(Some(Fault::Gone))
             }
@@ -282,7 +283,7 @@ impl Fake {
     }
 }
 
-impl Tree for Fake {
+impl Tree for FakeTree {
     fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Valued>, TargetError>> {
         async move {
             let fault = self.call("get", path)?;
@@ -308,7 +309,7 @@ impl Tree for Fake {
             match fault {
                 Some(Fault::Gone) => return Ok(None),
                 Some(Fault::NoChildren | Fault::Empty) => names.clear(),
-                Some(Fault::HalfTheChildren | Fault::Cut) => names.truncate(names.len() / 2),
+                Some(Fault::HalfOfChildren | Fault::Cut) => names.truncate(names.len() / 2),
                 _ => {}
             }
             stat.children = names.len() as u64;
@@ -339,7 +340,7 @@ impl Tree for Fake {
     }
 
     fn window(&self) -> usize {
-        // One after the other, so that the n-th call is the same one each time.
+        // Sequential calls make the n-th call the same in every run.
         1
     }
 
@@ -348,22 +349,22 @@ impl Tree for Fake {
     }
 }
 
-/// What a scan found, and what the rules say of it when the scan before had seen the same.
+/// The result of a scan, with the decisions that follow if an earlier scan observed the same.
 #[derive(Debug)]
-pub(crate) struct Judged {
+pub(crate) struct ScanResult {
     pub(crate) candidates: BTreeMap<i64, OrphanCandidate>,
     pub(crate) decisions: BTreeMap<i64, Decision>,
     pub(crate) report: SurveyReport,
 }
 
-impl Judged {
+impl ScanResult {
     /// Ledgers that would be deleted.
     pub(crate) fn orphans(&self) -> BTreeSet<i64> {
         let delete = |(id, decision): (&i64, &Decision)| (decision.verdict == Verdict::DeleteOrphan).then_some(*id);
         self.decisions.iter().filter_map(delete).collect()
     }
 
-    /// Ledgers about which this rule spoke.
+    /// The ledgers whose first reason is this rule.
     pub(crate) fn by_rule(&self, rule: &str) -> Vec<i64> {
         self.decisions.iter().filter(|(_, d)| d.reasons[0].rule == rule).map(|(id, _)| *id).collect()
     }
@@ -373,7 +374,7 @@ pub(crate) fn rules() -> OrphanRules {
     OrphanRules { absent_topics: true, ..OrphanRules::default() }
 }
 
-/// Made once: its patterns are compiled.
+/// Built once, because that compiles its patterns.
 pub(crate) fn policy() -> &'static Policy {
     static POLICY: OnceLock<Policy> = OnceLock::new();
     POLICY.get_or_init(|| Policy::new(PolicyConfig { orphans: rules(), ..PolicyConfig::default() }, "test").unwrap())
@@ -383,43 +384,43 @@ pub(crate) fn context() -> Context<'static> {
     Context { scan: ScanRef { id: Uuid::from_u128(2), fence: 0 }, target: "pulsar", now_ms: NOW_MS }
 }
 
-/// An earlier sighting of the same, two days ago.
-pub(crate) fn seen_before(candidate: &mut OrphanCandidate) {
+/// Adds an identical observation from 2 days ago.
+pub(crate) fn add_earlier_observation(candidate: &mut OrphanCandidate) {
     let sighting = Sighting { scan: Uuid::from_u128(1), at_ms: NOW_MS - 2 * DAY_MS, seen: candidate.seen };
     candidate.sightings = vec![sighting];
 }
 
-fn judge(surveyed: trimtab_targets::bookkeeper::Surveyed) -> Judged {
+fn decide_all(surveyed: trimtab_targets::bookkeeper::Surveyed) -> ScanResult {
     let (policy, context) = (policy(), context());
-    let mut judged =
-        Judged { candidates: BTreeMap::new(), decisions: BTreeMap::new(), report: SurveyReport::default() };
-    judged.report = surveyed
+    let mut result =
+        ScanResult { candidates: BTreeMap::new(), decisions: BTreeMap::new(), report: SurveyReport::default() };
+    result.report = surveyed
         .candidates(&mut |mut candidate| {
-            seen_before(&mut candidate);
+            add_earlier_observation(&mut candidate);
             let decision = decide_orphan(&candidate, policy, &context);
             if decision.verdict == Verdict::DeleteOrphan {
                 check_orphan(&decision, &candidate, &rules(), NOW_MS).unwrap();
             }
             assert!(candidate.references != Evidence::Present(Vec::new()));
             let id = candidate.ledger;
-            assert!(judged.decisions.insert(id, decision).is_none(), "ledger {id} came twice");
-            judged.candidates.insert(id, candidate);
+            assert!(result.decisions.insert(id, decision).is_none(), "ledger {id} was reported twice");
+            result.candidates.insert(id, candidate);
             true
         })
         .unwrap();
-    judged
+    result
 }
 
-pub(crate) fn snapshot(nodes: &Nodes) -> Result<Judged, TargetError> {
-    snapshot_file(nodes.file().path())
+pub(crate) fn scan_snapshot(nodes: &Nodes) -> Result<ScanResult, TargetError> {
+    scan_snapshot_file(nodes.file().path())
 }
 
-pub(crate) fn snapshot_file(path: &Path) -> Result<Judged, TargetError> {
-    snapshot_file_with(path, Topology::EXCLUSIVE)
+pub(crate) fn scan_snapshot_file(path: &Path) -> Result<ScanResult, TargetError> {
+    scan_snapshot_file_with(path, Topology::EXCLUSIVE)
 }
 
-pub(crate) fn snapshot_file_with(path: &Path, topology: Topology) -> Result<Judged, TargetError> {
-    survey_snapshot_with(path, "/ledgers", &Others::default(), topology, NOW_MS, &AtomicU64::new(0)).map(judge)
+pub(crate) fn scan_snapshot_file_with(path: &Path, topology: Topology) -> Result<ScanResult, TargetError> {
+    survey_snapshot_with(path, "/ledgers", &Others::default(), topology, NOW_MS, &AtomicU64::new(0)).map(decide_all)
 }
 
 pub(crate) fn captured_file() -> PathBuf {
@@ -427,12 +428,12 @@ pub(crate) fn captured_file() -> PathBuf {
 }
 
 /// Declares exclusive use, because the captured tree has two registered clusters.
-pub(crate) fn live(tree: &Fake) -> Result<Judged, TargetError> {
-    live_with(tree, Topology::EXCLUSIVE)
+pub(crate) fn scan_live(tree: &FakeTree) -> Result<ScanResult, TargetError> {
+    scan_live_with(tree, Topology::EXCLUSIVE)
 }
 
-/// Surveys a tree as a live one. Time does not pass: waits between tries cost none.
-pub(crate) fn live_with(tree: &Fake, topology: Topology) -> Result<Judged, TargetError> {
+/// Scans a tree through the live code path. The clock is paused, so retry delays take no time.
+pub(crate) fn scan_live_with(tree: &FakeTree, topology: Topology) -> Result<ScanResult, TargetError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(survey_with(tree, "/ledgers", &Others::default(), topology, NOW_MS)).map(judge)
+    runtime.block_on(survey_with(tree, "/ledgers", &Others::default(), topology, NOW_MS)).map(decide_all)
 }

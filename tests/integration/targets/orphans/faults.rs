@@ -1,4 +1,4 @@
-//! Every call of a scan goes wrong once, in every way: no ledger ever becomes a candidate because of it.
+//! Injects every fault at every call of a scan. No fault may turn a ledger into an orphan.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use trimtab_targets::bookkeeper::Tree;
 
-use super::fake::{Fake, Fault, Nodes, live};
+use super::fake::{FakeTree, Fault, Nodes, scan_live};
 
-fn no_error_makes_a_candidate(nodes: &Nodes) {
+fn assert_no_fault_creates_an_orphan(nodes: &Nodes) {
     let nodes = nodes.shared();
-    let clean = Fake::of(nodes.clone());
-    let expected = live(&clean).unwrap().orphans();
+    let clean = FakeTree::of(nodes.clone());
+    let expected = scan_live(&clean).unwrap().orphans();
     assert_eq!(expected.len(), 15);
     let calls = clean.operations();
     let log = clean.log.lock().unwrap().clone();
@@ -23,10 +23,10 @@ fn no_error_makes_a_candidate(nodes: &Nodes) {
             let one = next.fetch_add(1, Ordering::Relaxed);
             let (at, fault) = (one % calls, usize::try_from(one / calls).unwrap());
             let Some(fault) = Fault::ALL.get(fault).copied() else { return };
-            let tree = Fake::with_fault(nodes.clone(), at, fault);
-            let judged = live(&tree);
-            assert_eq!(tree.met.load(Ordering::Relaxed), 1);
-            let orphans = judged.map(|judged| judged.orphans()).unwrap_or_default();
+            let tree = FakeTree::with_fault(nodes.clone(), at, fault);
+            let result = scan_live(&tree);
+            assert_eq!(tree.injected.load(Ordering::Relaxed), 1);
+            let orphans = result.map(|result| result.orphans()).unwrap_or_default();
             let mut tried = tried.lock().unwrap();
             let tried = tried.entry(format!("{fault:?}")).or_default();
             *tried = (tried.0 + 1, tried.1 + u64::from(orphans == expected));
@@ -41,19 +41,19 @@ fn no_error_makes_a_candidate(nodes: &Nodes) {
             scope.spawn(work);
         }
     });
-    println!("{calls} calls; tried, and how often nothing was lost by it: {:?}", tried.into_inner().unwrap());
+    println!("{calls} calls; runs per fault, and runs that still found all orphans: {:?}", tried.into_inner().unwrap());
     let wrong = wrong.into_inner().unwrap();
-    assert!(wrong.is_empty(), "{} of them: {:#?}", wrong.len(), &wrong[..wrong.len().min(40)]);
+    assert!(wrong.is_empty(), "{} faults produced false orphans: {:#?}", wrong.len(), &wrong[..wrong.len().min(40)]);
 }
 
 #[test]
-fn no_error_at_any_call_makes_a_candidate() {
-    no_error_makes_a_candidate(&Nodes::few());
+fn no_fault_in_a_scan_creates_an_orphan() {
+    assert_no_fault_creates_an_orphan(&Nodes::captured_subset());
 }
 
-/// The same over the whole captured tree: minutes, see the justfile.
+/// The same check on the whole captured tree. It takes minutes; see the justfile.
 #[cfg(feature = "long")]
 #[test]
-fn no_error_at_any_call_of_the_whole_tree_makes_a_candidate() {
-    no_error_makes_a_candidate(&Nodes::captured());
+fn no_fault_in_a_scan_of_the_whole_tree_creates_an_orphan() {
+    assert_no_fault_creates_an_orphan(&Nodes::captured());
 }

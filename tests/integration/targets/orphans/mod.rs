@@ -1,14 +1,14 @@
-//! Orphan ledgers: the captured tree, read from a snapshot and live, and what errors and lies in either make of it.
+//! Orphan ledgers: scans of snapshots and of live metadata, with errors and wrong data injected into both.
 
 mod captured;
 mod cases;
 mod exclusive;
 mod fake;
 mod faults;
-mod look;
 mod names;
 mod properties;
 mod real;
+mod revalidation;
 mod roles;
 mod stores;
 mod world;

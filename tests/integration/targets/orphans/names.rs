@@ -2,7 +2,7 @@
 
 use trimtab_tests::formats::{self, Stage};
 
-use super::look::{decided, looked};
+use super::revalidation::{decide_after_revalidation, observe_ledger};
 use super::world::World;
 
 #[test]
@@ -16,11 +16,14 @@ fn segments_reference_ledgers_and_do_not_block_their_namespace() {
         }
         world.cursor(segment, "sub", &formats::cursor(6, None, &[]));
         world.ledger(6, segment);
-        let judged = world.judged();
-        assert_eq!((judged.report.lonely, judged.report.incomplete.len()), (2, 0));
-        assert_eq!((judged.orphans(), judged.by_rule("scalable-topic")), ([5].into(), vec![4]));
+        let result = world.scan();
+        assert_eq!((result.report.lonely, result.report.incomplete.len()), (2, 0));
+        assert_eq!((result.orphans(), result.by_rule("scalable-topic")), ([5].into(), vec![4]));
         for id in [6, 50] {
-            assert_eq!(decided(looked(&world.tree(), id).unwrap().unwrap()).reasons[0].rule, "referenced");
+            assert_eq!(
+                decide_after_revalidation(observe_ledger(&world.tree(), id).unwrap().unwrap()).reasons[0].rule,
+                "referenced"
+            );
         }
     }
 }
@@ -33,7 +36,7 @@ fn any_part_of_a_name_may_equal_a_domain() {
         world.topic(&topic, &[90]);
         world.cursor(&topic, name, &formats::cursor(6, None, &[]));
         [5, 6, 90].into_iter().for_each(|id| world.ledger(id, &topic));
-        assert_eq!(world.judged().orphans(), [5].into());
+        assert_eq!(world.scan().orphans(), [5].into());
     }
 }
 
@@ -41,14 +44,14 @@ fn any_part_of_a_name_may_equal_a_domain() {
 fn cursor_with_an_encoded_name_is_guarded() {
     let (mut world, topic) = (World::new(), "t/n/persistent/x");
     world.cursor(topic, "a%2Fb", &formats::cursor(-1, None, &[]));
-    let marks = [
+    let custom_metadata = [
         ("application", "pulsar"),
         ("component", "managed-ledger"),
         ("pulsar/managed-ledger", topic),
         ("pulsar/cursor", "a%2Fb"),
     ];
-    world.marked(5, Stage::Closed(1, 1), &marks);
-    assert!(world.judged().candidates[&5].guards[1].node.present().is_some());
+    world.ledger_with_metadata(5, Stage::Closed(1, 1), &custom_metadata);
+    assert!(world.scan().candidates[&5].guards[1].node.present().is_some());
 }
 
 #[test]
@@ -57,5 +60,5 @@ fn heartbeat_namespace_needs_no_policies() {
     for namespace in ["pulsar/broker-1:8080", "pulsar/east/broker-1:8080", "pulsar/gone"] {
         world.topic(&format!("{namespace}/persistent/healthcheck"), &[]);
     }
-    assert_eq!(world.judged().report.namespaces_missing_examples, ["pulsar/gone"]);
+    assert_eq!(world.scan().report.namespaces_missing_examples, ["pulsar/gone"]);
 }

@@ -1,4 +1,4 @@
-//! Over clusters made up at random: one more name, or any errors, never make a candidate.
+//! Properties of random clusters: neither an additional reference nor any fault creates an orphan.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,17 @@ use proptest::prelude::*;
 use trimtab_targets::bookkeeper::Topology;
 use trimtab_tests::formats::{self, Stage};
 
-use super::fake::{Fake, Fault, live, snapshot};
+use super::fake::{FakeTree, Fault, scan_live, scan_snapshot};
 use super::world::World;
 
 const TOPICS: [&str; 4] =
     ["t/n/persistent/a", "t/n/persistent/b", "t/m/persistent/c", "pulsar/system/persistent/__transaction_log_0"];
-/// Ids of ledgers; the last one is always named, so that none is above the highest name.
+/// The highest ledger id. It is always referenced, so that no ledger is above the highest reference.
 const IDS: i64 = 60;
 
-/// Something that names a ledger.
+/// A reference to a ledger.
 #[derive(Debug, Clone)]
-enum Name {
+enum Reference {
     Topic(usize, i64),
     Cursor(usize, i64),
     Compacted(usize, i64),
@@ -26,24 +26,24 @@ enum Name {
     Hedwig(i64),
 }
 
-fn name() -> impl Strategy<Value = Name> {
+fn reference() -> impl Strategy<Value = Reference> {
     let topic = 0..TOPICS.len();
     let id = 0..IDS;
     prop_oneof![
-        6 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Name::Topic(topic, id)),
-        1 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Name::Cursor(topic, id)),
-        1 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Name::Compacted(topic, id)),
-        1 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Name::Bucket(topic, id)),
-        1 => (topic, id.clone()).prop_map(|(topic, id)| Name::Schema(topic, id)),
-        1 => id.clone().prop_map(Name::Package),
-        1 => id.prop_map(Name::Hedwig),
+        6 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Reference::Topic(topic, id)),
+        1 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Reference::Cursor(topic, id)),
+        1 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Reference::Compacted(topic, id)),
+        1 => (topic.clone(), id.clone()).prop_map(|(topic, id)| Reference::Bucket(topic, id)),
+        1 => (topic, id.clone()).prop_map(|(topic, id)| Reference::Schema(topic, id)),
+        1 => id.clone().prop_map(Reference::Package),
+        1 => id.prop_map(Reference::Hedwig),
     ]
 }
 
-/// A ledger: whose, of what kind, closed or not.
+/// A ledger's id, topic index, kind, and whether it is closed.
 type Ledger = (i64, usize, usize, bool);
 
-fn build(ledgers: &[Ledger], names: &[Name]) -> World {
+fn build(ledgers: &[Ledger], references: &[Reference]) -> World {
     let mut world = World::new();
     world.namespace("t/m");
     world.namespace("pulsar/system");
@@ -53,7 +53,7 @@ fn build(ledgers: &[Ledger], names: &[Name]) -> World {
         let schema = TOPICS[*topic].replace("/persistent/", "/");
         let pulsar = ("application", "pulsar");
         let ml = ("pulsar/managed-ledger", TOPICS[*topic]);
-        let marks: Vec<(&str, &str)> = match kind {
+        let custom_metadata: Vec<(&str, &str)> = match kind {
             0..=2 => vec![pulsar, ("component", "managed-ledger"), ml],
             3 => vec![pulsar, ("component", "managed-ledger"), ml, ("pulsar/cursor", "s")],
             4 => vec![pulsar, ("component", "schema"), ("pulsar/schemaId", &schema)],
@@ -72,33 +72,33 @@ fn build(ledgers: &[Ledger], names: &[Name]) -> World {
             ],
             _ => vec![],
         };
-        world.marked(*id, stage, &marks);
+        world.ledger_with_metadata(*id, stage, &custom_metadata);
     }
     let mut listed: BTreeMap<usize, Vec<i64>> = BTreeMap::new();
     let mut schemas: BTreeMap<usize, Vec<i64>> = BTreeMap::new();
     listed.entry(1).or_default().push(IDS);
-    for (at, name) in names.iter().enumerate() {
-        if let Name::Cursor(topic, _) | Name::Compacted(topic, _) | Name::Bucket(topic, _) = name {
+    for (at, reference) in references.iter().enumerate() {
+        if let Reference::Cursor(topic, _) | Reference::Compacted(topic, _) | Reference::Bucket(topic, _) = reference {
             // A topic with a cursor always lists a ledger.
             listed.entry(*topic).or_default().push(IDS);
         }
-        match name {
-            Name::Topic(topic, id) => listed.entry(*topic).or_default().push(*id),
-            Name::Cursor(topic, id) => {
+        match reference {
+            Reference::Topic(topic, id) => listed.entry(*topic).or_default().push(*id),
+            Reference::Cursor(topic, id) => {
                 world.cursor(TOPICS[*topic], &format!("c{at}"), &formats::cursor(*id, None, &[]));
             }
-            Name::Compacted(topic, id) => {
+            Reference::Compacted(topic, id) => {
                 world.cursor(TOPICS[*topic], &format!("c{at}"), &formats::cursor(-1, Some(*id), &[]));
             }
-            Name::Bucket(topic, id) => {
+            Reference::Bucket(topic, id) => {
                 world.cursor(TOPICS[*topic], &format!("c{at}"), &formats::cursor(-1, None, &[*id]));
             }
-            Name::Schema(topic, id) => schemas.entry(*topic).or_default().push(*id),
-            Name::Package(id) => {
+            Reference::Schema(topic, id) => schemas.entry(*topic).or_default().push(*id),
+            Reference::Package(id) => {
                 let path = format!("/pulsar/packages/f{at}/<default>/ledgers/inprogress_0");
                 world.node(&path, format!("5;{id};1").as_bytes());
             }
-            Name::Hedwig(id) => {
+            Reference::Hedwig(id) => {
                 world.node(&format!("/hedwig/r/topics/h{at}/ledgers"), &formats::hedwig_ranges(&[*id]));
             }
         }
@@ -121,20 +121,20 @@ fn ledgers() -> impl Strategy<Value = Vec<Ledger>> {
         .prop_map(|all| all.into_iter().map(|(id, (topic, kind, closed))| (id, topic, kind, closed)).collect())
 }
 
-/// Leaves out what Pulsar does not do: naming a ledger from another namespace than the one that its marks say. A namespace that cannot be
-/// read keeps what is marked as its own, and no more.
-fn at_home(ledgers: &[Ledger], names: Vec<Name>) -> Vec<Name> {
+/// Removes references from another namespace than the one in the ledger's custom metadata, which Pulsar never creates.
+/// An unreadable namespace protects only the ledgers that name it as their owner.
+fn same_namespace_only(ledgers: &[Ledger], references: Vec<Reference>) -> Vec<Reference> {
     let namespace = |topic: usize| TOPICS[topic].split("/persistent/").next();
     let home = |id: i64| ledgers.iter().find(|(known, ..)| *known == id).map(|(_, topic, ..)| namespace(*topic));
-    let kept = |name: &Name| match name {
-        Name::Topic(topic, id)
-        | Name::Cursor(topic, id)
-        | Name::Compacted(topic, id)
-        | Name::Bucket(topic, id)
-        | Name::Schema(topic, id) => home(*id).is_none_or(|home| home == namespace(*topic)),
-        Name::Package(_) | Name::Hedwig(_) => true,
+    let kept = |reference: &Reference| match reference {
+        Reference::Topic(topic, id)
+        | Reference::Cursor(topic, id)
+        | Reference::Compacted(topic, id)
+        | Reference::Bucket(topic, id)
+        | Reference::Schema(topic, id) => home(*id).is_none_or(|home| home == namespace(*topic)),
+        Reference::Package(_) | Reference::Hedwig(_) => true,
     };
-    names.into_iter().filter(kept).collect()
+    references.into_iter().filter(kept).collect()
 }
 
 fn faults() -> impl Strategy<Value = BTreeMap<u64, Fault>> {
@@ -145,31 +145,31 @@ proptest! {
     #![proptest_config(crate::proptest_config(64))]
 
     #[test]
-    fn one_more_name_never_makes_a_candidate(ledgers in ledgers(), names in prop::collection::vec(name(), 0..30), more in name()) {
-        let before = build(&ledgers, &names).judged_with(Topology::EXCLUSIVE);
-        let mut names = names;
-        names.push(more);
-        let after = build(&ledgers, &names).judged_with(Topology::EXCLUSIVE);
+    fn additional_reference_never_creates_an_orphan(ledgers in ledgers(), references in prop::collection::vec(reference(), 0..30), more in reference()) {
+        let before = build(&ledgers, &references).scan_with(Topology::EXCLUSIVE);
+        let mut references = references;
+        references.push(more);
+        let after = build(&ledgers, &references).scan_with(Topology::EXCLUSIVE);
         prop_assert!(after.orphans().is_subset(&before.orphans()), "{:?} and then {:?}", before.orphans(), after.orphans());
     }
 
     #[test]
-    fn errors_never_make_a_candidate(ledgers in ledgers(), names in prop::collection::vec(name(), 0..30), faults in faults()) {
-        let tree = build(&ledgers, &at_home(&ledgers, names)).tree();
-        let before = live(&tree).unwrap().orphans();
-        let faulty = Fake::with_faults(tree.shared(), faults.clone());
-        let after = live(&faulty).map(|judged| judged.orphans()).unwrap_or_default();
+    fn faults_never_create_an_orphan(ledgers in ledgers(), references in prop::collection::vec(reference(), 0..30), faults in faults()) {
+        let tree = build(&ledgers, &same_namespace_only(&ledgers, references)).tree();
+        let before = scan_live(&tree).unwrap().orphans();
+        let faulty = FakeTree::with_faults(tree.shared(), faults.clone());
+        let after = scan_live(&faulty).map(|result| result.orphans()).unwrap_or_default();
         prop_assert!(after.is_subset(&before), "{:?} and then {:?}", before, after);
     }
 
     #[test]
-    fn what_a_snapshot_lacks_never_makes_a_candidate(
+    fn missing_snapshot_lines_never_create_an_orphan(
         ledgers in ledgers(),
-        names in prop::collection::vec(name(), 0..30),
+        references in prop::collection::vec(reference(), 0..30),
         gone in prop::collection::vec(any::<prop::sample::Index>(), 1..4),
     ) {
-        let world = build(&ledgers, &at_home(&ledgers, names));
-        let before = world.judged_with(Topology::EXCLUSIVE).orphans();
+        let world = build(&ledgers, &same_namespace_only(&ledgers, references));
+        let before = world.scan_with(Topology::EXCLUSIVE).orphans();
         let whole = std::fs::read_to_string(world.finished().file().path()).unwrap();
         let mut lines: Vec<&str> = whole.lines().collect();
         for index in gone {
@@ -177,16 +177,16 @@ proptest! {
         }
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), lines.join("\n") + "\n").unwrap();
-        let after = super::fake::snapshot_file(file.path()).map(|judged| judged.orphans()).unwrap_or_default();
+        let after = super::fake::scan_snapshot_file(file.path()).map(|result| result.orphans()).unwrap_or_default();
         prop_assert!(after.is_subset(&before), "{:?} and then {:?}", before, after);
     }
 }
 
-/// Each line of the captured tree is left out, or loses its value, once.
+/// Removes each line of the captured tree in turn, and also empties its value.
 #[test]
-fn no_line_that_a_snapshot_lacks_makes_a_candidate() {
-    let nodes = super::fake::Nodes::few();
-    let expected = snapshot(&nodes).unwrap().orphans();
+fn no_missing_line_of_the_captured_tree_creates_an_orphan() {
+    let nodes = super::fake::Nodes::captured_subset();
+    let expected = scan_snapshot(&nodes).unwrap().orphans();
     let whole = std::fs::read_to_string(nodes.file().path()).unwrap();
     let lines: Vec<&str> = whole.lines().collect();
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -202,10 +202,11 @@ fn no_line_that_a_snapshot_lacks_makes_a_candidate() {
                 None => drop(changed.remove(at)),
             }
             std::fs::write(file.path(), changed.join("\n") + "\n").unwrap();
-            let orphans = super::fake::snapshot_file(file.path()).map(|judged| judged.orphans()).unwrap_or_default();
+            let orphans =
+                super::fake::scan_snapshot_file(file.path()).map(|result| result.orphans()).unwrap_or_default();
             assert!(orphans.is_subset(&expected), "{}: {orphans:?}", lines[at]);
             lost += u64::from(orphans != expected);
         }
     }
-    assert!(lost > 50, "leaving lines out changed something {lost} times only");
+    assert!(lost > 50, "only {lost} of the changes affected the result");
 }

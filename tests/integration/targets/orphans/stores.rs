@@ -37,9 +37,11 @@ impl<'a> Fixture<'a> {
         fixture.put(configuration, "/admin/clusters/east", b"{}");
         fixture.put(local, &format!("/managed-ledgers/{TOPIC}"), &formats::managed_ledger(&[5]));
         (0..6).for_each(|id| fixture.put(bookkeeper, &format!("/ledgers/idgen/ID-{id}"), b""));
-        for (id, marks) in [(1, DATA), (2, [("component", "schema"), ("pulsar/schemaId", "t/n/x")]), (5, DATA)] {
-            let marks = [("application", "pulsar"), marks[0], marks[1]];
-            let value = formats::ledger(Stage::Closed(1, 1), &["bookie:3181".to_owned()], None, &marks);
+        for (id, custom_metadata) in
+            [(1, DATA), (2, [("component", "schema"), ("pulsar/schemaId", "t/n/x")]), (5, DATA)]
+        {
+            let custom_metadata = [("application", "pulsar"), custom_metadata[0], custom_metadata[1]];
+            let value = formats::ledger(Stage::Closed(1, 1), &["bookie:3181".to_owned()], None, &custom_metadata);
             fixture.put(bookkeeper, &ledger_path(id), &value);
         }
         fixture

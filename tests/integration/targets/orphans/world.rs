@@ -1,14 +1,14 @@
-//! Small clusters made up for one case each.
+//! Builds the metadata of a small synthetic cluster.
 
 use trimtab_events::Decision;
 use trimtab_targets::bookkeeper::Topology;
 use trimtab_tests::formats::{self, Stage, ledger_path};
 
-use super::fake::{Fake, Judged, NOW_MS, Nodes, live_with, snapshot_file_with};
+use super::fake::{FakeTree, NOW_MS, Nodes, ScanResult, scan_live_with, scan_snapshot_file_with};
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
 
-/// A cluster while it is made up: namespace `t/n`, ids below 100,000 handed out, everything 30 days old.
+/// A synthetic cluster. Initially it has the namespace `t/n` and 100,000 allocated ids, and every node is 30 days old.
 #[derive(Debug, Clone)]
 pub(crate) struct World {
     pub(crate) nodes: Nodes,
@@ -33,18 +33,18 @@ impl World {
         ] {
             world.nodes.put(path, b"");
         }
-        // The root was made by no transaction.
+        // No transaction created the root node.
         world.nodes.0.get_mut("/").unwrap().created_zxid = 0;
-        world.handed_out(100_000);
+        world.set_allocated_ids(100_000);
         world.namespace("t/n");
         world
     }
 
-    pub(crate) fn handed_out(&mut self, ids: i32) {
+    pub(crate) fn set_allocated_ids(&mut self, ids: i32) {
         self.nodes.0.get_mut("/ledgers/idgen").unwrap().children_version = ids * 2;
     }
 
-    /// A node with those above it.
+    /// Creates a node and its ancestors.
     pub(crate) fn node(&mut self, path: &str, value: &[u8]) {
         for (at, _) in path.match_indices('/').skip(1) {
             if !self.nodes.0.contains_key(&path[..at]) {
@@ -72,30 +72,30 @@ impl World {
         self.node(&format!("/schemas/{id}"), &formats::schema(ledgers));
     }
 
-    /// A ledger with these marks.
-    pub(crate) fn marked(&mut self, id: i64, stage: Stage, marks: &[(&str, &str)]) {
-        let value = formats::ledger(stage, &["bookie:3181".to_owned()], None, marks);
+    /// Adds a ledger with this custom metadata.
+    pub(crate) fn ledger_with_metadata(&mut self, id: i64, stage: Stage, custom_metadata: &[(&str, &str)]) {
+        let value = formats::ledger(stage, &["bookie:3181".to_owned()], None, custom_metadata);
         self.node(&ledger_path(id), &value);
     }
 
     /// A closed ledger of a topic.
     pub(crate) fn ledger(&mut self, id: i64, managed_ledger: &str) {
-        self.staged(id, managed_ledger, Stage::Closed(10, 1000));
+        self.ledger_in_stage(id, managed_ledger, Stage::Closed(10, 1000));
     }
 
-    pub(crate) fn staged(&mut self, id: i64, managed_ledger: &str, stage: Stage) {
-        let marks =
+    pub(crate) fn ledger_in_stage(&mut self, id: i64, managed_ledger: &str, stage: Stage) {
+        let custom_metadata =
             [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", managed_ledger)];
-        self.marked(id, stage, &marks);
+        self.ledger_with_metadata(id, stage, &custom_metadata);
     }
 
-    /// Sets when a ledger was made and written.
-    pub(crate) fn written_ms(&mut self, id: i64, ms: i64) {
+    /// Sets a ledger's creation and modification times.
+    pub(crate) fn set_ledger_time(&mut self, id: i64, ms: i64) {
         let node = self.nodes.0.get_mut(&ledger_path(id)).unwrap();
         (node.created_ms, node.modified_ms) = (ms, ms);
     }
 
-    /// The nodes, with one that tells the time.
+    /// The nodes, plus a recent broker registration that sets ZooKeeper's current time.
     pub(crate) fn finished(&self) -> Nodes {
         let mut nodes = self.nodes.clone();
         nodes.put("/loadbalance/brokers/b:8080", b"{}");
@@ -104,26 +104,26 @@ impl World {
         nodes
     }
 
-    pub(crate) fn tree(&self) -> Fake {
-        Fake::new(&self.finished())
+    pub(crate) fn tree(&self) -> FakeTree {
+        FakeTree::new(&self.finished())
     }
 
-    /// Read live and from a snapshot, which must agree.
-    pub(crate) fn judged(&self) -> Judged {
-        self.judged_with(Topology::default())
+    /// Scans both live and from a snapshot, and asserts that the results agree.
+    pub(crate) fn scan(&self) -> ScanResult {
+        self.scan_with(Topology::default())
     }
 
-    pub(crate) fn judged_with(&self, topology: Topology) -> Judged {
+    pub(crate) fn scan_with(&self, topology: Topology) -> ScanResult {
         let nodes = self.finished();
-        let live = live_with(&Fake::new(&nodes), topology).unwrap();
-        let snapshot = snapshot_file_with(nodes.file().path(), topology).unwrap();
-        let rules = |judged: &Judged| {
+        let live = scan_live_with(&FakeTree::new(&nodes), topology).unwrap();
+        let snapshot = scan_snapshot_file_with(nodes.file().path(), topology).unwrap();
+        let rules = |result: &ScanResult| {
             let rule = |(id, d): (&i64, &Decision)| (*id, d.verdict, d.reasons[0].rule.clone());
-            judged.decisions.iter().map(rule).collect::<Vec<_>>()
+            result.decisions.iter().map(rule).collect::<Vec<_>>()
         };
         assert_eq!(rules(&live), rules(&snapshot));
-        let without_reasons = |judged: &Judged| {
-            let mut report = judged.report.clone();
+        let without_reasons = |result: &ScanResult| {
+            let mut report = result.report.clone();
             report.incomplete.values_mut().for_each(String::clear);
             report.unread.iter_mut().for_each(|unread| unread.why.clear());
             report.broken = report.broken.map(|_| String::new());

@@ -1,4 +1,4 @@
-//! A plan that is approved on the console's page: exactly what was left in it is carried out, and the record says who let it.
+//! A plan that is approved in the console: only the selected item is executed, and the audit log records the approval.
 
 use std::path::Path;
 
@@ -7,13 +7,13 @@ use trimtab_tests::eventually;
 use trimtab_tests::ports::Port;
 use trimtab_tests::trimtab::start;
 
-/// Has a console carry out one item of its plan, after everything else was unticked, page by page.
+/// Starts a console, deselects every item except `subject` page by page, and approves the plan.
 pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &str) {
     let port = Port::take().unwrap();
     let (address, base) = (port.address(), format!("http://{}", port.address()));
     let args = ["console", "--apply", "--http", &address, "--from", from, "--topic-policies", policies];
     let mut console = start("console", state, &args, &[]).unwrap();
-    // Fails only where somebody did it before.
+    // Fails only if a provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::blocking::Client::builder().redirect(reqwest::redirect::Policy::none()).build().unwrap();
     let get =
@@ -33,9 +33,9 @@ pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &st
         let (status, body) = (answer.status().as_u16(), answer.text().unwrap());
         assert_eq!(status, 303, "{path}: {body}");
     };
-    let mut place = String::new();
+    let mut cursor = String::new();
     loop {
-        let list = json(&format!("/api/v1/plan/items?acts=true{place}"));
+        let list = json(&format!("/api/v1/plan/items?acts=true{cursor}"));
         let page = get("/plan?acts=true").unwrap();
         let mut fields =
             vec![format!("form={}", field(&page, "form")), format!("plan={}", list["plan"].as_str().unwrap())];
@@ -47,21 +47,21 @@ pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &st
         }
         post("/plan/choose", &fields);
         let Some(next) = list["next"].as_str() else { break };
-        place = format!("&after={next}");
+        cursor = format!("&after={next}");
     }
     let page = get("/plan/approve").unwrap();
     assert!(page.contains("by 1 act"), "{page}");
     post("/plan/approve", &["form", "plan", "digest"].map(|name| format!("{name}={}", field(&page, name))));
-    let acts = eventually!("a completed action", json("/api/v1/acts"), |acts| {
-        acts["acts"].as_array().unwrap().iter().any(|act| act["status"] == "done")
+    let actions = eventually!("a completed action", json("/api/v1/acts"), |actions| {
+        actions["acts"].as_array().unwrap().iter().any(|action| action["status"] == "done")
     });
-    assert_eq!(acts["acts"].as_array().unwrap().len(), 1, "{acts}");
+    assert_eq!(actions["acts"].as_array().unwrap().len(), 1, "{actions}");
     let encoded: String = subject.bytes().map(|byte| format!("%{byte:02X}")).collect();
-    let story = json(&format!("/api/v1/stories?about={encoded}"));
+    let timeline = json(&format!("/api/v1/stories?about={encoded}"));
     let steps: Vec<&str> =
-        story["steps"].as_array().unwrap().iter().map(|step| step["step"].as_str().unwrap()).collect();
+        timeline["steps"].as_array().unwrap().iter().map(|step| step["step"].as_str().unwrap()).collect();
     assert!(steps.contains(&"approved"), "{steps:?}");
-    let of_the_act: Vec<&str> = steps.into_iter().filter(|step| *step != "approved").collect();
-    assert_eq!(of_the_act, ["seen", "decided", "intended", "called", "verified", "freed"]);
+    let action_steps: Vec<&str> = steps.into_iter().filter(|step| *step != "approved").collect();
+    assert_eq!(action_steps, ["seen", "decided", "intended", "called", "verified", "freed"]);
     assert!(console.stop().unwrap().success());
 }

@@ -1,5 +1,5 @@
-//! Three scanners, two deciders and three executors over NATS, half of which are killed without warning in the middle of the work and stay away
-//! until it is done. What goes is what one process frees.
+//! Runs 3 scanners, 2 deciders and 3 executors over NATS. Half of them are killed during the work and stay down until
+//! it is done. The same ledgers are freed as by a single process.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,8 +14,8 @@ use trimtab_tests::trimtab::{SHORT_TIMERS, run};
 
 use super::{Lists, lists, lost, topic_policies};
 
-/// Topics that lost something else than their fate says, with what they lost.
-fn wrong(before: &Lists, after: &Lists) -> (Vec<String>, Vec<String>) {
+/// The topics that lost more ledgers than expected, and those that lost fewer.
+fn find_mismatches(before: &Lists, after: &Lists) -> (Vec<String>, Vec<String>) {
     let (mut too_much, mut too_little) = (Vec::new(), Vec::new());
     for (name, fate) in Mess::topics() {
         let gone = lost(before, after, &name).len();
@@ -33,7 +33,7 @@ fn wrong(before: &Lists, after: &Lists) -> (Vec<String>, Vec<String>) {
 }
 
 /// Covers the lease expiries and redeliveries that follow a kill.
-const ENOUGH: Duration = Duration::from_secs(300);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
 const SCANNERS: [Name; 3] = [(Role::Scanner, "a"), (Role::Scanner, "b"), (Role::Scanner, "c")];
 const DECIDERS: [Name; 2] = [(Role::Decider, "a"), (Role::Decider, "b")];
@@ -42,25 +42,25 @@ const AUDIT: Name = (Role::Audit, "one");
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper, nats-server"]
-fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
+fn work_is_done_once_after_half_of_the_workers_crash() {
     let nats = NatsRig::single().unwrap();
-    let mess = Mess::start().unwrap();
+    let cluster = Mess::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
-    let mut client = mess.rig.client().unwrap();
+    let mut client = cluster.rig.client().unwrap();
     let before = lists(&mut client);
     let policies = topic_policies(state);
     let url = nats.url();
-    let from = format!("zk://{}", mess.rig.zk());
+    let from = format!("zk://{}", cluster.rig.zk());
     let settings =
         Settings { nats: url.clone(), from, policies: Some(policies), env: SHORT_TIMERS, ..Settings::default() };
-    let mut crew = Crew::new(state, settings);
+    let mut workers = Crew::new(state, settings);
     for worker in [&[AUDIT], &DECIDERS[..], &EXECUTORS, &SCANNERS].concat() {
-        crew.start(worker);
+        workers.start(worker);
     }
     let mut dice = Dice::new();
 
-    // Asked for as any program may: a request over NATS, answered with the scan's id.
+    // Request a scan as any NATS client can. The reply contains the scan's id.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let ask = |body: &'static str| -> Value {
         let answer = runtime.block_on(async {
@@ -75,99 +75,100 @@ fn half_of_the_workers_are_killed_and_the_others_do_all_the_work_once() {
     assert!(ask("{\"namspace\":1}")["error"].as_str().is_some_and(|why| why.contains("namspace")));
     assert!(ask("{\"namespace\":\"attic\"}")["error"].as_str().is_some_and(|why| why.contains("tenant/namespace")));
 
-    // A scanner and a decider die while the scan goes on, for good.
+    // A scanner and a decider are killed during the scan and never restarted.
     dice.sleep_from(100, 1500);
     for worker in [SCANNERS[0], DECIDERS[0]] {
-        crew.worker(worker).kill9().unwrap();
+        workers.worker(worker).kill9().unwrap();
     }
-    // Then executors, again and again while they act; the audit once.
-    // The first victim is frozen while its audit log is read, so that this kill interrupts an action.
+    // Executors are killed repeatedly while they work, and the audit worker once. The first executor is frozen while
+    // its audit log is read, so that this kill interrupts an action.
     let mut candidates = EXECUTORS.into_iter().cycle();
     let mut freeze_if_busy = |executor| {
-        crew.worker(executor).freeze().unwrap();
-        let open = crew.open(&[executor]);
+        workers.worker(executor).freeze().unwrap();
+        let open = workers.open(&[executor]);
         if open.is_empty() {
-            crew.worker(executor).thaw().unwrap();
+            workers.worker(executor).thaw().unwrap();
         }
-        (executor, open, crew.worker(executor).tail())
+        (executor, open, workers.worker(executor).tail())
     };
     let (busy, ..) = eventually!(
         "an action in flight",
         freeze_if_busy(candidates.next().unwrap()),
         |(_, open, _)| !open.is_empty(),
-        within = ENOUGH
+        within = RECOVERY_TIMEOUT
     );
     let mut interrupted = 0;
     for round in 0..8 {
         dice.sleep_from(0, 600);
         let executor = if round == 0 { busy } else { EXECUTORS[dice.below(3) as usize] };
-        crew.worker(executor).kill9().unwrap();
-        interrupted += crew.open(&[executor]).len();
+        workers.worker(executor).kill9().unwrap();
+        interrupted += workers.open(&[executor]).len();
         if round == 3 {
-            crew.worker(AUDIT).kill9().unwrap();
-            crew.start(AUDIT);
+            workers.worker(AUDIT).kill9().unwrap();
+            workers.start(AUDIT);
         }
-        crew.start(executor);
+        workers.start(executor);
         // Paces the kills: the next one follows a new action, or 3 s if no work is left.
-        let (known, waited) = (crew.acts("intent", &EXECUTORS).len(), Instant::now());
-        eventually!("the next kill", crew.acts("intent", &EXECUTORS).len(), |count| {
+        let (known, waited) = (workers.acts("intent", &EXECUTORS).len(), Instant::now());
+        eventually!("the next kill", workers.acts("intent", &EXECUTORS).len(), |count| {
             *count > known || waited.elapsed() > Duration::from_secs(3)
         });
     }
-    eprintln!("{interrupted} acts were under way when their executor was killed");
-    assert!(interrupted > 0, "no kill met an act: nothing was tried");
-    // Two of three stay away: with the first two, half of all.
-    let away = &EXECUTORS[..2];
-    for executor in away {
-        crew.worker(*executor).kill9().unwrap();
+    eprintln!("{interrupted} actions were in flight when their executor was killed");
+    assert!(interrupted > 0, "no kill interrupted an action, so the test checked nothing");
+    // 2 of the 3 executors stay down. With the scanner and the decider, that is half of the workers.
+    let stopped = &EXECUTORS[..2];
+    for executor in stopped {
+        workers.worker(*executor).kill9().unwrap();
     }
 
-    // Another scanner dies in the middle of a scan; the last one ends it.
-    let second = crew.scan();
+    // Another scanner is killed during a scan, and the remaining one finishes it.
+    let second = workers.scan();
     dice.sleep_from(300, 900);
-    crew.worker(SCANNERS[1]).kill9().unwrap();
-    crew.start(SCANNERS[1]);
+    workers.worker(SCANNERS[1]).kill9().unwrap();
+    workers.start(SCANNERS[1]);
 
-    // What was interrupted is found again by a later scan; in the end exactly what was due is gone.
+    // A later scan finds the interrupted work again. In the end exactly the due ledgers are freed.
     let mut asked = Instant::now();
     let mut still_due = || {
-        let (too_much, too_little) = wrong(&before, &lists(&mut client));
+        let (too_much, too_little) = find_mismatches(&before, &lists(&mut client));
         assert!(too_much.is_empty(), "{}", too_much.join("\n"));
         if !too_little.is_empty() && asked.elapsed() > Duration::from_secs(20) {
             asked = Instant::now();
-            crew.scan();
+            workers.scan();
         }
-        (too_little, crew.worker(EXECUTORS[2]).tail())
+        (too_little, workers.worker(EXECUTORS[2]).tail())
     };
-    eventually!("all due ledgers are freed", still_due(), |(topics, _)| topics.is_empty(), within = ENOUGH);
+    eventually!("all due ledgers are freed", still_due(), |(topics, _)| topics.is_empty(), within = RECOVERY_TIMEOUT);
 
-    // Who was killed knows what it had begun, and says what came of it. Each intent has one outcome, in its executor's record and in the one of
-    // the audit; nobody began an act twice. (What a killed one had in hand was given to another, who looked again.)
-    away.iter().for_each(|executor| crew.start(*executor));
+    // A restarted executor reports the outcomes of the actions that it had begun. Each intent has 1 outcome, in the
+    // executor's log and in the audit worker's, and no executor began an action twice. The unacknowledged decisions of
+    // a killed executor were redelivered to another one, which revalidated them.
+    stopped.iter().for_each(|executor| workers.start(*executor));
     let missing = || {
-        EXECUTORS.iter().for_each(|executor| crew.begun_once(&[*executor]));
-        let told: BTreeSet<String> = crew.acts("outcome", &[AUDIT]).into_iter().map(|(key, _)| key).collect();
-        let scans: BTreeSet<String> = crew
+        EXECUTORS.iter().for_each(|executor| workers.begun_once(&[*executor]));
+        let audited: BTreeSet<String> = workers.acts("outcome", &[AUDIT]).into_iter().map(|(key, _)| key).collect();
+        let scans: BTreeSet<String> = workers
             .records(AUDIT)
             .iter()
             .filter(|record| record["kind"] == "scan")
             .map(|record| record["id"].as_str().unwrap().to_owned())
             .collect();
-        let intents = crew.acts("intent", &EXECUTORS).into_iter().map(|(key, _)| key);
-        let open = EXECUTORS.iter().flat_map(|executor| crew.open(&[*executor]));
+        let intents = workers.acts("intent", &EXECUTORS).into_iter().map(|(key, _)| key);
+        let open = EXECUTORS.iter().flat_map(|executor| workers.open(&[*executor]));
         let open = open.map(|key| format!("no outcome of {key}"));
-        let untold = intents.filter(|key| !told.contains(key)).map(|key| format!("the audit lacks {key}"));
+        let unaudited = intents.filter(|key| !audited.contains(key)).map(|key| format!("the audit lacks {key}"));
         let unknown = [&id, &second].into_iter().filter(|id| !scans.contains(*id)).map(|id| format!("no scan {id}"));
-        open.chain(untold).chain(unknown).collect::<Vec<String>>()
+        open.chain(unaudited).chain(unknown).collect::<Vec<String>>()
     };
-    eventually!("complete audit logs", missing(), |missing| missing.is_empty(), within = ENOUGH);
-    crew.freed_once(&EXECUTORS);
+    eventually!("complete audit logs", missing(), |missing| missing.is_empty(), within = RECOVERY_TIMEOUT);
+    workers.freed_once(&EXECUTORS);
     for worker in [&[AUDIT], &EXECUTORS[..]].concat() {
-        assert!(crew.worker(worker).stop().unwrap().success());
-        let _ = run(&crew.folder(worker), &["audit", "verify"]).exits(0);
+        assert!(workers.worker(worker).stop().unwrap().success());
+        let _ = run(&workers.folder(worker), &["audit", "verify"]).exits(0);
     }
-    // Nobody's work became a dead letter.
+    // No decision was dead-lettered.
     let dead = run(state, &["dead", "--nats", &url, "list", "--output", "json"]).exits(0);
     assert!(!dead.out.contains("decision"), "{dead:?}");
-    eprintln!("{} s in all", begun.elapsed().as_secs());
+    eprintln!("{} s in total", begun.elapsed().as_secs());
 }

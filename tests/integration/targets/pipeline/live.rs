@@ -1,4 +1,4 @@
-//! A real Pulsar: plans that are no longer true, snapshots of it, and what can be asked for over HTTP.
+//! A real Pulsar cluster: outdated plans, snapshots, the HTTP API and follow mode.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,16 +40,16 @@ fn cursor_before(ledger: i64) -> Vec<u8> {
     bytes
 }
 
-/// X-04: what was reviewed is what is carried out. One topic changed since: it is left out, and told with the difference. One
-/// that is due and not in the plan stays.
-pub(super) fn a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all(mess: &Mess) {
+/// Only the reviewed plan is executed. A topic that changed since is skipped, and the outcome states the difference. A
+/// topic that is due but not in the plan is kept.
+pub(super) fn apply_executes_only_unchanged_items_of_the_plan(cluster: &Mess) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
-    let mut client = mess.rig.client().unwrap();
-    let from = format!("zk://{}", mess.rig.zk());
+    let mut client = cluster.rig.client().unwrap();
+    let from = format!("zk://{}", cluster.rig.zk());
     let file = state.join("plan.json").display().to_string();
-    // Known to be none. Without that the first visit of a namespace, which makes the broker open its `__change_events`, would
-    // leave the policies of all its other topics unknown, and so keep them.
+    // Declare that no topic has policies. Otherwise the first action in a namespace makes the broker open
+    // `__change_events`, after which the policies of the other topics are unknown and those topics are kept.
     let policies = state.join("policies.json").display().to_string();
     std::fs::write(&policies, "{}").unwrap();
     let planned = run(
@@ -99,25 +99,28 @@ pub(super) fn a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all(mess: &Mess
         let now = ids(&mut client, topic);
         if topic == changed {
             assert_eq!(outcome["status"], "skipped", "{outcome}");
-            let says = outcome["reasons"].to_string();
-            assert!(says.contains("the verdict changed from trim to blocked") && says.contains("late"), "{says}");
+            let reasons = outcome["reasons"].to_string();
+            assert!(
+                reasons.contains("the verdict changed from trim to blocked") && reasons.contains("late"),
+                "{reasons}"
+            );
             assert!(before[topic].iter().take(3).all(|id| now.contains(id)), "{:?} -> {now:?}", before[topic]);
         } else {
             assert_eq!(outcome["status"], "done", "{outcome}");
             assert!(items[topic].iter().all(|id| !now.contains(id)), "{topic}: {now:?}");
             let beyond = before[topic].iter().filter(|id| !now.contains(id) && !items[topic].contains(id));
-            assert!(beyond.count() <= 1, "{topic}: only an empty last ledger may go besides: {outcome}");
+            assert!(beyond.count() <= 1, "{topic}: only an empty last ledger may be freed beyond the plan: {outcome}");
         }
     }
     assert_eq!(ids(&mut client, outside), before[outside]);
-    // The same plan once more: everything in it is done, nothing is done twice.
+    // Applying the plan again skips every item.
     let again = run(
         state,
         &["apply", &file, "--from", &from, "--topic-policies", &policies, "--max-share", "1", "--output", "json"],
     );
     assert!(again.out.lines().all(|line| line.contains("\"skipped\"")), "{again:?}");
 
-    // A plan of another cluster, an old one, and none at all.
+    // A plan for another cluster, an expired plan, and a file that is not a plan.
     for (name, text, code) in [
         ("other", plan.to_string().replace(plan["cluster"].as_str().unwrap(), "pulsar 1@2"), 2),
         (
@@ -137,18 +140,18 @@ pub(super) fn a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all(mess: &Mess
     }
 }
 
-fn essence(plan: &Value) -> BTreeMap<String, Value> {
+fn comparable_items(plan: &Value) -> BTreeMap<String, Value> {
     let of = |item: &Value| json!([item["verdict"], item["ledgers"], item["bytes"], item["reasons"], item["holder"]]);
     plan["items"].as_array().unwrap().iter().map(|i| (i["subject"].as_str().unwrap().to_owned(), of(i))).collect()
 }
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn a_snapshot_is_planned_like_the_cluster_it_was_taken_of() {
-    let mess = Mess::start_with(trimtab_tests::pulsar::PulsarRig::builder().null_metadata()).unwrap();
+fn snapshot_yields_the_same_plan_as_the_cluster() {
+    let cluster = Mess::start_with(trimtab_tests::pulsar::PulsarRig::builder().null_metadata()).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
-    let from = format!("zk://{}", mess.rig.zk());
+    let from = format!("zk://{}", cluster.rig.zk());
     let at = ["--now", "2030-01-01T00:00:00Z", "--explain", "--output", "json"];
     let policies = state.join("policies.json").display().to_string();
     std::fs::write(&policies, r#"{"persistent://attic/topical/short": {"retention": [60, -1]}}"#).unwrap();
@@ -164,14 +167,14 @@ fn a_snapshot_is_planned_like_the_cluster_it_was_taken_of() {
             assert_eq!(planned.code, live.0, "{name}: {}", planned.err);
             let planned = planned.json();
             assert_eq!(planned["totals"], live.1["totals"], "{name} {more:?}");
-            let (is, should) = (essence(&planned), essence(&live.1));
-            for (subject, should) in &should {
-                assert_eq!(is.get(subject), Some(should), "{name} {more:?} {subject}");
+            let (actual, expected) = (comparable_items(&planned), comparable_items(&live.1));
+            for (subject, expected) in &expected {
+                assert_eq!(actual.get(subject), Some(expected), "{name} {more:?} {subject}");
             }
-            assert_eq!(is.len(), should.len(), "{name}");
+            assert_eq!(actual.len(), expected.len(), "{name}");
         }
     }
-    // A file that was cut says where.
+    // The error for a truncated file names the line.
     let text = std::fs::read_to_string(state.join("mess.jsonl")).unwrap();
     let cut = state.join("cut.jsonl");
     std::fs::write(&cut, &text[..text.len() / 2]).unwrap();
@@ -179,59 +182,59 @@ fn a_snapshot_is_planned_like_the_cluster_it_was_taken_of() {
     assert!(ended.err.contains("line"), "{ended:?}");
 }
 
-/// The last thing that is done to a mess: a reader types what the documentation says, and it is carried out.
-fn what_the_documentation_says_can_be_typed(from: &str, admin: &str) {
+/// Runs the documented commands. They change the cluster, so this must come last.
+fn documented_commands_work(from: &str, admin: &str) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let planned = run(state, &["plan", "--from", from, "--output", "json"]).json();
     let items = planned["items"].as_array().unwrap().iter();
     let due = items.filter(|item| item["verdict"] == "trim").map(|item| item["subject"].as_str().unwrap());
-    let topic = due.min().expect("something is due");
+    let topic = due.min().expect("a topic that is due");
     let nats = NatsRig::single().unwrap();
     unpack("unclean-small.tar.zst", state);
     let log_dir = state.join("unclean-small").display().to_string();
     let snapshot = state.join("snapshot.jsonl.gz").display().to_string();
     let _ = run(state, &["snapshot", "--from", from, "-o", &snapshot]);
-    let typist = || {
-        // Of a mess not everything can be read.
-        let typist = Typist::new(state).allow(&[4]).config("[caps]\nmax_share = 1.0\n");
-        let typist = typist.fill("zk://HOST:2181", from).fill("http://BROKER:8080", admin).fill("TOPIC", topic);
-        let typist = typist.fill("nats://HOST:4222", &nats.url()).fill("FILE", &snapshot);
-        typist.fill("/tmp/kafka/unclean-small", &log_dir).fill("2027-02-01T", "2999-02-01T")
+    let runner = || {
+        // Parts of the seeded cluster are unreadable, so exit code 4 is allowed.
+        let runner = Typist::new(state).allow(&[4]).config("[caps]\nmax_share = 1.0\n");
+        let runner = runner.fill("zk://HOST:2181", from).fill("http://BROKER:8080", admin).fill("TOPIC", topic);
+        let runner = runner.fill("nats://HOST:4222", &nats.url()).fill("FILE", &snapshot);
+        runner.fill("/tmp/kafka/unclean-small", &log_dir).fill("2027-02-01T", "2999-02-01T")
     };
-    typist().types(&quickstart("Orphan ledgers of BookKeeper"));
-    typist().types(&quickstart("Pulsar"));
-    let story = run(state, &["audit", "show", topic]).exits(0);
-    assert!(story.out.contains("freed"), "{story:?}");
+    runner().types(&quickstart("Orphan ledgers of BookKeeper"));
+    runner().types(&quickstart("Pulsar"));
+    let timeline = run(state, &["audit", "show", topic]).exits(0);
+    assert!(timeline.out.contains("freed"), "{timeline:?}");
     let listed = run(state, &["audit", "list", "--output", "json"]).exits(0);
-    // Nothing is traced here; the id of a decision is looked for in the same way.
-    let act: Value = serde_json::from_str(listed.out.lines().next().unwrap()).unwrap();
-    let id = act["decision"].as_str().unwrap();
+    // Tracing is off here. A decision id can be searched for in the same way as a trace id.
+    let action: Value = serde_json::from_str(listed.out.lines().next().unwrap()).unwrap();
+    let id = action["decision"].as_str().unwrap();
     let bundled = concat!(env!("CARGO_MANIFEST_DIR"), "/data/");
     for page in commands_for(Scenario::Pulsar) {
-        let typist = typist().fill("383423f2b0649fb61371cf3d63d32a50", id).fill("tests/data/", bundled);
-        typist.env("PATH", &path_with_nats_server().unwrap()).types(&page);
+        let runner = runner().fill("383423f2b0649fb61371cf3d63d32a50", id).fill("tests/data/", bundled);
+        runner.env("PATH", &path_with_nats_server().unwrap()).types(&page);
     }
     for page in commands_for(Scenario::Console) {
-        typist().one_at_a_time().types(&page);
+        runner().one_at_a_time().types(&page);
     }
 }
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn what_can_be_asked_for_over_http() {
-    let mess = Mess::start().unwrap();
+fn http_api_starts_scans_and_trims() {
+    let cluster = Mess::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
-    let mut client = mess.rig.client().unwrap();
-    let from = format!("zk://{}", mess.rig.zk());
+    let mut client = cluster.rig.client().unwrap();
+    let from = format!("zk://{}", cluster.rig.zk());
     let port = Port::take().unwrap();
     let address = port.address();
     let token_file = state.join("http-token");
     std::fs::write(&token_file, "open-sesame\n").unwrap();
     let config = state.join("trimtab.toml").display().to_string();
     std::fs::write(&config, format!("[http]\ntoken_file = {token_file:?}\n")).unwrap();
-    // The timer looks at one empty corner; everything else is asked for.
+    // The periodic scan covers a namespace with nothing due. All other scans are requested.
     let args = [
         "run",
         "--apply",
@@ -267,7 +270,7 @@ fn what_can_be_asked_for_over_http() {
     assert_eq!(ready.status, 200);
     assert!(ready.body.contains("[+] bus ok") && ready.body.contains("[+] store ok"), "{}", ready.body);
 
-    // Whoever starts something needs the token; whoever only looks does not.
+    // Requests that start work need the token. Read-only requests do not.
     let topic = "persistent://attic/zero/consumed";
     let before = ids(&mut client, topic);
     let trim = json!({ "topic": topic });
@@ -291,7 +294,7 @@ fn what_can_be_asked_for_over_http() {
     }
     assert_eq!(ids(&mut client, topic), before);
 
-    // One topic, as PIP-219's TrimLedger: through scanner, decider and executor.
+    // A trim of one topic, like PIP-219's TrimLedger, passes through the scanner, decider and executor.
     let reply = post("/v1/trims", token, &trim);
     assert_eq!(reply.status, 202, "{reply:?}");
     let id = reply.json().unwrap()["scan"].as_str().unwrap().to_owned();
@@ -304,7 +307,7 @@ fn what_can_be_asked_for_over_http() {
     let after = ids(&mut client, topic);
     assert!(!after.contains(&before[0]), "{before:?} -> {after:?}");
 
-    // A scope, and an alert about a namespace: scans of these and nothing else. Both hold nothing that is due.
+    // A request with a scope and an alert for a namespace each scan only that namespace. Nothing is due in either.
     let reply = post("/v1/scans", token, &json!({ "namespace": "attic/live" }));
     assert_eq!(reply.status, 202, "{reply:?}");
     let report = scanned(reply.json().unwrap()["scans"][0].as_str().unwrap());
@@ -338,20 +341,20 @@ fn what_can_be_asked_for_over_http() {
     assert_eq!(get("/nothing").unwrap().status, 404);
     assert!(process.stop().unwrap().success());
 
-    follows(&mess, &mut client);
-    what_the_documentation_says_can_be_typed(&from, &mess.rig.web());
+    follow_mode_trims_a_topic_when_due(&cluster, &mut client);
+    documented_commands_work(&from, &cluster.rig.web());
 }
 
-/// Following the same cluster: a topic that nobody has loaded changes, falls due a few seconds later by time alone, and is trimmed by its
-/// broker, without a second full scan.
-fn follows(mess: &Mess, client: &mut JavaClient) {
+/// Follow mode: an unloaded topic changes, becomes due a few seconds later by age alone, and is trimmed by its broker
+/// without a second full scan.
+fn follow_mode_trims_a_topic_when_due(cluster: &Mess, client: &mut JavaClient) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let config = state.join("trimtab.toml").display().to_string();
     let rules = "[follow]\nenabled = true\ninterval = \"500ms\"\n[[rules]]\nmatch = [\"attic/bulk/t000\"]\n\
                  [[rules]]\nmatch = [\"**\"]\naction = \"keep\"\n";
     std::fs::write(&config, rules).unwrap();
-    // Its ledgers were closed now, but for the first.
+    // Rewrites the ledger list so that the first ledger was closed at `first_ms` and the others just now.
     let topic = "persistent://attic/bulk/t000";
     let node = format!("/managed-ledgers/{}", Mess::managed_ledger(topic));
     let list = managed_ledger_info(&client.get(&node).unwrap()).unwrap().ledgers;
@@ -371,7 +374,7 @@ fn follows(mess: &Mess, client: &mut JavaClient) {
         client.put(&node, &changed.0).unwrap();
     };
     write(client, now_ms());
-    let from = format!("zk://{}", mess.rig.zk());
+    let from = format!("zk://{}", cluster.rig.zk());
     let args = ["run", "--apply", "--from", &from, "--config", &config];
     let mut process = start("following", state, &args, &[]).unwrap();
     let scans = || {
@@ -381,7 +384,7 @@ fn follows(mess: &Mess, client: &mut JavaClient) {
     };
     eventually!("the first scan", (scans(), process.tail()), |(scans, _)| !scans.is_empty());
     assert_eq!(scans()[0]["proposed"]["acts"], 0, "{:?}", scans());
-    // Its first ledger gets past the seven days of its namespace in five seconds.
+    // The first ledger exceeds the namespace's retention of 7 days in 5 s.
     let due_ms = now_ms() + 5_000;
     write(client, due_ms - 7 * 86_400_000);
     eventually!("the first ledger is freed", (ids(client, topic), process.tail()), |(ids, _)| !ids

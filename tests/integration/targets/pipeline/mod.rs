@@ -1,4 +1,5 @@
-//! The whole job on a real Pulsar: scan, decide, act, record. What goes is exactly what the mess says, and nothing else.
+//! The whole pipeline on a real Pulsar cluster: scan, decide, execute and audit. Exactly the ledgers that the seeded
+//! cluster declares as due are freed.
 
 mod console;
 mod kills;
@@ -39,7 +40,7 @@ fn lists(client: &mut JavaClient) -> Lists {
     Mess::topics().into_iter().map(list).collect()
 }
 
-/// What a topic has lost, empty and lost ledgers not counted.
+/// The ledgers that a topic no longer lists, except those without entries.
 fn lost(before: &Lists, after: &Lists, topic: &str) -> BTreeSet<i64> {
     let gone = before[topic].iter().filter(|(id, entries)| **entries > 0 && !after[topic].contains_key(id));
     gone.map(|(id, _)| *id).collect()
@@ -51,8 +52,8 @@ fn topic_policies(folder: &Path) -> String {
     path.display().to_string()
 }
 
-/// Compares what every topic lost with its fate; the ids that went.
-fn as_fated(before: &Lists, after: &Lists) -> BTreeSet<i64> {
+/// Asserts that every topic lost the expected number of ledgers, and returns their ids.
+fn assert_expected_losses(before: &Lists, after: &Lists) -> BTreeSet<i64> {
     let (mut wrong, mut all) = (Vec::new(), BTreeSet::new());
     for (name, fate) in Mess::topics() {
         let gone = lost(before, after, &name);
@@ -82,33 +83,33 @@ fn audit(state: &Path) -> Vec<Value> {
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn a_run_in_one_process_frees_exactly_what_is_due() {
-    let mess = Mess::start().unwrap();
+fn single_process_frees_exactly_the_due_ledgers() {
+    let cluster = Mess::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let policies = topic_policies(state);
-    let mut client = mess.rig.client().unwrap();
+    let mut client = cluster.rig.client().unwrap();
     let before = lists(&mut client);
 
-    // Planning reads and nothing else: no write reaches ZooKeeper, and no broker is asked for anything.
-    let proxy = ZkProxy::start(&mess.rig.zk()).unwrap();
+    // Planning is read-only: no write reaches ZooKeeper, and no broker is contacted.
+    let proxy = ZkProxy::start(&cluster.rig.zk()).unwrap();
     let from = format!("zk://{}", proxy.address());
     let plan =
         run(state, &["plan", "--from", &from, "--topic-policies", &policies, "--output", "json"]).exits(0).json();
     assert!(proxy.record().writes().is_empty(), "{:?}", proxy.record().writes());
     assert_eq!(lists(&mut client), before);
-    let acts = plan["totals"]["proposed"]["acts"].as_u64().unwrap();
-    let looked = run(state, &["run", "--from", &from, "--topic-policies", &policies]).exits(0);
-    assert!(looked.out.contains("Only looked"), "{looked:?}");
+    let actions = plan["totals"]["proposed"]["acts"].as_u64().unwrap();
+    let dry_run = run(state, &["run", "--from", &from, "--topic-policies", &policies]).exits(0);
+    assert!(dry_run.out.contains("Only looked"), "{dry_run:?}");
     assert!(proxy.record().writes().is_empty(), "{:?}", proxy.record().writes());
 
-    // The default limit on the share stops a run that would act on most topics, before the first act.
+    // The default `max_share` stops a run that would change most topics, before the first action.
     let args = ["run", "--apply", "--from", &from, "--topic-policies", &policies];
     let stopped = run(state, &args).exits(3);
     assert!(stopped.err.contains("max_share"), "{stopped:?}");
     assert_eq!(lists(&mut client), before);
 
-    // Of a plan from which all but one item is taken on the console, that one is carried out.
+    // After all items but one are deselected in the console, that item is executed.
     let approved = "persistent://attic/week/caught-up";
     console::approve_one(state, &from, &policies, approved);
     let one = lists(&mut client);
@@ -117,102 +118,104 @@ fn a_run_in_one_process_frees_exactly_what_is_due() {
     let ran = run(state, &[&args[..], &["--max-share", "1"]].concat()).exits(0);
     assert!(ran.out.contains("ledgers are gone"), "{ran:?}");
     let after = lists(&mut client);
-    let gone = as_fated(&before, &after);
+    let gone = assert_expected_losses(&before, &after);
     for id in &gone {
         eventually!(format!("ledger {id} is deleted"), ledger_stat(&mut client, *id), |stat| stat == "none");
     }
-    // Our own writes to the metadata store: none, ever.
+    // trimtab itself never writes to the metadata store.
     assert!(proxy.record().writes().is_empty(), "{:?}", proxy.record().writes());
 
-    let acted = audit(state);
+    let outcomes = audit(state);
     let done: BTreeSet<&str> =
-        acted.iter().filter(|a| a["status"] == "done").map(|a| a["subject"].as_str().unwrap()).collect();
-    assert_eq!(done.len() as u64, acts, "{acted:#?}");
-    let freed: u64 = acted.iter().map(|a| a["freed"].as_u64().unwrap()).sum();
+        outcomes.iter().filter(|a| a["status"] == "done").map(|a| a["subject"].as_str().unwrap()).collect();
+    assert_eq!(done.len() as u64, actions, "{outcomes:#?}");
+    let freed: u64 = outcomes.iter().map(|a| a["freed"].as_u64().unwrap()).sum();
     assert!(freed >= gone.len() as u64);
-    assert!(acted.iter().all(|a| a["trace_id"].as_str().unwrap().len() == 32));
-    let story = run(state, &["audit", "show", "persistent://attic/week/caught-up"]).exits(0);
-    assert!(story.out.contains("intent") && story.out.contains("outcome"), "{story:?}");
+    assert!(outcomes.iter().all(|a| a["trace_id"].as_str().unwrap().len() == 32));
+    let timeline = run(state, &["audit", "show", "persistent://attic/week/caught-up"]).exits(0);
+    assert!(timeline.out.contains("intent") && timeline.out.contains("outcome"), "{timeline:?}");
     let _ = run(state, &["audit", "verify"]).exits(0);
 
-    // Everything that was visited is closed again.
-    let loaded = || mess.rig.rest("GET", "broker-stats/topics", None).unwrap().ok().unwrap().body;
+    // The topics that the actions loaded are unloaded again.
+    let loaded = || cluster.rig.rest("GET", "broker-stats/topics", None).unwrap().ok().unwrap().body;
     eventually!(format!("{approved} is unloaded"), loaded(), |topics| !topics.contains(approved));
 
-    // A second run finds nothing more to free, apart from what the first visit started the clock of.
+    // A second run frees nothing more, except data whose retention period started with the first action.
     let again = run(state, &[&args[..], &["--max-share", "1"]].concat()).exits(0);
     assert_eq!(lost(&after, &lists(&mut client), "persistent://attic/week/caught-up"), BTreeSet::new(), "{again:?}");
 }
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper, nats-server"]
-fn roles_over_nats_free_exactly_what_is_due_and_leave_one_trace_for_each_topic() {
+fn roles_over_nats_free_due_ledgers_with_one_trace_per_topic() {
     let nats = trimtab_tests::nats::NatsRig::single().unwrap();
-    let mess = Mess::start().unwrap();
+    let cluster = Mess::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let policies = topic_policies(state);
-    let mut client = mess.rig.client().unwrap();
+    let mut client = cluster.rig.client().unwrap();
     let before = lists(&mut client);
-    // A real Jaeger gets every span as well, where there is one.
+    // If a real Jaeger is available, it also receives every span.
     let jaeger = Jaeger::start().unwrap();
     let spans = trimtab_tests::otlp::Receiver::in_front_of(jaeger.as_ref().map(Jaeger::otlp)).unwrap();
-    let from = format!("zk://{}", mess.rig.zk());
+    let from = format!("zk://{}", cluster.rig.zk());
     let url = nats.url();
     let otlp = Some(spans.url());
-    let mut crew = Crew::of_each(
+    let mut workers = Crew::of_each(
         state,
         Settings { nats: url.clone(), from, policies: Some(policies), otlp, ..Settings::default() },
     );
 
     let asked = run(state, &["scan", "--wait", "--nats", &url]).exits(0);
-    let acts = asked.json()["proposed"]["acts"].as_u64().unwrap();
-    let audit_state = crew.folder((Role::Audit, "one"));
-    let acted = eventually!(format!("{acts} outcomes"), audit(&audit_state), |acted| acted.len() as u64 >= acts);
+    let actions = asked.json()["proposed"]["acts"].as_u64().unwrap();
+    let audit_state = workers.folder((Role::Audit, "one"));
+    let outcomes =
+        eventually!(format!("{actions} outcomes"), audit(&audit_state), |outcomes| outcomes.len() as u64 >= actions);
     let after = lists(&mut client);
-    as_fated(&before, &after);
-    assert!(acted.iter().all(|a| a["status"] == "done"), "{acted:#?}");
+    assert_expected_losses(&before, &after);
+    assert!(outcomes.iter().all(|a| a["status"] == "done"), "{outcomes:#?}");
 
-    // They stop when told to, and export what they still have.
+    // The workers stop on request and export their remaining spans.
     for role in Role::ALL {
-        assert!(crew.worker((role, "one")).stop().unwrap().success());
+        assert!(workers.worker((role, "one")).stop().unwrap().success());
     }
-    for act in &acted {
-        let trace = spans.trace(act["trace_id"].as_str().unwrap());
+    for outcome in &outcomes {
+        let trace = spans.trace(outcome["trace_id"].as_str().unwrap());
         let names: BTreeSet<&str> = trace.iter().map(|span| span.name.as_str()).collect();
         for name in ["create candidate.ledger", "decide candidate.ledger", "process decision"] {
-            assert!(names.contains(name), "{}: {names:?}", act["subject"]);
+            assert!(names.contains(name), "{}: {names:?}", outcome["subject"]);
         }
-        assert!(names.iter().any(|name| name.starts_with("act ")), "{}: {names:?}", act["subject"]);
+        assert!(names.iter().any(|name| name.starts_with("act ")), "{}: {names:?}", outcome["subject"]);
         let roles: BTreeSet<&str> = trace.iter().map(|span| span.role.as_str()).collect();
         assert!(roles.is_superset(&BTreeSet::from(["scanner", "decider", "executor"])), "{roles:?}");
     }
     match jaeger {
-        Some(jaeger) => acted.iter().for_each(|act| one_trace_tells_of(act, &jaeger)),
-        None => println!("left out: a real Jaeger, which TRIMTAB_TEST_JAEGER=1 builds"),
+        Some(jaeger) => outcomes.iter().for_each(|outcome| assert_single_trace(outcome, &jaeger)),
+        None => println!("skipped the Jaeger check; set TRIMTAB_TEST_JAEGER=1 to build Jaeger"),
     }
 }
 
-/// Finds an act in Jaeger by the decision's id in the record: one trace, that of the record, from the sighting to the broker's answer.
-fn one_trace_tells_of(act: &Value, jaeger: &Jaeger) {
-    let text = |key: &str| act[key].as_str().unwrap();
+/// Searches Jaeger for an action's decision id. Exactly the trace in the audit log must match, and it must reach from
+/// the observation to the broker's response.
+fn assert_single_trace(outcome: &Value, jaeger: &Jaeger) {
+    let text = |key: &str| outcome[key].as_str().unwrap();
     let find = || jaeger.find("trimtab", "trimtab.decision", text("decision")).unwrap();
     let found = eventually!("the trace is indexed", find(), |found| !found.is_empty());
-    assert_eq!(found, [text("trace_id")], "{act}");
+    assert_eq!(found, [text("trace_id")], "{outcome}");
     let spans = jaeger.trace(&found[0]).unwrap();
     let tag = |span: &Told, key: &str| {
         let mut tags = span.attributes.as_array().unwrap().iter();
         tags.find(|tag| tag["key"] == key).map(|tag| tag["value"].clone()).unwrap_or_default()
     };
     let verdict = format!("act {}", text("verdict"));
-    let acting = spans.iter().find(|span| span.name == verdict).unwrap_or_else(|| panic!("{verdict}: {spans:#?}"));
-    let calls: Vec<&Told> = spans.iter().filter(|span| span.parent == acting.id).collect();
+    let action_span = spans.iter().find(|span| span.name == verdict).unwrap_or_else(|| panic!("{verdict}: {spans:#?}"));
+    let calls: Vec<&Told> = spans.iter().filter(|span| span.parent == action_span.id).collect();
     let answered = |call: &&Told| tag(call, "http.response.status_code").as_i64().is_some_and(|status| status < 300);
     assert!(calls.iter().any(answered), "no broker answered: {spans:#?}");
-    // Back to where it all began.
-    let (mut span, mut way) = (acting, vec![(acting.role.as_str(), acting.name.as_str())]);
+    // Follow the parents to the root span.
+    let (mut span, mut ancestors) = (action_span, vec![(action_span.role.as_str(), action_span.name.as_str())]);
     while let Some(parent) = spans.iter().find(|other| other.id == span.parent) {
-        way.push((&parent.role, &parent.name));
+        ancestors.push((&parent.role, &parent.name));
         span = parent;
     }
     let expected = [
@@ -221,16 +224,17 @@ fn one_trace_tells_of(act: &Value, jaeger: &Jaeger) {
         ("decider", "decide candidate.ledger"),
         ("scanner", "create candidate.ledger"),
     ];
-    assert_eq!(way, expected, "{spans:#?}");
+    assert_eq!(ancestors, expected, "{spans:#?}");
     assert_eq!(tag(span, "trimtab.subject"), text("subject"));
 }
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
-    // Brokers trim what they have loaded by themselves, so they must not come by meanwhile.
-    let seldom = ("retentionCheckIntervalInSeconds", "3600");
-    let mut rig = PulsarRig::builder().two_brokers().tokens().tls().setting(seldom.0, seldom.1).start().unwrap();
+fn redirects_to_the_owner_work_with_tokens_and_tls() {
+    // A broker trims its loaded topics periodically. That must not happen during the test.
+    let hourly_check = ("retentionCheckIntervalInSeconds", "3600");
+    let mut rig =
+        PulsarRig::builder().two_brokers().tokens().tls().setting(hourly_check.0, hourly_check.1).start().unwrap();
     let tenant = Some(r#"{"allowedClusters":["rig"]}"#);
     rig.rest("PUT", "tenants/acme", tenant).unwrap().ok().unwrap();
     rig.rest("PUT", "namespaces/acme/n", None).unwrap().ok().unwrap();
@@ -259,28 +263,30 @@ fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
     for topic in &topics {
         rig.rest("PUT", &format!("persistent/{topic}/unload"), None).unwrap().ok().unwrap();
     }
-    // Before anything is scanned it can be told what will go wrong.
+    // `doctor` reports problems before any scan.
     let doctor = |role: &str, more: &[&str]| {
         let token = token(role);
         let args = ["doctor", "--from", &from, "--admin", &url, "--ca-file", &ca, "--token-file", &token];
         run(state, &[&args[..], more].concat())
     };
     let healthy = doctor(SUPERUSER, &[]).exits(0);
-    for says in [&format!("[ok]   broker {url}: answers"), &format!("[ok]   clock of {url}: "), "/managed-ledgers: "] {
-        assert!(healthy.out.contains(says), "{says}: {healthy:?}");
+    for expected_text in
+        [&format!("[ok]   broker {url}: answers"), &format!("[ok]   clock of {url}: "), "/managed-ledgers: "]
+    {
+        assert!(healthy.out.contains(expected_text), "{expected_text}: {healthy:?}");
     }
-    // These brokers have TLS for the web only.
+    // These brokers have TLS only for HTTP.
     assert!(healthy.out.contains("[look] binary protocol: no broker is registered"), "{healthy:?}");
-    assert!(!healthy.out.contains("broker http://"), "a token goes to TLS alone: {healthy:?}");
+    assert!(!healthy.out.contains("broker http://"), "a token must only be sent over TLS: {healthy:?}");
     let refused = doctor("nobody", &[]).exits(1);
     assert!(refused.out.contains("give a token of a superuser"), "{refused:?}");
     let conf = state.join("broker.conf").display().to_string();
     std::fs::write(&conf, "defaultRetentionTimeInMinutes=10080\n").unwrap();
     let differs = doctor(SUPERUSER, &["--broker-conf", &conf]).exits(1);
-    let says =
+    let expected_text =
         format!(r#"defaultRetentionTimeInMinutes is "0" on {url}, but pulsar.default_retention_minutes is "10080""#);
-    assert!(differs.out.contains(&says), "{differs:?}");
-    // A role without rights frees nothing, and is told what it lacks.
+    assert!(differs.out.contains(&expected_text), "{differs:?}");
+    // A role without permissions frees nothing, and the output names what it lacks.
     let refused = run_as("nobody").exits(1);
     assert!(refused.out.contains("check the token"), "{refused:?}");
     assert!(refused.out.contains("; 0 ledgers are gone"), "{refused:?}");
@@ -293,36 +299,36 @@ fn brokers_that_ask_for_tokens_and_tls_are_followed_to_the_owner() {
         assert!(!std::fs::read_to_string(entry.unwrap().path()).unwrap().contains(&secret));
     }
     drop(client);
-    crate::rig_smoke::two_brokers_ask_for_tokens_and_speak_tls(&mut rig);
+    crate::rig_smoke::two_brokers_require_tokens_and_serve_tls(&mut rig);
 }
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
-fn plans_in_separate_namespaces() {
+fn saved_plans_and_broker_queries_on_a_shared_cluster() {
     // The broker must not trim loaded topics on its own.
-    let mess = &Mess::start_with(PulsarRig::builder().setting("retentionCheckIntervalInSeconds", "3600")).unwrap();
+    let cluster = &Mess::start_with(PulsarRig::builder().setting("retentionCheckIntervalInSeconds", "3600")).unwrap();
     side_by_side(vec![
-        ("reviewed plan".into(), Box::new(|| live::a_plan_is_carried_out_as_it_was_reviewed_or_not_at_all(mess))),
-        ("interrupted action".into(), Box::new(|| an_act_that_was_cut_off_is_judged_and_its_topic_closed(mess))),
+        ("reviewed plan".into(), Box::new(|| live::apply_executes_only_unchanged_items_of_the_plan(cluster))),
+        ("interrupted action".into(), Box::new(|| interrupted_action_is_verified_and_its_topic_unloaded(cluster))),
     ]);
-    brokers_that_are_asked_give_the_same_plan_and_keep_what_asking_made_them_load(mess);
+    asking_brokers_gives_the_same_plan_and_loads_no_topic(cluster);
 }
 
-fn an_act_that_was_cut_off_is_judged_and_its_topic_closed(mess: &Mess) {
+fn interrupted_action_is_verified_and_its_topic_unloaded(cluster: &Mess) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
-    let from = format!("zk://{}", mess.rig.zk());
+    let from = format!("zk://{}", cluster.rig.zk());
     let plan = |topic: &str| {
         let file = state.join(format!("{}.json", topic.replace('/', "-"))).display().to_string();
         let subject = format!("persistent://attic/{topic}");
         let _ = run(state, &["plan", "--from", &from, "--topic", &subject, "-o", &file]).exits(0);
         file
     };
-    let (cut_off, other) = (plan("week/nosubs"), plan("week/exact"));
-    // What an executor leaves that is killed after the call and before it could close the topic: an intent without an outcome, and
-    // the topic loaded.
-    let cut_off: Value = serde_json::from_str(&std::fs::read_to_string(cut_off).unwrap()).unwrap();
-    let decision = cut_off["items"][0]["decision"].clone();
+    let (interrupted, other) = (plan("week/nosubs"), plan("week/exact"));
+    // Reproduce an executor that is killed between the call and the unload: an intent without an outcome, and a loaded
+    // topic.
+    let interrupted: Value = serde_json::from_str(&std::fs::read_to_string(interrupted).unwrap()).unwrap();
+    let decision = interrupted["items"][0]["decision"].clone();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let journal = Journal::open(&state.join("audit/executor.jsonl"), Clock::system()).unwrap();
@@ -337,24 +343,24 @@ fn an_act_that_was_cut_off_is_judged_and_its_topic_closed(mess: &Mess) {
         journal.write(entry).await.unwrap();
     });
     drop(runtime);
-    mess.rig.rest("GET", "persistent/attic/week/nosubs/stats", None).unwrap().ok().unwrap();
+    cluster.rig.rest("GET", "persistent/attic/week/nosubs/stats", None).unwrap().ok().unwrap();
     let loaded = || {
         run(state, &["plan", "--from", &from, "--topic", "persistent://attic/week/nosubs", "--explain"]).exits(0).out
     };
     assert!(loaded().contains("loaded:"), "{}", loaded());
 
     let _ = run(state, &["apply", &other, "--from", &from, "--max-share", "1"]).exits(0);
-    let story = run(state, &["audit", "show", "persistent://attic/week/nosubs", "--output", "json"]).exits(0).out;
-    let outcome: Value = story.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).next_back().unwrap();
+    let timeline = run(state, &["audit", "show", "persistent://attic/week/nosubs", "--output", "json"]).exits(0).out;
+    let outcome: Value = timeline.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).next_back().unwrap();
     assert_eq!((&outcome["kind"], &outcome["body"]["unloaded"]), (&"outcome".into(), &true.into()), "{outcome:#}");
     assert_eq!(outcome["body"]["reasons"][0]["rule"], "restart");
     assert!(!loaded().contains("loaded:"), "{}", loaded());
 }
 
-fn brokers_that_are_asked_give_the_same_plan_and_keep_what_asking_made_them_load(mess: &Mess) {
+fn asking_brokers_gives_the_same_plan_and_loads_no_topic(cluster: &Mess) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
-    let (from, url, policies) = (format!("zk://{}", mess.rig.zk()), mess.rig.web(), topic_policies(state));
+    let (from, url, policies) = (format!("zk://{}", cluster.rig.zk()), cluster.rig.web(), topic_policies(state));
     let plan = |more: &[&str]| {
         let args = ["plan", "--from", &from, "--namespace", "attic/topical", "--explain", "--output", "json"];
         let ended = run(state, &[&args[..], more].concat());

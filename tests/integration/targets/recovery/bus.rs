@@ -23,7 +23,7 @@ use trimtab_tests::eventually;
 use super::support;
 
 use support::{
-    Batch, FIXTURE_NOW, differences, fixture, large_log_dir, log_dir, options, run_well, step, step_to_report,
+    Batch, FIXTURE_NOW, differences, fixture, large_log_dir, log_dir, options, run_successfully, step, step_to_report,
 };
 use trimtab_tests::book::{Scenario, commands_for};
 use trimtab_tests::eventually::{Deadline, LIMIT};
@@ -33,36 +33,36 @@ use trimtab_tests::process::Process;
 use trimtab_tests::trimtab as binary;
 use trimtab_tests::typist::Typist;
 
-/// Segments of the fixture that are verified.
-const SEGMENTS: u64 = 72;
-/// Segments of [`Ground::small`].
-const FEW: u64 = 6;
+/// The number of segments that a recovery of the sample log dir verifies.
+const SAMPLE_SEGMENTS: u64 = 72;
+/// The number of segments in [`Fixture::small`].
+const SMALL_SEGMENTS: u64 = 6;
 
-/// Everything goes over the bus, and nobody is waited for long.
-fn all_over_the_bus() -> OverOptions {
+/// Offers every segment to the workers, with a short heartbeat timeout.
+fn offer_everything() -> OverOptions {
     OverOptions { min_bytes: 0, silence: Duration::from_secs(20), ..OverOptions::default() }
 }
 
-/// A log dir to be recovered with workers, and its twin as one process leaves it.
-struct Ground {
+/// A log dir to recover with workers, and a twin that a single process has recovered.
+struct Fixture {
     _top: tempfile::TempDir,
     dir: PathBuf,
     twin: PathBuf,
-    at: LogDirLane,
+    lane: LogDirLane,
     bus: Arc<InProcess>,
     stop: CancellationToken,
 }
 
-impl Ground {
-    /// The fixture, after `damage`.
-    fn fixture(damage: impl Fn(&Path)) -> Ground {
+impl Fixture {
+    /// The sample log dir, after `damage` is applied.
+    fn sample(damage: impl Fn(&Path)) -> Fixture {
         let (top, dir) = fixture();
         damage(&dir);
-        Ground::of(top, dir)
+        Fixture::new(top, dir)
     }
 
     /// One partition of a few segments, with transactions.
-    fn small() -> Ground {
+    fn small() -> Fixture {
         let top = tempfile::tempdir().unwrap();
         let dir = top.path().join("data");
         let batch = |i: i64| Batch {
@@ -76,21 +76,21 @@ impl Ground {
             marker: None,
         };
         let segment = |n: i64| (n * 40, (n * 40..n * 40 + 40).flat_map(|i| batch(i).bytes()).collect());
-        log_dir(&dir, &(0..FEW as i64).map(segment).collect::<Vec<_>>());
-        Ground::of(top, dir)
+        log_dir(&dir, &(0..SMALL_SEGMENTS as i64).map(segment).collect::<Vec<_>>());
+        Fixture::new(top, dir)
     }
 
-    fn of(top: tempfile::TempDir, dir: PathBuf) -> Ground {
+    fn new(top: tempfile::TempDir, dir: PathBuf) -> Fixture {
         let twin = dir.with_file_name("twin");
         trimtab_tests::kafka::copy(&dir, &twin).unwrap();
-        run_well(&options(&twin, FIXTURE_NOW));
-        let at = LogDirLane::of(&dir, "host", None).unwrap().unwrap();
+        run_successfully(&options(&twin, FIXTURE_NOW));
+        let lane = LogDirLane::of(&dir, "host", None).unwrap().unwrap();
         let bus = Arc::new(InProcess::new(BusOptions::default()));
-        Ground { _top: top, dir, twin, at, bus, stop: CancellationToken::new() }
+        Fixture { _top: top, dir, twin, lane, bus, stop: CancellationToken::new() }
     }
 
-    /// Starts a worker; its key.
-    fn worker(&self, at: &LogDirLane) -> String {
+    /// Starts a worker and returns its public key.
+    fn worker(&self, lane: &LogDirLane) -> String {
         let signer = Signer::ephemeral();
         let key = signer.public_key();
         let parts = RecoveryParts {
@@ -100,32 +100,33 @@ impl Ground {
             instance: format!("worker-{}", &key[..8]),
             metrics: Arc::new(RecoveryMetrics::new()),
         };
-        let worker = Arc::new(RecoveryWorker::new(at.clone(), Arc::new(parts)));
+        let worker = Arc::new(RecoveryWorker::new(lane.clone(), Arc::new(parts)));
         let loop_options = LoopOptions { at_once: 2, ..LoopOptions::default() };
         let bus: Arc<dyn Bus> = self.bus.clone();
         tokio::spawn(worker::run(worker, bus, loop_options, Arc::new(Metrics::new()), self.stop.clone()));
         key
     }
 
-    /// Recovers with `here` threads of this process, believing these keys: the report, and how many segments workers verified.
+    /// Recovers with `local_threads` threads in this process, trusting these keys. Returns the report and the number of
+    /// segments that workers verified.
     async fn recover(
         &self,
-        here: usize,
+        local_threads: usize,
         trusted: impl IntoIterator<Item = String>,
         over: OverOptions,
     ) -> (RunReport, u64) {
         let over = OverBus {
             bus: self.bus.clone(),
             runtime: tokio::runtime::Handle::current(),
-            lanes: vec![self.at.clone()],
+            lanes: vec![self.lane.clone()],
             trusted: Trusted::new(trusted).unwrap(),
             instance: "finisher".to_owned(),
             clock: Clock::system(),
             options: over,
         };
-        let segments = Arc::new(Segments::new(here, Some(over), Arc::new(RecoveryMetrics::new())));
+        let segments = Arc::new(Segments::new(local_threads, Some(over), Arc::new(RecoveryMetrics::new())));
         let listening = tokio::spawn(segments.clone().listen(self.stop.clone()));
-        let options = Options { threads: here.max(1), ..options(&self.dir, FIXTURE_NOW) };
+        let options = Options { threads: local_threads.max(1), ..options(&self.dir, FIXTURE_NOW) };
         let verifier = segments.clone();
         let run = move || recover_with(&options, &Stop::default(), &|_| (), verifier.as_ref()).unwrap();
         let report = tokio::task::spawn_blocking(run).await.unwrap();
@@ -134,48 +135,47 @@ impl Ground {
         (report, segments.elsewhere())
     }
 
-    fn came_out_the_same(&self) {
+    fn assert_equals_twin(&self) {
         assert_eq!(differences(&self.twin, &self.dir), Vec::<String>::new());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_leave_what_one_process_leaves() {
-    let ground = Ground::fixture(|_| ());
-    let keys = [ground.worker(&ground.at), ground.worker(&ground.at)];
-    // Nothing is verified by this process itself.
-    let (report, elsewhere) = ground.recover(0, keys, all_over_the_bus()).await;
-    assert_eq!((report.outcome, elsewhere), (Outcome::Recovered, SEGMENTS), "{:?}", report.errors);
-    ground.came_out_the_same();
-    let left = fs::read_dir(&ground.at.side).unwrap().count();
+async fn workers_produce_the_same_files_as_one_process() {
+    let fixture = Fixture::sample(|_| ());
+    let keys = [fixture.worker(&fixture.lane), fixture.worker(&fixture.lane)];
+    // This process verifies no segment itself.
+    let (report, by_workers) = fixture.recover(0, keys, offer_everything()).await;
+    assert_eq!((report.outcome, by_workers), (Outcome::Recovered, SAMPLE_SEGMENTS), "{:?}", report.errors);
+    fixture.assert_equals_twin();
+    let left = fs::read_dir(&fixture.lane.side).unwrap().count();
     assert_eq!(left, 0, "a side file is deleted when it is imported");
-    ground.at.clean();
-    assert!(!ground.at.side.exists());
+    fixture.lane.clean();
+    assert!(!fixture.lane.side.exists());
 }
 
-/// Small segments stay here.
+/// Small segments are verified locally.
 #[tokio::test(flavor = "multi_thread")]
-async fn only_what_is_large_enough_goes_over_the_bus() {
-    let ground = Ground::fixture(|_| ());
-    let keys = [ground.worker(&ground.at)];
-    let over = OverOptions { min_bytes: 15_001, ..all_over_the_bus() };
-    let (report, elsewhere) = ground.recover(0, keys, over).await;
+async fn only_large_segments_are_offered_to_workers() {
+    let fixture = Fixture::sample(|_| ());
+    let keys = [fixture.worker(&fixture.lane)];
+    let over = OverOptions { min_bytes: 15_001, ..offer_everything() };
+    let (report, by_workers) = fixture.recover(0, keys, over).await;
     assert_eq!(report.outcome, Outcome::Recovered);
-    assert!(elsewhere > 0 && elsewhere < SEGMENTS, "{elsewhere}");
-    ground.came_out_the_same();
+    assert!(by_workers > 0 && by_workers < SAMPLE_SEGMENTS, "{by_workers}");
+    fixture.assert_equals_twin();
 }
 
-/// Threads of this process and workers share the work.
 #[tokio::test(flavor = "multi_thread")]
-async fn threads_here_and_workers_share_the_work() {
-    // Who is quicker depends on the machine, so there are several tries.
+async fn local_threads_and_workers_share_the_work() {
+    // Which side is faster depends on the machine, so try several times.
     for _ in 0..20 {
-        let ground = Ground::fixture(|_| ());
-        let keys = [ground.worker(&ground.at), ground.worker(&ground.at)];
-        let (report, elsewhere) = ground.recover(1, keys, all_over_the_bus()).await;
+        let fixture = Fixture::sample(|_| ());
+        let keys = [fixture.worker(&fixture.lane), fixture.worker(&fixture.lane)];
+        let (report, by_workers) = fixture.recover(1, keys, offer_everything()).await;
         assert_eq!(report.outcome, Outcome::Recovered);
-        ground.came_out_the_same();
-        if elsewhere > 0 && elsewhere < SEGMENTS {
+        fixture.assert_equals_twin();
+        if by_workers > 0 && by_workers < SAMPLE_SEGMENTS {
             return;
         }
     }
@@ -183,89 +183,89 @@ async fn threads_here_and_workers_share_the_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_workers_everything_is_done_here() {
-    let ground = Ground::fixture(|_| ());
-    let (report, elsewhere) = ground.recover(2, [], all_over_the_bus()).await;
-    assert_eq!((report.outcome, elsewhere, report.threads), (Outcome::Recovered, 0, 2));
-    ground.came_out_the_same();
-    // What is still on offer is void for who comes later, and is not even begun.
-    let on_offer = ground.bus.depth(Role::Recovery).await.unwrap();
+async fn segments_are_verified_locally_without_workers() {
+    let fixture = Fixture::sample(|_| ());
+    let (report, by_workers) = fixture.recover(2, [], offer_everything()).await;
+    assert_eq!((report.outcome, by_workers, report.threads), (Outcome::Recovered, 0, 2));
+    fixture.assert_equals_twin();
+    // The remaining offers are bounded. They expire, so a later worker does not start them.
+    let on_offer = fixture.bus.depth(Role::Recovery).await.unwrap();
     assert!(on_offer <= OverOptions::default().ahead as u64 * 24, "{on_offer}");
 }
 
-/// A worker that is not of this log dir's lane gets nothing.
+/// A worker on another lane receives no segment.
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_of_another_host_get_nothing() {
-    let ground = Ground::fixture(|_| ());
-    let other = LogDirLane::of(&ground.dir, "another host", None).unwrap().unwrap();
-    let keys = [ground.worker(&other)];
-    let (report, elsewhere) = ground.recover(1, keys, all_over_the_bus()).await;
-    assert_eq!((report.outcome, elsewhere), (Outcome::Recovered, 0));
-    ground.came_out_the_same();
+    let fixture = Fixture::sample(|_| ());
+    let other = LogDirLane::of(&fixture.dir, "another host", None).unwrap().unwrap();
+    let keys = [fixture.worker(&other)];
+    let (report, by_workers) = fixture.recover(1, keys, offer_everything()).await;
+    assert_eq!((report.outcome, by_workers), (Outcome::Recovered, 0));
+    fixture.assert_equals_twin();
 }
 
-/// Damages one segment in the middle: a batch no longer fits its checksum.
-fn flip(dir: &Path) {
+/// Corrupts a batch in the middle of one segment, so that its checksum fails.
+fn corrupt_segment(dir: &Path) {
     let log = dir.join("lab-plain-0-0/00000000000000000217.log");
     let mut bytes = fs::read(&log).unwrap();
     bytes[12_000] ^= 4;
     fs::write(&log, bytes).unwrap();
 }
 
-/// Nothing is cut on a worker's word, true as it may be.
+/// A segment is never cut on a worker's report alone, even a correct one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_segment_is_read_by_who_cuts_it() {
-    let ground = Ground::fixture(flip);
-    let keys = [ground.worker(&ground.at)];
-    let (report, elsewhere) = ground.recover(0, keys, all_over_the_bus()).await;
-    assert_eq!((report.outcome, elsewhere), (Outcome::Recovered, SEGMENTS - 1), "{:?}", report.errors);
+async fn damaged_segment_is_verified_locally_before_the_cut() {
+    let fixture = Fixture::sample(corrupt_segment);
+    let keys = [fixture.worker(&fixture.lane)];
+    let (report, by_workers) = fixture.recover(0, keys, offer_everything()).await;
+    assert_eq!((report.outcome, by_workers), (Outcome::Recovered, SAMPLE_SEGMENTS - 1), "{:?}", report.errors);
     let cut: Vec<_> = report.dirs[0].partitions.iter().flat_map(|p| &p.cuts).collect();
     assert!(cut.len() == 1 && cut[0].segment == 217, "{cut:?}");
-    ground.came_out_the_same();
+    fixture.assert_equals_twin();
 }
 
-/// A worker that does to each of its reports what a test wants.
-struct Liar<F> {
-    at: LogDirLane,
+/// A worker that lets the test modify each report before it is sent.
+struct TamperingWorker<F> {
+    lane: LogDirLane,
     signer: Signer,
-    lie: F,
+    tamper: F,
 }
 
-/// What a liar has in hand.
-struct InHand<'a> {
-    at: &'a LogDirLane,
+/// A report that is about to be sent, with the job and the true scan result.
+struct DraftReport<'a> {
+    lane: &'a LogDirLane,
     job: &'a RecoverySegment,
     report: RecoveryReport,
     found: SegmentReport,
 }
 
-impl InHand<'_> {
-    /// Puts another side file in place of the true one, named with its true hash.
-    fn side_file(&mut self, images: &[u8], report: &SegmentReport) {
+impl DraftReport<'_> {
+    /// Replaces the side file, and updates its size and hash in the report.
+    fn replace_side_file(&mut self, images: &[u8], report: &SegmentReport) {
         let mut bytes = images.to_vec();
         let json = serde_json::to_vec(report).unwrap();
         bytes.extend_from_slice(&json);
         bytes.extend_from_slice(&(json.len() as u32).to_be_bytes());
         bytes.extend_from_slice(b"ttrcvs01");
         let path = format!("{}-lie.images", self.job.id);
-        fs::write(self.at.side.join(&path), &bytes).unwrap();
+        fs::write(self.lane.side.join(&path), &bytes).unwrap();
         let sha256 = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
         self.report.images = Some(SideFile { path, bytes: bytes.len() as u64, sha256 });
     }
 
-    /// The true side file, whole.
-    fn bytes(&self) -> Vec<u8> {
-        fs::read(self.at.side.join(&self.report.images.as_ref().unwrap().path)).unwrap()
+    /// The content of the current side file.
+    fn side_file_bytes(&self) -> Vec<u8> {
+        fs::read(self.lane.side.join(&self.report.images.as_ref().unwrap().path)).unwrap()
     }
 }
 
-impl<F: Fn(&mut InHand<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static> Worker for Liar<F> {
+impl<F: Fn(&mut DraftReport<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static> Worker for TamperingWorker<F> {
     fn role(&self) -> Role {
         Role::Recovery
     }
 
     fn lane(&self) -> Option<&str> {
-        Some(&self.at.lane)
+        Some(&self.lane.lane)
     }
 
     fn handle<'a>(
@@ -277,7 +277,7 @@ impl<F: Fn(&mut InHand<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static> 
         Box::pin(async move {
             let Body::RecoverySegment(job) = body else { panic!("{body:?}") };
             let control = Control::new(&Stop::default());
-            let (found, images) = build(&self.at, &job, "true", &control).unwrap();
+            let (found, images) = build(&self.lane, &job, "true", &control).unwrap();
             let report = RecoveryReport {
                 job: job.id,
                 lane: job.lane.clone(),
@@ -295,9 +295,9 @@ impl<F: Fn(&mut InHand<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static> 
                 images: Some(images),
                 why: None,
             };
-            let mut hand = InHand { at: &self.at, job: &job, report, found };
-            let other = (self.lie)(&mut hand, &self.signer);
-            let report = hand.report;
+            let mut draft = DraftReport { lane: &self.lane, job: &job, report, found };
+            let other = (self.tamper)(&mut draft, &self.signer);
+            let report = draft.report;
             let lane = report.lane.clone();
             let now = jiff::Timestamp::now();
             let id = uuid::Uuid::now_v7().to_string();
@@ -308,142 +308,142 @@ impl<F: Fn(&mut InHand<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static> 
     }
 }
 
-/// Runs with a liar whose key is trusted; how many of its reports were used.
-async fn with_liar(
-    lie: impl Fn(&mut InHand<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static,
+/// Recovers with a trusted worker that modifies its reports. Returns how many reports were accepted.
+async fn recover_with_tampering(
+    tamper: impl Fn(&mut DraftReport<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static,
     over: OverOptions,
 ) -> u64 {
-    let ground = Ground::small();
+    let fixture = Fixture::small();
     let signer = Signer::ephemeral();
     let key = signer.public_key();
-    let liar = Arc::new(Liar { at: ground.at.clone(), signer, lie });
-    let bus: Arc<dyn Bus> = ground.bus.clone();
+    let tampering_worker = Arc::new(TamperingWorker { lane: fixture.lane.clone(), signer, tamper });
+    let bus: Arc<dyn Bus> = fixture.bus.clone();
     let options = LoopOptions { at_once: 4, ..LoopOptions::default() };
-    tokio::spawn(worker::run(liar, bus, options, Arc::new(Metrics::new()), ground.stop.clone()));
-    let (report, elsewhere) = ground.recover(0, [key], over).await;
+    tokio::spawn(worker::run(tampering_worker, bus, options, Arc::new(Metrics::new()), fixture.stop.clone()));
+    let (report, by_workers) = fixture.recover(0, [key], over).await;
     assert_eq!(report.outcome, Outcome::Recovered, "{:?}", report.errors);
-    ground.came_out_the_same();
-    elsewhere
+    fixture.assert_equals_twin();
+    by_workers
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_liar_of_these_tests_is_believed_while_it_tells_the_truth() {
-    assert_eq!(with_liar(|_, _| None, all_over_the_bus()).await, FEW);
-    // The same by the way that makes side files by hand.
-    let by_hand = |hand: &mut InHand<'_>, _: &Signer| {
-        let (bytes, found) = (hand.bytes(), hand.found.clone());
-        hand.side_file(&bytes, &found);
+async fn unmodified_reports_are_accepted() {
+    assert_eq!(recover_with_tampering(|_, _| None, offer_everything()).await, SMALL_SEGMENTS);
+    // A side file that the test rewrites without changes is accepted too.
+    let rewrite_unchanged = |draft: &mut DraftReport<'_>, _: &Signer| {
+        let (bytes, found) = (draft.side_file_bytes(), draft.found.clone());
+        draft.replace_side_file(&bytes, &found);
         None
     };
-    assert_eq!(with_liar(by_hand, all_over_the_bus()).await, FEW);
+    assert_eq!(recover_with_tampering(rewrite_unchanged, offer_everything()).await, SMALL_SEGMENTS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reports_that_do_not_fit_are_refused() {
-    type Lie = fn(&mut InHand<'_>);
-    let lies: &[(&str, Lie)] = &[
-        ("it failed", |hand| {
-            hand.report.state = RecoveryWork::Failed;
-            hand.report.why = Some("no such disk".to_owned());
+async fn inconsistent_reports_are_rejected() {
+    type Tamper = fn(&mut DraftReport<'_>);
+    let cases: &[(&str, Tamper)] = &[
+        ("failed state", |draft| {
+            draft.report.state = RecoveryWork::Failed;
+            draft.report.why = Some("no such disk".to_owned());
         }),
-        ("another inode", |hand| hand.report.seen.as_mut().unwrap().inode += 1),
-        ("another size", |hand| hand.report.seen.as_mut().unwrap().size -= 1),
-        ("another time", |hand| hand.report.seen.as_mut().unwrap().modified_ns += 1),
-        ("no file was seen", |hand| hand.report.seen = None),
-        ("no side file", |hand| hand.report.images = None),
-        ("another hash", |hand| hand.report.images.as_mut().unwrap().sha256 = "0".repeat(64)),
-        ("another size of the side file", |hand| hand.report.images.as_mut().unwrap().bytes += 1),
-        ("a side file that is not there", |hand| hand.report.images.as_mut().unwrap().path = "x.images".to_owned()),
-        ("a side file elsewhere", |hand| {
-            let images = hand.report.images.as_mut().unwrap();
-            fs::copy(hand.at.side.join(&images.path), hand.at.side.join("../x.images")).unwrap();
+        ("another inode", |draft| draft.report.seen.as_mut().unwrap().inode += 1),
+        ("another size", |draft| draft.report.seen.as_mut().unwrap().size -= 1),
+        ("another time", |draft| draft.report.seen.as_mut().unwrap().modified_ns += 1),
+        ("no file was seen", |draft| draft.report.seen = None),
+        ("no side file", |draft| draft.report.images = None),
+        ("another hash", |draft| draft.report.images.as_mut().unwrap().sha256 = "0".repeat(64)),
+        ("another size of the side file", |draft| draft.report.images.as_mut().unwrap().bytes += 1),
+        ("a side file that is not there", |draft| draft.report.images.as_mut().unwrap().path = "x.images".to_owned()),
+        ("a side file elsewhere", |draft| {
+            let images = draft.report.images.as_mut().unwrap();
+            fs::copy(draft.lane.side.join(&images.path), draft.lane.side.join("../x.images")).unwrap();
             images.path = "../x.images".to_owned();
         }),
-        ("a link to a side file", |hand| {
-            let images = hand.report.images.as_mut().unwrap();
-            let link = format!("{}-link.images", hand.job.id);
-            let _ = fs::remove_file(hand.at.side.join(&link));
-            std::os::unix::fs::symlink(&images.path, hand.at.side.join(&link)).unwrap();
+        ("a link to a side file", |draft| {
+            let images = draft.report.images.as_mut().unwrap();
+            let link = format!("{}-link.images", draft.job.id);
+            let _ = fs::remove_file(draft.lane.side.join(&link));
+            std::os::unix::fs::symlink(&images.path, draft.lane.side.join(&link)).unwrap();
             images.path = link;
         }),
-        ("a side file that changed since", |hand| {
-            let path = hand.at.side.join(&hand.report.images.as_ref().unwrap().path);
+        ("a side file that changed since", |draft| {
+            let path = draft.lane.side.join(&draft.report.images.as_ref().unwrap().path);
             let mut bytes = fs::read(&path).unwrap();
             bytes[0] ^= 1;
             fs::write(path, bytes).unwrap();
         }),
-        ("a side file that is none", |hand| {
+        ("a side file in another format", |draft| {
             let bytes = b"nothing of the kind, but long enough".to_vec();
-            let path = format!("{}-none.images", hand.job.id);
-            fs::write(hand.at.side.join(&path), &bytes).unwrap();
+            let path = format!("{}-none.images", draft.job.id);
+            fs::write(draft.lane.side.join(&path), &bytes).unwrap();
             let sha256 = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
-            hand.report.images = Some(SideFile { path, bytes: bytes.len() as u64, sha256 });
+            draft.report.images = Some(SideFile { path, bytes: bytes.len() as u64, sha256 });
         }),
-        ("damage where there is none", |hand| {
-            let (bytes, mut found) = (hand.bytes(), hand.found.clone());
+        ("false report of damage", |draft| {
+            let (bytes, mut found) = (draft.side_file_bytes(), draft.found.clone());
             found.end = trimtab_recovery::ScanEnd::Torn;
             found.valid_bytes = 0;
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("refused where nothing is wrong", |hand| {
-            let (bytes, mut found) = (hand.bytes(), hand.found.clone());
+        ("false refusal", |draft| {
+            let (bytes, mut found) = (draft.side_file_bytes(), draft.found.clone());
             found.end = trimtab_recovery::ScanEnd::Refused { position: 0, why: "no".into(), hint: "no".into() };
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("whole, and bytes missing", |hand| {
-            let (bytes, mut found) = (hand.bytes(), hand.found.clone());
+        ("intact, but with missing bytes", |draft| {
+            let (bytes, mut found) = (draft.side_file_bytes(), draft.found.clone());
             found.valid_bytes -= 1;
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("another segment", |hand| {
-            let (bytes, mut found) = (hand.bytes(), hand.found.clone());
+        ("another segment", |draft| {
+            let (bytes, mut found) = (draft.side_file_bytes(), draft.found.clone());
             found.base_offset += 1;
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("another file inside", |hand| {
-            let (bytes, mut found) = (hand.bytes(), hand.found.clone());
+        ("another file identity in the side file", |draft| {
+            let (bytes, mut found) = (draft.side_file_bytes(), draft.found.clone());
             found.identity.inode += 1;
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("images that are not there", |hand| {
-            let (bytes, mut found) = (hand.bytes(), hand.found.clone());
+        ("images that are not there", |draft| {
+            let (bytes, mut found) = (draft.side_file_bytes(), draft.found.clone());
             let place = (bytes.len() as u64 + 10_000, 8);
             found.offset_index = trimtab_recovery::Image { length: 8, crc: 0, parts: vec![place] };
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("an index out of order", |hand| {
-            let mut bytes = hand.bytes();
-            let mut found = hand.found.clone();
+        ("an index out of order", |draft| {
+            let mut bytes = draft.side_file_bytes();
+            let mut found = draft.found.clone();
             let at = bytes.len() as u64;
             let entries: Vec<u8> = [5_u32, 900, 4, 800].iter().flat_map(|n| n.to_be_bytes()).collect();
             let crc = crc32c(&entries);
             bytes.extend_from_slice(&entries);
             found.offset_index = trimtab_recovery::Image { length: 16, crc, parts: vec![(at, 16)] };
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("an index that points behind the segment", |hand| {
-            let mut bytes = hand.bytes();
-            let mut found = hand.found.clone();
+        ("an index that points past the segment", |draft| {
+            let mut bytes = draft.side_file_bytes();
+            let mut found = draft.found.clone();
             let at = bytes.len() as u64;
             let entries: Vec<u8> = [1_u32, u32::MAX].iter().flat_map(|n| n.to_be_bytes()).collect();
             let crc = crc32c(&entries);
             bytes.extend_from_slice(&entries);
             found.offset_index = trimtab_recovery::Image { length: 8, crc, parts: vec![(at, 8)] };
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
-        ("images longer than their parts", |hand| {
-            let (bytes, mut found) = (hand.bytes(), hand.found.clone());
+        ("images longer than their parts", |draft| {
+            let (bytes, mut found) = (draft.side_file_bytes(), draft.found.clone());
             found.producers.parts = vec![(0, 43); 50];
-            hand.side_file(&bytes, &found);
+            draft.replace_side_file(&bytes, &found);
         }),
     ];
-    for (what, lie) in lies {
-        let lie = *lie;
-        let tell = move |hand: &mut InHand<'_>, _: &Signer| {
-            lie(hand);
+    for (what, tamper) in cases {
+        let tamper = *tamper;
+        let apply = move |draft: &mut DraftReport<'_>, _: &Signer| {
+            tamper(draft);
             None
         };
-        assert_eq!(with_liar(tell, all_over_the_bus()).await, 0, "{what}");
+        assert_eq!(recover_with_tampering(apply, offer_everything()).await, 0, "{what}");
     }
 }
 
@@ -451,34 +451,34 @@ fn crc32c(bytes: &[u8]) -> u32 {
     super::reference::crc32c(bytes)
 }
 
-/// Whoever is not trusted is not heard at all: the segment waits as if nothing had been said, and is verified here in the end.
+/// Such reports are ignored: the segment waits for the heartbeat timeout and is then verified locally.
 #[tokio::test(flavor = "multi_thread")]
-async fn reports_of_others_and_about_other_jobs_are_passed_over() {
-    let over = OverOptions { silence: Duration::from_millis(200), slots: 80, ahead: 80, ..all_over_the_bus() };
-    let other_key = |_: &mut InHand<'_>, _: &Signer| Some(Signer::ephemeral());
-    assert_eq!(with_liar(other_key, over.clone()).await, 0);
-    let other_job = |hand: &mut InHand<'_>, _: &Signer| {
-        hand.report.job = uuid::Uuid::now_v7();
+async fn reports_with_an_untrusted_key_or_unknown_job_are_ignored() {
+    let over = OverOptions { silence: Duration::from_millis(200), slots: 80, ahead: 80, ..offer_everything() };
+    let other_key = |_: &mut DraftReport<'_>, _: &Signer| Some(Signer::ephemeral());
+    assert_eq!(recover_with_tampering(other_key, over.clone()).await, 0);
+    let other_job = |draft: &mut DraftReport<'_>, _: &Signer| {
+        draft.report.job = uuid::Uuid::now_v7();
         None
     };
-    assert_eq!(with_liar(other_job, over).await, 0);
+    assert_eq!(recover_with_tampering(other_job, over).await, 0);
 }
 
-/// It says once that it is at work, and is not heard again.
+/// The worker sends 1 heartbeat and nothing after it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_falls_silent_is_given_up() {
-    let over = OverOptions { silence: Duration::from_millis(300), slots: 80, ahead: 80, ..all_over_the_bus() };
-    let silent = |hand: &mut InHand<'_>, _: &Signer| {
-        hand.report.state = RecoveryWork::Working;
+async fn segment_is_verified_locally_after_a_heartbeat_timeout() {
+    let over = OverOptions { silence: Duration::from_millis(300), slots: 80, ahead: 80, ..offer_everything() };
+    let silent = |draft: &mut DraftReport<'_>, _: &Signer| {
+        draft.report.state = RecoveryWork::Working;
         None
     };
-    assert_eq!(with_liar(silent, over).await, 0);
+    assert_eq!(recover_with_tampering(silent, over).await, 0);
 }
 
-/// Nobody takes the first offers before they are void; who comes then gets them again, and all that follows.
+/// The first offers expire before a worker starts. That worker receives them again, and all later ones.
 #[tokio::test(flavor = "multi_thread")]
-async fn offers_that_became_void_are_made_again() {
-    let ground = Ground::small();
+async fn expired_offers_are_repeated() {
+    let fixture = Fixture::small();
     let signer = Signer::ephemeral();
     let parts = |signer| RecoveryParts {
         signer,
@@ -488,26 +488,27 @@ async fn offers_that_became_void_are_made_again() {
         metrics: Arc::new(RecoveryMetrics::new()),
     };
     let key = signer.public_key();
-    let late = Arc::new(RecoveryWorker::new(ground.at.clone(), Arc::new(parts(signer))));
-    let (bus, stop): (Arc<dyn Bus>, _) = (ground.bus.clone(), ground.stop.clone());
+    let late = Arc::new(RecoveryWorker::new(fixture.lane.clone(), Arc::new(parts(signer))));
+    let (bus, stop): (Arc<dyn Bus>, _) = (fixture.bus.clone(), fixture.stop.clone());
     tokio::spawn(async move {
         // Elapsed time is the input: the first offers must expire.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         worker::run(late, bus, LoopOptions { at_once: 1, ..LoopOptions::default() }, Arc::new(Metrics::new()), stop)
             .await;
     });
-    let over = OverOptions { ahead: 2, valid: Duration::from_millis(700), ..all_over_the_bus() };
-    let (report, elsewhere) = ground.recover(0, [key], over).await;
-    assert_eq!((report.outcome, elsewhere), (Outcome::Recovered, FEW), "{:?}", report.errors);
-    ground.came_out_the_same();
+    let over = OverOptions { ahead: 2, valid: Duration::from_millis(700), ..offer_everything() };
+    let (report, by_workers) = fixture.recover(0, [key], over).await;
+    assert_eq!((report.outcome, by_workers), (Outcome::Recovered, SMALL_SEGMENTS), "{:?}", report.errors);
+    fixture.assert_equals_twin();
 }
 
-/// What a worker is asked to read must be a segment of its log dir in the state that was meant, and wanted still.
+/// A worker reads a file only if it is a segment of its log dir, is unchanged since the offer, and the offer has not
+/// expired.
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_read_only_what_they_may() {
-    let ground = Ground::small();
-    let key = ground.worker(&ground.at);
-    let path = ground.dir.join("t-0/00000000000000000040.log");
+async fn workers_reject_invalid_and_expired_jobs() {
+    let fixture = Fixture::small();
+    let key = fixture.worker(&fixture.lane);
+    let path = fixture.dir.join("t-0/00000000000000000040.log");
     let identity = trimtab_recovery::FileIdentity::read(&path).unwrap();
     let seen = trimtab_events::FileSeen {
         inode: identity.inode,
@@ -517,7 +518,7 @@ async fn workers_read_only_what_they_may() {
     let now_ms = Clock::system().now_ms();
     let good = RecoverySegment {
         id: uuid::Uuid::nil(),
-        lane: ground.at.lane.clone(),
+        lane: fixture.lane.lane.clone(),
         folder: "t-0".to_owned(),
         file: "00000000000000000040.log".to_owned(),
         base_offset: 40,
@@ -526,7 +527,7 @@ async fn workers_read_only_what_they_may() {
         seen,
         void_after_ms: now_ms + 60_000,
     };
-    fs::write(ground.dir.parent().unwrap().join("00000000000000000000.log"), b"secret").unwrap();
+    fs::write(fixture.dir.parent().unwrap().join("00000000000000000000.log"), b"secret").unwrap();
     let other_time = trimtab_events::FileSeen { modified_ns: seen.modified_ns + 1, ..seen };
     let cases: [(&str, RecoverySegment, RecoveryWork); 6] = [
         ("good", good.clone(), RecoveryWork::Verified),
@@ -549,14 +550,14 @@ async fn workers_read_only_what_they_may() {
         ),
         ("no segment", RecoverySegment { file: "partition.metadata".into(), ..good.clone() }, RecoveryWork::Failed),
     ];
-    for (what, mut job, says) in cases {
+    for (what, mut job, expected) in cases {
         job.id = job.id_of();
         let (id, lane, now) = (job.id, job.lane.clone(), jiff::Timestamp::now());
         let event = Event::new(id.to_string(), "/trimtab/test", &lane, now, Trace::default(), job).unwrap();
-        ground.bus.publish(&event).await.unwrap();
+        fixture.bus.publish(&event).await.unwrap();
         let trusted = Trusted::new([key.clone()]).unwrap();
-        let said = loop {
-            let taken = tokio::time::timeout(LIMIT, ground.bus.take_lane(Role::Finisher, &lane)).await;
+        let state = loop {
+            let taken = tokio::time::timeout(LIMIT, fixture.bus.take_lane(Role::Finisher, &lane)).await;
             let taken = taken.expect("in time").unwrap();
             let event = taken.event.as_ref().unwrap();
             trusted.check(event).unwrap();
@@ -568,56 +569,56 @@ async fn workers_read_only_what_they_may() {
                 break report.state;
             }
         };
-        assert_eq!(said, says, "{what}");
+        assert_eq!(state, expected, "{what}");
     }
-    // One whose id is not that of what it names is no job at all.
+    // A job whose id does not match its content is dead-lettered.
     let event =
         Event::new("x", "/trimtab/test", &good.lane.clone(), jiff::Timestamp::now(), Trace::default(), good).unwrap();
-    ground.bus.publish(&event).await.unwrap();
-    let dead = eventually!(async "a dead letter", ground.bus.dead(1).await.unwrap(), |dead| !dead.is_empty());
+    fixture.bus.publish(&event).await.unwrap();
+    let dead = eventually!(async "a dead letter", fixture.bus.dead(1).await.unwrap(), |dead| !dead.is_empty());
     assert!(dead[0].why.contains("does not match the segment that the job names"));
-    ground.stop.cancel();
-    let beside: Vec<_> = fs::read_dir(&ground.at.side).unwrap().map(|e| e.unwrap().file_name()).collect();
+    fixture.stop.cancel();
+    let beside: Vec<_> = fs::read_dir(&fixture.lane.side).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(beside.len(), 1, "{beside:?}");
 }
 
-/// A log dir that takes a while, over a real server, with processes.
-struct Processes {
+/// A large log dir, a real NATS server, and keys and state directories for separate processes.
+struct ProcessFixture {
     _top: tempfile::TempDir,
     dir: PathBuf,
     twin: PathBuf,
     nats: NatsRig,
     keys: Vec<(String, String)>,
-    folders: Vec<PathBuf>,
+    state_dirs: Vec<PathBuf>,
 }
 
 const PARTITIONS: usize = 8;
 
-impl Processes {
-    fn new() -> Processes {
+impl ProcessFixture {
+    fn new() -> ProcessFixture {
         let top = tempfile::tempdir().unwrap();
         let dir = top.path().join("data");
         fs::create_dir(&dir).unwrap();
         large_log_dir(&dir, "t", PARTITIONS, 2, 20);
         let twin = top.path().join("twin");
         trimtab_tests::kafka::copy(&dir, &twin).unwrap();
-        run_well(&options(&twin, FIXTURE_NOW));
-        let folders: Vec<PathBuf> = ["finisher", "one", "two", "audit"].map(|name| top.path().join(name)).into();
-        let keys = folders.iter().map(|folder| {
+        run_successfully(&options(&twin, FIXTURE_NOW));
+        let state_dirs: Vec<PathBuf> = ["finisher", "one", "two", "audit"].map(|name| top.path().join(name)).into();
+        let keys = state_dirs.iter().map(|folder| {
             fs::create_dir(folder).unwrap();
             let file = folder.join("seed").display().to_string();
             let public = binary::run(folder, &["keys", "new", &file]).exits(0).out.trim().to_owned();
             (file, public)
         });
         let keys = keys.collect();
-        Processes { dir, twin, nats: NatsRig::single().unwrap(), keys, folders, _top: top }
+        ProcessFixture { dir, twin, nats: NatsRig::single().unwrap(), keys, state_dirs, _top: top }
     }
 
     fn worker(&self, number: usize, env: &[(&str, &str)]) -> Process {
         let dir = self.dir.display().to_string();
         let url = self.nats.url();
         let args = ["recovery", &dir, "--nats", &url, "--seed-file", &self.keys[number].0, "--threads", "1"];
-        let process = binary::start("worker", &self.folders[number], &args, env).unwrap();
+        let process = binary::start("worker", &self.state_dirs[number], &args, env).unwrap();
         eventually!("the worker starts", fs::read_to_string(process.log()).unwrap(), |log| log.contains("\"running\""));
         process
     }
@@ -627,10 +628,10 @@ impl Processes {
         let (seed, one, two) = (&self.keys[0].0, &self.keys[1].1, &self.keys[2].1);
         let args = ["recover", &dir, "--threads", "1", "--now", "2026-11-29T00:00:00Z", "--nats", &url];
         let trust = ["--seed-file", seed, "--trust-worker", one, "--trust-worker", two];
-        binary::begin(&self.folders[0], &[&args[..], &trust, more].concat(), env)
+        binary::begin(&self.state_dirs[0], &[&args[..], &trust, more].concat(), env)
     }
 
-    /// Segments that the server keeps for workers.
+    /// The number of offers in the server's job stream.
     fn offers(&self) -> u64 {
         let page = format!("{}/jsz?streams=true", self.nats.monitor(0));
         let page = trimtab_tests::http::once("GET", &page, None, None, LIMIT).unwrap().body;
@@ -659,47 +660,48 @@ impl Processes {
         }
     }
 
-    fn came_out_the_same(&self) {
+    fn assert_equals_twin(&self) {
         assert_eq!(differences(&self.twin, &self.dir), Vec::<String>::new());
-        assert!(!self.dir.with_file_name("data.trimtab-images").exists(), "nothing is left beside the log dir");
+        assert!(!self.dir.with_file_name("data.trimtab-images").exists(), "the side directory must be removed");
     }
 }
 
-/// Segments that workers verified, as `recover` says.
-fn by_workers(ended: &binary::Ended) -> usize {
+/// The number of segments that workers verified, from the output of `recover`.
+fn verified_by_workers(ended: &binary::Ended) -> usize {
     let line = ended.out.lines().find(|line| line.ends_with("segments were verified by workers"));
     line.and_then(|line| line.split(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("{ended:?}"))
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn over_nats_with_two_workers_one_killed_in_the_middle() {
-    let ground = Processes::new();
+fn recovery_completes_when_one_of_two_workers_is_killed() {
+    let fixture = ProcessFixture::new();
     let spans = trimtab_tests::otlp::Receiver::start().unwrap();
     let otlp = [("OTEL_EXPORTER_OTLP_ENDPOINT", spans.url())];
     let env: Vec<(&str, &str)> = otlp.iter().map(|(k, v)| (*k, v.as_str())).collect();
-    let url = ground.nats.url();
-    let audit_args = ["audit", "run", "--nats", &url, "--trust-executor", &ground.keys[0].1, "--name", "one"];
-    let mut audit = binary::start("audit", &ground.folders[3], &audit_args, &[]).unwrap();
-    let mut first = ground.worker(1, &env);
-    let mut second = ground.worker(2, &env);
+    let url = fixture.nats.url();
+    let audit_args = ["audit", "run", "--nats", &url, "--trust-executor", &fixture.keys[0].1, "--name", "one"];
+    let mut audit = binary::start("audit", &fixture.state_dirs[3], &audit_args, &[]).unwrap();
+    let mut first = fixture.worker(1, &env);
+    let mut second = fixture.worker(2, &env);
     let http = Port::take().unwrap();
     let address = http.address();
-    let running = ground.recover(&["--http", &address], &env);
-    ground.wait_for_work(first.pid());
+    let running = fixture.recover(&["--http", &address], &env);
+    fixture.wait_for_work(first.pid());
     first.kill9().unwrap();
-    // While it goes on, it tells how far it is.
+    // The running recovery exports its progress.
     let metrics = format!("http://{address}/metrics");
     let page = || trimtab_tests::http::once("GET", &metrics, None, None, LIMIT).unwrap().body;
     let names = ["done_bytes", "size_bytes", "segments_done", "partitions_all", "rate_bytes_per_second"];
-    let told = |page: &str| names.iter().all(|name| page.contains(&format!("trimtab_recovery_{name}{{log_dir=")));
-    eventually!("progress metrics", page(), |page| told(page));
+    let has_progress =
+        |page: &str| names.iter().all(|name| page.contains(&format!("trimtab_recovery_{name}{{log_dir=")));
+    eventually!("progress metrics", page(), |page| has_progress(page));
     let ended = running.wait().exits(0);
-    assert!(by_workers(&ended) >= 1, "{ended:?}");
-    ground.came_out_the_same();
+    assert!(verified_by_workers(&ended) >= 1, "{ended:?}");
+    fixture.assert_equals_twin();
 
-    // The record has every partition and the log dir.
-    let state = &ground.folders[3];
+    // The audit log has a record for each partition and one for the log dir.
+    let state = &fixture.state_dirs[3];
     let recoveries = || {
         let listed = binary::run(state, &["audit", "list", "--output", "json"]);
         let lines = listed.out.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
@@ -710,8 +712,8 @@ fn over_nats_with_two_workers_one_killed_in_the_middle() {
     assert!(audit.stop().unwrap().success());
     assert!(second.stop().unwrap().success());
 
-    // One trace for each partition, over all processes.
-    let mut elsewhere = 0;
+    // Each partition has one trace across all processes.
+    let mut by_workers = 0;
     for recovery in all.iter().filter(|line| line["subject"].as_str().unwrap().contains("/t-")) {
         let trace = spans.trace(recovery["trace_id"].as_str().unwrap());
         let names: Vec<&str> = trace.iter().map(|span| span.name.as_str()).collect();
@@ -721,76 +723,77 @@ fn over_nats_with_two_workers_one_killed_in_the_middle() {
         assert_eq!(names.iter().filter(|name| **name == "recover partition").count(), 1);
         let read: Vec<_> = trace.iter().filter(|span| span.name == "read segment").collect();
         assert!(read.iter().all(|span| span.role == "recovery"));
-        elsewhere += read.len();
+        by_workers += read.len();
     }
-    assert!(elsewhere >= by_workers(&ended) - 1, "{elsewhere}");
+    assert!(by_workers >= verified_by_workers(&ended) - 1, "{by_workers}");
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn workers_join_in_the_middle_and_leave_in_order() {
-    let ground = Processes::new();
-    let mut running = ground.recover(&[], &[]);
-    // It has begun without any, and offers segments. However quick the disk is, there is time for a worker to come.
+fn worker_joins_a_running_recovery_and_stops_gracefully() {
+    let fixture = ProcessFixture::new();
+    let mut running = fixture.recover(&[], &[]);
+    // The recovery starts without workers and offers segments. It stays frozen, so a worker can join however fast the
+    // disk is.
     eventually!(
         "an offered segment",
         {
             step(&mut running);
-            ground.offers()
+            fixture.offers()
         },
         |offers| *offers > 0
     );
-    let mut worker = ground.worker(1, &[]);
-    ground.wait_for_work(worker.pid());
-    // Told to stop, a worker finishes what it has in hand.
+    let mut worker = fixture.worker(1, &[]);
+    fixture.wait_for_work(worker.pid());
+    // A worker that is asked to stop finishes its current segment.
     assert!(worker.stop().unwrap().success());
     running.thaw();
     let ended = running.wait().exits(0);
-    assert!(by_workers(&ended) >= 1, "{ended:?}");
-    ground.came_out_the_same();
+    assert!(verified_by_workers(&ended) >= 1, "{ended:?}");
+    fixture.assert_equals_twin();
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn nats_dies_in_the_middle_and_everything_is_done_here() {
-    let mut ground = Processes::new();
-    let worker = ground.worker(1, &[]);
-    let running = ground.recover(&[], &[]);
-    ground.wait_for_work(worker.pid());
-    ground.nats.kill9(0).unwrap();
+fn recovery_completes_locally_after_nats_crashes() {
+    let mut fixture = ProcessFixture::new();
+    let worker = fixture.worker(1, &[]);
+    let running = fixture.recover(&[], &[]);
+    fixture.wait_for_work(worker.pid());
+    fixture.nats.kill9(0).unwrap();
     let ended = running.wait().exits(0);
     assert!(ended.err.contains("what came of the recovery was not told to the audit"), "{ended:?}");
-    assert_eq!(differences(&ground.twin, &ground.dir), Vec::<String>::new());
+    assert_eq!(differences(&fixture.twin, &fixture.dir), Vec::<String>::new());
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn without_nats_a_broker_is_recovered_all_the_same() {
-    let mut ground = Processes::new();
-    ground.nats.kill9(0).unwrap();
-    let ended = ground.recover(&[], &[]).wait().exits(0);
+fn recovery_completes_when_nats_is_unreachable() {
+    let mut fixture = ProcessFixture::new();
+    fixture.nats.kill9(0).unwrap();
+    let ended = fixture.recover(&[], &[]).wait().exits(0);
     assert!(ended.err.contains("recovering without workers"), "{ended:?}");
-    ground.came_out_the_same();
+    fixture.assert_equals_twin();
 }
 
 #[test]
 #[ignore = "needs nats-server"]
-fn a_console_shows_how_far_it_is_and_what_came_of_it() {
-    let ground = Processes::new();
-    let (url, port) = (ground.nats.url(), Port::take().unwrap());
+fn console_shows_progress_and_outcome() {
+    let fixture = ProcessFixture::new();
+    let (url, port) = (fixture.nats.url(), Port::take().unwrap());
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar/metadata-small.jsonl.gz").display().to_string();
     let policies = data.replace("metadata-small.jsonl.gz", "topic-policies.json");
     let address = port.address();
     let plan = ["console", "--snapshot", &data, "--topic-policies", &policies, "--http", &address];
-    let heard = ["--nats", &url, "--trust-executor", &ground.keys[0].1];
-    let mut console = binary::start("console", &ground.folders[3], &[&plan[..], &heard].concat(), &[]).unwrap();
+    let bus_args = ["--nats", &url, "--trust-executor", &fixture.keys[0].1];
+    let mut console = binary::start("console", &fixture.state_dirs[3], &[&plan[..], &bus_args].concat(), &[]).unwrap();
     let recoveries = || {
         let url = format!("http://{address}/api/v1/recoveries");
         let answer = trimtab_tests::http::once("GET", &url, None, None, LIMIT).ok()?;
         answer.json().ok()?.as_array().cloned()
     };
     eventually!("the console starts", (recoveries(), console.tail()), |(all, _)| all.is_some());
-    let mut running = ground.recover(&[], &[]);
+    let mut running = fixture.recover(&[], &[]);
     running.freeze();
     let mut progress = || {
         step_to_report(&mut running);
@@ -806,7 +809,7 @@ fn a_console_shows_how_far_it_is_and_what_came_of_it() {
         "{first}"
     );
     let _ = running.wait().exits(0);
-    // What is signed is what came of it, and how far it was is said beside it.
+    // The outcome comes from the signed events, and the progress is reported next to it.
     let recorded = |all: &[serde_json::Value]| {
         all.iter().any(|one| one["state"] == "recovered" && one["partitions"]["recovered"] == PARTITIONS)
     };
@@ -820,13 +823,13 @@ fn a_console_shows_how_far_it_is_and_what_came_of_it() {
         "{all:?}"
     );
     assert!(console.stop().unwrap().success());
-    ground.came_out_the_same();
+    fixture.assert_equals_twin();
 }
 
-/// What the documentation says can be typed, with workers and without.
+/// Runs the documented commands, with and without workers.
 #[test]
 #[ignore = "needs nats-server"]
-fn what_the_documentation_says_about_recovery_can_be_typed() {
+fn documented_recovery_commands_work() {
     let top = tempfile::tempdir().unwrap();
     let dir = top.path().join("data");
     fs::create_dir(&dir).unwrap();
@@ -834,12 +837,12 @@ fn what_the_documentation_says_about_recovery_can_be_typed() {
     let (dir, properties) = (dir.display().to_string(), top.path().join("server.properties"));
     fs::write(&properties, format!("log.dirs={dir}\n")).unwrap();
     let nats = NatsRig::single().unwrap();
-    let typist = Typist::new(top.path()).fill("/var/lib/kafka/data", &dir).fill("DIR…", &dir).fill("URL", &nats.url());
-    let typist = typist.fill("/etc/kafka/server.properties", &properties.display().to_string());
-    let mut typist = typist.fill("/var/lib/trimtab", &top.path().display().to_string());
+    let runner = Typist::new(top.path()).fill("/var/lib/kafka/data", &dir).fill("DIR…", &dir).fill("URL", &nats.url());
+    let runner = runner.fill("/etc/kafka/server.properties", &properties.display().to_string());
+    let mut runner = runner.fill("/var/lib/trimtab", &top.path().display().to_string());
     let keys = ["finisher", "worker"].map(|of| ["keys", "new", &format!("{of}.seed")].map(str::to_owned).to_vec());
-    typist.types(&keys);
+    runner.types(&keys);
     for page in commands_for(Scenario::Recovery) {
-        typist.types(&page);
+        runner.types(&page);
     }
 }

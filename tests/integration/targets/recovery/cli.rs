@@ -1,4 +1,4 @@
-//! What `trimtab recover` prints, on which stream, and how it ends.
+//! The output, output streams and exit codes of `trimtab recover`.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -19,7 +19,7 @@ use super::support;
 
 use support::{NOW, content, fixture, large_log_dir, step, step_to_report, tear};
 
-/// Runs `recover` on `dir`, which is called DIR in what comes back; times are called TIME.
+/// Runs `recover` on `dir`. In text output, the path is replaced by `DIR` and the duration by `TIME`.
 fn recover(dir: &Path, more: &[&str]) -> Ended {
     let state = tempfile::tempdir().unwrap();
     let name = dir.display().to_string();
@@ -33,7 +33,7 @@ fn recover(dir: &Path, more: &[&str]) -> Ended {
     ended
 }
 
-/// `(0.3 s, 2 threads)` depends on the machine, and so does what the folder for cut data is called.
+/// Replaces the parts that vary between runs: `(0.3 s, 2 threads)` and the name of the directory for cut data.
 fn without_times(text: &str) -> String {
     let line = |line: &str| match (line.rfind(" ("), line.ends_with(" threads)")) {
         (Some(at), true) => format!("{} (TIME)", &line[..at]),
@@ -46,7 +46,7 @@ fn without_times(text: &str) -> String {
 }
 
 #[test]
-fn the_quick_start_can_be_typed() {
+fn quick_start_commands_work() {
     let ((_top, dir), state) = (fixture(), tempfile::tempdir().unwrap());
     let dir = dir.display().to_string();
     Typist::new(state.path()).fill("LOG_DIR", &dir).types(&quickstart("Kafka"));
@@ -64,7 +64,7 @@ fn flip(dir: &Path, log: &str, at: usize) {
 }
 
 #[test]
-fn recovered_and_then_nothing_to_do() {
+fn second_run_has_nothing_to_do() {
     let (_top, dir) = fixture();
     let ended = recover(&dir, &[]).exits(0);
     assert_eq!(
@@ -80,7 +80,7 @@ fn recovered_and_then_nothing_to_do() {
 }
 
 #[test]
-fn what_is_cut_is_told() {
+fn output_lists_the_cuts() {
     let (_top, dir) = fixture();
     flip(&dir, "lab-plain-0-0/00000000000000000217.log", 12_000);
     let check = recover(&dir, &["--check"]).exits(0);
@@ -101,7 +101,7 @@ fn what_is_cut_is_told() {
 }
 
 #[test]
-fn the_whole_report_as_json() {
+fn json_output_has_the_whole_report() {
     let (_top, dir) = fixture();
     flip(&dir, "lab-plain-0-0/00000000000000000217.log", 12_000);
     let ended = recover(&dir, &["--output", "json"]).exits(0);
@@ -131,7 +131,7 @@ fn check_finds_the_same_and_writes_nothing() {
 #[test]
 fn a_failure_names_every_segment_and_exits_with_1() {
     let (_top, dir) = fixture();
-    // Links to themselves: they cannot be read, by root neither.
+    // A symlink to itself is unreadable, even for root.
     for (folder, log) in [("lab-plain-0-0", "00000000000000000217"), ("lab-gzip-1-1", "00000000000000000000")] {
         let path = dir.join(folder).join(format!("{log}.log"));
         fs::remove_file(&path).unwrap();
@@ -176,16 +176,16 @@ fn wrong_usage_exits_with_2_and_touches_nothing() {
         (&["/no/such/dir"], "/no/such/dir"),
     ];
     let state = tempfile::tempdir().unwrap();
-    for (args, says) in cases {
+    for (args, expected) in cases {
         let ended = run(state.path(), &[&["recover"], *args].concat()).exits(2);
-        assert!(ended.err.contains(says), "{args:?}: {}", ended.err);
+        assert!(ended.err.contains(expected), "{args:?}: {}", ended.err);
         assert_eq!(ended.out, "", "{args:?}");
     }
     assert!(content(&dir) == before);
 }
 
 #[test]
-fn a_refusal_says_what_to_do_and_exits_with_4() {
+fn refusal_names_the_next_step_and_exits_with_4() {
     let (_top, dir) = fixture();
     fs::write(dir.join("recovery-point-offset-checkpoint"), [0; 20]).unwrap();
     let ended = recover(&dir, &[]).exits(4);
@@ -205,14 +205,14 @@ fn a_log_dir_in_use_is_refused_with_the_holder() {
     fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive).unwrap();
     for more in [&[][..], &["--check"]] {
         let ended = recover(&dir, more).exits(4);
-        let says = format!("log dir DIR is in use by process {}: stop that broker", std::process::id());
-        assert!(ended.err.contains(&says), "{}", ended.err);
+        let expected = format!("log dir DIR is in use by process {}: stop that broker", std::process::id());
+        assert!(ended.err.contains(&expected), "{}", ended.err);
     }
     drop(lock);
     let _ = recover(&dir, &[]).exits(0);
 }
 
-/// Sizes and names from `server.properties`, limit included; flags win.
+/// The log dirs, thread count and time limit come from `server.properties`, and flags override them.
 #[test]
 fn properties_are_read_and_flags_win() {
     let (top, dir) = fixture();
@@ -231,7 +231,11 @@ fn properties_are_read_and_flags_win() {
     let args = [&args[..], &["--max-interval", "10m", "--threads", "1"]].concat();
     let done = report(&run(state.path(), &args).exits(0));
     assert_eq!((done.threads, done.outcome), (1, Outcome::Recovered));
-    assert_eq!(done.dirs.iter().filter(|dir| dir.state == DirState::Clean).count(), 1, "the one never used");
+    assert_eq!(
+        done.dirs.iter().filter(|dir| dir.state == DirState::Clean).count(),
+        1,
+        "the unused log dir must be clean"
+    );
 }
 
 /// A log dir that takes a while to recover.
@@ -244,7 +248,7 @@ fn large() -> (tempfile::TempDir, PathBuf) {
 }
 
 #[test]
-fn a_limit_in_the_middle_exits_with_3_and_the_next_run_goes_on() {
+fn time_limit_exits_with_3_and_the_next_run_resumes() {
     let (_top, dir) = large();
     tear(&dir, "t-0/00000000000000005760.log");
     let mut limit_ms = 1;
@@ -277,7 +281,7 @@ fn freeze_midway(running: &mut Running, dir: &Path) {
 }
 
 #[test]
-fn a_signal_in_the_middle_exits_with_3() {
+fn signal_during_recovery_exits_with_3() {
     let (_top, dir) = large();
     let state = tempfile::tempdir().unwrap();
     let name = dir.display().to_string();
@@ -292,9 +296,9 @@ fn a_signal_in_the_middle_exits_with_3() {
     assert!(!ended.out.contains(" 0 verified earlier"), "{}", ended.out);
 }
 
-/// Plain lines when piped: bytes, segments, partitions, rate and what is left, for each log dir.
+/// Piped progress has a plain line per log dir: bytes, segments, partitions, rate and remaining time.
 #[test]
-fn progress_is_told_line_by_line_when_piped() {
+fn piped_progress_is_printed_line_by_line() {
     let (top, dir) = large();
     let more = top.path().join("more");
     fs::create_dir(&more).unwrap();
@@ -322,14 +326,14 @@ fn progress_is_told_line_by_line_when_piped() {
     assert!(!ended.err.contains('\r') && !ended.err.contains('\u{1b}'), "{:?}", ended.err);
 }
 
-/// What a console of this state folder answers with.
+/// The recoveries that the console on this port reports.
 fn recoveries(port: &Port) -> serde_json::Value {
     let url = format!("http://{}/api/v1/recoveries", port.address());
     trimtab_tests::http::once("GET", &url, None, None, Duration::from_secs(20)).unwrap().json().unwrap()
 }
 
 #[test]
-fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
+fn console_shows_progress_and_a_heartbeat_timeout() {
     let (_top, dir) = large();
     let (state, port) = (tempfile::tempdir().unwrap(), Port::take().unwrap());
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar/metadata-small.jsonl.gz").display().to_string();
@@ -361,26 +365,26 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
     let read = page("/recovery");
     assert!(read.contains(&name) && read.contains("under way") && read.contains("Segments"), "{read}");
 
-    // It is killed. Who watches is told that nothing is heard of it any more.
-    let mut watching = TcpStream::connect(port.address()).unwrap();
-    let ask = format!("GET /live/recovery HTTP/1.1\r\nHost: {}\r\n\r\n", port.address());
-    watching.write_all(ask.as_bytes()).unwrap();
-    watching.set_read_timeout(Some(eventually::LIMIT)).unwrap();
+    // After the recovery is killed, the live page reports the heartbeat timeout.
+    let mut live_stream = TcpStream::connect(port.address()).unwrap();
+    let request = format!("GET /live/recovery HTTP/1.1\r\nHost: {}\r\n\r\n", port.address());
+    live_stream.write_all(request.as_bytes()).unwrap();
+    live_stream.set_read_timeout(Some(eventually::LIMIT)).unwrap();
     let pid = i32::try_from(running.pid()).ok().and_then(Pid::from_raw).unwrap();
     kill_process(pid, Signal::KILL).unwrap();
     assert_eq!(running.wait().code, -1);
-    let (mut heard, mut some) = (String::new(), [0; 4096]);
-    while !heard.contains("No word from it") {
-        let count = watching.read(&mut some).unwrap();
-        assert!(count > 0, "{heard}");
-        heard.push_str(&String::from_utf8_lossy(&some[..count]));
+    let (mut received, mut buffer) = (String::new(), [0; 4096]);
+    while !received.contains("No word from it") {
+        let count = live_stream.read(&mut buffer).unwrap();
+        assert!(count > 0, "{received}");
+        received.push_str(&String::from_utf8_lossy(&buffer[..count]));
     }
     let shown = recoveries(&port)[0].clone();
     assert_eq!(shown["state"], "no word");
     assert!(shown["progress"]["silent_s"].as_u64().unwrap() >= 10, "{shown}");
     assert!(page("/recovery").contains("This is how far it was then"));
 
-    // The next run goes on, and its end is told.
+    // The next run resumes, and the console shows its outcome.
     let _ = begin().wait().exits(0);
     let shown = eventually!("the final report", recoveries(&port), |all| all[0]["state"] == "recovered");
     assert_eq!((shown.as_array().unwrap().len(), &shown[0]["state"]), (1, &"recovered".into()), "{shown}");
@@ -392,27 +396,27 @@ fn a_console_shows_how_far_it_is_and_that_nothing_is_heard_of_it() {
 }
 
 #[test]
-fn what_is_refused_is_told_and_progress_that_cannot_be_written_stops_nothing() {
+fn progress_records_refusals_and_its_write_errors_are_not_fatal() {
     let ((_top, dir), (_other, twice)) = (fixture(), fixture());
     let state = tempfile::tempdir().unwrap();
     let names = [dir.display().to_string(), twice.display().to_string()];
     let _ = run(state.path(), &["recover", &names[0], &names[1], "--now", NOW]).exits(4);
-    let told: Vec<serde_json::Value> = fs::read_dir(state.path().join("recovery"))
+    let reports: Vec<serde_json::Value> = fs::read_dir(state.path().join("recovery"))
         .unwrap()
         .map(|entry| serde_json::from_slice(&fs::read(entry.unwrap().path()).unwrap()).unwrap())
         .collect();
-    assert_eq!(told.len(), 2);
-    for dir in told {
+    assert_eq!(reports.len(), 2);
+    for dir in reports {
         assert_eq!(dir["state"], "refused", "{dir}");
         assert!(dir["failed"].as_u64().unwrap() > 0 && dir["partitions"][0] == dir["partitions"][1], "{dir}");
         assert!(dir["errors"][0].as_str().unwrap().contains("the same partition lies in another log dir"), "{dir}");
     }
 
-    // A folder that is none.
+    // The progress directory is a regular file.
     let state = tempfile::tempdir().unwrap();
     fs::write(state.path().join("recovery"), "").unwrap();
     let (_top, dir) = fixture();
     let ended = run(state.path(), &["recover", &dir.display().to_string(), "--now", NOW]).exits(0);
-    let says = "cannot write the recovery progress for the console";
-    assert_eq!(ended.err.matches(says).count(), 1, "{}", ended.err);
+    let expected = "cannot write the recovery progress for the console";
+    assert_eq!(ended.err.matches(expected).count(), 1, "{}", ended.err);
 }

@@ -1,13 +1,13 @@
-//! One kind of damage at a time, done to a copy of an unclean log dir.
+//! Kinds of damage, each applied to a copy of an unclean log dir.
 //!
-//! Partitions of the mess: `plain-0`, `idem-0`, `txn-0`; each has flushed segments (below the recovery point of a clean
-//! stop) and at least three unflushed ones.
+//! The seeded log dir has the partitions `plain-0`, `idem-0` and `txn-0`. Each has flushed segments (below the recovery
+//! point of a clean stop) and at least 3 unflushed ones.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-/// A log dir with landmarks: its path, and the partitions that damage is done to.
+/// A log dir, and the names of the partitions to damage.
 pub struct Dir {
     pub path: PathBuf,
     pub plain: &'static str,
@@ -18,8 +18,8 @@ pub struct Dir {
 pub const UNIQUE: &str = "0123456789abcdef0123456789abcdef";
 
 impl Dir {
-    /// A copy of the mess that the tests against Kafka make.
-    pub fn mess(path: &Path) -> Self {
+    /// A copy of the seeded log dir that the tests against Kafka create.
+    pub fn seeded(path: &Path) -> Self {
         Self { path: path.to_path_buf(), plain: "plain-0", idem: "idem-0", txn: "txn-0" }
     }
 
@@ -28,18 +28,18 @@ impl Dir {
         Self { path: path.to_path_buf(), plain: "lab-plain-0-0", idem: "lab-idem-5-0", txn: "lab-txn-6-0" }
     }
 
-    pub fn partition(&self, name: &str) -> Part {
+    pub fn partition(&self, name: &str) -> Partition {
         let text = fs::read_to_string(self.path.join("recovery-point-offset-checkpoint")).unwrap_or_default();
         let (topic, number) = name.rsplit_once('-').unwrap();
         let line = text.lines().find_map(|l| l.strip_prefix(&format!("{topic} {number} "))?.parse().ok());
-        Part { path: self.path.join(name), recovery_point: line.unwrap_or(0) }
+        Partition { path: self.path.join(name), recovery_point: line.unwrap_or(0) }
     }
 
-    pub fn plain(&self) -> Part {
+    pub fn plain(&self) -> Partition {
         self.partition(self.plain)
     }
 
-    pub fn txn(&self) -> Part {
+    pub fn txn(&self) -> Partition {
         self.partition(self.txn)
     }
 
@@ -48,7 +48,7 @@ impl Dir {
     }
 
     /// Sets or removes the plain partition's line in a checkpoint.
-    fn line(&self, name: &str, offset: Option<i64>) {
+    fn set_checkpoint_line(&self, name: &str, offset: Option<i64>) {
         let (topic, number) = self.plain.rsplit_once('-').unwrap();
         let start = format!("{topic} {number} ");
         let text = fs::read_to_string(self.top(name)).unwrap_or_default();
@@ -65,12 +65,12 @@ impl Dir {
 }
 
 /// A partition.
-pub struct Part {
+pub struct Partition {
     pub path: PathBuf,
     pub recovery_point: i64,
 }
 
-impl Part {
+impl Partition {
     pub fn bases(&self) -> Vec<i64> {
         let mut bases: Vec<i64> = fs::read_dir(&self.path)
             .unwrap()
@@ -99,7 +99,7 @@ impl Part {
         *self.bases().last().unwrap()
     }
 
-    /// An unflushed segment with one behind it.
+    /// The last unflushed segment before the active one.
     pub fn middle(&self) -> i64 {
         let unflushed = self.unflushed();
         assert!(unflushed.len() >= 3, "{unflushed:?}");
@@ -165,7 +165,7 @@ fn remove(path: &Path) {
 }
 
 /// The middle batch of a log.
-fn half(path: &Path) -> (u64, u64, i64) {
+fn middle_batch(path: &Path) -> (u64, u64, i64) {
     let all = batches(path);
     all[all.len() / 2]
 }
@@ -174,25 +174,26 @@ pub fn named(name: &str) -> &'static Case {
     [LOGS, INDEXES, OTHERS].into_iter().flatten().find(|case| case.0 == name).unwrap()
 }
 
-/// What must come out.
+/// The expected result of a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expect {
     /// The same bytes as from Kafka.
     Same,
-    /// Both refuse.
+    /// Both Kafka and trimtab refuse.
     Refuse,
-    /// The same bytes but for these names, which the text beside the case explains.
-    SameBut(&'static [&'static str]),
-    /// We refuse what this loader lets through; a whole broker does not start on it.
-    OnlyWe,
-    /// There is a marker: we leave everything alone.
+    /// The same bytes, except in files with these names. A comment at the case gives the reason.
+    SameExcept(&'static [&'static str]),
+    /// trimtab refuses. Kafka's loader accepts the log dir, but a complete broker does not start on it.
+    OnlyTrimtabRefuses,
+    /// A clean-shutdown marker exists, so trimtab changes nothing.
     Clean,
 }
 
-/// A kind of damage: name, expectation, settings that both must be given, what it does.
+/// A kind of damage: its name, the expected result, settings for both Kafka and trimtab, and the function that applies
+/// it.
 pub type Case = (&'static str, Expect, &'static [&'static str], fn(&Dir));
 
-use Expect::{Clean, OnlyWe, Refuse, Same, SameBut};
+use Expect::{Clean, OnlyTrimtabRefuses, Refuse, Same, SameExcept};
 
 /// Damage to logs.
 pub const LOGS: &[Case] = &[
@@ -211,11 +212,11 @@ pub const LOGS: &[Case] = &[
     }),
     ("middle segment torn", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        cut(&log, half(&log).0 + 50);
+        cut(&log, middle_batch(&log).0 + 50);
     }),
     ("middle segment cut at a batch border", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        cut(&log, half(&log).0);
+        cut(&log, middle_batch(&log).0);
     }),
     ("zeros appended", Same, &[], |d| append(&d.plain().file(d.plain().last(), "log"), &[0; 8192])),
     ("zero tail", Same, &[], |d| {
@@ -229,11 +230,11 @@ pub const LOGS: &[Case] = &[
     }),
     ("bit flip in a payload", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        flip(&log, half(&log).0 + 200);
+        flip(&log, middle_batch(&log).0 + 200);
     }),
     ("bit flip in a flushed segment", Same, &[], |d| {
         let log = d.plain().file(d.plain().flushed()[0], "log");
-        flip(&log, half(&log).0 + 200);
+        flip(&log, middle_batch(&log).0 + 200);
     }),
     ("bit flip in the first unflushed segment of a transactional partition", Same, &[], |d| {
         let log = d.txn().file(d.txn().unflushed()[0], "log");
@@ -242,23 +243,23 @@ pub const LOGS: &[Case] = &[
     }),
     ("length field off by one", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        flip(&log, half(&log).0 + 11);
+        flip(&log, middle_batch(&log).0 + 11);
     }),
     ("magic 3", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        poke(&log, half(&log).0 + 16, &[3]);
+        poke(&log, middle_batch(&log).0 + 16, &[3]);
     }),
     ("magic 1", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        poke(&log, half(&log).0 + 16, &[1]);
+        poke(&log, middle_batch(&log).0 + 16, &[1]);
     }),
     ("negative magic", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        poke(&log, half(&log).0 + 16, &[0x82]);
+        poke(&log, middle_batch(&log).0 + 16, &[0x82]);
     }),
     ("leader epoch flipped upward", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        poke(&log, half(&log).0 + 12, &1_000_002_i32.to_be_bytes());
+        poke(&log, middle_batch(&log).0 + 12, &1_000_002_i32.to_be_bytes());
     }),
     ("an offset goes back where there is no index entry", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
@@ -291,15 +292,15 @@ pub const LOGS: &[Case] = &[
     }),
     ("an offset jumps", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        poke(&log, half(&log).0, &(half(&log).2 + 1_000_000).to_be_bytes());
+        poke(&log, middle_batch(&log).0, &(middle_batch(&log).2 + 1_000_000).to_be_bytes());
     }),
     ("an offset that does not fit", Refuse, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        poke(&log, half(&log).0, &(half(&log).2 + (1 << 33)).to_be_bytes());
+        poke(&log, middle_batch(&log).0, &(middle_batch(&log).2 + (1 << 33)).to_be_bytes());
     }),
     ("an offset below the segment", Refuse, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        poke(&log, half(&log).0, &1_i64.to_be_bytes());
+        poke(&log, middle_batch(&log).0, &1_i64.to_be_bytes());
     }),
     ("empty active segment", Same, &[], |d| fs::write(d.plain().file(d.plain().last(), "log"), b"").unwrap()),
     ("empty middle segment", Same, &[], |d| fs::write(d.plain().file(d.plain().middle(), "log"), b"").unwrap()),
@@ -320,7 +321,7 @@ pub const LOGS: &[Case] = &[
     }),
     ("unflushed segment without index and torn", Same, &[], |d| {
         let log = d.plain().file(d.plain().middle(), "log");
-        cut(&log, half(&log).0 + 50);
+        cut(&log, middle_batch(&log).0 + 50);
         remove(&d.plain().file(d.plain().middle(), "index"));
     }),
 ];
@@ -333,7 +334,7 @@ pub const INDEXES: &[Case] = &[
         let base = d.plain().flushed()[0];
         let log = d.plain().file(base, "log");
         remove(&d.plain().file(base, "index"));
-        flip(&log, half(&log).0 + 200);
+        flip(&log, middle_batch(&log).0 + 200);
     }),
     ("no offset index, flushed, transactional", Same, &[], |d| remove(&d.txn().file(d.txn().flushed()[0], "index"))),
     ("no offset index of the second flushed, transactional", Same, &[], |d| {
@@ -451,24 +452,30 @@ pub const OTHERS: &[Case] = &[
         let path = d.top("recovery-point-offset-checkpoint");
         cut(&path, size(&path) / 2);
     }),
-    ("recovery point beyond the end", Same, &[], |d| d.line("recovery-point-offset-checkpoint", Some(99_999))),
-    ("no recovery point for the partition", Same, &[], |d| d.line("recovery-point-offset-checkpoint", None)),
+    ("recovery point beyond the end", Same, &[], |d| {
+        d.set_checkpoint_line("recovery-point-offset-checkpoint", Some(99_999))
+    }),
+    ("no recovery point for the partition", Same, &[], |d| {
+        d.set_checkpoint_line("recovery-point-offset-checkpoint", None)
+    }),
     ("garbage in the log starts", Refuse, &[], |d| fs::write(d.top("log-start-offset-checkpoint"), b"no\n").unwrap()),
-    ("log start inside", Same, &[], |d| d.line("log-start-offset-checkpoint", Some(d.plain().bases()[1] + 5))),
+    ("log start inside", Same, &[], |d| {
+        d.set_checkpoint_line("log-start-offset-checkpoint", Some(d.plain().bases()[1] + 5))
+    }),
     ("log start at a segment after a torn one", Same, &[], |d| {
         let (p, unflushed) = (d.plain(), d.plain().unflushed());
         cut(&p.file(unflushed[0], "log"), 100);
-        d.line("log-start-offset-checkpoint", Some(unflushed[1]));
+        d.set_checkpoint_line("log-start-offset-checkpoint", Some(unflushed[1]));
     }),
     ("an index without any log", Same, &[], |d| {
         let p = d.plain();
         p.bases().into_iter().for_each(|base| remove(&p.file(base, "log")));
     }),
-    ("log start beyond the end", Same, &[], |d| d.line("log-start-offset-checkpoint", Some(99_999))),
-    ("garbage in the high watermarks", OnlyWe, &[], |d| {
+    ("log start beyond the end", Same, &[], |d| d.set_checkpoint_line("log-start-offset-checkpoint", Some(99_999))),
+    ("garbage in the high watermarks", OnlyTrimtabRefuses, &[], |d| {
         fs::write(d.top("replication-offset-checkpoint"), b"garbage\n").unwrap();
     }),
-    ("garbage in the cleaner offsets", OnlyWe, &[], |d| {
+    ("garbage in the cleaner offsets", OnlyTrimtabRefuses, &[], |d| {
         fs::write(d.top("cleaner-offset-checkpoint"), b"garbage\n").unwrap();
     }),
     ("no epochs", Same, &[], |d| remove(&d.plain().path.join("leader-epoch-checkpoint"))),
@@ -528,11 +535,11 @@ pub const OTHERS: &[Case] = &[
         p.copy_as(p.bases()[1], "swap");
         p.copy_as(p.bases()[0], "cleaned");
     }),
-    // The broker loads such a folder and then deletes it.
-    ("a folder to be deleted", SameBut(&["-delete/"]), &[], |d| {
+    // The broker loads such a directory and then deletes it.
+    ("a folder to be deleted", SameExcept(&["-delete/"]), &[], |d| {
         d.copy_plain_as(&format!("{}.{UNIQUE}-delete", d.plain))
     }),
-    ("a preallocated segment in a folder to be deleted", SameBut(&["-delete/"]), &[], |d| {
+    ("a preallocated segment in a folder to be deleted", SameExcept(&["-delete/"]), &[], |d| {
         let name = format!("{}.{UNIQUE}-delete", d.plain);
         d.copy_plain_as(&name);
         cut(&d.top(&name).join(format!("{:020}.log", d.plain().last())), 1 << 20);
@@ -544,8 +551,8 @@ pub const OTHERS: &[Case] = &[
     }),
     ("a dangling link", Same, &[], |d| std::os::unix::fs::symlink("nothing", d.top("old")).unwrap()),
     // Kafka does not close stray logs, so their active indexes stay preallocated.
-    ("a stray folder", SameBut(&["-stray/"]), &[], |d| d.copy_plain_as(&format!("plain-7.{UNIQUE}-stray"))),
-    ("a future folder beside the current one", OnlyWe, &[], |d| {
+    ("a stray folder", SameExcept(&["-stray/"]), &[], |d| d.copy_plain_as(&format!("plain-7.{UNIQUE}-stray"))),
+    ("a future folder beside the current one", OnlyTrimtabRefuses, &[], |d| {
         d.copy_plain_as(&format!("{}.{UNIQUE}-future", d.plain))
     }),
     ("a partition of an unknown topic", Same, &[], |d| d.copy_plain_as("ghost-0")),
@@ -556,7 +563,7 @@ pub const OTHERS: &[Case] = &[
     ("a log that is none", Refuse, &[], |d| fs::write(d.plain().path.join("backup.log"), b"x").unwrap()),
     ("a snapshot that is none", Refuse, &[], |d| fs::write(d.plain().path.join("backup.snapshot"), b"x").unwrap()),
     // Kafka writes a new temporary file over the old one and renames it.
-    ("half-written checkpoints", SameBut(&["-checkpoint.tmp"]), &[], |d| {
+    ("half-written checkpoints", SameExcept(&["-checkpoint.tmp"]), &[], |d| {
         fs::write(d.plain().path.join("leader-epoch-checkpoint.tmp"), b"0\n").unwrap();
         fs::write(d.top("recovery-point-offset-checkpoint.tmp"), b"0\n2").unwrap();
     }),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use trimtab_recovery::{Options, Outcome};
 
-use super::support::{Batch, FIXTURE_NOW, content, fixture, log_dir, options, run, run_well};
+use super::support::{Batch, FIXTURE_NOW, content, fixture, log_dir, options, run, run_successfully};
 
 const EPOCHS: &str = "t-0/leader-epoch-checkpoint";
 
@@ -49,7 +49,7 @@ fn epochs_are_rebuilt_from_all_segments_whichever_index_is_missing() {
         if let Some(base) = missing {
             fs::remove_file(dir.path().join(format!("t-0/{base:020}.index"))).unwrap();
         }
-        run_well(&options);
+        run_successfully(&options);
         let rebuilt = fs::read_to_string(dir.path().join(EPOCHS)).unwrap();
         assert_eq!(rebuilt, "0\n4\n0 0\n1 10\n2 20\n3 30\n", "{missing:?}");
     }
@@ -72,7 +72,7 @@ fn unknown_topic_is_refused_until_declared_local() {
         let mut options = damaged(dir.path(), 100);
         assert_refused(&options, "t-0", "--topic t:remote.storage.enable=false");
         options.settings.add_default(setting).unwrap();
-        run_well(&options);
+        run_successfully(&options);
         assert_eq!(fs::read_to_string(dir.path().join(EPOCHS)).unwrap(), "0\n4\n0 100\n1 110\n2 120\n3 130\n");
     }
 }
@@ -83,11 +83,11 @@ fn metadata_is_trusted_unless_the_log_starts_before_its_first_segment() {
     fs::remove_file(dir.join("lab-plain-0-0/00000000000000000000.log")).unwrap();
     fs::write(dir.join("lab-plain-0-0/leader-epoch-checkpoint"), [0; 14]).unwrap();
     let mut options = Options { repair_checkpoints: true, ..options(&dir, FIXTURE_NOW) };
-    run_well(&Options { check: true, ..options.clone() });
+    run_successfully(&Options { check: true, ..options.clone() });
     fs::write(dir.join("log-start-offset-checkpoint"), "0\n1\nlab-plain-0 0 0\n").unwrap();
     assert_refused(&options, "lab-plain-0-0", "tiered");
     options.settings.add_topic("lab-plain-0:remote.storage.enable=false").unwrap();
-    run_well(&options);
+    run_successfully(&options);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn unreadable_flushed_segment_is_refused_and_not_cut() {
     let dir = tempfile::tempdir().unwrap();
     let options = damaged(dir.path(), 0);
     // A first run writes producer snapshots, so that only the epoch repair reads the flushed segments.
-    run_well(&options);
+    run_successfully(&options);
     fs::remove_file(dir.path().join(".kafka_cleanshutdown")).unwrap();
     fs::write(dir.path().join(EPOCHS), [0; 14]).unwrap();
     fs::write(dir.path().join("t-0/00000000000000000010.log"), [0; 111]).unwrap();

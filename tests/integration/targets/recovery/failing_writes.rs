@@ -116,7 +116,7 @@ fn fail_each_write(damages: &[&str]) {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn a_failure_at_any_write_leaves_the_broker_as_well_off() {
+fn failure_at_any_write_does_not_change_what_kafka_loads() {
     fail_each_write(MANY_STEPS[0]);
 }
 
@@ -124,7 +124,7 @@ fn a_failure_at_any_write_leaves_the_broker_as_well_off() {
 mod extended {
     #[test]
     #[ignore = "needs Kafka"]
-    fn other_damage_survives_a_failure_at_any_write() {
+    fn failure_at_any_write_is_harmless_with_other_damage() {
         super::MANY_STEPS[1..].iter().for_each(|damages| super::fail_each_write(damages));
     }
 }

@@ -1,6 +1,6 @@
-//! Recovery against Kafka: its own loader as the judge of every kind of damage, and real brokers started on the result.
+//! Compares recovery with Kafka's own loader for every kind of damage, and starts real brokers on the result.
 //!
-//! Needs a JDK, Maven and its repository; the mess is made once and kept in the tests' cache.
+//! Needs a JDK, Maven and its repository. The seeded log dir is created once and kept in the test cache.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use super::damage;
 use super::support;
 
 use damage::{Case, Dir, Expect};
-use support::{differences, options, run, run_out_of_time, run_well};
+use support::{differences, options, run, run_out_of_time, run_successfully};
 
 const DAY_MS: i64 = 86_400_000;
-/// The topic whose setting must be learnt from the metadata; Kafka's loader is told.
+/// A topic setting that trimtab must read from the metadata log. Kafka's loader receives it as an argument.
 const DISORDER: &str = "disorder:index.interval.bytes:1024";
 
-/// Every kind of data, in segments of 24 KB; one round that ends cleanly, one that does not.
-fn everything() -> (PathBuf, i64) {
+/// Seeds a log dir with every kind of data in 24 KiB segments, in 2 rounds. Only the first ends with a clean shutdown.
+fn seeded_log_dir() -> (PathBuf, i64) {
     let kinds = ["gzip", "snappy", "lz4", "zstd", "headers", "keyed"];
     let mut first = vec!["create plain 2 internal.segment.bytes=24576".to_owned()];
     first.push("create idem 2 internal.segment.bytes=24576".to_owned());
@@ -56,13 +56,13 @@ fn differences_from_kafka(theirs: &Path, ours: &Path) -> Vec<String> {
     different
 }
 
-/// Does the damage to two copies, has Kafka recover one and us the other, and compares.
-fn judge(loader: &mut Loader, source: &Path, now_ms: i64, case: &Case) -> Result<(), String> {
-    let (name, expect, settings, act) = case;
+/// Applies the damage to two copies, recovers one with Kafka and one with trimtab, and compares them.
+fn compare_with_kafka(loader: &mut Loader, source: &Path, now_ms: i64, case: &Case) -> Result<(), String> {
+    let (name, expect, settings, apply_damage) = case;
     let top = tempfile::tempdir().unwrap();
     let (theirs, ours) = (top.path().join("theirs"), top.path().join("ours"));
     copy(source, &theirs).unwrap();
-    act(&Dir::mess(&theirs));
+    apply_damage(&Dir::seeded(&theirs));
     copy(&theirs, &ours).unwrap();
     let mut load = load(&theirs, now_ms);
     load.defaults = settings.iter().map(|setting| setting.replace('=', ":")).collect();
@@ -72,14 +72,15 @@ fn judge(loader: &mut Loader, source: &Path, now_ms: i64, case: &Case) -> Result
         options.settings.add_default(setting).unwrap();
     }
     let report = run(&options);
-    let fail =
-        |what: &str| Err(format!("{name}: {what}; Kafka: {verdict:?}; we: {:?} {:?}", report.outcome, report.errors));
+    let fail = |what: &str| {
+        Err(format!("{name}: {what}; Kafka: {verdict:?}; trimtab: {:?} {:?}", report.outcome, report.errors))
+    };
     let started = matches!(verdict, Loaded::Well { .. });
     match expect {
         Expect::Refuse if started || report.outcome != Outcome::Refused => fail("both should refuse"),
-        Expect::OnlyWe if report.outcome != Outcome::Refused => fail("we should refuse"),
-        Expect::Clean if report.outcome != Outcome::NothingToDo => fail("there is nothing to do"),
-        Expect::Refuse | Expect::OnlyWe => {
+        Expect::OnlyTrimtabRefuses if report.outcome != Outcome::Refused => fail("trimtab should refuse"),
+        Expect::Clean if report.outcome != Outcome::NothingToDo => fail("trimtab should have nothing to do"),
+        Expect::Refuse | Expect::OnlyTrimtabRefuses => {
             if ours.join(".kafka_cleanshutdown").exists() {
                 fail("a marker in a refused dir")
             } else {
@@ -87,54 +88,56 @@ fn judge(loader: &mut Loader, source: &Path, now_ms: i64, case: &Case) -> Result
             }
         }
         Expect::Clean => Ok(()),
-        Expect::Same | Expect::SameBut(_) => {
+        Expect::Same | Expect::SameExcept(_) => {
             if !started || report.outcome != Outcome::Recovered {
                 return fail("both should recover");
             }
-            let but: &[&str] = if let Expect::SameBut(but) = expect { but } else { &[] };
+            let exceptions: &[&str] = if let Expect::SameExcept(exceptions) = expect { exceptions } else { &[] };
             let mut different = differences_from_kafka(&theirs, &ours);
-            different.retain(|line| !but.iter().any(|part| line.contains(part)));
+            different.retain(|line| !exceptions.iter().any(|part| line.contains(part)));
             if different.is_empty() { Ok(()) } else { fail(&different.join(", ")) }
         }
     }
 }
 
-fn judge_all(cases: &[Case], clock_shifts_ms: &[i64]) {
-    let (source, made) = everything();
+fn compare_all_with_kafka(cases: &[Case], clock_shifts_ms: &[i64]) {
+    let (source, seeded_ms) = seeded_log_dir();
     let mut loader = Loader::start().unwrap();
     for shift in clock_shifts_ms {
-        let failed: Vec<String> =
-            cases.iter().filter_map(|case| judge(&mut loader, &source, made + shift, case).err()).collect();
+        let failed: Vec<String> = cases
+            .iter()
+            .filter_map(|case| compare_with_kafka(&mut loader, &source, seeded_ms + shift, case).err())
+            .collect();
         assert!(failed.is_empty(), "{} of {} cases at {shift} ms:\n{}", failed.len(), cases.len(), failed.join("\n"));
     }
 }
 
 #[test]
 #[ignore = "needs Kafka"]
-fn damaged_logs_come_out_as_from_kafka() {
-    judge_all(damage::LOGS, &[0]);
+fn damaged_logs_are_recovered_as_by_kafka() {
+    compare_all_with_kafka(damage::LOGS, &[0]);
 }
 
 #[test]
 #[ignore = "needs Kafka"]
-fn damaged_indexes_and_snapshots_come_out_as_from_kafka() {
-    judge_all(damage::INDEXES, &[0]);
+fn damaged_indexes_and_snapshots_are_recovered_as_by_kafka() {
+    compare_all_with_kafka(damage::INDEXES, &[0]);
 }
 
 #[test]
 #[ignore = "needs Kafka"]
-fn k03_checkpoints_leftovers_and_names_come_out_as_from_kafka() {
-    judge_all(damage::OTHERS, &[0]);
+fn checkpoints_leftovers_and_names_are_handled_as_by_kafka() {
+    compare_all_with_kafka(damage::OTHERS, &[0]);
 }
 
 #[test]
 #[ignore = "needs Kafka"]
 fn idle_producers_expire_as_in_kafka() {
-    // Nobody, some (the first round is a few seconds older than the second), everybody.
-    judge_all(&damage::INDEXES[..8], &[-3_600_000, DAY_MS - 4_000, DAY_MS - 2_000, DAY_MS + 3_600_000]);
+    // No producer expires, then some (the first round is a few seconds older than the second), then all.
+    compare_all_with_kafka(&damage::INDEXES[..8], &[-3_600_000, DAY_MS - 4_000, DAY_MS - 2_000, DAY_MS + 3_600_000]);
 }
 
-/// A small generator of random numbers, printed with each failure.
+/// A small random number generator. Each failure prints its seed.
 struct Random(u64);
 
 impl Random {
@@ -144,10 +147,10 @@ impl Random {
     }
 }
 
-/// One to three random acts of damage on random files of random partitions.
+/// Damages 1 to 3 random files of random partitions, and returns a description.
 fn random_damage(dir: &Path, seed: u64) -> String {
     let mut random = Random(seed);
-    let mut told = Vec::new();
+    let mut description = Vec::new();
     for _ in 0..=random.below(3) {
         let folders: Vec<PathBuf> =
             ["plain-0", "idem-0", "txn-0", "txn-1", "disorder-0"].iter().map(|name| dir.join(name)).collect();
@@ -158,14 +161,14 @@ fn random_damage(dir: &Path, seed: u64) -> String {
         let file = &files[random.below(files.len() as u64) as usize];
         let size = fs::metadata(file).unwrap().len().min(100_000);
         let kind = random.below(8);
-        told.push(format!("{kind} on {}", file.display()));
+        description.push(format!("{kind} on {}", file.display()));
         match kind {
             0 => fs::remove_file(file).unwrap(),
             1 => damage::cut(file, random.below(size)),
             2 | 3 if size > 0 => damage::flip(file, random.below(size)),
             4 if size > 0 => damage::poke(file, random.below(size), &[0; 64][..(1 + random.below(63)) as usize]),
             5 => fs::write(dir.join("recovery-point-offset-checkpoint"), "").unwrap(),
-            // Offsets and epochs are not under the checksum: the interesting places.
+            // The checksum does not cover offsets and epochs, so damage there is the hardest to handle.
             _ if file.extension().is_some_and(|e| e == "log") => {
                 let all = damage::batches(file);
                 if !all.is_empty() {
@@ -177,15 +180,15 @@ fn random_damage(dir: &Path, seed: u64) -> String {
             _ => fs::write(file, vec![0xA5; random.below(200) as usize]).unwrap(),
         }
     }
-    told.join(", ")
+    description.join(", ")
 }
 
-/// Rounds of random damage: TRIMTAB_DAMAGE_ROUNDS, 60 by default; the first seed is TRIMTAB_DAMAGE_SEED.
+/// `TRIMTAB_DAMAGE_ROUNDS` sets the number of rounds (default 60), and `TRIMTAB_DAMAGE_SEED` the first seed.
 #[test]
 #[ignore = "needs Kafka"]
-fn random_damage_comes_out_as_from_kafka() {
+fn random_damage_is_recovered_as_by_kafka() {
     let number = |name: &str, default| std::env::var(name).ok().and_then(|v| v.parse().ok()).unwrap_or(default);
-    let (source, made) = everything();
+    let (source, seeded_ms) = seeded_log_dir();
     let mut loader = Loader::start().unwrap();
     let first = number("TRIMTAB_DAMAGE_SEED", 1);
     let mut failed = Vec::new();
@@ -194,28 +197,28 @@ fn random_damage_comes_out_as_from_kafka() {
         let top = tempfile::tempdir().unwrap();
         let (theirs, ours) = (top.path().join("theirs"), top.path().join("ours"));
         copy(&source, &theirs).unwrap();
-        let told = random_damage(&theirs, seed * 7_919);
+        let description = random_damage(&theirs, seed * 7_919);
         copy(&theirs, &ours).unwrap();
-        let verdict = loader.load(&load(&theirs, made)).unwrap();
-        let report = run(&Options { cut: CutPolicy::Discard, ..options(&ours, made) });
+        let verdict = loader.load(&load(&theirs, seeded_ms)).unwrap();
+        let report = run(&Options { cut: CutPolicy::Discard, ..options(&ours, seeded_ms) });
         let outcome = match (&verdict, report.outcome) {
             (Loaded::Not(_), Outcome::Refused) => {
                 refused += 1;
                 continue;
             }
             (Loaded::Well { .. }, Outcome::Recovered) => differences_from_kafka(&theirs, &ours).join("; "),
-            _ => format!("Kafka {verdict:?}, we {:?} {:?}", report.outcome, report.errors),
+            _ => format!("Kafka {verdict:?}, trimtab {:?} {:?}", report.outcome, report.errors),
         };
         if !outcome.is_empty() {
-            failed.push(format!("seed {seed} ({told}): {outcome}"));
+            failed.push(format!("seed {seed} ({description}): {outcome}"));
         }
     }
     eprintln!("{refused} rounds were refused by both");
     assert!(failed.is_empty(), "{} rounds:\n{}", failed.len(), failed.join("\n"));
 }
 
-/// A log dir whose producers a real broker still knows: made now, by this test.
-fn killed(builder: trimtab_tests::kafka::Builder) -> KafkaRig {
+/// Starts a broker, produces and kills it. The log dir is new, so its producers have not expired.
+fn killed_broker(builder: trimtab_tests::kafka::Builder) -> KafkaRig {
     let mut rig = builder.start().unwrap();
     let mut client = rig.client().unwrap();
     for command in [
@@ -239,30 +242,30 @@ fn recovered_lines(log: &str) -> Vec<&str> {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn a_real_broker_starts_clean_and_differs_in_nothing_from_its_twin() {
-    let mut rig = killed(KafkaRig::builder());
+fn broker_skips_recovery_and_has_the_same_files_as_its_twin() {
+    let mut rig = killed_broker(KafkaRig::builder());
     let twin = tempfile::tempdir().unwrap();
     let twin_logs = twin.path().join("logs");
     copy(rig.log_dir(), &twin_logs).unwrap();
-    run_well(&options(rig.log_dir(), trimtab_tests::now_ms()));
+    run_successfully(&options(rig.log_dir(), trimtab_tests::now_ms()));
     rig.start().unwrap();
     let log = rig.log_text().unwrap();
     assert!(log.contains("Skipping recovery of"), "{log}");
     assert_eq!(recovered_lines(&log), Vec::<&str>::new());
     rig.stop().unwrap();
     let mut other = KafkaRig::builder().log_dirs(&[&twin_logs]).folder(twin.path()).start().unwrap();
-    assert!(!recovered_lines(&other.log_text().unwrap()).is_empty(), "the twin recovers by itself");
+    assert!(!recovered_lines(&other.log_text().unwrap()).is_empty(), "the twin must recover by itself");
     other.stop().unwrap();
     let mut different = differences(rig.log_dir(), &twin_logs);
     different.retain(|line| !line.starts_with(".kafka_cleanshutdown "));
     assert_eq!(different, Vec::<String>::new());
 }
 
-/// What a limit leaves in the middle, Kafka itself brings to the same end.
+/// Kafka finishes a recovery that the time limit interrupted, with the same result as on an untouched copy.
 #[test]
 #[ignore = "needs Kafka"]
-fn what_a_limit_leaves_is_recovered_by_kafka() {
-    let (source, now_ms) = everything();
+fn kafka_finishes_a_recovery_stopped_by_the_time_limit() {
+    let (source, now_ms) = seeded_log_dir();
     let top = tempfile::tempdir().unwrap();
     let (ours, theirs) = (top.path().join("ours"), top.path().join("theirs"));
     let mut loader = Loader::start().unwrap();
@@ -304,11 +307,11 @@ fn an_open_transaction_continues_and_every_record_is_read_back() {
     }
     let before = client.run("read t uncommitted").unwrap();
     rig.kill9().unwrap();
-    run_well(&options(rig.log_dir(), trimtab_tests::now_ms()));
+    run_successfully(&options(rig.log_dir(), trimtab_tests::now_ms()));
     rig.start().unwrap();
     assert!(rig.log_text().unwrap().contains("Skipping recovery of"));
     assert_eq!(client.run("read t uncommitted").unwrap(), before);
-    // The same producers, in the middle of their transactions.
+    // The same producers continue their open transactions.
     client.run("send one t 0 7").unwrap();
     client.run("commit one").unwrap();
     client.run("abort two").unwrap();
@@ -323,7 +326,7 @@ fn an_open_transaction_continues_and_every_record_is_read_back() {
 
 #[test]
 #[ignore = "needs Kafka"]
-fn killed_in_the_middle_of_load_nothing_is_recovered_twice() {
+fn broker_killed_under_load_does_not_repeat_the_recovery() {
     let mut rig = KafkaRig::builder().start().unwrap();
     let mut client = rig.client().unwrap();
     client.run("create load 3 internal.segment.bytes=262144").unwrap();
@@ -341,17 +344,17 @@ fn killed_in_the_middle_of_load_nothing_is_recovered_twice() {
     let theirs = copied.path().join("logs");
     copy(rig.log_dir(), &theirs).unwrap();
     let now = trimtab_tests::now_ms();
-    run_well(&options(rig.log_dir(), now));
+    run_successfully(&options(rig.log_dir(), now));
     Loader::start().unwrap().load(&Load { topics: Vec::new(), ..load(&theirs, now) }).unwrap();
     assert_eq!(differences_from_kafka(&theirs, rig.log_dir()), Vec::<String>::new());
     rig.start().unwrap();
     assert_eq!(recovered_lines(&rig.log_text().unwrap()), Vec::<&str>::new());
     let read = rig.client().unwrap().run("read load uncommitted").unwrap();
     assert!(!read.starts_with("0 "), "{read}");
-    a_running_broker_is_respected_and_kept_out(rig);
+    log_dir_lock_excludes_both_trimtab_and_the_broker(rig);
 }
 
-fn a_running_broker_is_respected_and_kept_out(mut rig: KafkaRig) {
+fn log_dir_lock_excludes_both_trimtab_and_the_broker(mut rig: KafkaRig) {
     for check in [false, true] {
         let report = run(&Options { check, ..options(rig.log_dir(), 0) });
         assert_eq!(report.outcome, Outcome::Refused);
@@ -359,13 +362,13 @@ fn a_running_broker_is_respected_and_kept_out(mut rig: KafkaRig) {
         assert!(report.errors[0].contains(&format!("process {pid}")), "{:?}", report.errors);
     }
     rig.kill9().unwrap();
-    // While somebody holds the lock a broker ends by itself.
+    // A broker exits if another process holds the lock.
     let lock = fs::File::options().write(true).open(rig.log_dir().join(".lock")).unwrap();
-    rustix_lock(&lock);
+    lock_exclusively(&lock);
     assert!(rig.start().is_err());
     assert!(rig.log_text().unwrap().contains("Failed to acquire lock"));
 }
 
-fn rustix_lock(file: &fs::File) {
+fn lock_exclusively(file: &fs::File) {
     rustix::fs::fcntl_lock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
 }

@@ -1,5 +1,4 @@
-//! Recovery of Kafka log dirs. Tests here need nothing but a file system; those against Kafka itself are in
-//! `kafka.rs`.
+//! Recovery of Kafka log dirs. The tests in this file need only a file system; those against Kafka are in `kafka.rs`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,12 +24,14 @@ mod users;
 mod versions;
 mod volumes;
 
-use support::{Batch, FIXTURE_NOW, content, differences, fixture, log_dir, options, run, run_out_of_time, run_well};
+use support::{
+    Batch, FIXTURE_NOW, content, differences, fixture, log_dir, options, run, run_out_of_time, run_successfully,
+};
 
 #[test]
-fn the_fixture_comes_out_as_kafka_leaves_it() {
+fn fixture_is_recovered_as_by_kafka() {
     let (_top, dir) = fixture();
-    let report = run_well(&options(&dir, FIXTURE_NOW));
+    let report = run_successfully(&options(&dir, FIXTURE_NOW));
     assert_eq!(report.dirs[0].partitions.len(), 24);
     let sums = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/kafka/unclean-small.sha256");
     let mut expected = BTreeMap::new();
@@ -66,7 +67,7 @@ fn the_result_does_not_depend_on_the_number_of_threads() {
     for threads in [1, 2, 8] {
         let copy = dir.with_file_name(format!("threads-{threads}"));
         trimtab_tests::kafka::copy(&dir, &copy).unwrap();
-        run_well(&Options { threads, ..options(&copy, FIXTURE_NOW) });
+        run_successfully(&Options { threads, ..options(&copy, FIXTURE_NOW) });
         if let Some(first) = &first {
             assert_eq!(differences(first, &copy), Vec::<String>::new());
         }
@@ -74,10 +75,10 @@ fn the_result_does_not_depend_on_the_number_of_threads() {
     }
 }
 
-/// A worker as another process would be one: jobs and reports as JSON, images in a side file.
-struct Elsewhere(std::path::PathBuf, AtomicUsize);
+/// Imitates a worker process: jobs and reports pass through JSON, and images through a side file.
+struct RemoteVerifier(std::path::PathBuf, AtomicUsize);
 
-impl trimtab_recovery::Verifier for Elsewhere {
+impl trimtab_recovery::Verifier for RemoteVerifier {
     fn verify(
         &self,
         job: &trimtab_recovery::SegmentJob,
@@ -96,13 +97,13 @@ impl trimtab_recovery::Verifier for Elsewhere {
 }
 
 #[test]
-fn segments_may_be_verified_elsewhere() {
+fn remote_verifier_produces_the_same_files() {
     let (_top, dir) = fixture();
     let other = dir.with_file_name("other");
     trimtab_tests::kafka::copy(&dir, &other).unwrap();
-    run_well(&options(&dir, FIXTURE_NOW));
+    run_successfully(&options(&dir, FIXTURE_NOW));
     let side = tempfile::tempdir().unwrap();
-    let elsewhere = Elsewhere(side.path().to_path_buf(), AtomicUsize::new(0));
+    let elsewhere = RemoteVerifier(side.path().to_path_buf(), AtomicUsize::new(0));
     let report = trimtab_recovery::recover_with(&options(&other, FIXTURE_NOW), &Stop::default(), &|_| (), &elsewhere);
     assert_eq!(report.unwrap().outcome, Outcome::Recovered);
     assert_eq!(elsewhere.1.load(Ordering::Relaxed), 72);
@@ -110,7 +111,7 @@ fn segments_may_be_verified_elsewhere() {
 }
 
 #[test]
-fn check_changes_nothing_and_tells_the_same() {
+fn check_changes_nothing_and_reports_the_same() {
     let (_top, dir) = fixture();
     let log = dir.join("lab-plain-0-0/00000000000000000402.log");
     let size = fs::metadata(&log).map_or(0, |m| m.len());
@@ -124,14 +125,14 @@ fn check_changes_nothing_and_tells_the_same() {
     let check = run(&Options { check: true, ..options(&dir, FIXTURE_NOW) });
     assert_eq!((check.outcome, check.dirs[0].state), (Outcome::Recovered, DirState::WouldRecover));
     assert!(content(&dir) == before && names(&dir) == count, "check wrote something");
-    let real = run_well(&options(&dir, FIXTURE_NOW));
+    let real = run_successfully(&options(&dir, FIXTURE_NOW));
     for (a, b) in check.dirs[0].partitions.iter().zip(&real.dirs[0].partitions) {
         assert_eq!((a.log_end, &a.cuts, &a.removed, a.producers), (b.log_end, &b.cuts, &b.removed, b.producers));
     }
     assert!(real.dirs[0].partitions.iter().any(|p| p.cuts.len() == 1), "{size}");
 }
 
-fn simple(base: i64, batches: i64) -> Vec<u8> {
+fn plain_batches(base: i64, batches: i64) -> Vec<u8> {
     let batch = |i| Batch {
         base: base + i,
         records: 1,
@@ -146,19 +147,19 @@ fn simple(base: i64, batches: i64) -> Vec<u8> {
 }
 
 /// Five segments of ten batches.
-fn five() -> Vec<(i64, Vec<u8>)> {
-    (0..5).map(|i| (i * 10, simple(i * 10, 10))).collect()
+fn five_segments() -> Vec<(i64, Vec<u8>)> {
+    (0..5).map(|i| (i * 10, plain_batches(i * 10, 10))).collect()
 }
 
 #[test]
-fn k12_what_is_cut_is_kept_with_a_list() {
+fn cut_data_is_kept_and_listed() {
     let top = tempfile::tempdir().unwrap();
     let dir = top.path().join("logs");
-    let mut segments = five();
+    let mut segments = five_segments();
     let size = segments[2].1.len();
     segments[2].1[size / 2 + 100] ^= 1;
     log_dir(&dir, &segments);
-    let report = run_well(&options(&dir, 0));
+    let report = run_successfully(&options(&dir, 0));
     let partition = &report.dirs[0].partitions[0];
     assert_eq!(partition.log_end, 25);
     assert_eq!((partition.cuts[0].segment, partition.cuts[0].next_offset), (20, 25));
@@ -177,16 +178,16 @@ fn k12_what_is_cut_is_kept_with_a_list() {
 }
 
 #[test]
-fn what_is_cut_goes_where_it_is_told() {
+fn cut_policy_decides_where_cut_data_goes() {
     for policy in ["into", "discard"] {
         let top = tempfile::tempdir().unwrap();
         let dir = top.path().join("logs");
-        let mut segments = five();
+        let mut segments = five_segments();
         segments[3].1.truncate(500);
         log_dir(&dir, &segments);
         let elsewhere = top.path().join("elsewhere");
         let cut = if policy == "into" { CutPolicy::Into(elsewhere.clone()) } else { CutPolicy::Discard };
-        let report = run_well(&Options { cut, ..options(&dir, 0) });
+        let report = run_successfully(&Options { cut, ..options(&dir, 0) });
         assert_eq!(report.dirs[0].partitions[0].log_end, 30);
         assert_eq!(report.dirs[0].cut_folder.is_some(), policy == "into");
         assert_eq!(elsewhere.exists(), policy == "into");
@@ -195,11 +196,11 @@ fn what_is_cut_goes_where_it_is_told() {
 }
 
 #[test]
-fn k01_every_failure_is_listed_and_no_marker_is_written() {
+fn every_failure_is_listed_and_no_marker_is_written() {
     let top = tempfile::tempdir().unwrap();
     let (good, bad) = (top.path().join("good"), top.path().join("bad"));
-    log_dir(&good, &five());
-    log_dir(&bad, &five());
+    log_dir(&good, &five_segments());
+    log_dir(&bad, &five_segments());
     for i in 1..200 {
         trimtab_tests::kafka::copy(&bad.join("t-0"), &bad.join(format!("t-{i}"))).unwrap();
     }
@@ -217,18 +218,18 @@ fn k01_every_failure_is_listed_and_no_marker_is_written() {
     }
     assert!(!bad.join(".kafka_cleanshutdown").exists() && !bad.join("recovery-point-offset-checkpoint").exists());
     assert!(good.join(".kafka_cleanshutdown").exists());
-    let repaired = run_well(&Options { repair_checkpoints: true, ..options(&bad, 0) });
+    let repaired = run_successfully(&Options { repair_checkpoints: true, ..options(&bad, 0) });
     let resumed = repaired.dirs[0].partitions.iter().filter(|partition| partition.resumed).count();
     assert_eq!(resumed, 197, "the others were finished by the first run");
     assert!(bad.join(".kafka_cleanshutdown").exists());
 }
 
 #[test]
-fn k09_an_unreadable_partition_fails_the_run() {
+fn unreadable_partition_fails_the_run() {
     let top = tempfile::tempdir().unwrap();
-    log_dir(top.path(), &five());
+    log_dir(top.path(), &five_segments());
     fs::create_dir(top.path().join("v-0")).unwrap();
-    // A link to itself: looking at it fails, also for root.
+    // A symlink to itself cannot be read, even by root.
     let log = top.path().join("v-0/00000000000000000000.log");
     std::os::unix::fs::symlink(&log, &log).unwrap();
     let report = run(&options(top.path(), 0));
@@ -238,36 +239,36 @@ fn k09_an_unreadable_partition_fails_the_run() {
     fs::create_dir(&stray).unwrap();
     fs::write(stray.join("00000000000000000000.log"), b"whatever").unwrap();
     fs::remove_dir_all(top.path().join("v-0")).unwrap();
-    let report = run_well(&options(top.path(), 0));
+    let report = run_successfully(&options(top.path(), 0));
     assert_eq!(report.dirs[0].partitions[1].state, PartitionState::Skipped);
     assert_eq!(fs::read(stray.join("00000000000000000000.log")).unwrap(), b"whatever");
 }
 
 #[test]
-fn k07_preallocated_indexes_are_trimmed() {
+fn preallocated_indexes_are_trimmed() {
     let top = tempfile::tempdir().unwrap();
-    log_dir(top.path(), &five());
+    log_dir(top.path(), &five_segments());
     for suffix in ["index", "timeindex"] {
         let path = top.path().join(format!("t-0/00000000000000000040.{suffix}"));
         fs::File::create(&path).unwrap().set_len(10_485_756).unwrap();
     }
-    run_well(&options(top.path(), 0));
+    run_successfully(&options(top.path(), 0));
     assert_eq!(fs::metadata(top.path().join("t-0/00000000000000000040.index")).unwrap().len(), 8);
     assert_eq!(fs::metadata(top.path().join("t-0/00000000000000000040.timeindex")).unwrap().len(), 24);
 }
 
 #[test]
-fn k06_progress_is_told_and_a_limit_ends_the_run() {
+fn progress_is_reported_and_a_time_limit_stops_the_run() {
     let top = tempfile::tempdir().unwrap();
-    log_dir(top.path(), &five());
-    let told = AtomicUsize::new(0);
+    log_dir(top.path(), &five_segments());
+    let calls = AtomicUsize::new(0);
     let report = recover(&options(top.path(), 0), &Stop::default(), &|progress| {
-        told.fetch_add(1, Ordering::Relaxed);
+        calls.fetch_add(1, Ordering::Relaxed);
         assert_eq!(progress.len(), 1);
         assert!(progress[0].bytes.0 <= progress[0].bytes.1);
     });
     assert_eq!(report.unwrap().outcome, Outcome::Recovered);
-    assert!(told.load(Ordering::Relaxed) >= 1);
+    assert!(calls.load(Ordering::Relaxed) >= 1);
     fs::remove_file(top.path().join(".kafka_cleanshutdown")).unwrap();
     let now = Instant::now();
     let report = recover(&options(top.path(), 0), &Stop::at(Some(now)), &|_| ()).unwrap();
@@ -279,7 +280,7 @@ fn k06_progress_is_told_and_a_limit_ends_the_run() {
 }
 
 #[test]
-fn a_limit_in_the_middle_names_what_remains_and_loses_nothing() {
+fn time_limit_lists_unverified_segments_and_loses_nothing() {
     let (_top, dir) = fixture();
     let log = dir.join("lab-plain-0-0/00000000000000000217.log");
     let mut bytes = fs::read(&log).unwrap();
@@ -287,7 +288,7 @@ fn a_limit_in_the_middle_names_what_remains_and_loses_nothing() {
     fs::write(&log, bytes).unwrap();
     let undisturbed = dir.with_file_name("undisturbed");
     trimtab_tests::kafka::copy(&dir, &undisturbed).unwrap();
-    run_well(&options(&undisturbed, FIXTURE_NOW));
+    run_successfully(&options(&undisturbed, FIXTURE_NOW));
     let top_files = |dir: &Path| content(dir).into_iter().filter(|entry| !entry.0.contains('/')).collect::<Vec<_>>();
     let before = top_files(&dir);
     for good in [20, 17] {
@@ -296,7 +297,7 @@ fn a_limit_in_the_middle_names_what_remains_and_loses_nothing() {
         let of = |state| report.dirs[0].partitions.iter().filter(|p| p.state == state).collect::<Vec<_>>();
         let (done, left) = (of(PartitionState::Recovered), of(PartitionState::Unfinished));
         assert!(!done.is_empty() && done.len() + left.len() == 24, "{} and {}", done.len(), left.len());
-        // Every partition that is left is named once, with the segments that were not verified.
+        // Each unfinished partition is named once, with its unverified segments.
         assert_eq!(report.errors.len(), left.len(), "{:#?}", report.errors);
         for partition in left {
             let error = report.errors.iter().find(|e| e.contains(&format!("/{}: ", partition.folder))).unwrap();
@@ -304,31 +305,31 @@ fn a_limit_in_the_middle_names_what_remains_and_loses_nothing() {
             assert!(partition.unverified.iter().all(|base| error.contains(&base.to_string())), "{error}");
             assert!(!partition.unverified.is_empty());
         }
-        // Not a byte of what a broker goes by was changed.
+        // No top-level file that a broker reads has changed.
         let mut after = top_files(&dir);
         after.retain(|entry| entry.0 != ".trimtab-recovery.journal");
         assert!(after == before, "{:?}", after.iter().map(|entry| &entry.0).collect::<Vec<_>>());
     }
-    let report = run_well(&options(&dir, FIXTURE_NOW));
+    let report = run_successfully(&options(&dir, FIXTURE_NOW));
     let resumed = report.dirs[0].partitions.iter().filter(|p| p.resumed).count();
     assert!(resumed > 0 && report.dirs[0].segments_remembered > 0);
     assert_eq!(differences(&undisturbed, &dir), Vec::<String>::new());
 }
 
 #[test]
-fn a_second_run_reads_nothing_that_the_first_has_verified() {
+fn second_run_skips_verified_segments() {
     let top = tempfile::tempdir().unwrap();
-    log_dir(top.path(), &five());
+    log_dir(top.path(), &five_segments());
     trimtab_tests::kafka::copy(&top.path().join("t-0"), &top.path().join("t-1")).unwrap();
     // One refused partition: the dir gets no marker, and the journal stays.
     fs::write(top.path().join("t-1/leader-epoch-checkpoint"), b"?").unwrap();
     assert_eq!(run(&options(top.path(), 7)).outcome, Outcome::Refused);
     fs::remove_file(top.path().join("t-1/leader-epoch-checkpoint")).unwrap();
-    // Touch one segment of the finished partition: it, and only it, is read again.
+    // Touch one segment of the finished partition. Only that segment is read again.
     let log = top.path().join("t-0/00000000000000000020.log");
     let bytes = fs::read(&log).unwrap();
     fs::write(&log, &bytes).unwrap();
-    let report = run_well(&options(top.path(), 7));
+    let report = run_successfully(&options(top.path(), 7));
     assert_eq!(report.dirs[0].segments_remembered, 4);
     assert!(!top.path().join(".trimtab-recovery.journal").exists());
 }
@@ -336,7 +337,7 @@ fn a_second_run_reads_nothing_that_the_first_has_verified() {
 #[test]
 fn foreign_and_unknown_dirs_are_refused() {
     let top = tempfile::tempdir().unwrap();
-    log_dir(top.path(), &five());
+    log_dir(top.path(), &five_segments());
     fs::write(top.path().join("meta.properties"), "version=7\n").unwrap();
     let report = run(&options(top.path(), 0));
     assert_eq!(report.outcome, Outcome::Refused);
@@ -346,27 +347,27 @@ fn foreign_and_unknown_dirs_are_refused() {
     let empty = tempfile::tempdir().unwrap();
     let report = run(&options(empty.path(), 0));
     assert_eq!(report.outcome, Outcome::NothingToDo);
-    assert_eq!(fs::read_dir(empty.path()).unwrap().count(), 0, "it belongs to no broker yet");
+    assert_eq!(fs::read_dir(empty.path()).unwrap().count(), 0, "an unformatted directory must stay empty");
 }
 
 #[test]
-fn an_offset_that_does_not_fit_is_cut_on_request() {
+fn offset_overflow_is_cut_on_request() {
     let top = tempfile::tempdir().unwrap();
-    let mut segments = five();
-    let third = simple(20, 1).len() * 3;
+    let mut segments = five_segments();
+    let third = plain_batches(20, 1).len() * 3;
     segments[2].1[third..third + 8].copy_from_slice(&(1_i64 << 40).to_be_bytes());
     log_dir(top.path(), &segments);
     assert_eq!(run(&options(top.path(), 0)).outcome, Outcome::Refused);
-    let report = run_well(&Options { truncate_overflow: true, ..options(top.path(), 0) });
+    let report = run_successfully(&Options { truncate_overflow: true, ..options(top.path(), 0) });
     assert_eq!(report.dirs[0].partitions[0].log_end, 23);
 }
 
-/// Names a log dir to the child process of the kill test.
+/// The environment variable that passes a log dir to the child process of the kill test.
 const CHILD: &str = "TRIMTAB_RECOVERY_CHILD";
 
-/// Not a test: what the kill test starts and kills.
+/// Not a test: the child process that the kill test starts and kills.
 #[test]
-#[ignore = "started by killed_at_any_moment_the_next_run_comes_to_the_same_end"]
+#[ignore = "started by recovery_killed_at_any_moment_resumes_to_the_same_result"]
 fn child() {
     if let Some(dir) = std::env::var_os(CHILD) {
         run(&options(Path::new(&dir), FIXTURE_NOW));
@@ -393,9 +394,9 @@ const MANY_STEPS: [&[&str]; 7] = [
     &["a swap behind a cleaned segment", "no offset index, flushed, and a bit flip", "an epoch beyond the end"],
 ];
 
-/// Rounds for each set of damage: TRIMTAB_RECOVERY_KILL_ROUNDS, 6 by default.
+/// `TRIMTAB_RECOVERY_KILL_ROUNDS` sets the number of rounds for each set of damage (default 6).
 #[test]
-fn killed_at_any_moment_the_next_run_comes_to_the_same_end() {
+fn recovery_killed_at_any_moment_resumes_to_the_same_result() {
     let rounds = std::env::var("TRIMTAB_RECOVERY_KILL_ROUNDS").ok().and_then(|v| v.parse().ok()).unwrap_or(6_u32);
     let (_top, source) = fixture();
     let mut state = 12_345_u64;
@@ -447,14 +448,14 @@ struct Step {
     payload: usize,
     roll: bool,
     new_epoch: bool,
-    rises: bool,
+    new_leader_epoch: bool,
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let flags = (prop::bool::weighted(0.4), prop::option::weighted(0.3, any::<bool>()), prop::bool::weighted(0.12));
     let more = (prop::bool::weighted(0.05), prop::bool::weighted(0.04));
     (0..7_usize, 1..5_i32, flags, -500..500_i64, 10..900_usize, more).prop_map(
-        |(producer, records, (transactional, end, roll), jitter, payload, (new_epoch, rises))| Step {
+        |(producer, records, (transactional, end, roll), jitter, payload, (new_epoch, new_leader_epoch))| Step {
             producer,
             records,
             transactional,
@@ -463,7 +464,7 @@ fn step() -> impl Strategy<Value = Step> {
             payload,
             roll,
             new_epoch,
-            rises,
+            new_leader_epoch,
         },
     )
 }
@@ -487,7 +488,7 @@ fn history(steps: &[Step]) -> Vec<(i64, Vec<u8>)> {
             epochs[p] += 1;
             sequences[p] = 0;
         }
-        if step.rises {
+        if step.new_leader_epoch {
             leader_epoch += 2;
         }
         let has_id = p > 0;
@@ -512,7 +513,7 @@ fn history(steps: &[Step]) -> Vec<(i64, Vec<u8>)> {
     segments
 }
 
-/// (segment, place, kind): places and segments wrap around.
+/// The segment, byte position and kind of a damage. The segment and the position wrap around.
 type Damage = (usize, usize, u8);
 
 fn damage(segments: &mut [(i64, Vec<u8>)], (segment, place, kind): Damage) {
@@ -566,7 +567,7 @@ proptest! {
         if expected.contiguous {
             prop_assert_eq!(report.outcome, Outcome::Recovered, "{:?}", report.errors);
         } else if report.outcome == Outcome::Refused {
-            // Offsets that do not join make a broker replay segments, which the reference does not imitate.
+            // After a gap in the offsets a broker replays segments, which the reference does not imitate.
             return Ok(());
         }
         prop_assert_eq!(report.dirs[0].partitions[0].log_end, expected.end);

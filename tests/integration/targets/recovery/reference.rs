@@ -1,7 +1,7 @@
-//! A slow reference: reads every byte of a partition in order, batch by batch, and keeps everything in memory.
+//! A slow reference implementation that reads a partition batch by batch and keeps everything in memory.
 //!
-//! It shares no code with the engine; bits of CRC are computed one by one, producers live in an imitation of Java's hash
-//! map. It covers partitions that are unflushed as a whole and have no snapshots, which is what random damage is tested on.
+//! It shares no code with the engine: it computes CRCs bit by bit and keeps producers in an imitation of Java's hash
+//! map. It covers only completely unflushed partitions without snapshots, which is what the random damage test uses.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +77,7 @@ impl Default for Producer {
 /// What a partition must look like: content by file name; `None` when it is refused.
 pub struct Expected {
     pub files: Option<BTreeMap<String, Vec<u8>>>,
-    /// Offsets of neighbouring segments fit, so that snapshots are comparable.
+    /// Whether the offsets of adjacent segments have no gap, so that snapshots are comparable.
     pub contiguous: bool,
     pub end: i64,
 }
@@ -172,8 +172,8 @@ impl Segment {
         self.time_entries.iter().flat_map(entry).collect()
     }
 
-    /// False when the time index would go back.
-    fn time(&mut self) -> bool {
+    /// Appends a time index entry if one is due. Returns false if its offset would decrease.
+    fn append_time_entry(&mut self) -> bool {
         let last = self.time_entries.last().copied();
         if last.is_some_and(|last| self.max.1 < last.1) {
             return false;
@@ -225,7 +225,7 @@ impl Segment {
                     self.before_first_entry = self.next;
                 }
                 self.entries.push((last, at));
-                if !self.time() {
+                if !self.append_time_entry() {
                     return self.emptied();
                 }
                 indexed = at;
@@ -235,16 +235,16 @@ impl Segment {
             at += size;
             self.valid = at;
             self.next = last + 1;
-            if !self.producer(batch, first, last, producers, open) {
+            if !self.update_producer(batch, first, last, producers, open) {
                 return Scan::Refused;
             }
         }
         self.valid = at;
-        if self.time() { Scan::Done } else { self.emptied() }
+        if self.append_time_entry() { Scan::Done } else { self.emptied() }
     }
 
-    /// False when a broker would not start.
-    fn producer(
+    /// Updates the producer state with a batch. Returns false if a broker would refuse to start.
+    fn update_producer(
         &mut self,
         batch: &[u8],
         first: i64,

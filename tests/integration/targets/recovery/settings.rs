@@ -39,12 +39,12 @@ fn placeholders_are_resolved() {
             "log.dirs={dirs}\nlog.recovery.threads=${{env:THREE}}\nlog.index.interval.bytes=${{dir:{top}:interval}}"
         );
         assert_eq!(recover_with(&dir, &lines, &["--output", "json"]).exits(0).json()["threads"], 3);
-        fs::remove_file(dir.join(MARKER)).expect("it was recovered");
+        fs::remove_file(dir.join(MARKER)).expect("the recovery must write the marker");
     }
 }
 
 #[test]
-fn a_placeholder_that_cannot_be_resolved_is_named_unless_a_flag_replaces_it() {
+fn unresolved_placeholder_is_an_error_unless_a_flag_overrides_it() {
     let (_top, dir) = fixture();
     for (line, flag) in [
         ("log.dirs=${env:NO_SUCH_VARIABLE}", dir.to_str().unwrap()),
@@ -64,7 +64,7 @@ fn a_placeholder_that_cannot_be_resolved_is_named_unless_a_flag_replaces_it() {
 }
 
 #[test]
-fn a_missing_log_dir_is_never_called_clean() {
+fn missing_log_dir_is_never_reported_as_clean() {
     let (_top, dir) = fixture();
     let new = recover_with(&dir, "log.dirs=${env:TOP}/new", &[]).exits(0);
     assert!(new.out.contains("new: not checked") && new.out.contains("does not exist"), "{}", new.out);
@@ -118,7 +118,7 @@ fn a_broker_that_may_be_old_keeps_idle_producers_and_has_no_strays() {
             make_zookeeper_mode(&dir);
         }
         let two_days_later = super::support::options(&dir, super::support::FIXTURE_NOW + 2 * 86_400_000);
-        let report = super::support::run_well(&two_days_later);
+        let report = super::support::run_successfully(&two_days_later);
         let partition = report.dirs[0].partitions.iter().find(|partition| partition.folder == "lab-idem-5-0").unwrap();
         assert_eq!(partition.producers == 6, zookeeper, "{partition:?}");
         assert_eq!(partition.warnings.iter().any(|warning| warning.contains("stray")), !zookeeper);

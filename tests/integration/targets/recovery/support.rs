@@ -1,4 +1,4 @@
-//! What the recovery tests share: copies, comparisons, batches made by hand.
+//! Helpers for the recovery tests: log dirs, comparisons and synthetic batches.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +34,7 @@ pub fn run(options: &Options) -> RunReport {
     recover(options, &Stop::default(), &|_| ()).expect("usable options")
 }
 
-/// Verifies segments as always until `good` are done; then time runs out before anything more is read.
+/// Verifies `good` segments normally, and then waits until the time limit has passed.
 pub struct OutOfTime {
     good: AtomicUsize,
     deadline: Instant,
@@ -78,7 +78,7 @@ pub fn step_to_report(running: &mut Running) {
 }
 
 /// Runs a recovery that must succeed.
-pub fn run_well(options: &Options) -> RunReport {
+pub fn run_successfully(options: &Options) -> RunReport {
     let report = run(options);
     assert_eq!(report.outcome, Outcome::Recovered, "{:#?}", report.errors);
     report
@@ -132,8 +132,8 @@ pub fn fixture() -> (tempfile::TempDir, PathBuf) {
     (top, dir)
 }
 
-/// Content of all files below a log dir, by path. Lines of the top checkpoints are sorted, since they have no order;
-/// locks, what waits for deletion and the KRaft metadata are left out.
+/// The content of all files in a log dir, by path. The lines of the top-level checkpoints are sorted, because their
+/// order is arbitrary. Omits the lock file, `.deleted` files and the KRaft metadata log.
 pub fn content(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut out = BTreeMap::new();
     for entry in fs::read_dir(dir).expect("a folder") {
@@ -161,7 +161,7 @@ pub fn content(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     out
 }
 
-/// What differs between two log dirs, one line a file.
+/// The differences between two log dirs, one line per file.
 pub fn differences(a: &Path, b: &Path) -> Vec<String> {
     let (a, b) = (content(a), content(b));
     let mut out = Vec::new();
@@ -186,7 +186,7 @@ pub struct Batch {
     pub leader_epoch: i32,
     pub timestamp: i64,
     pub payload: usize,
-    /// Abort or commit, instead of data.
+    /// A transaction marker instead of data: true aborts, false commits.
     pub marker: Option<bool>,
 }
 
@@ -222,8 +222,8 @@ impl Batch {
     }
 }
 
-/// A log dir with large segments, cheap to make: one batch of 64 KiB over and over, its offset (which no checksum covers)
-/// changed.
+/// Writes a log dir with large segments quickly by repeating one 64 KiB batch. Only its offset changes, which the
+/// checksum does not cover.
 pub fn large_log_dir(top: &Path, topic: &str, partitions: usize, segments: usize, megabytes: usize) {
     use std::io::Write;
     let batch = Batch {
@@ -257,7 +257,7 @@ pub fn large_log_dir(top: &Path, topic: &str, partitions: usize, segments: usize
     }
 }
 
-/// A log dir that a broker has formatted, with one partition `t-0` of these segments. Indexes are there and empty.
+/// Writes a formatted log dir with one partition `t-0` that has these segments and empty indexes.
 pub fn log_dir(top: &Path, segments: &[(i64, Vec<u8>)]) {
     let partition = top.join("t-0");
     fs::create_dir_all(&partition).expect("a folder");

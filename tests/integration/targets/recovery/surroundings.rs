@@ -1,4 +1,4 @@
-//! What lies around the segments: markers, the metadata log, wrong paths and the place for cut data.
+//! Everything except the segments: markers, the metadata log, wrong paths and the directory for cut data.
 
 use std::fs;
 use std::path::Path;
@@ -58,7 +58,7 @@ fn an_unreadable_checkpoint_in_a_clean_log_dir_is_refused_or_repaired() {
 }
 
 #[test]
-fn damage_in_the_metadata_log_is_named_and_left_alone() {
+fn damage_in_the_metadata_log_is_reported_and_not_repaired() {
     for (file, code) in [("quorum-state", 4), ("leader-epoch-checkpoint", 4), ("00000000000000000000.log", 0)] {
         let (_top, dir) = fixture();
         let folder = dir.join("__cluster_metadata-0");
@@ -71,7 +71,7 @@ fn damage_in_the_metadata_log_is_named_and_left_alone() {
 }
 
 #[test]
-fn no_directory_of_ours_may_lie_in_a_log_dir() {
+fn trimtab_directories_inside_a_log_dir_are_rejected() {
     let (top, dir) = fixture();
     tear(&dir, ACTIVE);
     std::os::unix::fs::symlink(&dir, top.path().join("link")).unwrap();
@@ -81,7 +81,7 @@ fn no_directory_of_ours_may_lie_in_a_log_dir() {
         ("--cut-dir", unformatted.join("cut")),
         ("--cut-dir", dir.join("cut")),
         ("--cut-dir", top.path().join("link/a/b")),
-        // The folder for this log dir would be the log dir itself.
+        // The cut directory for this log dir would be the log dir itself.
         ("--cut-dir", top.path().to_path_buf()),
         ("--side-dir", dir.join("side")),
         ("--state-dir", dir.join("state")),
@@ -92,7 +92,7 @@ fn no_directory_of_ours_may_lie_in_a_log_dir() {
 }
 
 #[test]
-fn log_dirs_of_one_name_keep_their_own_cut_lists() {
+fn log_dirs_with_the_same_name_get_separate_cut_lists() {
     let (top, dir) = fixture();
     let (other, cut) = (top.path().join("b/unclean-small"), top.path().join("cut"));
     second_log_dir(&dir, &other, &["lab-plain-0-0"]);

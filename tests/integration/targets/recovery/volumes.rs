@@ -123,7 +123,7 @@ fn leftovers_are_removed_first_on_a_full_disk() {
 }
 
 #[test]
-fn a_shortage_reports_what_occupies_the_disk_and_deletes_none_of_it() {
+fn full_disk_reports_its_usage_and_deletes_nothing() {
     on_small_disk(|disk| {
         let dir = fresh_log_dir(disk);
         let [stray, deleted] = ["stray", "delete"].map(|kind| format!("old-0.{UNIQUE}-{kind}"));

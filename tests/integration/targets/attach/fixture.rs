@@ -1,4 +1,4 @@
-//! A cluster, and somebody who acts on its subscriptions.
+//! A Pulsar cluster, with trimtab's inventory and subscription actions connected to it.
 
 use std::sync::{Arc, Mutex};
 
@@ -22,29 +22,30 @@ use trimtab_tests::pulsar::{Builder, PulsarRig, SUPERUSER};
 
 use super::client::Client;
 
-pub(crate) struct Ground {
+pub(crate) struct Fixture {
     pub(crate) rig: Arc<PulsarRig>,
     pub(crate) runtime: Runtime,
     pub(crate) inventory: Arc<PulsarInventory>,
     pub(crate) subscriptions: Arc<Subscriptions>,
-    pub(crate) rest: Rest,
+    pub(crate) rest: AdminApi,
 }
 
 /// The admin API of a rig's first broker, as the superuser.
 #[derive(Clone)]
-pub(crate) struct Rest {
+pub(crate) struct AdminApi {
     web: String,
     pub(crate) token: Option<String>,
 }
 
-impl Rest {
-    /// A call; `path` is what follows the address.
+impl AdminApi {
+    /// Sends a request that must succeed. `path` is relative to the broker's web address.
     pub(crate) fn call(&self, method: &str, path: &str, json: Option<&str>) -> Reply {
         let url = format!("{}/{path}", self.web);
         http::request(method, &url, self.token.as_deref(), json).unwrap().ok().unwrap()
     }
 
-    /// Makes a subscription at the topic's beginning. The admin API decodes names of subscriptions twice, so not by it.
+    /// Creates a subscription at the earliest position. Uses the binary protocol, because the admin API decodes
+    /// subscription names twice.
     pub(crate) fn subscribe(&self, topic: &str, subscription: &str) {
         self.consumer(topic, subscription, SubType::Exclusive).unwrap().close();
     }
@@ -54,14 +55,15 @@ impl Rest {
         self.call("DELETE", &path, None);
     }
 
-    /// Closes a topic, once what was acknowledged is stored: a broker forgets what waits for a new cursor ledger.
+    /// Unloads a topic once its acknowledgements are stored. An unload discards those that wait for a new cursor
+    /// ledger.
     pub(crate) fn unload(&self, topic: &str) {
-        self.stored(topic);
+        self.await_stored_acks(topic);
         self.call("PUT", &format!("admin/v2/persistent/{}/unload", path(topic)), None);
     }
 
-    /// Waits until no acknowledgement of a topic waits for a new cursor ledger, which writes the cursor's node as well.
-    pub(crate) fn stored(&self, topic: &str) {
+    /// Waits until no cursor of the topic is switching to a new cursor ledger. The switch also writes the cursor node.
+    pub(crate) fn await_stored_acks(&self, topic: &str) {
         let stats =
             || self.call("GET", &format!("admin/v2/persistent/{}/internalStats", path(topic)), None).json().unwrap();
         let switching = |stats: &Value| {
@@ -70,12 +72,12 @@ impl Rest {
         eventually!("stored acknowledgements", stats(), |stats| !switching(stats));
     }
 
-    /// The topic's statistics, which loads it.
+    /// Returns the topic's statistics. The request loads the topic.
     pub(crate) fn stats(&self, topic: &str) -> Value {
         self.call("GET", &format!("admin/v2/persistent/{}/stats", path(topic)), None).json().unwrap()
     }
 
-    /// The binary address of the broker that has a topic. By way of HTTP, so that no bundle is loaded whole.
+    /// The binary address of the topic's owner. Uses the HTTP lookup, which does not load the whole bundle.
     pub(crate) fn owner(&self, topic: &str) -> String {
         let found = self.call("GET", &format!("lookup/v2/topic/persistent/{}", path(topic)), None).json().unwrap();
         found["brokerUrl"].as_str().unwrap().to_owned()
@@ -85,7 +87,7 @@ impl Rest {
         Client::producer(&self.owner(topic), self.token.as_deref(), &format!("persistent://{topic}"))
     }
 
-    /// A consumer of an existing subscription, or why not.
+    /// Connects a consumer to an existing subscription, or returns the broker's error.
     pub(crate) fn consumer(&self, topic: &str, subscription: &str, kind: SubType) -> Result<Client, String> {
         let full = format!("persistent://{topic}");
         Client::subscribe(&self.owner(topic), self.token.as_deref(), &full, subscription, kind)
@@ -107,8 +109,8 @@ impl Rest {
         reply.body.trim_matches('"').to_owned()
     }
 
-    /// Everything that a subscription is still owed, to a consumer that connects now.
-    pub(crate) fn owed(&self, topic: &str, subscription: &str) -> Vec<Position> {
+    /// Connects a new consumer and returns the subscription's whole backlog.
+    pub(crate) fn backlog(&self, topic: &str, subscription: &str) -> Vec<Position> {
         let mut consumer = self.consumer(topic, subscription, SubType::Exclusive).unwrap();
         let owed = self.receive(&mut consumer);
         consumer.close();
@@ -130,7 +132,7 @@ pub(crate) fn permit() -> Permit {
 /// A cluster with the tenant `acme` and its namespace `keep`, which retains everything.
 pub(crate) fn cluster(builder: Builder) -> Arc<PulsarRig> {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    // Brokers trim what they have loaded by themselves, so they must not come by meanwhile.
+    // A broker trims its loaded topics periodically. That must not happen during the test.
     let rig = builder.setting("retentionCheckIntervalInSeconds", "3600").start().unwrap();
     rig.rest("PUT", "tenants/acme", Some(r#"{"allowedClusters":["rig"]}"#)).unwrap().ok().unwrap();
     rig.rest("PUT", "namespaces/acme/keep", None).unwrap().ok().unwrap();
@@ -139,32 +141,43 @@ pub(crate) fn cluster(builder: Builder) -> Arc<PulsarRig> {
     Arc::new(rig)
 }
 
-impl Ground {
-    /// A namespace of its own on a cluster, that retains nothing; in `acme/keep` everything is retained.
-    pub(crate) fn at(rig: &Arc<PulsarRig>, namespace: &str) -> Ground {
-        Ground::of(rig, namespace, None, BinaryOptions::default())
+impl Fixture {
+    /// Creates a namespace without retention. The namespace `acme/keep` retains everything.
+    pub(crate) fn new(rig: &Arc<PulsarRig>, namespace: &str) -> Fixture {
+        Fixture::with_options(rig, namespace, None, BinaryOptions::default())
     }
 
-    /// The same as a role, with other options for the binary protocol.
-    pub(crate) fn of(rig: &Arc<PulsarRig>, namespace: &str, role: Option<&str>, binary: BinaryOptions) -> Ground {
+    /// Like [`Self::new`], but authenticates as `role` and uses these options for the binary protocol.
+    pub(crate) fn with_options(
+        rig: &Arc<PulsarRig>,
+        namespace: &str,
+        role: Option<&str>,
+        binary: BinaryOptions,
+    ) -> Fixture {
         let runtime = Runtime::new().unwrap();
         let token = role.map(|role| rig.token(role).unwrap());
-        let rest = Rest { web: rig.web(), token: role.map(|_| rig.token(SUPERUSER).unwrap()) };
+        let rest = AdminApi { web: rig.web(), token: role.map(|_| rig.token(SUPERUSER).unwrap()) };
         rest.call("PUT", &format!("admin/v2/namespaces/acme/{namespace}"), None);
         let binary = BinaryOptions { token: token.clone(), ..binary };
-        let (inventory, subscriptions) = acting(&runtime, rig, token, binary);
-        Ground { rig: rig.clone(), runtime, inventory, subscriptions, rest }
+        let (inventory, subscriptions) = connect_actions(&runtime, rig, token, binary);
+        Fixture { rig: rig.clone(), runtime, inventory, subscriptions, rest }
     }
 
     /// Uses the product's default limit on the duration of an attach.
-    pub(crate) fn with_default_attach_limit(self) -> Ground {
-        let (inventory, subscriptions) =
-            acting_with(&self.runtime, &self.rig, None, BinaryOptions::default(), SubscriptionOptions::default());
-        Ground { inventory, subscriptions, ..self }
+    pub(crate) fn with_default_attach_limit(self) -> Fixture {
+        let (inventory, subscriptions) = connect_actions_with(
+            &self.runtime,
+            &self.rig,
+            None,
+            BinaryOptions::default(),
+            SubscriptionOptions::default(),
+        );
+        Fixture { inventory, subscriptions, ..self }
     }
 
-    /// A topic with `messages` in ledgers of ten, and a subscription that has read none of them; nobody has it loaded. The entries.
-    pub(crate) fn topic(&self, topic: &str, subscription: &str, messages: usize) -> Vec<Position> {
+    /// Creates an unloaded topic with 10 messages per ledger and a subscription that has read none. Returns the
+    /// entries.
+    pub(crate) fn create_topic(&self, topic: &str, subscription: &str, messages: usize) -> Vec<Position> {
         self.rest.call("PUT", &format!("admin/v2/persistent/{}", path(topic)), None);
         self.rest.subscribe(topic, subscription);
         let entries = self.produce(topic, messages);
@@ -181,8 +194,8 @@ impl Ground {
         self.runtime.block_on(self.inventory.cursor(&name(topic), subscription)).unwrap()
     }
 
-    /// Whether the last ledger of a topic is open: a broker has it loaded.
-    pub(crate) fn loaded(&self, topic: &str) -> bool {
+    /// Whether the topic's last ledger is open, which means that a broker has loaded the topic.
+    pub(crate) fn is_loaded(&self, topic: &str) -> bool {
         let (_, last) = self.runtime.block_on(self.inventory.list(&name(topic))).unwrap().unwrap();
         last == LastLedger::Open
     }
@@ -193,10 +206,10 @@ impl Ground {
         list.ledgers.iter().map(|ledger| ledger.id).collect()
     }
 
-    /// A subscription as it is now.
+    /// The current state of a subscription.
     pub(crate) fn subscriber(&self, topic: &str, subscription: &str) -> Subscriber {
         let cursor = self.cursor(topic, subscription).unwrap().seen;
-        let loaded = self.loaded(topic);
+        let loaded = self.is_loaded(topic);
         Subscriber { topic: name(topic), subscription: subscription.to_owned(), cursor, loaded }
     }
 
@@ -206,10 +219,10 @@ impl Ground {
         subscription: &str,
         up_to: Position,
     ) -> Result<Outcome<Acted>, TargetError> {
-        self.consume_watched(topic, subscription, up_to, &Hook::none())
+        self.consume_with_hook(topic, subscription, up_to, &Hook::none())
     }
 
-    pub(crate) fn consume_watched(
+    pub(crate) fn consume_with_hook(
         &self,
         topic: &str,
         subscription: &str,
@@ -221,18 +234,24 @@ impl Ground {
     }
 }
 
-/// Somebody who acts, by way of a rig's first broker.
-pub(crate) fn acting(
+/// Connects an inventory and the subscription actions to the rig's first broker.
+pub(crate) fn connect_actions(
     runtime: &Runtime,
     rig: &PulsarRig,
     token: Option<String>,
     binary: BinaryOptions,
 ) -> (Arc<PulsarInventory>, Arc<Subscriptions>) {
     // On a loaded machine an ordinary attach can exceed the default limit.
-    acting_with(runtime, rig, token, binary, SubscriptionOptions { prompt: LIMIT, ..SubscriptionOptions::default() })
+    connect_actions_with(
+        runtime,
+        rig,
+        token,
+        binary,
+        SubscriptionOptions { prompt: LIMIT, ..SubscriptionOptions::default() },
+    )
 }
 
-fn acting_with(
+fn connect_actions_with(
     runtime: &Runtime,
     rig: &PulsarRig,
     token: Option<String>,
@@ -255,7 +274,7 @@ pub(crate) fn name(topic: &str) -> TopicName {
     TopicName::of_subject(&format!("persistent://{topic}")).unwrap()
 }
 
-/// Which step.
+/// A step of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum At {
     Ask,
@@ -266,7 +285,7 @@ pub(crate) enum At {
 
 type Call<'a> = Box<dyn FnOnce() + Send + 'a>;
 
-/// Pauses an act before a step, for as long as it takes to do something.
+/// Runs a callback before one step of an action, which waits for it.
 pub(crate) struct Hook<'a> {
     call: Mutex<Option<(At, Call<'a>)>>,
     /// The steps that were taken.
@@ -299,7 +318,7 @@ impl Steps for Hook<'_> {
             self.taken.lock().unwrap().push(at);
             let call = self.call.lock().unwrap().take_if(|(when, _)| *when == at);
             if let Some((_, call)) = call {
-                // The attachment's own task must go on meanwhile: it answers probes.
+                // The attachment's task must keep running, because it answers the broker's pings.
                 tokio::task::block_in_place(call);
             }
             Ok(())
@@ -308,23 +327,23 @@ impl Steps for Hook<'_> {
     }
 }
 
-pub(crate) fn done(outcome: Result<Outcome<Acted>, TargetError>) -> Acted {
+pub(crate) fn expect_done(outcome: Result<Outcome<Acted>, TargetError>) -> Acted {
     match outcome {
-        Ok(Outcome::Done(acted)) => acted,
-        other => panic!("not done: {other:?}"),
+        Ok(Outcome::Done(result)) => result,
+        other => panic!("expected Done, found {other:?}"),
     }
 }
 
-pub(crate) fn online(outcome: Result<Outcome<Acted>, TargetError>) -> Online {
+pub(crate) fn expect_online(outcome: Result<Outcome<Acted>, TargetError>) -> Online {
     match outcome {
         Ok(Outcome::Online(online)) => online,
-        other => panic!("not refused for being online: {other:?}"),
+        other => panic!("expected Online, found {other:?}"),
     }
 }
 
-pub(crate) fn skipped(outcome: Result<Outcome<Acted>, TargetError>) -> Skip {
+pub(crate) fn expect_skipped(outcome: Result<Outcome<Acted>, TargetError>) -> Skip {
     match outcome {
         Ok(Outcome::Skipped(skip)) => skip,
-        other => panic!("not skipped: {other:?}"),
+        other => panic!("expected Skipped, found {other:?}"),
     }
 }

@@ -18,7 +18,7 @@ use trimtab_tests::{eventually, now_ms};
 use wiremock::matchers::method;
 use wiremock::{Mock, MockServer, Request, ResponseTemplate};
 
-use crate::attach::ground::{Ground, Hook, done, name, permit};
+use crate::attach::fixture::{Fixture, Hook, expect_done, name, permit};
 
 /// A certificate authority, the certificate `client` that it signed, and the self-signed `stranger`.
 pub(super) struct Certificates(TempDir);
@@ -69,7 +69,7 @@ impl Certificates {
     }
 }
 
-/// Hands out `first`, and then superuser tokens.
+/// An OAuth2 issuer that returns `first`, and then superuser tokens.
 struct Issuer {
     server: MockServer,
     issued: Arc<AtomicUsize>,
@@ -101,53 +101,53 @@ impl Issuer {
 }
 
 /// Clients without configured addresses, which must choose the registered TLS ports.
-fn clients(ground: &Ground, identity_pem: Option<Vec<u8>>, credentials: Credentials) -> (Arc<Admin>, Arc<Binary>) {
-    let (ca_pem, credentials) = (Some(std::fs::read(ground.rig.ca()).unwrap()), Arc::new(credentials));
+fn clients(fixture: &Fixture, identity_pem: Option<Vec<u8>>, credentials: Credentials) -> (Arc<Admin>, Arc<Binary>) {
+    let (ca_pem, credentials) = (Some(std::fs::read(fixture.rig.ca()).unwrap()), Arc::new(credentials));
     let certificates = TlsOptions { ca_pem: ca_pem.clone(), identity_pem: identity_pem.clone() };
     let admin = Admin::new(AdminOptions { ca_pem, identity_pem, rate: 0.0, ..AdminOptions::default() }).unwrap();
-    ground.runtime.block_on(admin.allow(&[ground.rig.web(), ground.rig.web_tls()]));
+    fixture.runtime.block_on(admin.allow(&[fixture.rig.web(), fixture.rig.web_tls()]));
     let binary = Binary::new(BinaryOptions { certificates, ..BinaryOptions::default() }).unwrap();
     (Arc::new(admin.with_credentials(credentials.clone())), Arc::new(binary.with_credentials(credentials)))
 }
 
-fn move_subscription(ground: &Ground, topic: &str, (admin, binary): (Arc<Admin>, Arc<Binary>)) {
-    let entries = ground.topic(topic, "s", 5);
+fn move_subscription(fixture: &Fixture, topic: &str, (admin, binary): (Arc<Admin>, Arc<Binary>)) {
+    let entries = fixture.create_topic(topic, "s", 5);
     let options = SubscriptionOptions { prompt: LIMIT, ..SubscriptionOptions::default() };
-    let subscriptions = Subscriptions::new(admin, binary, ground.inventory.clone(), options);
-    let job = Consume { subscriber: ground.subscriber(topic, "s"), up_to: entries[2], trim: Trim::Nothing };
-    done(ground.runtime.block_on(subscriptions.consume(&job, &Hook::none(), &permit())));
-    assert_eq!(ground.rest.owed(topic, "s"), &entries[3..]);
+    let subscriptions = Subscriptions::new(admin, binary, fixture.inventory.clone(), options);
+    let job = Consume { subscriber: fixture.subscriber(topic, "s"), up_to: entries[2], trim: Trim::Nothing };
+    expect_done(fixture.runtime.block_on(subscriptions.consume(&job, &Hook::none(), &permit())));
+    assert_eq!(fixture.rest.backlog(topic, "s"), &entries[3..]);
 }
 
-pub(super) fn client_certificate_moves_a_subscription(ground: &Ground, files: &Certificates) {
-    let trusted = clients(ground, files.identity("client.pem", "client.key"), Credentials::default());
-    move_subscription(ground, "acme/tls/certificate", trusted);
+pub(super) fn client_certificate_moves_a_subscription(fixture: &Fixture, files: &Certificates) {
+    let trusted = clients(fixture, files.identity("client.pem", "client.key"), Credentials::default());
+    move_subscription(fixture, "acme/tls/certificate", trusted);
 
     // The broker may reset the connection before its TLS alert is read.
-    let (stranger, _) = clients(ground, files.identity("stranger.pem", "stranger.key"), Credentials::default());
-    let check = || ground.runtime.block_on(stranger.check_credentials()).unwrap_err();
+    let (stranger, _) = clients(fixture, files.identity("stranger.pem", "stranger.key"), Credentials::default());
+    let check = || fixture.runtime.block_on(stranger.check_credentials()).unwrap_err();
     eventually!("a rejected certificate", check(), |error| error.class() == Class::Refused);
 
     let mismatched = TlsOptions { ca_pem: None, identity_pem: files.identity("stranger.pem", "client.key") };
     assert!(mismatched.client().unwrap_err().contains("another certificate"));
 }
 
-pub(super) fn oauth2_tokens_are_renewed(ground: &Ground, files: &Certificates, service: &str) {
-    let (runtime, topic) = (&ground.runtime, "acme/tls/oauth2");
-    let issuer = runtime.block_on(Issuer::start(&ground.rig, "revoked".to_owned()));
-    move_subscription(ground, topic, clients(ground, None, issuer.credentials()));
+pub(super) fn oauth2_tokens_are_renewed(fixture: &Fixture, files: &Certificates, service: &str) {
+    let (runtime, topic) = (&fixture.runtime, "acme/tls/oauth2");
+    let issuer = runtime.block_on(Issuer::start(&fixture.rig, "revoked".to_owned()));
+    move_subscription(fixture, topic, clients(fixture, None, issuer.credentials()));
     assert_eq!(issuer.issued(), 2);
 
     // A role without permissions keeps its token.
-    let issuer = runtime.block_on(Issuer::start(&ground.rig, ground.rig.token("nobody").unwrap()));
-    let (admin, _) = clients(ground, None, issuer.credentials());
+    let issuer = runtime.block_on(Issuer::start(&fixture.rig, fixture.rig.token("nobody").unwrap()));
+    let (admin, _) = clients(fixture, None, issuer.credentials());
     assert_eq!(runtime.block_on(admin.standing(&name(topic))).unwrap_err().class(), Class::Refused);
     runtime.block_on(admin.check_credentials()).unwrap();
     assert_eq!(issuer.issued(), 1);
 
     // A connection outlives its first token.
-    let issuer = runtime.block_on(Issuer::start(&ground.rig, files.expiring_token(&ground.rig)));
-    let ((_, binary), topic) = (clients(ground, None, issuer.credentials()), name(topic).subject());
+    let issuer = runtime.block_on(Issuer::start(&fixture.rig, files.expiring_token(&fixture.rig)));
+    let ((_, binary), topic) = (clients(fixture, None, issuer.credentials()), name(topic).subject());
     runtime.block_on(binary.allow(&[service.to_owned()]));
     let mut connection = runtime.block_on(binary.owner(&topic)).unwrap();
     eventually!("a second token", issuer.issued(), |issued| *issued == 2);

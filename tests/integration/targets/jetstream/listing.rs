@@ -1,4 +1,4 @@
-//! What is read: thousands of consumers in pages that move, servers that restart between scans, several accounts.
+//! The inventory: thousands of consumers in shifting pages, server restarts between scans, and several accounts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,40 +13,40 @@ use trimtab_targets::{Inventory, Reads};
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 
-use super::ground::{
-    Ground, account, acknowledged, api, client, consumer, decide, inventory, publish, scan, state_of, stream_of,
+use super::fixture::{
+    Fixture, account, acknowledge, api, client, consumer, decide, inventory, publish, scan, state_of, stream_of,
 };
 
-/// Makes consumers that keep nothing on disk, many at a time.
-async fn many(ground: &Ground, stream: &str, names: Vec<String>) {
-    let made = names.iter().map(|name| consumer(&ground.client, stream, name, json!({ "mem_storage": true })));
+/// Creates in-memory consumers concurrently.
+async fn create_consumers(fixture: &Fixture, stream: &str, names: Vec<String>) {
+    let made = names.iter().map(|name| consumer(&fixture.client, stream, name, json!({ "mem_storage": true })));
     futures::stream::iter(made).buffer_unordered(64).collect::<Vec<()>>().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
-async fn ten_thousand_consumers_are_all_seen_while_others_come_and_go() {
-    let ground = Ground::new().await;
-    ground.stream("T", json!({ "max_consumers": 12_000, "storage": "memory" })).await;
+async fn scan_lists_10000_consumers_during_churn() {
+    let fixture = Fixture::new().await;
+    fixture.stream("T", json!({ "max_consumers": 12_000, "storage": "memory" })).await;
     let stable: Vec<String> = (0..10_000).map(|index| format!("stable-{index:05}")).collect();
-    many(&ground, "T", stable.clone()).await;
-    ground.publish("t.a", 3).await;
+    create_consumers(&fixture, "T", stable.clone()).await;
+    fixture.publish("t.a", 3).await;
     let begun = Instant::now();
-    let log = ground.observe("T").await;
+    let log = fixture.observe("T").await;
     println!("10,000 consumers in {:?}", begun.elapsed());
     let names = |log: &SubscriberCandidate| -> Vec<String> { log.subscribers.iter().map(|s| s.name.clone()).collect() };
     assert_eq!(names(&log), stable, "in order, each once");
-    // Consumers are told of messages a moment after those are stored.
+    // Consumers learn of a message shortly after it is stored.
     let lagging = |log: &SubscriberCandidate| {
         stream_of(log).consumers.iter().filter(|state| state.present().is_none_or(|state| state.pending != 3)).count()
     };
-    eventually!(async "no lagging consumers", lagging(&ground.observe("T").await), |count| *count == 0);
+    eventually!(async "no lagging consumers", lagging(&fixture.observe("T").await), |count| *count == 0);
 
-    // Before, between and behind them others come and go, so pages move in both directions while they are read.
+    // Create and delete consumers before, between and after the stable ones, so that pages shift in both directions.
     let stop = Arc::new(AtomicBool::new(false));
     let mut churning = Vec::new();
     for place in ["a", "stable-02500x", "stable-07777x", "z"] {
-        let (client, stop) = (ground.client.clone(), stop.clone());
+        let (client, stop) = (fixture.client.clone(), stop.clone());
         churning.push(tokio::spawn(async move {
             let mut rounds = 0;
             while !stop.load(Ordering::Relaxed) {
@@ -63,12 +63,12 @@ async fn ten_thousand_consumers_are_all_seen_while_others_come_and_go() {
         }));
     }
     for round in 0..3 {
-        let log = ground.observe("T").await;
+        let log = fixture.observe("T").await;
         let names: Vec<&str> = log.subscribers.iter().map(|subscriber| subscriber.name.as_str()).collect();
         let once: BTreeSet<&str> = names.iter().copied().collect();
-        assert_eq!(once.len(), names.len(), "round {round}: somebody is listed twice");
+        assert_eq!(once.len(), names.len(), "round {round}: a consumer is listed twice");
         let missing: Vec<&String> = stable.iter().filter(|name| !once.contains(name.as_str())).collect();
-        assert!(missing.is_empty(), "round {round}: {missing:?} were there all the time");
+        assert!(missing.is_empty(), "round {round}: stable consumers are missing: {missing:?}");
     }
     stop.store(true, Ordering::Relaxed);
     for churned in churning {
@@ -76,10 +76,10 @@ async fn ten_thousand_consumers_are_all_seen_while_others_come_and_go() {
     }
 }
 
-/// What a restart forgets is unknown afterwards and never idle, and what it keeps is the same progress as before.
-pub(crate) async fn a_restart_forgets_when_a_consumer_was_last_used_and_nothing_else() {
-    let mut ground = Ground::new().await;
-    ground.stream("R", json!({})).await;
+/// After a restart the last activity is unknown, which never counts as idle. The progress stays the same.
+pub(crate) async fn restart_loses_only_the_last_activity_time() {
+    let mut fixture = Fixture::new().await;
+    fixture.stream("R", json!({})).await;
     for (name, config) in [
         ("never", json!({})),
         ("some", json!({})),
@@ -88,43 +88,43 @@ pub(crate) async fn a_restart_forgets_when_a_consumer_was_last_used_and_nothing_
         ("bysubject", json!({ "deliver_policy": "last_per_subject", "filter_subject": "r.>" })),
         ("push", json!({ "deliver_subject": "nobody.listens" })),
     ] {
-        ground.consumer("R", name, config).await;
+        fixture.consumer("R", name, config).await;
     }
-    ground.publish("r.a", 50).await;
-    ground.drain("R", "some", 20).await;
-    let hand = ground.reader("R", "hand").await;
-    hand.ask(5).await;
-    ground.says("R", "hand", "num_ack_pending", 5).await;
-    drop(hand);
-    let before = ground.observe("R").await;
+    fixture.publish("r.a", 50).await;
+    fixture.drain("R", "some", 20).await;
+    let unacked_reader = fixture.reader("R", "hand").await;
+    unacked_reader.request_batch(5).await;
+    fixture.await_info("R", "hand", "num_ack_pending", 5).await;
+    drop(unacked_reader);
+    let before = fixture.observe("R").await;
     assert!(state_of(&before, "some").last_active_ms.is_some());
     assert_eq!(state_of(&before, "hand").ack_pending, 5);
     assert_eq!(state_of(&before, "never").last_active_ms, None);
     for gracefully in [true, false] {
-        ground = tokio::task::spawn_blocking(move || {
+        fixture = tokio::task::spawn_blocking(move || {
             match gracefully {
-                true => ground.rig.restart(0).unwrap(),
+                true => fixture.rig.restart(0).unwrap(),
                 false => {
-                    ground.rig.kill9(0).unwrap();
-                    ground.rig.start(0).unwrap();
+                    fixture.rig.kill9(0).unwrap();
+                    fixture.rig.start(0).unwrap();
                 }
             }
-            ground
+            fixture
         })
         .await
         .unwrap();
-        let after = ground.observe("R").await;
+        let after = fixture.observe("R").await;
         for (one, other) in before.subscribers.iter().zip(&after.subscribers) {
             assert_eq!(one.progress, other.progress, "{} after a restart (gracefully: {gracefully})", one.name);
             assert_eq!(state_of(&after, &other.name).last_active_ms, None);
             assert_eq!((other.stored_ms, other.alive_ms), (0, 0));
         }
-        let idle = ground.idle("R", &[]).await;
+        let idle = fixture.observe_idle("R", &[]).await;
         assert!(decide(&idle, Action::Delete).iter().any(|decision| decision.verdict.acts()), "history still counts");
     }
-    // And whoever takes something afterwards has another progress.
-    assert_eq!(ground.drain("R", "never", 1).await, [1]);
-    let moved = ground.observe("R").await;
+    // Consuming after the restart changes the progress.
+    assert_eq!(fixture.drain("R", "never", 1).await, [1]);
+    let moved = fixture.observe("R").await;
     let progress = |log: &trimtab_events::SubscriberCandidate, name: &str| {
         log.subscribers.iter().find(|subscriber| subscriber.name == name).unwrap().progress.clone()
     };
@@ -132,37 +132,37 @@ pub(crate) async fn a_restart_forgets_when_a_consumer_was_last_used_and_nothing_
     assert_eq!(progress(&moved, "some"), progress(&before, "some"));
 }
 
-/// Publishing, limits that cut the beginning off, and our own hold are no progress; what somebody changes about a consumer is.
-pub(crate) async fn progress_is_what_the_consumer_does() {
-    let ground = Ground::new().await;
-    ground.stream("G", json!({ "max_msgs": 30 })).await;
-    ground.consumer("G", "old", json!({})).await;
-    ground.publish("g.a", 20).await;
-    let progress = async || ground.observe("G").await.subscribers[0].progress.clone();
+/// Publishing, removal by a stream limit and a pause are not progress. Changing the consumer's configuration is.
+pub(crate) async fn only_consumer_activity_changes_the_progress() {
+    let fixture = Fixture::new().await;
+    fixture.stream("G", json!({ "max_msgs": 30 })).await;
+    fixture.consumer("G", "old", json!({})).await;
+    fixture.publish("g.a", 20).await;
+    let progress = async || fixture.observe("G").await.subscribers[0].progress.clone();
     let before = progress().await;
-    ground.publish("g.a", 50).await;
-    assert_eq!(ground.held("G").await.2, 41, "the limit has cut the beginning off");
+    fixture.publish("g.a", 50).await;
+    assert_eq!(fixture.stream_state("G").await.2, 41, "the limit must have removed the oldest messages");
     assert_eq!(progress().await, before);
-    ground.api("CONSUMER.PAUSE.G.old", json!({ "pause_until": "2100-01-01T00:00:00Z" })).await;
+    fixture.api("CONSUMER.PAUSE.G.old", json!({ "pause_until": "2100-01-01T00:00:00Z" })).await;
     assert_eq!(progress().await, before);
-    ground.api("CONSUMER.PAUSE.G.old", json!({})).await;
+    fixture.api("CONSUMER.PAUSE.G.old", json!({})).await;
     assert_eq!(progress().await, before);
-    ground.consumer("G", "old", json!({ "description": "mine" })).await;
+    fixture.consumer("G", "old", json!({ "description": "mine" })).await;
     assert_ne!(progress().await, before);
     let before = progress().await;
-    // Delivered and never acknowledged: somebody is there, and fails.
-    let reader = ground.reader("G", "old").await;
-    reader.ask(3).await;
-    ground.says("G", "old", "num_ack_pending", 3).await;
+    // Delivered but never acknowledged: a client is running and failing.
+    let reader = fixture.reader("G", "old").await;
+    reader.request_batch(3).await;
+    fixture.await_info("G", "old", "num_ack_pending", 3).await;
     assert_ne!(progress().await, before);
     let before = progress().await;
-    // Acknowledged out of order: where it stands stays the same, and still somebody is there.
+    // An out-of-order acknowledgement leaves the floor unchanged, but still shows a client.
     let (mut reader, mut last) = (reader, None);
     for _ in 0..3 {
         last = reader.message().await;
     }
-    acknowledged(&ground.client, last.unwrap()).await;
-    assert_eq!(state_of(&ground.observe("G").await, "old").floor, 0);
+    acknowledge(&fixture.client, last.unwrap()).await;
+    assert_eq!(state_of(&fixture.observe("G").await, "old").floor, 0);
     assert_ne!(progress().await, before);
 }
 
@@ -189,7 +189,7 @@ pub(crate) async fn accounts_are_kept_apart_by_name() {
         consumer(&client, "ORDERS", &format!("of-{user}"), json!({})).await;
         publish(&client, "orders.a", 3).await;
     }
-    // The servers' name for one, a name of ours for the other.
+    // One account has a configured name, and the other keeps the server's name.
     let accounts = vec![
         account(&rig.url(), Some("second"), Some("two")).await.unwrap(),
         account(&rig.url(), None, Some("one")).await.unwrap(),
@@ -215,7 +215,7 @@ pub(crate) async fn accounts_are_kept_apart_by_name() {
             .unwrap_err()
             .contains("account/stream")
     );
-    // What is not there is not there, and what cannot be anybody's is refused.
+    // A missing stream yields `None`. An unknown account or an invalid name is an error.
     assert!(inventory.observe("jetstream://ONE/NONE").await.unwrap().is_none());
     assert!(
         inventory
@@ -226,7 +226,7 @@ pub(crate) async fn accounts_are_kept_apart_by_name() {
             .contains("not in the configuration")
     );
     assert!(inventory.observe("jetstream://ONE/a.b").await.is_err());
-    // A stream that goes away between the list and the read is no error.
+    // A stream that is deleted between the listing and the read is not an error.
     let scope = Scope::default();
     let items: Vec<_> = inventory.scan("ONE/NONE", &scope, &|_| Reads::default()).try_collect().await.unwrap();
     assert!(items.is_empty());

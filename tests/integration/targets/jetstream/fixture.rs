@@ -1,4 +1,4 @@
-//! Servers, streams and consumers, and somebody who acts on them.
+//! NATS servers, streams and consumers, with trimtab's inventory and action connected to them.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -19,8 +19,8 @@ use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::{Builder, NatsRig};
 use trimtab_tests::now_ms;
 
-/// Times that make tests short. The hold is long enough for what they do meanwhile.
-pub(crate) const QUICK: Times = Times {
+/// Short waits for tests. The pause is long enough for what a test does during it.
+pub(crate) const FAST_TIMES: Times = Times {
     hold: Duration::from_secs(90),
     probe: Duration::from_millis(700),
     look_every: Duration::from_millis(100),
@@ -28,13 +28,13 @@ pub(crate) const QUICK: Times = Times {
     settle: Duration::from_secs(10),
 };
 
-pub(crate) struct Ground {
+pub(crate) struct Fixture {
     pub(crate) rig: NatsRig,
     pub(crate) client: Client,
     pub(crate) inventory: Arc<JetStreamInventory>,
 }
 
-/// Somebody who takes messages of a consumer.
+/// A pull client of a consumer.
 pub(crate) struct Reader {
     client: Client,
     stream: String,
@@ -47,7 +47,7 @@ pub(crate) fn permit() -> Permit {
     Permit::for_mode(Mode::Apply).unwrap()
 }
 
-/// A client of a rig that has nothing to do with trimtab. Passwords are the names.
+/// Connects a plain NATS client. Each user's password equals its name.
 pub(crate) async fn client(rig: &NatsRig, user: Option<&str>) -> Client {
     let options = async_nats::ConnectOptions::new().reconnect_delay_callback(|_| Duration::from_millis(100));
     let options = match user {
@@ -58,7 +58,7 @@ pub(crate) async fn client(rig: &NatsRig, user: Option<&str>) -> Client {
     options.connect(servers).await.unwrap()
 }
 
-/// Connections to these servers, as the target wants them.
+/// Opens trimtab's connections to an account on these servers.
 pub(crate) async fn account(url: &str, name: Option<&str>, user: Option<&str>) -> Result<Account, TargetError> {
     account_with(url, name, user, wire).await
 }
@@ -98,11 +98,11 @@ pub(crate) fn inventory(accounts: Vec<Account>) -> Arc<JetStreamInventory> {
     Arc::new(JetStreamInventory::new(accounts, Arc::new(Pace::new(0.0).unwrap())).unwrap())
 }
 
-/// Remembers what an act took down.
+/// Collects the evidence that an action records.
 #[derive(Default)]
-pub(crate) struct Taken(pub(crate) Mutex<Vec<Value>>);
+pub(crate) struct RecordedEvidence(pub(crate) Mutex<Vec<Value>>);
 
-impl Record for Taken {
+impl Record for RecordedEvidence {
     fn record(&self, evidence: Value) -> BoxFuture<'_, Result<(), TargetError>> {
         self.0.lock().unwrap().push(evidence);
         futures::future::ready(Ok(())).boxed()
@@ -113,42 +113,42 @@ pub(crate) fn seconds(seconds: u64) -> Value {
     json!(seconds * 1_000_000_000)
 }
 
-impl Ground {
-    pub(crate) async fn new() -> Ground {
-        Ground::of(NatsRig::builder()).await
+impl Fixture {
+    pub(crate) async fn new() -> Fixture {
+        Fixture::with_rig(NatsRig::builder()).await
     }
 
-    pub(crate) async fn of(builder: Builder) -> Ground {
-        // Processes die here, machines do not: nothing is lost without an fsync for each message.
+    pub(crate) async fn with_rig(builder: Builder) -> Fixture {
+        // The tests kill processes, not machines, so no message is lost without an fsync for each one.
         let rig = tokio::task::spawn_blocking(|| builder.sync_interval("2m").start().unwrap()).await.unwrap();
         let client = client(&rig, None).await;
         let account = account(&rig.url(), None, None).await.unwrap();
         assert_eq!(account.name(), "$G");
-        Ground { rig, client, inventory: inventory(vec![account]) }
+        Fixture { rig, client, inventory: inventory(vec![account]) }
     }
 
-    /// A request to the JetStream interface; repeated while nobody leads.
+    /// Sends a JetStream API request, and retries while there is no leader.
     pub(crate) async fn api(&self, tail: &str, body: Value) -> Value {
         api(&self.client, tail, body).await
     }
 
-    /// A stream for `<lower-case name>.>`.
+    /// Creates a stream for the subjects `<lower-case name>.>`.
     pub(crate) async fn stream(&self, name: &str, more: Value) {
         let mut config = json!({
             "name": name, "subjects": [format!("{}.>", name.to_lowercase())], "retention": "interest", "storage": "file",
             "num_replicas": 1, "max_consumers": -1, "allow_direct": true,
         });
         config.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap_or_default());
-        let made = self.api(&format!("STREAM.CREATE.{name}"), config).await;
-        assert!(made["error"].is_null(), "{made}");
+        let response = self.api(&format!("STREAM.CREATE.{name}"), config).await;
+        assert!(response["error"].is_null(), "{response}");
     }
 
-    /// A durable pull consumer, unless the configuration says otherwise.
+    /// Creates a durable consumer, which is a pull consumer unless `more` specifies otherwise.
     pub(crate) async fn consumer(&self, stream: &str, name: &str, more: Value) {
         consumer(&self.client, stream, name, more).await;
     }
 
-    /// Publishes so many messages of 1,000 bytes.
+    /// Publishes `count` messages of 1,000 bytes.
     pub(crate) async fn publish(&self, subject: &str, count: usize) {
         publish(&self.client, subject, count).await;
     }
@@ -157,22 +157,22 @@ impl Ground {
         reader(&self.client, stream, consumer).await
     }
 
-    /// Takes and acknowledges so many messages.
+    /// Receives and acknowledges `count` messages.
     pub(crate) async fn drain(&self, stream: &str, consumer: &str, count: usize) -> Vec<u64> {
         let mut got = Vec::new();
         // In a cluster, a pull can miss a new consumer whose subscription has not reached every node.
         eventually!(async format!("{count} messages for {stream}.{consumer}"), {
             let (mut reader, missing) = (self.reader(stream, consumer).await, count - got.len());
-            reader.ask_so(json!({ "batch": missing, "expires": seconds(5) })).await;
+            reader.send_pull(json!({ "batch": missing, "expires": seconds(5) })).await;
             got.extend(reader.receive(missing, true).await);
             got.len()
         }, |received| *received == count);
         got
     }
 
-    /// Everything that a consumer is still owed, to somebody who comes now: until its servers say that there is nothing more. What was just
-    /// stored they count a moment later, so there must have been `at_least` so many.
-    pub(crate) async fn owed(&self, stream: &str, consumer: &str, at_least: usize) -> Vec<u64> {
+    /// Drains a consumer until the server reports no backlog. The server counts new messages with a delay, so this also
+    /// waits for `at_least` messages.
+    pub(crate) async fn drain_backlog(&self, stream: &str, consumer: &str, at_least: usize) -> Vec<u64> {
         let mut got = Vec::new();
         eventually!(async format!("{at_least} or more messages for {stream}.{consumer}, and none left"), {
             let info = self.info(stream, consumer).await;
@@ -180,7 +180,7 @@ impl Ground {
             if open > 0 {
                 let mut reader = self.reader(stream, consumer).await;
                 // The counts can lag and be too high, so the pull must end by itself.
-                reader.ask_so(json!({ "batch": open, "expires": seconds(1) })).await;
+                reader.send_pull(json!({ "batch": open, "expires": seconds(1) })).await;
                 got.extend(reader.receive(usize::try_from(open).unwrap(), true).await);
             }
             (open, got.len())
@@ -188,8 +188,8 @@ impl Ground {
         got
     }
 
-    /// Waits until a consumer says this of itself.
-    pub(crate) async fn says(&self, stream: &str, consumer: &str, key: &str, value: impl Into<Value>) {
+    /// Waits until the consumer info has this value at `key`.
+    pub(crate) async fn await_info(&self, stream: &str, consumer: &str, key: &str, value: impl Into<Value>) {
         let value = value.into();
         eventually!(async format!("{key} is {value}"), self.info(stream, consumer).await, |info| info[key] == value);
     }
@@ -202,7 +202,7 @@ impl Ground {
     }
 
     /// Messages, bytes and first sequence of a stream.
-    pub(crate) async fn held(&self, stream: &str) -> (u64, u64, u64) {
+    pub(crate) async fn stream_state(&self, stream: &str) -> (u64, u64, u64) {
         let info = self.api(&format!("STREAM.INFO.{stream}"), Value::Null).await;
         let number = |key: &str| info["state"][key].as_u64().unwrap();
         (number("messages"), number("bytes"), number("first_seq"))
@@ -220,29 +220,30 @@ impl Ground {
         }
     }
 
-    /// The same, all idle for ten days as far as our own scans saw, except those that are named.
-    pub(crate) async fn idle(&self, stream: &str, alive: &[&str]) -> SubscriberCandidate {
+    /// Observes a stream, and adds a history of 10 idle days to every consumer that is not in `alive`.
+    pub(crate) async fn observe_idle(&self, stream: &str, alive: &[&str]) -> SubscriberCandidate {
         let mut log = self.observe(stream).await;
         for subscriber in log.subscribers.iter_mut().filter(|subscriber| !alive.contains(&subscriber.name.as_str())) {
             let since_ms = now_ms() - 10 * 86_400_000;
             subscriber.history = Some(History { since_ms, last_ms: since_ms, sightings: 9 });
-            // What the test itself did a moment ago.
+            // Ignore the activity of the test's own setup.
             subscriber.alive_ms = 0;
         }
         log
     }
 
-    /// What a scan of everything finds.
+    /// Scans all streams.
     pub(crate) async fn scan(&self) -> Vec<SubscriberCandidate> {
         scan(&self.inventory).await
     }
 
-    pub(crate) fn acting(&self, times: Times) -> JetStreamAct {
+    pub(crate) fn action(&self, times: Times) -> JetStreamAct {
         JetStreamAct::new(self.inventory.clone(), times)
     }
 
-    /// Decides about one consumer of a stream where all but those that are named are idle, and looks at it again as an executor does.
-    pub(crate) async fn decided(
+    /// Decides on one consumer, with all consumers idle except those in `alive`. Also returns a second observation,
+    /// like the one that an executor revalidates with.
+    pub(crate) async fn decide_and_revalidate(
         &self,
         stream: &str,
         consumer: &str,
@@ -252,19 +253,19 @@ impl Ground {
         for name in alive.iter().chain([&consumer]) {
             self.await_pending_count(stream, name).await;
         }
-        let log = self.idle(stream, alive).await;
+        let log = self.observe_idle(stream, alive).await;
         let decision = decide(&log, action)
             .into_iter()
             .find(|decision| decision.subject == trimtab_events::subscriber_subject(&log.subject, consumer));
         let decision = decision.unwrap();
-        let mut again = self.idle(stream, alive).await;
+        let mut again = self.observe_idle(stream, alive).await;
         narrow(&mut again, &decision);
         reinstate(&mut again, &decision);
         (decision, again)
     }
 
-    /// Decides and acts.
-    pub(crate) async fn act(
+    /// Decides on one consumer and executes the decision.
+    pub(crate) async fn decide_and_execute(
         &self,
         act: &JetStreamAct,
         stream: &str,
@@ -272,14 +273,14 @@ impl Ground {
         alive: &[&str],
         action: Action,
     ) -> Result<Effect, TargetError> {
-        let (decision, seen) = self.decided(stream, consumer, alive, action).await;
+        let (decision, seen) = self.decide_and_revalidate(stream, consumer, alive, action).await;
         assert!(decision.verdict.acts(), "{:?}", decision.reasons);
         let seen = Candidate::Subscriber(Box::new(seen));
-        act.act(&decision, &seen, &Taken::default(), &permit()).await
+        act.act(&decision, &seen, &RecordedEvidence::default(), &permit()).await
     }
 }
 
-/// By a rule that allows what JetStream offers; each decision keeps its promises.
+/// Decides with a stale-consumer rule that allows unguarded actions.
 pub(crate) fn decide(log: &SubscriberCandidate, action: Action) -> Vec<Decision> {
     let rule = Rule {
         name: "idle".to_owned(),
@@ -289,11 +290,11 @@ pub(crate) fn decide(log: &SubscriberCandidate, action: Action) -> Vec<Decision>
         allow_unguarded: true,
         ..Rule::default()
     };
-    by(&Candidate::Subscriber(Box::new(log.clone())), rule)
+    decide_with_rule(&Candidate::Subscriber(Box::new(log.clone())), rule)
 }
 
-/// By any one rule; each decision keeps its promises.
-pub(crate) fn by(seen: &Candidate, rule: Rule) -> Vec<Decision> {
+/// Decides with one rule, and checks the invariants of each decision.
+pub(crate) fn decide_with_rule(seen: &Candidate, rule: Rule) -> Vec<Decision> {
     let policy = Policy::new(PolicyConfig { rules: vec![rule], ..PolicyConfig::default() }, "test").unwrap();
     let context =
         Context { scan: ScanRef { id: uuid::Uuid::now_v7(), fence: 0 }, target: "jetstream", now_ms: now_ms() };
@@ -311,14 +312,14 @@ pub(crate) fn stream_of(log: &SubscriberCandidate) -> &JetStreamStream {
     }
 }
 
-/// None while it is not listed, or not known.
-pub(crate) fn known_of<'a>(log: &'a SubscriberCandidate, consumer: &str) -> Option<&'a JetStreamConsumer> {
+/// The consumer's state, or `None` if it is not listed or unknown.
+pub(crate) fn known_state_of<'a>(log: &'a SubscriberCandidate, consumer: &str) -> Option<&'a JetStreamConsumer> {
     let place = log.subscribers.iter().position(|subscriber| subscriber.name == consumer)?;
     stream_of(log).consumers[place].present()
 }
 
 pub(crate) fn state_of<'a>(log: &'a SubscriberCandidate, consumer: &str) -> &'a JetStreamConsumer {
-    known_of(log, consumer).unwrap()
+    known_state_of(log, consumer).unwrap()
 }
 
 pub(crate) async fn scan(inventory: &JetStreamInventory) -> Vec<SubscriberCandidate> {
@@ -353,8 +354,8 @@ pub(crate) async fn consumer(client: &Client, stream: &str, name: &str, more: Va
     });
     config.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap_or_default());
     let body = json!({ "stream_name": stream, "config": config });
-    let made = api(client, &format!("CONSUMER.CREATE.{stream}.{name}"), body).await;
-    assert!(made["error"].is_null(), "{made}");
+    let response = api(client, &format!("CONSUMER.CREATE.{stream}.{name}"), body).await;
+    assert!(response["error"].is_null(), "{response}");
 }
 
 pub(crate) async fn publish(client: &Client, subject: &str, count: usize) {
@@ -367,7 +368,8 @@ pub(crate) async fn publish(client: &Client, subject: &str, count: usize) {
         }
         for ack in acks {
             if let Err(e) = ack.await {
-                // Nobody answered: while a stream of a cluster is between two leaders, nobody listens for its subjects, and nothing is stored.
+                // No responders: during a leader election no server listens on the stream's subjects, so nothing was
+                // stored.
                 assert_eq!(e.kind(), PublishErrorKind::StreamNotFound, "{subject}: {e}");
                 let send = || async { context.publish(subject.to_owned(), vec![b'x'; 1_000].into()).await?.await };
                 let stored = eventually!(async format!("a leader for {subject}"), send().await, |stored| {
@@ -387,19 +389,20 @@ pub(crate) async fn reader(client: &Client, stream: &str, consumer: &str) -> Rea
 }
 
 impl Reader {
-    /// Asks for so many messages; the pull waits for two minutes.
-    pub(crate) async fn ask(&self, count: usize) {
-        self.ask_so(json!({ "batch": count, "expires": 120_000_000_000_u64 })).await;
+    /// Requests `count` messages. The pull request expires after 2 minutes.
+    pub(crate) async fn request_batch(&self, count: usize) {
+        self.send_pull(json!({ "batch": count, "expires": 120_000_000_000_u64 })).await;
     }
 
-    /// Asks in these words.
-    pub(crate) async fn ask_so(&self, body: Value) {
+    /// Sends a pull request with this body.
+    pub(crate) async fn send_pull(&self, body: Value) {
         let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", self.stream, self.consumer);
         self.client.publish_with_reply(subject, self.reply.clone(), body.to_string().into()).await.unwrap();
         self.client.flush().await.unwrap();
     }
 
-    /// So many messages, each acknowledged, and the last of them confirmed, so that what follows sees it. Fewer if no more come.
+    /// Receives and acknowledges `count` messages, or fewer after a timeout. Waits for the confirmation of the last
+    /// acknowledgement, so that later requests see it.
     pub(crate) async fn take(&mut self, count: usize) -> Vec<u64> {
         self.receive(count, false).await
     }
@@ -428,34 +431,34 @@ impl Reader {
         got
     }
 
-    /// What comes next: a message, by the subject to acknowledge it on, or none where the servers say that there is none.
+    /// Returns the acknowledgement subject of the next message, or `None` if the server sends a status instead.
     pub(crate) async fn message(&mut self) -> Option<async_nats::Subject> {
         let message = tokio::time::timeout(LIMIT, self.inbox.next()).await.unwrap().unwrap();
         message.reply.filter(|reply| reply.starts_with("$JS.ACK"))
     }
 
-    /// Whether no message has come.
+    /// Whether no message has arrived.
     pub(crate) fn got_nothing(&mut self) -> bool {
         let mut came = std::iter::from_fn(|| self.inbox.next().now_or_never().flatten());
         came.all(|message| message.reply.is_none_or(|reply| !reply.starts_with("$JS.ACK")))
     }
 }
 
-/// Acknowledges a message, again and again until that is confirmed: nobody may lead at this moment.
-pub(crate) async fn acknowledged(client: &Client, reply: async_nats::Subject) {
+/// Acknowledges a message, and retries until the server confirms, because there may be no leader.
+pub(crate) async fn acknowledge(client: &Client, reply: async_nats::Subject) {
     let request = || async_nats::Request::new().payload("+ACK".into()).timeout(Some(Duration::from_secs(5)));
     eventually!(async reply, client.send_request(reply.clone(), request()).await.err(), |error| error.is_none());
 }
 
-/// The sequence in the stream that an acknowledgement's subject has.
+/// The stream sequence in an acknowledgement subject.
 fn sequence(reply: &str) -> u64 {
     let tokens: Vec<&str> = reply.split('.').collect();
     let at = if tokens.len() >= 11 { 7 } else { 5 };
     tokens[at].parse().unwrap()
 }
 
-/// Pauses an act at one moment for as long as it takes to do something.
-pub(crate) fn at(
+/// Runs `call` at one step of an action, which waits for it.
+pub(crate) fn with_hook(
     act: JetStreamAct,
     moment: Moment,
     call: impl FnOnce() -> BoxFuture<'static, ()> + Send + 'static,
@@ -470,7 +473,7 @@ pub(crate) fn at(
     }))
 }
 
-/// Runs parts that share nothing at the same time, since most of what they do is wait, and says which of them failed.
+/// Runs independent parts concurrently, because they mostly wait, and reports which ones failed.
 pub(crate) async fn together(parts: Vec<(&'static str, BoxFuture<'static, ()>)>) {
     let timed = |name: &'static str, part: BoxFuture<'static, ()>| async move {
         let begun = Instant::now();
@@ -484,5 +487,5 @@ pub(crate) async fn together(parts: Vec<(&'static str, BoxFuture<'static, ()>)>)
             failed.push(name);
         }
     }
-    assert!(failed.is_empty(), "these failed: {failed:#?}");
+    assert!(failed.is_empty(), "failed parts: {failed:#?}");
 }
