@@ -65,7 +65,7 @@ fn subject(topic: &str, subscription: &str) -> String {
 }
 
 pub(crate) fn stale_subscription_is_marked_and_moved(rig: &Arc<PulsarRig>) {
-    let fixture = Fixture::run_with(rig, "s");
+    let fixture = Fixture::new(rig, "s");
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("trimtab.toml");
     std::fs::write(&config, RULES.replace("NAMESPACE", "s")).unwrap();
@@ -134,8 +134,8 @@ pub(crate) fn stale_subscription_is_marked_and_moved(rig: &Arc<PulsarRig>) {
     operator.run();
     let listed = run(folder.path(), &["protect", "--list"]).exits(0);
     assert!(!listed.out.contains(&late), "the mark was not cleared: {}", listed.out);
-    let result = operator.verdicts(&gone);
-    assert_eq!(result.last(), Some(&("consume".to_owned(), "done".to_owned())), "{result:?}");
+    let verdicts = operator.verdicts(&gone);
+    assert_eq!(verdicts.last(), Some(&("consume".to_owned(), "done".to_owned())), "{verdicts:?}");
     // The last ledger is kept, with the subscription's remaining backlog.
     let after = fixture.ledgers("acme/s/t");
     assert!(before[..before.len() - 1].iter().all(|id| !after.contains(id)), "{before:?} to {after:?}");
@@ -174,7 +174,7 @@ pub(crate) fn stale_subscription_is_marked_and_moved(rig: &Arc<PulsarRig>) {
 
 /// Deleted messages cannot be restored: the undo reports that and does not move the cursor.
 pub(crate) fn undo_is_refused_after_the_data_is_freed(rig: &Arc<PulsarRig>) {
-    let fixture = Fixture::run_with(rig, "f");
+    let fixture = Fixture::new(rig, "f");
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("trimtab.toml");
     let rules =
@@ -190,9 +190,9 @@ pub(crate) fn undo_is_refused_after_the_data_is_freed(rig: &Arc<PulsarRig>) {
         run(folder.path(), &[&["run", "--apply", "--ask-brokers", "--namespace", "acme/f"][..], &target].concat());
     assert!([0, 4].contains(&ended.code), "{ended:?}");
     let listed = run(folder.path(), &["audit", "list", "--output", "json"]).exits(0);
-    let result: Value = serde_json::from_str(listed.out.lines().last().unwrap()).unwrap();
-    assert_eq!((result["verdict"].as_str(), result["status"].as_str()), (Some("consume"), Some("done")), "{result}");
-    let id = result["decision"].as_str().unwrap();
+    let record: Value = serde_json::from_str(listed.out.lines().last().unwrap()).unwrap();
+    assert_eq!((record["verdict"].as_str(), record["status"].as_str()), (Some("consume"), Some("done")), "{record}");
+    let id = record["decision"].as_str().unwrap();
     let refuse_without_loading = |reason: &str| {
         eventually!("acme/f/t is unloaded", fixture.is_loaded("acme/f/t"), |loaded| !loaded);
         // Loading adds a ledger.

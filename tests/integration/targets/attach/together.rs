@@ -6,7 +6,7 @@ use trimtab_tests::pulsar::PulsarRig;
 use trimtab_tests::together::side_by_side;
 
 use super::fixture::cluster;
-use super::{boundaries, expect_online, loaded_cursors, scenario, undo};
+use super::{boundaries, loaded_cursors, online, scenario, undo};
 use crate::rig_smoke;
 
 #[test]

@@ -53,7 +53,8 @@ fn undo_restores_the_previous_position(fixture: &Fixture) {
         let topic = &format!("acme/keep/position-{number}");
         let entries = fixture.create_topic(topic, "s", 35);
         let mut consumer = fixture.rest.consumer(topic, "s", SubType::Exclusive).unwrap();
-        // Creating the cursor ledger writes the node, possibly with the latest position. Later positions go to the ledger.
+        // Creating the cursor ledger writes the node, possibly with the latest position. Later positions go to the
+        // ledger.
         consumer.acknowledge(AckType::Cumulative, &[entries[0]]);
         eventually!("a cursor ledger", fixture.cursor(topic, "s").unwrap(), |node| node.info.lower_bound());
         consumer.acknowledge(AckType::Cumulative, &[entries[read - 1]]);

@@ -101,7 +101,7 @@ async fn every_subscriber_gets_its_verdict() {
             }
             Some(kept) => {
                 assert!(!decision.verdict.acts() && decision.ledgers.is_empty(), "{row} {decision:#?}");
-                let message = format!("{} {}", why.rule, why.message);
+                let message = format!("{} {}", why.rule, why.says);
                 let wanted = match kept {
                     "recent" => "activity idle for",
                     "hub-subscriber" => "protected the subscriber belongs to the system itself",

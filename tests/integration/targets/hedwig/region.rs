@@ -93,7 +93,7 @@ pub(crate) async fn target_through_proxy(address: &str, hubs: HubOptions, option
 }
 
 /// The move that a decision on this observation would request.
-pub(crate) fn decided<'a>(topic: &'a Topic, subscriber: &'a str, up_to: Option<u64>) -> Move<'a> {
+pub(crate) fn planned_move<'a>(topic: &'a Topic, subscriber: &'a str, up_to: Option<u64>) -> Move<'a> {
     let found = topic.subscribers.iter().find(|found| found.id == subscriber);
     let found = found.unwrap_or_else(|| panic!("{} has no subscriber {subscriber}", topic.name));
     let end = topic.ledgers.present().and_then(|ledgers| Some(ledgers.closed_up_to(u64::MAX)?.1.local()));

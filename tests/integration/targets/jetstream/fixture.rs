@@ -426,7 +426,7 @@ impl Reader {
             }
         }
         if let Some(reply) = last {
-            acknowledged(&self.client, reply).await;
+            acknowledge(&self.client, reply).await;
         }
         got
     }

@@ -1,4 +1,5 @@
-//! Each kind of reader keeps its messages, and the rest is reclaimed. The extended tier also runs these on nats-server 2.11 and 2.14.
+//! Each kind of reader keeps its messages, and the rest is reclaimed. The extended tier also runs these on nats-server
+//! 2.11 and 2.14.
 
 use std::sync::Arc;
 

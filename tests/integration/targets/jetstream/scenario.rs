@@ -2,7 +2,7 @@
 //! storage is freed, and the action is undone as far as possible. Also runs the documented commands.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use trimtab_bus::{BusOptions, JetStream, NatsOptions};
@@ -10,7 +10,7 @@ use trimtab_tests::book::{Scenario, commands_for};
 use trimtab_tests::cache;
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::trimtab::{Ended, begin, binary, run};
+use trimtab_tests::trimtab::{Ended, binary, run};
 use trimtab_tests::typist::Typist;
 
 use super::fixture::Fixture;

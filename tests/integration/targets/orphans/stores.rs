@@ -16,7 +16,8 @@ const MIGRATION: &str = "/pulsar/migration-coordinator/migration";
 const SHARED: &str = "shared-bookkeeper";
 const DATA: [(&str, &str); 2] = [("component", "managed-ledger"), ("pulsar/managed-ledger", TOPIC)];
 
-/// A cluster with an unreferenced data ledger 1 and schema ledger 2. Its topic lists ledger 5, and `/schemas` is absent.
+/// A cluster with an unreferenced data ledger 1 and schema ledger 2. Its topic lists ledger 5, and `/schemas` is
+/// absent.
 struct Fixture<'a> {
     client: &'a Mutex<JavaClient>,
     bookkeeper: &'a str,

@@ -1,7 +1,7 @@
 // Preloaded into trimtab to fail one of the calls that change files below FAIL_BELOW.
 //
-// FAIL_AT is the number of that call, from 1. FAIL_WITH is "error" (EIO, once), "full" (ENOSPC, also for every later call
-// that takes space) or "kill". The name of the call that failed is written to standard error.
+// FAIL_AT is the number of that call, from 1. FAIL_WITH is "error" (EIO, once), "full" (ENOSPC, also for every later
+// call that takes space) or "kill". The name of the call that failed is written to standard error.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>

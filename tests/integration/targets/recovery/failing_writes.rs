@@ -101,7 +101,8 @@ fn fail_each_write(damages: &[&str]) {
             let mut different = differences(&theirs.join("a"), &ours.join("a"));
             different
                 .retain(|line| !line.contains(".trimtab-") && !is_additional_empty_snapshot(&ours.join("a"), line));
-            // A stale epoch hides later ones from a first recovery. A second one adds them, also if Kafka made the first.
+            // A stale epoch hides later ones from a first recovery. A second one adds them, also if Kafka made the
+            // first.
             if damages.contains(&"an epoch beyond the end") && epochs(&ours).starts_with(&epochs(&theirs)) {
                 different.retain(|line| !line.starts_with(EPOCHS));
             }
