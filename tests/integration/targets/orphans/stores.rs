@@ -16,7 +16,8 @@ const MIGRATION: &str = "/pulsar/migration-coordinator/migration";
 const SHARED: &str = "shared-bookkeeper";
 const DATA: [(&str, &str); 2] = [("component", "managed-ledger"), ("pulsar/managed-ledger", TOPIC)];
 
-/// A cluster with an unreferenced data ledger 1 and schema ledger 2. Its topic lists ledger 5, and `/schemas` is absent.
+/// A cluster with an unreferenced data ledger 1 and schema ledger 2. Its topic lists ledger 5, and `/schemas` is
+/// absent.
 struct Fixture<'a> {
     client: &'a Mutex<JavaClient>,
     bookkeeper: &'a str,
@@ -37,9 +38,11 @@ impl<'a> Fixture<'a> {
         fixture.put(configuration, "/admin/clusters/east", b"{}");
         fixture.put(local, &format!("/managed-ledgers/{TOPIC}"), &formats::managed_ledger(&[5]));
         (0..6).for_each(|id| fixture.put(bookkeeper, &format!("/ledgers/idgen/ID-{id}"), b""));
-        for (id, marks) in [(1, DATA), (2, [("component", "schema"), ("pulsar/schemaId", "t/n/x")]), (5, DATA)] {
-            let marks = [("application", "pulsar"), marks[0], marks[1]];
-            let value = formats::ledger(Stage::Closed(1, 1), &["bookie:3181".to_owned()], None, &marks);
+        for (id, custom_metadata) in
+            [(1, DATA), (2, [("component", "schema"), ("pulsar/schemaId", "t/n/x")]), (5, DATA)]
+        {
+            let custom_metadata = [("application", "pulsar"), custom_metadata[0], custom_metadata[1]];
+            let value = formats::ledger(Stage::Closed(1, 1), &["bookie:3181".to_owned()], None, &custom_metadata);
             fixture.put(bookkeeper, &ledger_path(id), &value);
         }
         fixture
