@@ -16,9 +16,6 @@ use crate::eventually;
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Look;
-
 /// The axe-core version.
 pub const AXE: &str = "4.14.1";
 

@@ -3,9 +3,6 @@
 //! Sources: `MLDataFormats.proto` and `SchemaStorageFormat.proto` of Pulsar 4.2, `DataFormats.proto` of BookKeeper
 //! 4.17, `PubSubProtocol.proto` of Hedwig 4.3.
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Stage;
-
 /// A minimal protobuf encoder.
 #[derive(Debug, Clone, Default)]
 pub struct Proto(pub Vec<u8>);

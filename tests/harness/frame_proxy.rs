@@ -8,9 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::{Context, Result};
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Fate;
-
 /// A frame in transit.
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {

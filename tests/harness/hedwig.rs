@@ -32,9 +32,6 @@ use crate::ports::Port;
 use crate::process::{Process, Spec};
 use crate::pulsar::four_letter_command;
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::{Hands, Shown};
-
 const POM: &str = include_str!("java/hedwig/pom.xml");
 const SOURCES: [(&str, &str); 2] = [
     ("HedwigHands.java", include_str!("java/hedwig/HedwigHands.java")),

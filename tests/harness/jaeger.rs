@@ -11,9 +11,6 @@ use crate::http::{once, percent_encoded};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Told;
-
 /// A running Jaeger.
 #[derive(Debug)]
 pub struct Jaeger {

@@ -22,20 +22,17 @@ use crate::cache;
 
 mod config;
 mod loader;
-mod mess;
 mod node;
 mod release;
+mod unclean;
 mod zookeeper;
 
 pub use config::Role;
 pub use loader::{LoadOptions, LoadResult, Loader};
-pub use mess::{Mess, mess};
 pub use node::{Builder, KafkaRig};
 pub use release::{Release, classpath};
+pub use unclean::{UncleanLogDir, unclean_log_dir};
 pub use zookeeper::ZooKeeper;
-
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::{Load, Loaded};
 
 /// Unpacks a captured log dir of `tests/data/kafka` into `to`.
 ///

@@ -7,11 +7,10 @@
 //! Class paths, `nats-server`, compiled helpers and seeded clusters are downloaded or built once and kept in the
 //! [`cache`], outside the source tree. A missing tool is an error that names it, never a skipped test.
 
-pub mod book;
 pub mod browser;
 pub mod cache;
-mod compat;
-pub mod dice;
+pub mod doc_commands;
+pub mod doc_runner;
 pub mod eventually;
 pub mod formats;
 pub mod frame_proxy;
@@ -20,7 +19,6 @@ pub mod http;
 pub mod jaeger;
 pub mod java;
 pub mod kafka;
-pub mod mess;
 pub mod nats;
 pub mod otlp;
 pub mod ports;
@@ -28,13 +26,14 @@ pub mod process;
 pub mod prometheus;
 pub mod proxy;
 pub mod pulsar;
+pub mod random;
 pub mod roles;
+pub mod seeded_cluster;
 pub mod stock;
-pub mod together;
+pub mod subtests;
 pub mod trimtab;
-pub mod typist;
 pub mod webhook;
-pub mod zk_liar;
+pub mod zk_fault_proxy;
 pub mod zk_proxy;
 pub mod zookeeper;
 

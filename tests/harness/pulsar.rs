@@ -40,9 +40,6 @@ use crate::java::{CLOCK, JavaClient, Shift, clock_agent};
 use crate::ports::Port;
 use crate::process::Process;
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::four_letters;
-
 pub(crate) const POM: &str = include_str!("java/pulsar/pom.xml");
 const OFFLOADER: (&str, &str) = ("DiskOffloader.java", include_str!("java/pulsar/DiskOffloader.java"));
 const CLIENT: [(&str, &str); 2] = [

@@ -5,9 +5,9 @@
 use anyhow::{Result, bail};
 use trimtab_tests::cache;
 use trimtab_tests::hedwig::{HedwigRig, Part};
-use trimtab_tests::mess::SeededCluster;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::PulsarRig;
+use trimtab_tests::seeded_cluster::SeededCluster;
 use trimtab_tests::stock::StockCluster;
 
 fn main() -> Result<()> {

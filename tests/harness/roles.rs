@@ -9,9 +9,6 @@ use crate::eventually;
 use crate::process::Process;
 use crate::trimtab::{CommandOutput, run, spawn, start};
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::{Crew, Name};
-
 /// A worker role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {

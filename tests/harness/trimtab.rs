@@ -9,9 +9,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::{Process, Spec, wait_until_frozen};
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::{Ended, begin, begin_as};
-
 /// The environment that shortens the failover timers to a third: lease 10 s, redelivery 20 s, ZooKeeper session 6.7 s.
 pub const SHORT_TIMERS: &[(&str, &str)] = &[("TRIMTAB_TEST_TIMER_DIVISOR", "3")];
 

@@ -13,9 +13,6 @@ use anyhow::Result;
 
 use crate::proxy::{Proxy, Tap};
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Record;
-
 /// The request types of ZooKeeper's protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(missing_docs, reason = "the names are those of the protocol")]

@@ -7,12 +7,6 @@ use crate::{Console, PlanDispatcher};
 #[deprecated(note = "renamed to `PlanDispatcher`")]
 pub type Hands = PlanDispatcher;
 
-/// The former name of [`constant_time_eq`](crate::constant_time_eq).
-#[deprecated(note = "renamed to `constant_time_eq`")]
-pub fn same(a: &[u8], b: &[u8]) -> bool {
-    crate::constant_time_eq(a, b)
-}
-
 impl ConsoleConfig {
     /// The former name of [`ConsoleConfig::requires_authentication`].
     #[deprecated(note = "renamed to `requires_authentication`")]

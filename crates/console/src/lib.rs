@@ -44,8 +44,6 @@ use trimtab_target_api::Class;
 
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::Hands;
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::same;
 pub use access::{Access, Grade, new_token};
 pub use access::{bearer, constant_time_eq};
 pub use api::openapi;

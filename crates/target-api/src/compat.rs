@@ -24,12 +24,6 @@ impl RateLimiter {
         self.acquire().await;
     }
 
-    /// The former name of [`RateLimiter::acquire_many`].
-    #[deprecated(note = "renamed to `acquire_many`")]
-    pub async fn several(&self, count: usize) {
-        self.acquire_many(count).await;
-    }
-
     /// The former name of [`RateLimiter::started`].
     #[deprecated(note = "renamed to `started`")]
     pub fn made(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! Checks the documentation without a server: commands and flags exist, configurations load and links resolve.
 
 use clap::Command;
-use trimtab_tests::book::{PAGES, blocks, commands, files, read};
+use trimtab_tests::doc_commands::{PAGES, blocks, commands, files, read};
 
 /// Placeholders in the documentation, and values that the parser accepts for them.
 const PLACEHOLDERS: [(&str, &str); 3] = [
@@ -40,7 +40,7 @@ fn every_page_with_commands_has_a_scenario() {
     with_commands.retain(|file| file != "docs/quickstart.md" && !commands(file).is_empty());
     let mut listed: Vec<&str> = PAGES.iter().map(|(page, _)| *page).collect();
     listed.sort_unstable();
-    assert_eq!(with_commands, listed, "update PAGES in tests/harness/book.rs");
+    assert_eq!(with_commands, listed, "update PAGES in tests/harness/doc_commands.rs");
 }
 
 /// Text between single backticks, line by line.

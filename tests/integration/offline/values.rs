@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use serde_json::{Value, json};
-use trimtab_tests::trimtab::{Ended, begin};
+use trimtab_tests::trimtab::{CommandOutput, spawn};
 
 const PULSAR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/pulsar/metadata-small.jsonl.gz");
 /// Contains the regions `local` and `remote`.
@@ -22,17 +22,17 @@ impl Fixture {
         path.display().to_string()
     }
 
-    fn run(&self, config: &str, args: &[&str], env: &[(&str, &str)]) -> Ended {
+    fn run(&self, config: &str, args: &[&str], env: &[(&str, &str)]) -> CommandOutput {
         let config = self.write("trimtab.toml", config);
-        begin(self.0.path(), &[args, &["--config", &config, "--output", "json"]].concat(), env).wait()
+        spawn(self.0.path(), &[args, &["--config", &config, "--output", "json"]].concat(), env).wait()
     }
 }
 
-fn check(config: &str) -> Ended {
+fn check(config: &str) -> CommandOutput {
     Fixture::new().run(config, &["config", "check"], &[])
 }
 
-fn plan(config: &str, snapshot: &str) -> Ended {
+fn plan(config: &str, snapshot: &str) -> CommandOutput {
     Fixture::new().run(config, &["plan", "--snapshot", snapshot, "--now", "2026-11-29T21:02:04Z"], &[])
 }
 

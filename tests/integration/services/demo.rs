@@ -3,22 +3,22 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use trimtab_tests::trimtab::{Ended, begin, binary, run};
-use trimtab_tests::{book, cache};
+use trimtab_tests::trimtab::{CommandOutput, binary, run, spawn};
+use trimtab_tests::{cache, doc_commands};
 
 /// Runs the demo for a user whose environment names their own bus, and checks that the demo leaves it alone.
-fn run_demo(path: &str) -> Ended {
+fn run_demo(path: &str) -> CommandOutput {
     let directory = tempfile::tempdir().unwrap();
     let own_bus = TcpListener::bind("127.0.0.1:0").unwrap();
     own_bus.set_nonblocking(true).unwrap();
     let url = format!("nats://{}", own_bus.local_addr().unwrap());
-    let ended = begin(directory.path(), &["demo"], &[("PATH", path), ("TRIMTAB_NATS__URL", &url)]).wait().exits(0);
+    let ended = spawn(directory.path(), &["demo"], &[("PATH", path), ("TRIMTAB_NATS__URL", &url)]).wait().exits(0);
     assert!(own_bus.accept().is_err(), "the demo connected to the user's bus");
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "the demo wrote to the user's state directory");
     ended
 }
 
-fn assert_prints(ended: &Ended, texts: &[&str]) {
+fn assert_prints(ended: &CommandOutput, texts: &[&str]) {
     for text in texts {
         assert!(ended.out.contains(text), "{text:?} is not in\n{}", ended.out);
     }
@@ -39,7 +39,7 @@ fn dry_run_needs_no_other_program_and_agrees_with_the_plan() {
     let recorded = format!("recorded {} outcomes", proposed["acts"]);
     assert_prints(&ended, &["dry run", "embedded bus", &found, &recorded, "nats-server is not on PATH"]);
 
-    let (_, sample) = book::blocks(&book::read("README.md"), "text").remove(0);
+    let (_, sample) = doc_commands::blocks(&doc_commands::read("README.md"), "text").remove(0);
     assert_prints(&ended, &sample.lines().map(str::trim).collect::<Vec<_>>());
 }
 

@@ -6,7 +6,7 @@ use trimtab_tests::eventually;
 use trimtab_tests::java::Shift;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::{Part, PulsarRig};
-use trimtab_tests::zk_proxy::{Op, Record, ZkProxy};
+use trimtab_tests::zk_proxy::{Op, RequestLog, ZkProxy};
 
 /// Runs last on another test's cluster, which has two brokers, tokens, TLS and an hourly retention check.
 pub(crate) fn two_brokers_require_tokens_and_serve_tls(rig: &mut PulsarRig) {
@@ -54,7 +54,7 @@ pub(crate) fn two_brokers_require_tokens_and_serve_tls(rig: &mut PulsarRig) {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn zookeeper_proxy_drops_stalls_and_cuts_connections() {
-    let rig = PulsarRig::builder().null_metadata().start().unwrap();
+    let rig = PulsarRig::builder().only_zookeeper().start().unwrap();
     let proxy = ZkProxy::start(&rig.zk()).unwrap();
     let mut client = rig.client_through(proxy.address()).unwrap();
     client.run("put /a/b/c").unwrap();
@@ -103,7 +103,7 @@ pub(crate) fn a_cluster_survives_a_killed_broker(rig: &mut PulsarRig) {
 #[ignore = "needs ZooKeeper"]
 fn bulk_seeding_works_and_proxies_count_every_request() {
     let mut clock = Instant::now();
-    let mut rig = PulsarRig::builder().null_metadata().clock(Shift::days_ago(30)).start().unwrap();
+    let mut rig = PulsarRig::builder().only_zookeeper().clock(Shift::days_ago(30)).start().unwrap();
     log_step(&mut clock, "booted ZooKeeper");
     let mut client = rig.client().unwrap();
     let nodes: u64 = client.run("fill fill 20000 3").unwrap().parse().unwrap();
@@ -112,10 +112,10 @@ fn bulk_seeding_works_and_proxies_count_every_request() {
     rig.set_clock(Shift::NONE);
     rig.restart(Part::ZooKeeper).unwrap();
     log_step(&mut clock, "restarted ZooKeeper");
-    let known: u64 = rig.zk_figures().unwrap()["zk_znode_count"].parse().unwrap();
+    let known: u64 = rig.zk_metrics().unwrap()["zk_znode_count"].parse().unwrap();
     assert!(known >= nodes, "{known} nodes");
 
-    let record = Record::default();
+    let record = RequestLog::default();
     let proxies = [0, 1].map(|_| ZkProxy::with_record(&rig.zk(), &record).unwrap());
     for proxy in &proxies {
         let mut client = rig.client_through(proxy.address()).unwrap();
@@ -165,7 +165,7 @@ const CHILD_NOTE: &str = "TRIMTAB_TEST_VICTIM";
 #[ignore = "needs ZooKeeper"]
 fn nothing_outlives_a_killed_test() {
     if let Ok(note) = std::env::var(CHILD_NOTE) {
-        let mut rig = PulsarRig::builder().null_metadata().start().unwrap();
+        let mut rig = PulsarRig::builder().only_zookeeper().start().unwrap();
         let pid = rig.process(Part::ZooKeeper).unwrap().pid();
         std::fs::write(&note, format!("{pid} {}", rig.folder().display())).unwrap();
         // Blocks until the parent kills this process or exits.

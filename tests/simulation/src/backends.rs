@@ -63,7 +63,7 @@ impl SimBus {
                 Fate::Later(_) => " late",
                 Fate::Delivered => "",
             };
-            let kind = trimtab_runtime::worker::short(&event.kind);
+            let kind = trimtab_runtime::worker::short_event_type(&event.kind);
             state.log_line(&self.0.name, format_args!("publishes {kind} {} {}{how}", event.id, event.subject));
             if Role::of(event) == Some(Role::Audit) {
                 check_audit_event(&mut state, &self.0.name, event);
@@ -166,7 +166,7 @@ pub(crate) async fn force_publish(world: &World, event: &Event) {
 impl Bus for SimBus {
     fn publish<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, Result<Published>> {
         async move {
-            let label = format!("publish {}", trimtab_runtime::worker::short(&event.kind));
+            let label = format!("publish {}", trimtab_runtime::worker::short_event_type(&event.kind));
             self.0.call(&label, self.send(event), unavailable(&label)).await
         }
         .boxed()

@@ -19,7 +19,7 @@ use trimtab_runtime::journal::{Disk, Journal};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::retry::Delays;
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Publisher, Worker};
 use trimtab_scanner::Scanner;
 use trimtab_scanner::ScannerParts;
 use trimtab_scanner::triggers::Triggers;
@@ -209,7 +209,7 @@ impl Process {
         loop {
             let (handle, state) = (handle.clone(), self.synced.clone());
             let disk = |file| Box::new(SimDisk { file, handle, state, intents: Vec::new() }) as Box<dyn Disk>;
-            match Journal::open_in_turn(&self.journal, clock.clone(), disk) {
+            match Journal::open_inline(&self.journal, clock.clone(), disk) {
                 Ok(journal) => {
                     let length = std::fs::metadata(&self.journal).map_or(0, |metadata| metadata.len());
                     *self.synced.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -278,7 +278,7 @@ impl Process {
                 instance: self.name.to_string(),
             };
             let executor = Executor::new(parts)?;
-            executor.close_open_intents(&Out::new(bus.clone())).await?;
+            executor.close_open_intents(&Publisher::new(bus.clone())).await?;
             start(Arc::new(executor), 4);
         }
         if let Some(journal) = journal.filter(|_| self.role.includes(ProcessRole::Audit)) {

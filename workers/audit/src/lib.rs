@@ -11,7 +11,5 @@ mod entry;
 pub mod notify;
 mod worker;
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::recorded;
 pub use crate::entry::entry_for_event;
 pub use crate::worker::Audit;

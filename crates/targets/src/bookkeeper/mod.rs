@@ -22,7 +22,7 @@ mod topology;
 mod tree;
 
 #[allow(deprecated, reason = "released name")]
-pub use crate::compat::bookkeeper::{Named, Others, Owned, look, look_with, owned, write};
+pub use crate::compat::bookkeeper::{Named, Others, Owned, look, owned, write};
 pub use act::LedgerAct;
 pub use dump::write_snapshot;
 pub use inventory::{ALL_LEDGERS, LedgerInventory, LedgerOptions, LedgerSnapshot};

@@ -6,8 +6,8 @@ use trimtab_events::{Marks, OrphanCandidate};
 use trimtab_target_api::Result;
 
 use crate::bookkeeper::{
-    ExternalRoots, LedgerInventory, LedgerMetadata, Listing, Ownership, Topology, Tree, identify_owner, read_candidate,
-    read_candidate_with, write_snapshot,
+    ExternalRoots, LedgerInventory, LedgerMetadata, Listing, Ownership, Tree, identify_owner, read_candidate,
+    write_snapshot,
 };
 use crate::snapshot::SnapshotTotals;
 
@@ -33,18 +33,6 @@ pub fn owned(ledger: &LedgerMetadata) -> std::result::Result<Ownership, Marks> {
 #[deprecated(note = "renamed to `read_candidate`")]
 pub async fn look(tree: &dyn Tree, root: &str, id: i64, now_ms: i64) -> Result<Option<OrphanCandidate>> {
     read_candidate(tree, root, id, now_ms).await
-}
-
-/// The former name of [`read_candidate_with`].
-#[deprecated(note = "renamed to `read_candidate_with`")]
-pub async fn look_with(
-    tree: &dyn Tree,
-    root: &str,
-    id: i64,
-    topology: Topology,
-    now_ms: i64,
-) -> Result<Option<OrphanCandidate>> {
-    read_candidate_with(tree, root, id, topology, now_ms).await
 }
 
 /// The former name of [`write_snapshot`].

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures::stream::{self, StreamExt};
-use trimtab_targets::hedwig::{ActOptions, HedwigAct, HedwigInventory, HubOptions, Hubs, Move, Outcome, Settings};
-use trimtab_targets::{Connection, Mode, Pace, Permit, Zk, ZkOptions};
+use trimtab_targets::hedwig::{ActOptions, HedwigAct, HedwigInventory, HubClient, HubOptions, Move, Outcome, Settings};
+use trimtab_targets::{Connection, Mode, Permit, RateLimiter, Zk, ZkOptions};
 use trimtab_tests::hedwig::{HedwigRig, Part, REGION};
 
 use crate::{Options, measure};
@@ -23,7 +23,7 @@ struct Fixture {
 
 impl Fixture {
     async fn connect(rig: &HedwigRig, rate: f64) -> Result<Fixture> {
-        let pace = Arc::new(Pace::new(0.0).map_err(anyhow::Error::msg)?);
+        let pace = Arc::new(RateLimiter::new(0.0).map_err(anyhow::Error::msg)?);
         let zk = Zk::connect(Connection::parse(&format!("zk://{}", rig.zk()))?, ZkOptions::default(), pace).await?;
         let settings = Settings { region: REGION.to_owned(), ..Settings::default() };
         let inventory = Arc::new(HedwigInventory::new(zk, settings));
@@ -33,19 +33,19 @@ impl Fixture {
             acquire_rate: 0.0,
             ..ActOptions::default()
         };
-        let act = HedwigAct::new(Hubs::new(HubOptions::default())?, inventory.clone(), options)?;
+        let act = HedwigAct::new(HubClient::new(HubOptions::default())?, inventory.clone(), options)?;
         let permit = Permit::for_mode(Mode::Apply).context("no permit")?;
         Ok(Fixture { inventory, act, permit })
     }
 
     /// Moves a topic's subscriber and returns how long it was locked out.
     async fn move_subscriber(&self, topic: &str) -> Result<Duration> {
-        let seen = self.inventory.look(topic).await?.with_context(|| format!("there is no topic {topic}"))?;
+        let seen = self.inventory.read_topic(topic).await?.with_context(|| format!("there is no topic {topic}"))?;
         let hub = seen.owner.present().map(|owner| owner.info.address.to_string());
         let found = seen.subscribers.first().context("the topic has no subscriber")?;
         let request =
             Move { topic, subscriber: &found.id, seen: found.seen, up_to: 100, stood_at: None, hub: hub.as_deref() };
-        let (outcome, visit) = self.act.carry_out(&request, &self.permit).await?;
+        let (outcome, visit) = self.act.execute(&request, &self.permit).await?;
         ensure!(outcome == Outcome::Consumed, "{topic}: {outcome}");
         visit.held.context("the subscriber was not attached")
     }
@@ -75,7 +75,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let name = format!("t{number}");
         client.prepare(&name, &["idle"])?;
         client.run(&format!("publish {name} 110"))?;
-        let seen = runtime.block_on(fixture.inventory.look(&name))?.context("there is no such topic")?;
+        let seen = runtime.block_on(fixture.inventory.read_topic(&name))?.context("there is no such topic")?;
         let owner = seen.owner.present().context("the topic has no owner")?.info.address.plain();
         let hub_index =
             hubs.iter().position(|hub| rig.hub_plain(*hub) == owner).context("the topic's owner is an unknown hub")?;

@@ -14,8 +14,10 @@ use serde_json::{Value, json};
 use trimtab_bus::{Connection, NatsOptions};
 use trimtab_events::{Candidate, History, Log, ScanRef, Scope, SubscriberCandidate, Verdict};
 use trimtab_policy::{self as policy, Policy, PolicyConfig, Rule};
-use trimtab_targets::jetstream::{Account, Dial, JetStreamAct, JetStreamInventory, Moment, Times, Wire};
-use trimtab_targets::{Act, Inventory, Item, Mode, Pace, Permit, Reads, Record, TargetError};
+use trimtab_targets::jetstream::{
+    Account, ActionPhase, ActionTimings, Connector, JetStreamAct, JetStreamInventory, NatsConnection,
+};
+use trimtab_targets::{Act, Inventory, Item, Mode, Permit, RateLimiter, Reads, Record, TargetError};
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::now_ms;
 
@@ -184,8 +186,8 @@ struct ListPage {
     limit: u64,
 }
 
-fn wire(connection: Connection) -> Wire {
-    Wire { client: connection.client, refusal: Arc::new(|_, _| None) }
+fn wire(connection: Connection) -> NatsConnection {
+    NatsConnection { client: connection.client, refusal: Arc::new(|_, _| None) }
 }
 
 impl Fixture {
@@ -193,12 +195,12 @@ impl Fixture {
         let options = NatsOptions { servers: rig.urls(), ..NatsOptions::default() };
         let connection = Connection::open(&options).await?;
         let brief = NatsOptions { brief: true, ..options };
-        let dial: Dial = Arc::new(move || {
+        let dial: Connector = Arc::new(move || {
             let brief = brief.clone();
             async move { Connection::open(&brief).await.map(wire).map_err(|e| e.to_string()) }.boxed()
         });
         let account = Account::open(wire(connection), dial, None, None).await?;
-        let inventory = Arc::new(JetStreamInventory::new(vec![account], Arc::new(Pace::new(0.0)?))?);
+        let inventory = Arc::new(JetStreamInventory::new(vec![account], Arc::new(RateLimiter::new(0.0)?))?);
         Ok(Fixture { client: async_nats::connect(rig.url()).await?, inventory })
     }
 
@@ -237,10 +239,10 @@ impl Fixture {
         let seen = Candidate::Subscriber(Box::new(log));
         let decision = policy::decide_any(&seen, &policy, &context).remove(0);
         ensure!(decision.verdict == Verdict::Consume, "{decision:?}");
-        let moments: Arc<Mutex<Vec<(Moment, Instant)>>> = Arc::default();
+        let moments: Arc<Mutex<Vec<(ActionPhase, Instant)>>> = Arc::default();
         let noted = moments.clone();
-        let times = Times { probe: Duration::from_millis(200), ..Times::default() };
-        let act = JetStreamAct::new(self.inventory.clone(), times).watched(Arc::new(move |moment| {
+        let times = ActionTimings { probe: Duration::from_millis(200), ..ActionTimings::default() };
+        let act = JetStreamAct::new(self.inventory.clone(), times).with_phase_hook(Arc::new(move |moment| {
             noted.lock().expect("the lock is not poisoned").push((moment, Instant::now()));
             futures::future::ready(()).boxed()
         }));
@@ -255,7 +257,7 @@ impl Fixture {
                 .map(|(_, at)| *at)
                 .context("the action did not reach this step")
         };
-        Ok(time_of(Moment::Called)? - time_of(Moment::Looked)?)
+        Ok(time_of(ActionPhase::Called)? - time_of(ActionPhase::Looked)?)
     }
 
     async fn time_raw_list(&self, streams: u64, consumers: u64) -> Result<Duration> {

@@ -11,9 +11,9 @@ use futures::StreamExt;
 use trimtab_bus::{JetStream, NatsOptions};
 use trimtab_events::Scope;
 use trimtab_runtime::clock::Clock;
-use trimtab_state::quota::{Paced, Share};
+use trimtab_state::quota::{Paced, Quota};
 use trimtab_targets::pulsar::{PulsarInventory, Settings};
-use trimtab_targets::{Connection, Inventory, Pace, Reads, Zk, ZkOptions};
+use trimtab_targets::{Connection, Inventory, RateLimiter, Reads, Zk, ZkOptions};
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::PulsarRig;
 use trimtab_tests::zk_proxy::{RequestLog, ZkProxy};
@@ -144,10 +144,10 @@ pub(crate) fn run_reader(options: &Options) -> Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let options = NatsOptions { servers: vec![nats], create: true, ..NatsOptions::default() };
         let store = Arc::new(JetStream::connect(options).await?.store());
-        let pace = Arc::new(Pace::new(limit)?);
+        let pace = Arc::new(RateLimiter::new(limit)?);
         let paced = Arc::new(Paced { pace: pace.clone(), limit });
-        let share = Share::new(store, "bench", &name, paced, Clock::system())?;
-        share.speak().await?;
+        let share = Quota::new(store, "bench", &name, paced, Clock::system())?;
+        share.heartbeat().await?;
         let zk = Zk::connect(Connection::parse(&format!("zk://{zk}"))?, ZkOptions::default(), pace).await?;
         let inventory = PulsarInventory::new(zk, Settings::default(), None);
         let reading = async {
@@ -163,7 +163,7 @@ pub(crate) fn run_reader(options: &Options) -> Result<()> {
         };
         tokio::select! {
             failed = reading => failed,
-            () = share.keep() => Ok(()),
+            () = share.run_heartbeats() => Ok(()),
         }
     })
 }

@@ -27,7 +27,7 @@ use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Publisher, Worker};
 use trimtab_targets::Class;
 use trimtab_tests::cache;
 use trimtab_tests::nats::NatsRig;
@@ -107,7 +107,7 @@ impl Worker for NullExecutor {
         Role::Executor
     }
 
-    fn handle<'a>(&'a self, event: &'a Event, body: Body, _out: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, event: &'a Event, body: Body, _out: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         async move {
             let Body::Decision(decision) = body else { return Err(Failure::new(Class::Invalid, "not a decision")) };
             self.trusted.check(event).map_err(|e| Failure::new(Class::Refused, e))?;

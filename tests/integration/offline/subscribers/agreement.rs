@@ -21,7 +21,7 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{self, LoopOptions, Worker};
 use trimtab_scanner::Scanner;
 use trimtab_scanner::ScannerParts;
-use trimtab_scanner::once::{Once, Ran};
+use trimtab_scanner::once::{RunResult, SingleRun};
 use trimtab_scanner::plan::Planner;
 use trimtab_scanner::triggers::Triggers;
 use trimtab_state::activity::Activity;
@@ -153,7 +153,7 @@ async fn plan(target: &Arc<Target>, policy: &Policy, store: &Arc<MemoryStore>) -
 async fn run(target: &Arc<Target>, policy: &Policy, store: &Arc<MemoryStore>) -> (Actions, Proposed) {
     let (directory, clock, metrics) = (tempfile::tempdir().unwrap(), Clock::fixed(NOW), Arc::new(Metrics::new()));
     let journal = Arc::new(
-        Journal::open_in_turn(&directory.path().join("audit.jsonl"), clock.clone(), |file| Box::new(file)).unwrap(),
+        Journal::open_inline(&directory.path().join("audit.jsonl"), clock.clone(), |file| Box::new(file)).unwrap(),
     );
     let (bus, scans) = (Arc::new(InProcess::new(BusOptions::default())), Scans::new(store.clone()));
     let (decider, signer, caps) =
@@ -194,8 +194,10 @@ async fn run(target: &Arc<Target>, policy: &Policy, store: &Arc<MemoryStore>) ->
     for worker in workers {
         tasks.spawn(worker::run(worker, bus.clone(), LoopOptions::default(), metrics.clone(), stop.clone()));
     }
-    let once = Once { triggers: Triggers::new(bus.clone(), "t", clock, "test"), bus, scans, stop };
-    let Ran::Through { gate, .. } = once.run(Scope::default()).await.unwrap() else { panic!("the run was stopped") };
+    let once = SingleRun { triggers: Triggers::new(bus.clone(), "t", clock, "test"), bus, scans, stop };
+    let RunResult::Through { gate, .. } = once.run(Scope::default()).await.unwrap() else {
+        panic!("the run was stopped")
+    };
     (std::mem::take(&mut target.calls.lock().unwrap()), gate.proposed)
 }
 

@@ -36,7 +36,7 @@ async fn scan_logs(activity: &Activity, logs: &mut [SubscriberCandidate], now_ms
     let watch = activity.begin().await.unwrap();
     let mut shard = watch.shard("t/n", true).await.unwrap();
     for log in logs.iter_mut() {
-        shard.see(log, now_ms).await.unwrap();
+        shard.observe(log, now_ms).await.unwrap();
     }
     shard.finish(true).await.unwrap().into_iter().map(|cleared| cleared.subject).collect()
 }
@@ -68,12 +68,12 @@ fn interrupted_or_partial_scan_preserves_the_history() {
         // An interrupted scan does not record what it observed of x.
         let watch = activity.begin().await.unwrap();
         let mut shard = watch.shard("t/n", true).await.unwrap();
-        shard.see(&mut log_at("x", 5), NOW + DAY).await.unwrap();
+        shard.observe(&mut log_at("x", 5), NOW + DAY).await.unwrap();
         shard.finish(false).await.unwrap();
         // A partial scan does not forget y.
         let mut shard = watch.shard("t/n", false).await.unwrap();
         let mut part = log_at("x", 0);
-        shard.see(&mut part, NOW + DAY).await.unwrap();
+        shard.observe(&mut part, NOW + DAY).await.unwrap();
         shard.finish(true).await.unwrap();
         assert_eq!(part.subscribers[0].history.unwrap().sightings, 2);
         let mut logs = [log_at("x", 0), log_at("y", 0)];
@@ -90,8 +90,8 @@ fn only_one_concurrent_scan_of_a_shard_is_recorded() {
     block_on(async {
         let watch = activity.begin().await.unwrap();
         let (mut one, mut other) = (watch.shard("t/n", true).await.unwrap(), watch.shard("t/n", true).await.unwrap());
-        one.see(&mut log_at("x", 0), NOW).await.unwrap();
-        other.see(&mut log_at("x", 1), NOW).await.unwrap();
+        one.observe(&mut log_at("x", 0), NOW).await.unwrap();
+        other.observe(&mut log_at("x", 1), NOW).await.unwrap();
         one.finish(true).await.unwrap();
         assert!(
             other.finish(true).await.is_err(),
@@ -181,9 +181,9 @@ fn own_action_does_not_count_as_activity() {
         scan_logs(&activity, &mut [log_at("x", 0)], NOW).await;
         let before = log_at("x", 0).subscribers[0].progress.present().unwrap().clone();
         let mut after = log_at("x", 9);
-        activity.note_own(&after, "old", &before, NOW + DAY).await.unwrap();
-        assert!(activity.is_ours(&after, "old", &before).await.unwrap());
-        assert!(!activity.is_ours(&log_at("x", 10), "old", &before).await.unwrap());
+        activity.record_own_progress(&after, "old", &before, NOW + DAY).await.unwrap();
+        assert!(activity.is_own_progress(&after, "old", &before).await.unwrap());
+        assert!(!activity.is_own_progress(&log_at("x", 10), "old", &before).await.unwrap());
         // The action also updated the activity time.
         after.subscribers[0].alive_ms = NOW + DAY - 1000;
         for scan in 2..4 {
@@ -204,7 +204,7 @@ fn observed_position_is_kept_until_the_next_action() {
     let activity = Activity::new(store.clone(), "a");
     block_on(async {
         scan_logs(&activity, &mut [log_at("x", 0), log_at("y", 0)], NOW).await;
-        activity.note_alive(&log_at("x", 0), "old", Some(5), NOW + DAY).await.unwrap();
+        activity.record_activity(&log_at("x", 0), "old", Some(5), NOW + DAY).await.unwrap();
         // The position survives two scans. Executors recall it and count the idle time from that action.
         for scan in 2..4 {
             let mut log = log_at("x", 0);
@@ -217,7 +217,7 @@ fn observed_position_is_kept_until_the_next_action() {
         scan_logs(&activity, &mut [log.clone(), log_at("y", 0)], NOW + 4 * DAY).await;
         // The same position does not restart the history, and a different one does.
         for (place, day) in [(5, 1), (8, 5)] {
-            activity.note_alive(&log, "old", Some(place), NOW + 5 * DAY).await.unwrap();
+            activity.record_activity(&log, "old", Some(place), NOW + 5 * DAY).await.unwrap();
             scan_logs(&activity, std::slice::from_mut(&mut log), NOW + 6 * DAY).await;
             let seen = &log.subscribers[0];
             assert_eq!(seen.stood.map(|stood| (stood.at, stood.since_ms)), Some((place, NOW + day * DAY)));
@@ -230,7 +230,7 @@ fn observed_position_is_kept_until_the_next_action() {
         assert_eq!(log.subscribers[0].stood, None);
         assert!(store.list("own", "", None, 9).await.unwrap().is_empty());
         // The subscriber is deleted.
-        activity.note_alive(&log, "old", Some(10), NOW + 8 * DAY).await.unwrap();
+        activity.record_activity(&log, "old", Some(10), NOW + 8 * DAY).await.unwrap();
         scan_logs(&activity, &mut [log_at("y", 0)], NOW + 9 * DAY).await;
         assert!(store.list("own", "", None, 9).await.unwrap().is_empty());
     });
@@ -246,9 +246,9 @@ fn mark_is_cleared_by_activity_or_by_catching_up() {
             let watch = activity.begin().await.unwrap();
             let mut shard = watch.shard("t/n", true).await.unwrap();
             let mut log = log_at("x", 0);
-            shard.see(&mut log, NOW).await.unwrap();
+            shard.observe(&mut log, NOW).await.unwrap();
             if by_a_scan {
-                shard.marking(&log, "old");
+                shard.set_marked(&log, "old");
             }
             shard.finish(true).await.unwrap();
             let progress = log.subscribers[0].progress.present().unwrap().clone();
@@ -304,7 +304,7 @@ fn history_of_a_large_shard_spans_several_pages() {
             let mut shard = watch.shard("t/n", true).await.unwrap();
             for name in names(step) {
                 let mut log = log_at(&name, 0);
-                shard.see(&mut log, NOW + scan * DAY).await.unwrap();
+                shard.observe(&mut log, NOW + scan * DAY).await.unwrap();
                 let number: usize = name[6..].parse().unwrap();
                 let wanted = match (scan, number % 7 != 1, number % 5 != 1) {
                     (0, ..) => 1,
@@ -321,7 +321,7 @@ fn history_of_a_large_shard_spans_several_pages() {
             }
             shard.finish(true).await.unwrap();
         }
-        let pages = activity.pages().await.unwrap();
+        let pages = activity.history_size().await.unwrap();
         assert!(pages.documents > 3, "{pages:?}");
         assert!(pages.largest <= 512 * 1024, "{pages:?}");
         assert!(pages.bytes / names(7).count() <= 64, "{pages:?}");
@@ -403,8 +403,8 @@ fn marks_of_deleted_subscribers_are_cleared_per_shard() {
             let mut shard = watch.shard(shard, true).await.unwrap();
             for name in names {
                 let mut log = log_at(name, 0);
-                shard.see(&mut log, now).await.unwrap();
-                shard.marking(&log, "old");
+                shard.observe(&mut log, now).await.unwrap();
+                shard.set_marked(&log, "old");
                 let progress = log.subscribers[0].progress.present().unwrap().clone();
                 activity.mark(&log, "old", &progress, now).await.unwrap();
             }
@@ -442,7 +442,7 @@ fn lagging_target_clock_is_detected() {
             let mut shard = watch.shard("t/n", true).await.unwrap();
             let mut log = log_at("x", entry);
             log.subscribers[0].seen.modified_ms = written_ms;
-            shard.see(&mut log, now).await.unwrap();
+            shard.observe(&mut log, now).await.unwrap();
             let behind = shard.behind_ms();
             shard.finish(true).await.unwrap();
             behind
@@ -486,7 +486,7 @@ fn subscribers_of_one_log_can_span_several_pages() {
                 }
             }
         }
-        let size = activity.pages().await.unwrap();
+        let size = activity.history_size().await.unwrap();
         assert!(size.largest < 400_000 && size.documents == 3, "{size:?}");
     });
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use trimtab_events::{Aged, Log, Verdict};
 use trimtab_policy::{Action, Rule, narrow};
-use trimtab_targets::jetstream::{StreamName, stream_of_answers};
+use trimtab_targets::jetstream::{StreamName, parse_stream_responses};
 
 use super::builders::*;
 
@@ -23,7 +23,8 @@ fn verdicts_with(stream: &Value, consumer: &Value, action: Action) -> [Verdict; 
     let old = json!({ "name": "old", "created": created, "config": config, "num_pending": 50, "ack_floor": at, "delivered": at });
     let consumers = json!({ "total": 1, "consumers": [old] });
     let name = StreamName::new("acme", "ORDERS");
-    let mut log = stream_of_answers(&name, stream.to_string().as_bytes(), consumers.to_string().as_bytes()).unwrap();
+    let mut log =
+        parse_stream_responses(&name, stream.to_string().as_bytes(), consumers.to_string().as_bytes()).unwrap();
     log.subscribers[0].history = subscriber("old", 10 * DAY).history;
     let Log::JetStream(stream) = &mut log.log else { unreachable!() };
     stream.aged = Some(Aged { age_s: 60, first_younger: 101 });

@@ -8,17 +8,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use trimtab_targets::pulsar::managed_ledger_info;
-use trimtab_tests::formats::{self, Proto, Stage, ledger_path};
+use trimtab_tests::formats::{self, LedgerState, Proto, ledger_path};
 use trimtab_tests::java::{JavaClient, word};
 use trimtab_tests::now_ms;
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 use wiremock::matchers::any;
 use wiremock::{Mock, MockServer, Request, ResponseTemplate};
 
 use crate::protections::cli::{ANY_SHARE, Cli, Store};
 
 /// Every ledger has 10 entries and 1,000 bytes.
-pub(super) const CLOSED: Stage = Stage::Closed(10, 1000);
+pub(super) const CLOSED: LedgerState = LedgerState::Closed(10, 1000);
 
 /// Topics are named `tenant/namespace/topic`.
 pub(super) struct Cluster {
@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     /// All ledgers but the last were closed 60 days ago.
-    pub(super) fn topic(&self, name: &str, ids: Range<i64>, last: Stage) {
+    pub(super) fn topic(&self, name: &str, ids: Range<i64>, last: LedgerState) {
         self.put(&ledger_path(ids.end - 1), &formats::ledger(last, &["bookie:3181".to_owned()], None, &[]));
         self.put(&node(name), &ledger_list(ids));
     }
@@ -83,7 +83,7 @@ impl Cluster {
 }
 
 /// Runs a command with text output.
-pub(super) fn text(cli: &Cli, args: &[&str]) -> Ended {
+pub(super) fn text(cli: &Cli, args: &[&str]) -> CommandOutput {
     run(&cli.state(), &[args, &["--config", &cli.config_file()]].concat())
 }
 

@@ -11,7 +11,7 @@ use fixture::Cluster;
 
 /// Runs scenarios on one ZooKeeper, each in its own chroot.
 fn run_scenarios(scenarios: &[fn(&mut Cluster)]) {
-    let rig = PulsarRig::builder().null_metadata().start().unwrap();
+    let rig = PulsarRig::builder().only_zookeeper().start().unwrap();
     let client = std::sync::Arc::new(std::sync::Mutex::new(rig.client().unwrap()));
     for (index, scenario) in scenarios.iter().enumerate() {
         scenario(&mut Cluster::create(&rig.zk(), client.clone(), &format!("/c{index}")));

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use trimtab_tests::eventually;
-use trimtab_tests::formats::{Proto, Stage};
+use trimtab_tests::formats::{LedgerState, Proto};
 
 use super::fixture::{CLOSED, Cluster, cursor, node, text};
 use super::summary::parts;
@@ -28,7 +28,7 @@ pub(super) fn one_partition_speaks_for_the_subscription(cluster: &mut Cluster) {
     cluster.namespace("t/n", 7, json!({}));
     let bucket = Proto::default().bytes(1, b"#pulsar.internal.delayed.bucket_25_25").bytes(2, b"99");
     let second_partitions = [
-        ("open", 10, Stage::Open, cursor(15)),
+        ("open", 10, LedgerState::Open, cursor(15)),
         ("delayed", 20, CLOSED, cursor(25).bytes(8, &bucket.0)),
         ("idle", 30, CLOSED, cursor(35)),
     ];
@@ -47,6 +47,6 @@ pub(super) fn one_partition_speaks_for_the_subscription(cluster: &mut Cluster) {
     assert_eq!(["open", "delayed", "idle"].map(of), expected);
 
     // A topic that is loaded after planning passes revalidation and reaches the broker, which refuses here.
-    cluster.topic("t/n/idle-partition-1", 35..36, Stage::Open);
+    cluster.topic("t/n/idle-partition-1", 35..36, LedgerState::Open);
     assert_eq!(cli.apply(&[]).json()["reasons"][0]["rule"], "unconfirmed");
 }

@@ -1,7 +1,7 @@
 //! The summary and the exit codes.
 
 use serde_json::{Value, json};
-use trimtab_tests::formats::Stage;
+use trimtab_tests::formats::LedgerState;
 
 use super::fixture::{CLOSED, Cluster, cursor, ledger_list, node, text};
 use crate::protections::cli::{Store, verdict};
@@ -18,7 +18,7 @@ pub(super) fn plan_and_run_divide_the_scanned_bytes(cluster: &mut Cluster) {
     cluster.namespace("t/known", 7, json!({}));
     cluster.topic("t/known/partly-read", 10..16, CLOSED);
     cluster.subscription("t/known/partly-read", "reader", 12);
-    cluster.topic("t/known/__offsets", 20..25, Stage::Open);
+    cluster.topic("t/known/__offsets", 20..25, LedgerState::Open);
     cluster.subscription("t/known/__offsets", "leftover", 20);
     cluster.namespace("t/unknown", 7, json!({}));
     cluster.topic("t/unknown/__change_events", 30..31, CLOSED);
@@ -47,13 +47,13 @@ pub(super) fn plan_and_run_divide_the_scanned_bytes(cluster: &mut Cluster) {
 pub(super) fn unknown_owner_matters_only_for_overdue_data(cluster: &mut Cluster) {
     cluster.put("/loadbalance/extension", b"{}");
     cluster.namespace("t/n", 7, json!({}));
-    cluster.topic("t/n/empty", 10..11, Stage::Open);
-    cluster.topic("t/n/held", 20..23, Stage::Open);
+    cluster.topic("t/n/empty", 10..11, LedgerState::Open);
+    cluster.topic("t/n/held", 20..23, LedgerState::Open);
     cluster.subscription("t/n/held", "reader", 20);
     let cli = cluster.cli(Store::Sqlite, "");
     assert_eq!(parts(&cli.plan(&["--detailed-exitcode", "--explain"])), [0, 0, 2000, 0]);
 
-    cluster.topic("t/n/overdue", 30..34, Stage::Open);
+    cluster.topic("t/n/overdue", 30..34, LedgerState::Open);
     let plan = cli.expect_exit(4, &["plan", "--detailed-exitcode"]).json();
     assert_eq!(parts(&plan), [0, 0, 2000, 3000]);
     assert_eq!(plan["accounting"]["not_evaluated"]["owner-unknown"]["resources"], 1);
@@ -64,7 +64,7 @@ pub(super) fn assumed_topic_policies_are_named(cluster: &mut Cluster) {
     cluster.topic("t/n/orders", 10..13, CLOSED);
     let cli = cluster.cli(Store::Sqlite, "");
     assert_eq!(cli.plan(&[])["accounting"]["assumed_policies"], 0);
-    cluster.topic("t/n/__change_events", 20..21, Stage::Open);
+    cluster.topic("t/n/__change_events", 20..21, LedgerState::Open);
     assert_eq!(cli.plan(&[])["accounting"]["assumed_policies"], 1);
     assert!(text(&cli, &["plan"]).exits(0).out.contains("--ask-brokers"));
 }

@@ -81,7 +81,7 @@ impl Store for Recording<MemoryStore> {
 
 impl Bus for Recording<InProcess> {
     fn publish<'a>(&'a self, event: &'a Event) -> Reply<'a, Published> {
-        let label = format!("publish {}", trimtab_runtime::worker::short(&event.kind));
+        let label = format!("publish {}", trimtab_runtime::worker::short_event_type(&event.kind));
         record(&self.calls, label, move || self.inner.publish(event))
     }
 

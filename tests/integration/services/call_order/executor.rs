@@ -18,7 +18,7 @@ fn trim() -> Decision {
 #[tokio::test]
 async fn action_is_revalidated_logged_executed_and_verified() {
     let f = Fixture::new();
-    assert_eq!(f.executor().carry_out(&trim(), &f.out).await.unwrap().status, Status::Done);
+    assert_eq!(f.executor().execute(&trim(), &f.out).await.unwrap().status, Status::Done);
     assert_eq!(f.calls.take(), [ACTION, OUTCOME].concat());
 }
 
@@ -29,7 +29,7 @@ async fn failed_step_prevents_later_steps() {
     for index in (0..steps.len()).filter(|index| steps[*index] != "act") {
         let (f, expected) = (Fixture::new(), &steps[..=index]);
         f.calls.fail_last(expected);
-        let result = f.executor().carry_out(&trim(), &f.out).await;
+        let result = f.executor().execute(&trim(), &f.out).await;
         let calls = f.calls.take();
         assert!(result.is_err(), "{expected:?}: {calls:?}");
         assert_eq!(calls[..=index], *expected);
@@ -42,17 +42,17 @@ async fn failed_step_prevents_later_steps() {
 #[tokio::test]
 async fn status_follows_the_metadata_instead_of_the_reply() {
     let f = Fixture::with_candidate(topic(3).0, topic(3).0);
-    assert_eq!(f.executor().carry_out(&trim(), &f.out).await.unwrap().status, Status::Failed);
+    assert_eq!(f.executor().execute(&trim(), &f.out).await.unwrap().status, Status::Failed);
 
     let f = Fixture::new();
     f.calls.fail_last(&["act"]);
     let take_effect = async { f.target.set(Some(topic(3).1)) };
-    let (outcome, ()) = f.calls.interleave(f.executor().carry_out(&trim(), &f.out), "act", take_effect).await;
+    let (outcome, ()) = f.calls.interleave(f.executor().execute(&trim(), &f.out), "act", take_effect).await;
     assert_eq!(outcome.unwrap().status, Status::Done);
 }
 
 async fn assert_skipped(f: Fixture, reason: &str, calls: &[&str]) {
-    let outcome = f.executor().carry_out(&trim(), &f.out).await.unwrap();
+    let outcome = f.executor().execute(&trim(), &f.out).await.unwrap();
     assert_eq!(f.calls.take(), [calls, OUTCOME].concat());
     assert_eq!((outcome.status, &*outcome.reasons[0].rule), (Status::Skipped, reason));
 }
@@ -93,7 +93,7 @@ async fn concurrent_duplicate_is_deferred() {
     for step in ["observe", "put budget", "act"] {
         let f = Fixture::new();
         let (executor, decision) = (f.executor(), trim());
-        let deliver = || executor.carry_out(&decision, &f.out);
+        let deliver = || executor.execute(&decision, &f.out);
         let (first, duplicate) = f.calls.interleave(deliver(), step, deliver()).await;
         assert_deferred(duplicate);
         assert_eq!(first.unwrap().status, Status::Done);
@@ -107,10 +107,10 @@ async fn assert_redelivery(step: &'static str, reason: &str, calls: &[&str]) {
         let f = Fixture::new();
         let executor = f.executor();
         f.calls.fail_last(&[step]);
-        executor.carry_out(&trim(), &f.out).await.unwrap_err();
+        executor.execute(&trim(), &f.out).await.unwrap_err();
         f.calls.take();
         let executor = if restart { f.executor() } else { executor };
-        let outcome = executor.carry_out(&trim(), &f.out).await.unwrap();
+        let outcome = executor.execute(&trim(), &f.out).await.unwrap();
         assert_eq!(f.calls.take(), calls, "restart: {restart}");
         assert_eq!(outcome.reasons[0].rule, reason);
     }

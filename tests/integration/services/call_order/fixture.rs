@@ -14,7 +14,7 @@ use trimtab_policy::{Context, Policy, PolicyConfig, Rule, Trust, decide_any};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Publisher, Worker};
 use trimtab_scanner::Scanner;
 use trimtab_scanner::ScannerParts;
 use trimtab_simulation::cluster::{Cluster, End, subject};
@@ -69,7 +69,7 @@ pub(super) struct Fixture {
     pub(super) store: Arc<Recording<MemoryStore>>,
     pub(super) bus: Arc<Recording<InProcess>>,
     pub(super) scans: Scans,
-    pub(super) out: Out,
+    pub(super) out: Publisher,
     journal: Arc<Journal>,
     directory: TempDir,
 }
@@ -83,7 +83,7 @@ impl Fixture {
     pub(super) fn with_candidate(before: Candidate, after_action: Candidate) -> Fixture {
         let (calls, directory) = (Recorder::default(), tempfile::tempdir().unwrap());
         std::fs::write(directory.path().join("key"), Signer::ephemeral().seed().unwrap()).unwrap();
-        let journal = Journal::open_in_turn(&directory.path().join("audit.jsonl"), Clock::fixed(NOW), |inner| {
+        let journal = Journal::open_inline(&directory.path().join("audit.jsonl"), Clock::fixed(NOW), |inner| {
             Box::new(Recording { inner, calls: calls.clone() })
         });
         let store = Arc::new(Recording { inner: MemoryStore::default(), calls: calls.clone() });
@@ -96,7 +96,7 @@ impl Fixture {
             mode: Mode::Apply,
             target: Arc::new(MockTarget { calls: calls.clone(), current: Mutex::new(Some(before)), after_action }),
             scans: Scans::new(store.clone()),
-            out: Out::new(bus.clone()),
+            out: Publisher::new(bus.clone()),
             journal: Arc::new(journal.unwrap()),
             calls,
             store,

@@ -5,8 +5,8 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trimtab_targets::hedwig::{ActOptions, HedwigAct, HedwigInventory, HubOptions, Hubs, Move, Outcome, Settings};
-use trimtab_tests::frame_proxy::{Fate, FrameProxy};
+use trimtab_targets::hedwig::{ActOptions, HedwigAct, HedwigInventory, HubClient, HubOptions, Move, Outcome, Settings};
+use trimtab_tests::frame_proxy::{FrameAction, FrameProxy};
 
 use super::candidates;
 use super::fixture::permit;
@@ -32,7 +32,7 @@ pub(super) async fn checks_precede_the_attach(server: &ZooKeeper) {
             writer.delete(&owner);
             writer.put(&owner, address.as_bytes());
         }
-        Fate::Pass
+        FrameAction::Pass
     })
     .unwrap();
     let settings = Settings { region: "order".to_owned(), ..Settings::default() };
@@ -43,9 +43,10 @@ pub(super) async fn checks_precede_the_attach(server: &ZooKeeper) {
         ("stable", "deleted", 0, Outcome::Gone),
     ] {
         let options = ActOptions { settle: Duration::from_secs(settle_s), ..ActOptions::default() };
-        let action = HedwigAct::new(Hubs::new(HubOptions::default()).unwrap(), inventory.clone(), options).unwrap();
+        let action =
+            HedwigAct::new(HubClient::new(HubOptions::default()).unwrap(), inventory.clone(), options).unwrap();
         let request = Move { topic, subscriber, seen: candidates::seen(0), up_to: 100, stood_at: None, hub: None };
-        let result = action.carry_out(&request, &permit()).await;
+        let result = action.execute(&request, &permit()).await;
         assert_eq!(hub.accept().expect_err("the action connected to the hub").kind(), ErrorKind::WouldBlock);
         assert_eq!(result.unwrap().0, expected);
     }

@@ -7,8 +7,8 @@ use async_nats::jetstream::{consumer, stream};
 use trimtab_bus::{Connection, NatsOptions};
 use trimtab_events::{Candidate, History, Verdict};
 use trimtab_policy::Trust;
-use trimtab_targets::jetstream::{Account, Dial, JetStreamAct, JetStreamInventory, Times, Wire};
-use trimtab_targets::{Act, Effect, Inventory, Pace, TargetError};
+use trimtab_targets::jetstream::{Account, ActionTimings, Connector, JetStreamAct, JetStreamInventory, NatsConnection};
+use trimtab_targets::{Act, Effect, Inventory, RateLimiter, TargetError};
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::now_ms;
 use trimtab_tests::proxy::Proxy;
@@ -36,16 +36,16 @@ fn tap(calls: Recorder) -> impl FnMut(&[u8]) + Send {
 
 async fn connect(address: &str) -> Arc<JetStreamInventory> {
     let options = NatsOptions { servers: vec![format!("nats://{address}")], brief: true, ..NatsOptions::default() };
-    let dial: Dial = Arc::new(move || {
+    let dial: Connector = Arc::new(move || {
         let options = options.clone();
         Box::pin(async move {
             let connection = Connection::open(&options).await.unwrap();
             let client = connection.client.clone();
-            Ok(Wire { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) })
+            Ok(NatsConnection { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) })
         })
     });
     let account = Account::open(dial().await.unwrap(), dial, Some("$G".to_owned()), None).await.unwrap();
-    Arc::new(JetStreamInventory::new(vec![account], Arc::new(Pace::new(0.0).unwrap())).unwrap())
+    Arc::new(JetStreamInventory::new(vec![account], Arc::new(RateLimiter::new(0.0).unwrap())).unwrap())
 }
 
 /// Starts a server and moves an idle consumer past its only message. Requests mapped to `unanswered` time out.
@@ -75,7 +75,7 @@ async fn move_consumer(server_config: &'static str, calls: &Recorder) -> Result<
     let (decision, candidate) = trimtab_tests::eventually!(async "a backlog", evaluate().await, |(decision, _)| decision.verdict == Verdict::Consume);
     calls.take();
     let (hold, within) = (Duration::from_secs(300), Duration::from_secs(120));
-    let times = Times { probe: Duration::ZERO, hold, within, ..Times::default() };
+    let times = ActionTimings { probe: Duration::ZERO, hold, within, ..ActionTimings::default() };
     JetStreamAct::new(inventory, times).act(&decision, &candidate, calls, &permit()).await
 }
 

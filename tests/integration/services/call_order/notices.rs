@@ -47,7 +47,7 @@ async fn scan(activity: &Activity, logs: &[SubscriberCandidate]) -> usize {
     let watch = activity.begin().await.unwrap();
     let mut shard = watch.shard("shard", true).await.unwrap();
     for log in logs {
-        shard.see(&mut log.clone(), NOW).await.unwrap();
+        shard.observe(&mut log.clone(), NOW).await.unwrap();
     }
     shard.finish(true).await.unwrap().len()
 }
@@ -62,7 +62,7 @@ async fn mark(activity: &Activity, log: &mut SubscriberCandidate, at_ms: i64) {
 async fn marked_notice_gives_the_bytes_at_stake_or_says_unknown() {
     let check = async |log: fn(bool) -> SubscriberCandidate, bytes: i64, message: &str| {
         let (f, _) = fixture(log);
-        f.executor().carry_out(&decide(&candidate(log(false)), policy(), NOW), &f.out).await.unwrap();
+        f.executor().execute(&decide(&candidate(log(false)), policy(), NOW), &f.out).await.unwrap();
         let Body::Notice(notice) = f.pop(Role::Audit).await.body().unwrap() else { panic!("no notice") };
         assert!(notice.bytes == bytes && notice.says.contains(message), "{notice:?}");
     };
@@ -75,7 +75,7 @@ async fn own_move_ends_the_mark_without_a_notice_and_a_later_mark_is_cleared_wit
     for log in [pulsar, hedwig] {
         let ((f, activity), mut marked) = (fixture(log), log(false));
         mark(&activity, &mut marked, NOW - DAY).await;
-        let outcome = f.executor().carry_out(&decide(&candidate(marked), policy(), NOW), &f.out).await.unwrap();
+        let outcome = f.executor().execute(&decide(&candidate(marked), policy(), NOW), &f.out).await.unwrap();
         assert_eq!((outcome.verdict, outcome.status), (Verdict::Consume, Status::Done), "{outcome:?}");
         assert_eq!((scan(&activity, &[log(true)]).await, activity.marks().await.unwrap()), (0, Vec::new()));
 

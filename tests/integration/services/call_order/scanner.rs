@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trimtab_bus::{Expect, Role, Store};
 use trimtab_events::{Event, Trigger, key_of};
-use trimtab_state::scans::{Progress, Whole};
+use trimtab_state::scans::{Baseline, Progress};
 use uuid::Uuid;
 
 use super::fixture::{Fixture, SCAN, assert_deferred, open_gate};
@@ -160,9 +160,9 @@ async fn incremental_scans_share_one_limit() {
         let mut full_scan = open_gate(0);
         full_scan.scan.id = Uuid::max();
         f.scans.approve(&full_scan).await.unwrap();
-        let mut totals = Whole { scan: full_scan.scan.id, ..Whole::default() };
+        let mut totals = Baseline { scan: full_scan.scan.id, ..Baseline::default() };
         totals.followed.acts = used;
-        f.scans.set_whole(f.name, &totals).await.unwrap();
+        f.scans.set_baseline(f.name, &totals).await.unwrap();
         f.scan(trigger).await;
         let gate = f.scans.gate(SCAN.id).await.unwrap().unwrap();
         assert_eq!(gate.closed().is_some(), closed, "{trigger:?} after {used} actions: {gate:?}");

@@ -2,7 +2,7 @@
 
 use trimtab::config::Caps;
 use trimtab_events::{ScanRef, ScanReport, Scope, Trigger};
-use trimtab_state::scans::{Budget, Leader, Merged, Part, Progress};
+use trimtab_state::scans::{Budget, Leader, MergeResult, Progress, ShardResult};
 
 use super::candidates::NOW;
 use super::fixture::{Fixture, SCAN, open_gate};
@@ -22,10 +22,10 @@ async fn scan_begins_once() {
 
 #[tokio::test]
 async fn concurrent_merges_count_each_shard_once() {
-    for (other_shard, expected, count) in [(0, Merged::Before, 1), (1, Merged::In(None), 2)] {
+    for (other_shard, expected, count) in [(0, MergeResult::Before, 1), (1, MergeResult::In(None), 2)] {
         let f = Fixture::new();
         f.scans.begin(&Progress::begun(Trigger::Cli, report(), 3), &[]).await.unwrap();
-        let part = &Part { report: report(), user_topics: 1, newest_ms: 0, behind_ms: 0 };
+        let part = &ShardResult { report: report(), user_topics: 1, newest_ms: 0, behind_ms: 0 };
         let merge = |shard| f.scans.advance(SCAN.id, move |progress| (true, progress.merge(shard, part, NOW)));
         let (slow, _) = f.calls.interleave(merge(0), "put progress", merge(other_shard)).await;
         assert_eq!(slow.unwrap(), Some(expected));

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 
 use tokio::runtime::Runtime;
-use trimtab_targets::{Connection, Pace, Zk, ZkOptions};
+use trimtab_targets::{Connection, RateLimiter, Zk, ZkOptions};
 use trimtab_tests::java::JavaClient;
 use trimtab_tests::pulsar::PulsarRig;
-use trimtab_tests::together::side_by_side;
+use trimtab_tests::subtests::run_concurrently;
 
 use super::{bookkeeper, hedwig, pulsar};
 
@@ -32,19 +32,19 @@ impl ZooKeeper {
 
 pub(super) async fn connect(address: &str) -> Zk {
     let connection = Connection::parse(&format!("zk://{address}")).unwrap();
-    Zk::connect(connection, ZkOptions::default(), Arc::new(Pace::new(0.0).unwrap())).await.unwrap()
+    Zk::connect(connection, ZkOptions::default(), Arc::new(RateLimiter::new(0.0).unwrap())).await.unwrap()
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn target_actions_follow_the_modelled_order() {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let rig = PulsarRig::builder().null_metadata().start().unwrap();
+    let rig = PulsarRig::builder().only_zookeeper().start().unwrap();
     let mut client = rig.client().unwrap();
     client.run("fill order 8 4").unwrap();
     let server = &ZooKeeper { address: rig.zk(), client: Arc::new(Mutex::new(client)) };
     let runtime = Runtime::new().unwrap();
-    side_by_side(vec![
+    run_concurrently(vec![
         ("Pulsar".into(), Box::new(|| runtime.block_on(pulsar::expires_trims_and_unloads(server)))),
         ("BookKeeper".into(), Box::new(|| runtime.block_on(bookkeeper::deletion_is_conditional(server)))),
         ("Hedwig".into(), Box::new(|| runtime.block_on(hedwig::checks_precede_the_attach(server)))),

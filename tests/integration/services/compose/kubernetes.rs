@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use trimtab_tests::http::once;
-use trimtab_tests::trimtab::{begin, run};
+use trimtab_tests::trimtab::{run, spawn};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -210,7 +210,7 @@ fn binary_accepts_the_manifest_settings() {
             .filter(|(name, _)| !["POD_NAME", "TRIMTAB_CONFIG"].contains(name))
             .collect();
         let env: Vec<(&str, &str)> = env.into_iter().chain([("TRIMTAB_CONFIG", file.as_str())]).collect();
-        let shown = begin(directory.path(), &["config", "check"], &env).wait().exits(0).json();
+        let shown = spawn(directory.path(), &["config", "check"], &env).wait().exits(0).json();
         assert_eq!(shown["nats"]["nkey_file"], "/run/secrets/trimtab/nats.nkey", "{role}");
         assert_eq!(
             shown["nats"]["inbox_prefix"],

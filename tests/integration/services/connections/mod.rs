@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use async_nats::ConnectOptions;
 use serde_json::{Value, json};
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::trimtab::{Ended, Running, begin_as, binary};
+use trimtab_tests::trimtab::{CommandOutput, Running, binary, spawn_command};
 
 const PASSWORD_LOGIN: &str = "authorization { user: app, password: \"planted/p@ss\" }";
 /// The login of [`PASSWORD_LOGIN`] in a URL.
@@ -77,13 +77,13 @@ impl Home {
     }
 
     fn begin(&self, line: &str, env: &[(&str, &str)]) -> Running {
-        begin_as(self.command(line, env))
+        spawn_command(self.command(line, env))
     }
 
     /// Runs a command, checks its exit code, and returns standard output followed by standard error.
     #[track_caller]
     fn run(&self, code: i32, line: &str, env: &[(&str, &str)]) -> String {
-        let Ended { code: actual, out, err } = self.begin(line, env).wait();
+        let CommandOutput { code: actual, out, err } = self.begin(line, env).wait();
         assert_eq!(actual, code, "{line}\n{out}{err}");
         out + &err
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use serde_json::json;
 use trimtab::config::{Caps, ConsoleConfig};
 use trimtab_bus::{Bus, InProcess, Role};
-use trimtab_console::Hands;
+use trimtab_console::PlanDispatcher;
 use trimtab_events::{Body, Decision, Proposed, ScanRef};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::Out;
+use trimtab_runtime::worker::Publisher;
 use trimtab_state::scans::{Gate, Leader};
 use uuid::Uuid;
 
@@ -22,8 +22,8 @@ async fn signing_console(caps: Caps) -> (Fixture, Trusted) {
     let signer = Signer::ephemeral();
     let trusted = Trusted::new([signer.public_key()]).unwrap();
     let hands = |bus: &Arc<InProcess>| {
-        let (signer, out) = (Box::new(signer), Out::new(bus.clone() as Arc<dyn Bus>));
-        Hands::Signed { signer, out, instance: "test".to_owned() }
+        let (signer, out) = (Box::new(signer), Publisher::new(bus.clone() as Arc<dyn Bus>));
+        PlanDispatcher::Signed { signer, out, instance: "test".to_owned() }
     };
     (Fixture::with(ConsoleConfig::default(), caps, hands).await, trusted)
 }

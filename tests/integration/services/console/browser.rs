@@ -4,18 +4,18 @@ use std::path::PathBuf;
 
 use serde_json::json;
 use trimtab::config::{Caps, ConsoleConfig};
-use trimtab_console::{Grade, Hands, new_token};
+use trimtab_console::{Grade, PlanDispatcher, new_token};
 use trimtab_events::{Proposed, ScanRef};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_state::scans::Leader;
-use trimtab_tests::browser::{Driver, Look, Session, axe};
+use trimtab_tests::browser::{Driver, Session, SessionOptions, axe};
 use trimtab_tests::eventually;
 use uuid::Uuid;
 
 use super::fixture::{Fixture, NOW_MS};
 
-const DESKTOP: Look = Look { dark: false, width: 1200, height: 900, no_script: false };
-const PHONE: Look = Look { dark: false, width: 390, height: 800, no_script: false };
+const DESKTOP: SessionOptions = SessionOptions { dark: false, width: 1200, height: 900, no_script: false };
+const PHONE: SessionOptions = SessionOptions { dark: false, width: 390, height: 800, no_script: false };
 
 /// The directory for screenshots, if they were requested.
 fn screenshot_directory() -> Option<PathBuf> {
@@ -25,7 +25,7 @@ fn screenshot_directory() -> Option<PathBuf> {
 async fn picture(session: &Session<'_>, name: &str) {
     if let Some(directory) = screenshot_directory() {
         std::fs::create_dir_all(&directory).unwrap();
-        std::fs::write(directory.join(format!("{name}.png")), session.picture().await.unwrap()).unwrap();
+        std::fs::write(directory.join(format!("{name}.png")), session.screenshot().await.unwrap()).unwrap();
     }
 }
 
@@ -104,11 +104,11 @@ const VIEWS: [(&str, &str, &str); 10] = [
 async fn every_view_is_accessible() {
     let (fixture, driver, axe) = (seeded_console().await, Driver::start().await.unwrap(), axe().unwrap());
     let mut violations = Vec::new();
-    for (name, look) in [("light", DESKTOP), ("dark", Look { dark: true, ..DESKTOP }), ("phone", PHONE)] {
+    for (name, look) in [("light", DESKTOP), ("dark", SessionOptions { dark: true, ..DESKTOP }), ("phone", PHONE)] {
         let session = driver.open(look).await.unwrap();
         for (view, path, expected) in VIEWS {
-            session.go(&format!("{}{path}", fixture.base)).await.unwrap();
-            session.says(expected).await.unwrap();
+            session.navigate(&format!("{}{path}", fixture.base)).await.unwrap();
+            session.wait_for_text(expected).await.unwrap();
             let wide = session
                 .run("return document.documentElement.scrollWidth - document.documentElement.clientWidth")
                 .await
@@ -123,10 +123,10 @@ async fn every_view_is_accessible() {
     }
     assert!(violations.is_empty(), "{}", violations.join("\n"));
     // Every view also works without JavaScript.
-    let session = driver.open(Look { no_script: true, ..DESKTOP }).await.unwrap();
+    let session = driver.open(SessionOptions { no_script: true, ..DESKTOP }).await.unwrap();
     for (_, path, expected) in VIEWS {
-        session.go(&format!("{}{path}", fixture.base)).await.unwrap();
-        session.says(expected).await.unwrap();
+        session.navigate(&format!("{}{path}", fixture.base)).await.unwrap();
+        session.wait_for_text(expected).await.unwrap();
     }
     session.close().await.unwrap();
 }
@@ -136,14 +136,14 @@ async fn every_view_is_accessible() {
 async fn actions_update_live_and_forms_work() {
     let (fixture, driver) = (seeded_console().await, Driver::start().await.unwrap());
     let session = driver.open(DESKTOP).await.unwrap();
-    session.go(&format!("{}/acts", fixture.base)).await.unwrap();
-    session.says("Live: new actions appear automatically.").await.unwrap();
-    session.says("2 decisions: 1 done 2.0 KiB freed.").await.unwrap();
-    session.says("3 records in 1 file").await.unwrap();
+    session.navigate(&format!("{}/acts", fixture.base)).await.unwrap();
+    session.wait_for_text("Live: new actions appear automatically.").await.unwrap();
+    session.wait_for_text("2 decisions: 1 done 2.0 KiB freed.").await.unwrap();
+    session.wait_for_text("3 records in 1 file").await.unwrap();
     let hostile = "persistent://acme/week/<img src=x onerror=\"window.broken=1\">";
     fixture.journal.write(intent(hostile, "d1")).await.unwrap();
-    session.says(hostile).await.unwrap();
-    session.says("in progress").await.unwrap();
+    session.wait_for_text(hostile).await.unwrap();
+    session.wait_for_text("in progress").await.unwrap();
     fixture.journal.write(outcome(hostile, "d1")).await.unwrap();
     let rows = "return [...document.querySelectorAll('tbody[data-live] tr')].map((row) => row.innerText).filter((text) => text.includes('onerror'))";
     // The outcome updates the action's existing row.
@@ -152,38 +152,38 @@ async fn actions_update_live_and_forms_work() {
     assert!(shown.as_array().is_some_and(|rows| rows.len() == 1) && shown.to_string().contains("done"), "{shown}");
     assert_eq!(session.run("return window.broken ?? null").await.unwrap(), json!(null));
     // The plan and audit log summaries are updated too.
-    session.says("2 decisions: 2 done 4.0 KiB freed.").await.unwrap();
-    session.says("5 records in 1 file").await.unwrap();
+    session.wait_for_text("2 decisions: 2 done 4.0 KiB freed.").await.unwrap();
+    session.wait_for_text("5 records in 1 file").await.unwrap();
     session.click("form[action='/record/check'] button").await.unwrap();
-    session.says("The audit log was checked from its first record").await.unwrap();
+    session.wait_for_text("The audit log was checked from its first record").await.unwrap();
     // The review button submits the selection. Any other navigation would lose it, so the browser asks first.
-    session.go(&format!("{}/plan?acts=true", fixture.base)).await.unwrap();
+    session.navigate(&format!("{}/plan?acts=true", fixture.base)).await.unwrap();
     let leaves = "const leaving = new Event('beforeunload', {cancelable: true}); window.dispatchEvent(leaving); return leaving.defaultPrevented";
     assert_eq!(session.run(leaves).await.unwrap(), json!(false));
     let name = session.run("return document.querySelector('td.name a').innerText").await.unwrap();
     session.click("input[name=ticked]").await.unwrap();
     assert_eq!(session.run(leaves).await.unwrap(), json!(true));
     session.click("button[value='/plan/approve']").await.unwrap();
-    session.says("Excluded: 1").await.unwrap();
-    session.says(name.as_str().unwrap()).await.unwrap();
+    session.wait_for_text("Excluded: 1").await.unwrap();
+    session.wait_for_text(name.as_str().unwrap()).await.unwrap();
     // Protects the resource from its item page.
-    session.go(&format!("{}/plan/item/1", fixture.base)).await.unwrap();
+    session.navigate(&format!("{}/plan/item/1", fixture.base)).await.unwrap();
     session.click("form[action='/protect'] button").await.unwrap();
-    session.says("Protection added.").await.unwrap();
+    session.wait_for_text("Protection added.").await.unwrap();
     assert_eq!(fixture.activity.protections().await.unwrap().len(), 2);
     // An irreversible step needs confirmation, and cancelling has no effect.
-    session.go(&format!("{}/limits", fixture.base)).await.unwrap();
+    session.navigate(&format!("{}/limits", fixture.base)).await.unwrap();
     let confirm = "form[action='/scans/confirm'] button";
     session.click(confirm).await.unwrap();
-    assert!(session.answer(false).await.unwrap().contains("of this stopped scan?"));
+    assert!(session.answer_dialog(false).await.unwrap().contains("of this stopped scan?"));
     assert!(!fixture.record_kinds().contains(&RecordKind::Confirm));
     session.click(confirm).await.unwrap();
-    session.answer(true).await.unwrap();
-    session.says("Confirmed: the scan's decisions may now be executed.").await.unwrap();
+    session.answer_dialog(true).await.unwrap();
+    session.wait_for_text("Confirmed: the scan's decisions may now be executed.").await.unwrap();
     assert!(fixture.record_kinds().contains(&RecordKind::Confirm));
     // Keyboard navigation: the first tab stop is the link to the main content.
-    session.go(&fixture.base).await.unwrap();
-    session.keys("body", "\u{e004}\u{e007}").await.unwrap();
+    session.navigate(&fixture.base).await.unwrap();
+    session.send_keys("body", "\u{e004}\u{e007}").await.unwrap();
     assert_eq!(session.run("return location.hash").await.unwrap(), "#main");
     session.close().await.unwrap();
 }
@@ -195,18 +195,18 @@ async fn viewer_sees_no_action_buttons() {
     let (token, line) = new_token("bob", Grade::Viewer).unwrap();
     std::fs::write(file.path(), line).unwrap();
     let config = ConsoleConfig { tokens_file: Some(file.path().to_owned()), ..ConsoleConfig::default() };
-    let fixture = Fixture::with(config, Caps::default(), |_| Hands::None("it only looks".to_owned())).await;
+    let fixture = Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("it only looks".to_owned())).await;
     let driver = Driver::start().await.unwrap();
     let session = driver.open(DESKTOP).await.unwrap();
-    session.go(&format!("{}/plan", fixture.base)).await.unwrap();
-    session.says("Your token").await.unwrap();
-    session.keys("input[name=token]", "wrong\u{e007}").await.unwrap();
-    session.says("Unknown token.").await.unwrap();
-    session.keys("input[name=token]", &format!("{token}\u{e007}")).await.unwrap();
-    session.says("bob, viewer").await.unwrap();
-    session.says("Review and approve").await.unwrap();
+    session.navigate(&format!("{}/plan", fixture.base)).await.unwrap();
+    session.wait_for_text("Your token").await.unwrap();
+    session.send_keys("input[name=token]", "wrong\u{e007}").await.unwrap();
+    session.wait_for_text("Unknown token.").await.unwrap();
+    session.send_keys("input[name=token]", &format!("{token}\u{e007}")).await.unwrap();
+    session.wait_for_text("bob, viewer").await.unwrap();
+    session.wait_for_text("Review and approve").await.unwrap();
     for path in ["/", "/plan?acts=true", "/plan/item/1", "/plan/approve", "/limits", "/marks", "/dead"] {
-        session.go(&format!("{}{path}", fixture.base)).await.unwrap();
+        session.navigate(&format!("{}{path}", fixture.base)).await.unwrap();
         let forms = session
             .run("return [...document.querySelectorAll('form[method=post]')].map((form) => form.action)")
             .await
@@ -215,6 +215,6 @@ async fn viewer_sees_no_action_buttons() {
     }
     assert_eq!(session.run("return document.cookie").await.unwrap(), "");
     session.click("form[action='/logout'] button").await.unwrap();
-    session.says("Your token").await.unwrap();
+    session.wait_for_text("Your token").await.unwrap();
     session.close().await.unwrap();
 }

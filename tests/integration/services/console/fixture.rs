@@ -10,9 +10,9 @@ use tokio_util::task::TaskTracker;
 use trimtab::config::{Caps, Config, ConsoleConfig};
 use trimtab::http::{Served, listen, serve};
 use trimtab_bus::{BusOptions, InProcess, SqliteStore};
-use trimtab_console::{Access, Console, ConsoleParts, Hands};
+use trimtab_console::{Access, Console, ConsoleParts, PlanDispatcher};
 use trimtab_events::Scope;
-use trimtab_recovery_worker::Place;
+use trimtab_recovery_worker::ProgressStore;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Journal, Record, RecordKind};
 use trimtab_scanner::plan::Planner;
@@ -79,7 +79,7 @@ impl Response {
 impl Fixture {
     pub(crate) async fn start() -> Fixture {
         Fixture::with(ConsoleConfig::default(), Caps { max_share: 1.0, ..Caps::default() }, |_| {
-            Hands::None("this console only looks".to_owned())
+            PlanDispatcher::None("this console only looks".to_owned())
         })
         .await
     }
@@ -87,7 +87,7 @@ impl Fixture {
     pub(crate) async fn with(
         config: ConsoleConfig,
         caps: Caps,
-        hands: impl FnOnce(&Arc<InProcess>) -> Hands,
+        hands: impl FnOnce(&Arc<InProcess>) -> PlanDispatcher,
     ) -> Fixture {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let directory = tempfile::tempdir().unwrap();
@@ -123,7 +123,7 @@ impl Fixture {
             audit,
             scans: scans.clone(),
             activity: activity.clone(),
-            recoveries: Place::Folder(directory.path().join("recovery")),
+            recoveries: ProgressStore::Folder(directory.path().join("recovery")),
             bus: bus.clone(),
             journal: journal.clone(),
             hands: hands(&bus),

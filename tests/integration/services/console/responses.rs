@@ -222,7 +222,10 @@ async fn recheck_detects_tampering_with_records_already_read() {
     let whole = check(&fixture).await;
     assert_eq!((&whole["damaged"], &whole["checked_ms"]), (&Value::Null, &json!(super::fixture::NOW_MS)));
     let page = fixture.get("/acts?done=checked").await.body;
-    assert!(page.contains("verified intact at") && page.contains("The audit log was checked from its first record"), "{page}");
+    assert!(
+        page.contains("verified intact at") && page.contains("The audit log was checked from its first record"),
+        "{page}"
+    );
     fixture.tamper("\"freed_bytes\":7", "\"freed_bytes\":8");
     assert!(check(&fixture).await["damaged"].as_str().unwrap().contains("was changed"));
     assert!(fixture.get("/").await.body.contains("The audit log failed verification"));

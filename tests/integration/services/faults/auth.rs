@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 use trimtab_tests::zookeeper::{SASL_USER, ZooKeeperRig};
 
 use super::zookeeper::summarize_plan;
@@ -44,14 +44,14 @@ impl SecuredZooKeeper {
         path.display().to_string()
     }
 
-    fn plan(&self, address: &str, pulsar: &str) -> Ended {
+    fn plan(&self, address: &str, pulsar: &str) -> CommandOutput {
         let config = self.file("config.toml", &format!("[pulsar]\n{pulsar}\n"));
         let from = format!("zk://{address}");
         run(self.directory.path(), &["plan", "--output", "json", "--now", NOW, "--from", &from, "--config", &config])
     }
 }
 
-fn parse_plan(ended: &Ended) -> PlanSummary {
+fn parse_plan(ended: &CommandOutput) -> PlanSummary {
     summarize_plan(&serde_json::from_str(&ended.out).unwrap_or_else(|e| panic!("{e}: {ended:?}")))
 }
 

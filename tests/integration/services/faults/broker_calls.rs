@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use trimtab_tests::eventually;
-use trimtab_tests::trimtab::{begin, run};
+use trimtab_tests::trimtab::{run, spawn};
 use wiremock::{Request, Respond, ResponseTemplate};
 
 use super::fixture::{Fixture, LEDGERS, MockBrokers, TrimResponder};
@@ -125,7 +125,7 @@ fn trial(fixture: &Fixture, config: &str, group: usize, number: usize, fault: Op
     };
     let start = |url: &str| {
         let args = args(url);
-        begin(&state, &args.iter().map(String::as_str).collect::<Vec<_>>(), &[])
+        spawn(&state, &args.iter().map(String::as_str).collect::<Vec<_>>(), &[])
     };
 
     let broker = mocks.bare_broker();

@@ -2,7 +2,7 @@
 //! Brokers use their own clock, so only due data is deleted. Once the clock is corrected, later runs do the remaining
 //! work.
 
-use trimtab_scanner::once::{Judgement, Ran};
+use trimtab_scanner::once::{RunResult, RunStatus};
 use trimtab_simulation::cluster::DAY;
 
 use super::in_process::{
@@ -15,7 +15,7 @@ const SKEWS: [i64; 4] = [-DAY, DAY, 400 * DAY, -400 * DAY];
 
 fn points() -> Vec<InjectionPoint> {
     discover_points(async |process| {
-        assert_eq!(process.run().await.unwrap().judgement(), Judgement::Done);
+        assert_eq!(process.run().await.unwrap().status(), RunStatus::Done);
     })
 }
 
@@ -30,10 +30,10 @@ fn trial(mut fixture: Fixture, points: &Injector) {
         // Crashed.
         None => {}
         Some(Err(e)) => panic!("{e}"),
-        Some(Ok(Ran::Stopped { why, .. })) => assert!(why.contains("clock"), "{why}"),
+        Some(Ok(RunResult::Stopped { why, .. })) => assert!(why.contains("clock"), "{why}"),
         Some(Ok(ran)) => {
-            let Ran::Through { tally, .. } = &ran else { panic!("{ran:?}") };
-            let done = ran.judgement() == Judgement::Done;
+            let RunResult::Through { tally, .. } = &ran else { panic!("{ran:?}") };
+            let done = ran.status() == RunStatus::Done;
             assert!(!done || deleted == all_due() || tally.outcomes() < DUE.len() as u64, "{ran:?}");
             assert!(done || !tally.problems.is_empty(), "an unfinished run reports no cause: {ran:?}");
         }

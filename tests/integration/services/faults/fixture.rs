@@ -11,7 +11,7 @@ use trimtab_targets::pulsar::managed_ledger_info;
 use trimtab_tests::formats;
 use trimtab_tests::java::JavaClient;
 use trimtab_tests::pulsar::PulsarRig;
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 use wiremock::matchers::{any, method, path_regex};
 use wiremock::{Mock, MockServer, Request, Respond, ResponseTemplate};
 
@@ -28,7 +28,7 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Seeds topics under `tenant` with `Filler`. The first 5 of every 8 are due for a trim.
     pub(crate) fn new(tenant: &'static str, topics: usize) -> Fixture {
-        let rig = PulsarRig::builder().null_metadata().start().unwrap();
+        let rig = PulsarRig::builder().only_zookeeper().start().unwrap();
         let mut client = rig.client().unwrap();
         client.run(&format!("fill {tenant} {topics} {LEDGERS}")).unwrap();
         let client = Arc::new(Mutex::new(client));
@@ -199,7 +199,7 @@ impl MockBroker<'_> {
 /// The command's result and the audit records of an action on one topic.
 #[derive(Debug)]
 pub(crate) struct ActionResult {
-    pub(crate) ended: Ended,
+    pub(crate) ended: CommandOutput,
     pub(crate) intents: usize,
     pub(crate) outcome: Value,
 }

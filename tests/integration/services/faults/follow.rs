@@ -19,7 +19,7 @@ use trimtab_scanner::ScannerParts;
 use trimtab_scanner::follow::{FollowState, Follower, FollowerParts};
 use trimtab_scanner::triggers::Triggers;
 use trimtab_targets::pulsar::{PulsarInventory, Settings};
-use trimtab_targets::{Connection, Inventory, Pace, Zk, ZkOptions};
+use trimtab_targets::{Connection, Inventory, RateLimiter, Zk, ZkOptions};
 use trimtab_tests::eventually;
 use trimtab_tests::formats::Proto;
 use trimtab_tests::now_ms;
@@ -66,7 +66,7 @@ pub(crate) struct WorkerSet {
 async fn connect_inventory(address: &str) -> Arc<dyn Inventory> {
     let connection = Connection::parse(&format!("zk://{address}")).unwrap();
     let options = ZkOptions { session_timeout: Duration::from_secs(4), ..ZkOptions::default() };
-    let zk = Zk::connect(connection, options, Arc::new(Pace::new(0.0).unwrap())).await.unwrap();
+    let zk = Zk::connect(connection, options, Arc::new(RateLimiter::new(0.0).unwrap())).await.unwrap();
     Arc::new(PulsarInventory::new(zk, Settings::default(), None))
 }
 

@@ -24,10 +24,10 @@ use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Journal, RecordKind};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Publisher, Worker};
 use trimtab_scanner::Scanner;
 use trimtab_scanner::ScannerParts;
-use trimtab_scanner::once::{Judgement, Once, Ran};
+use trimtab_scanner::once::{RunResult, RunStatus, SingleRun};
 use trimtab_scanner::plan::Planning;
 use trimtab_scanner::triggers::Triggers;
 use trimtab_simulation::cluster::MINUTE;
@@ -225,7 +225,7 @@ impl<'a> Process<'a> {
         let clock = Clock::from_fn(move || now_ms() + skew_ms + steps.stepped_ms());
         let path = fixture.journal();
         let faulty = |file| Box::new(FaultyDisk { file, points: points.clone() }) as Box<dyn journal::Disk>;
-        let journal = Arc::new(open_when_unlocked(|| Journal::open_through(&path, clock.clone(), faulty)));
+        let journal = Arc::new(open_when_unlocked(|| Journal::open_with_disk(&path, clock.clone(), faulty)));
         let state = fixture.directory.path().join("state.db");
         let store = Arc::new(open_when_unlocked(|| SqliteStore::open_with_clock(&state, now_ms)));
         let store: Arc<dyn Store> = Arc::new(FaultyStore { store, points: points.clone() });
@@ -280,7 +280,7 @@ impl<'a> Process<'a> {
     }
 
     /// Equivalent to `run --apply`.
-    pub(crate) async fn run(&self) -> Result<Ran, Failure> {
+    pub(crate) async fn run(&self) -> Result<RunResult, Failure> {
         let scanner = Scanner::new(ScannerParts {
             target: TARGET.to_owned(),
             cluster: TARGET.to_owned(),
@@ -300,10 +300,10 @@ impl<'a> Process<'a> {
         let decider =
             Decider::new(policy(), self.fixture.key("decider"), self.clock.clone(), "one", self.metrics.clone());
         self.start(decider, 4);
-        executor.close_open_intents(&Out::new(self.bus.clone())).await?;
+        executor.close_open_intents(&Publisher::new(self.bus.clone())).await?;
         self.start(executor, CONCURRENCY);
         self.start(audit.map_err(Failure::from)?, 4);
-        let once = Once {
+        let once = SingleRun {
             bus: self.bus.clone(),
             scans: self.scans.clone(),
             triggers: Triggers::new(self.bus.clone(), TARGET, self.clock.clone(), "one"),
@@ -315,11 +315,11 @@ impl<'a> Process<'a> {
     /// Equivalent to `apply`.
     pub(crate) async fn apply(&self, decisions: &[Decision]) -> Vec<Result<Outcome, Failure>> {
         let executor = self.executor(ExecutionMode::Apply, self.clock.clone());
-        let out = Out::new(self.bus.clone());
+        let out = Publisher::new(self.bus.clone());
         if let Err(e) = executor.close_open_intents(&out).await {
             return vec![Err(e)];
         }
-        let carried = decisions.iter().map(|decision| executor.carry_out(decision, &out));
+        let carried = decisions.iter().map(|decision| executor.execute(decision, &out));
         stream::iter(carried).buffered(CONCURRENCY).collect().await
     }
 
@@ -329,13 +329,13 @@ impl<'a> Process<'a> {
         let mut event = Event::new(id, "/trimtab/decider/one", TARGET, at, Trace::default(), decision.clone()).unwrap();
         self.fixture.key("decider").sign(&mut event).unwrap();
         let body = event.body().unwrap();
-        self.executor(ExecutionMode::Apply, clock).handle(&event, body, &Out::new(self.bus.clone())).await
+        self.executor(ExecutionMode::Apply, clock).handle(&event, body, &Publisher::new(self.bus.clone())).await
     }
 
     /// Equivalent to `plan`.
     pub(crate) async fn plan(
         &self,
-    ) -> Result<(Vec<PlanItem>, trimtab_scanner::plan::Planned), trimtab_targets::TargetError> {
+    ) -> Result<(Vec<PlanItem>, trimtab_scanner::plan::PlanSummary), trimtab_targets::TargetError> {
         let policy = policy();
         let planning = Planning {
             sightings: None,
@@ -496,7 +496,7 @@ pub(crate) fn assert_recovery(fixture: &Fixture, before: &LedgerIds, left_open: 
             })
             .unwrap();
         let ran = ran.unwrap_or_else(|e| panic!("recovery run {number} failed: {e}"));
-        if ran.judgement() == Judgement::Done {
+        if ran.status() == RunStatus::Done {
             break (dead, revisits);
         }
         assert!(number < tries, "recovery run {number} is incomplete: {ran:?}");
@@ -525,7 +525,7 @@ pub(crate) fn assert_recovery(fixture: &Fixture, before: &LedgerIds, left_open: 
     let advance = Duration::from_millis(u64::try_from((SHORT_RETENTION + 1) * MINUTE).unwrap());
     *fixture.clock.lock().unwrap() += advance;
     let ran = fixture.process(&Injector::default(), async |process| process.run().await).unwrap().unwrap();
-    assert_eq!(ran.judgement(), Judgement::Done, "the second visit: {ran:?}");
+    assert_eq!(ran.status(), RunStatus::Done, "the second visit: {ran:?}");
     assert_invariants(fixture);
     let deleted = deleted_counts(before, &fixture.cluster.filled());
     assert!(

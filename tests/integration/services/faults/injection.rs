@@ -194,7 +194,7 @@ impl FaultyBus {
 
 impl Bus for FaultyBus {
     fn publish<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, Result<Published, BusError>> {
-        let label = format!("bus.publish.{}", trimtab_runtime::worker::short(&event.kind));
+        let label = format!("bus.publish.{}", trimtab_runtime::worker::short_event_type(&event.kind));
         Box::pin(self.call(label, self.bus.publish(event)))
     }
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt};
 use trimtab_events::{PlanItem, ScanRef, Scope, Verdict};
 use trimtab_policy::{Policy, PolicyConfig};
-use trimtab_scanner::plan::{Planned, Planning};
+use trimtab_scanner::plan::{PlanSummary, Planning};
 use trimtab_targets::pulsar::{PulsarInventory, Settings};
 
-use trimtab_targets::{Connection, Inventory, Pace, TargetError, Zk, ZkOptions};
+use trimtab_targets::{Connection, Inventory, RateLimiter, TargetError, Zk, ZkOptions};
 use trimtab_tests::trimtab::run;
-use trimtab_tests::zk_liar::{Call, Lie, ZkLiar};
+use trimtab_tests::zk_fault_proxy::{Call, ZkFault, ZkFaultProxy};
 use trimtab_tests::zk_proxy::Op;
 
 use super::fixture::{Fixture, MockBrokers, TrimResponder};
@@ -27,14 +27,14 @@ const SESSION_EXPIRED: i32 = -112;
 type Items = BTreeMap<String, (Verdict, Vec<i64>)>;
 
 /// Plans in this process, because many plans run concurrently.
-async fn plan(address: &str) -> Result<(Items, Planned), TargetError> {
+async fn plan(address: &str) -> Result<(Items, PlanSummary), TargetError> {
     let connection = Connection::parse(&format!("zk://{address}"))?;
     let options = ZkOptions {
         request_timeout: Duration::from_secs(2),
         connect_timeout: Duration::from_secs(8),
         ..ZkOptions::default()
     };
-    let pace = Arc::new(Pace::new(0.0).unwrap());
+    let pace = Arc::new(RateLimiter::new(0.0).unwrap());
     let zk = Zk::connect(connection, options, pace).await?;
     let inventory = PulsarInventory::new(zk, Settings::default(), None);
     inventory.identity().await?;
@@ -64,22 +64,28 @@ fn actionable(items: &Items) -> Items {
 fn plan_handles_a_fault_in_any_request() {
     let fixture = Fixture::new("faults", 12);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let liar = ZkLiar::start(&fixture.rig.zk(), |_| None).unwrap();
+    let liar = ZkFaultProxy::start(&fixture.rig.zk(), |_| None).unwrap();
     let (baseline, planned) = runtime.block_on(plan(liar.address())).unwrap();
     assert!(planned.report.complete && actionable(&baseline).len() > 5, "{baseline:?}");
     let calls = liar.calls();
     assert!(calls > 30, "{calls}");
 
     // Transient faults are retried. Other faults exclude the affected resources, and the plan reports that.
-    let transient = [Lie::CutBefore, Lie::CutAfter, Lie::Silent, Lie::Error(SYSTEM_ERROR), Lie::Error(SESSION_EXPIRED)];
-    let all: Vec<(u64, Lie)> = (0..calls)
-        .flat_map(|number| transient.iter().chain(&[Lie::Error(NO_AUTH)]).map(move |lie| (number, *lie)))
+    let transient = [
+        ZkFault::CutBefore,
+        ZkFault::CutAfter,
+        ZkFault::Silent,
+        ZkFault::Error(SYSTEM_ERROR),
+        ZkFault::Error(SESSION_EXPIRED),
+    ];
+    let all: Vec<(u64, ZkFault)> = (0..calls)
+        .flat_map(|number| transient.iter().chain(&[ZkFault::Error(NO_AUTH)]).map(move |lie| (number, *lie)))
         .collect();
     let target = fixture.rig.zk();
-    let trial = |(number, lie): (u64, Lie)| {
+    let trial = |(number, lie): (u64, ZkFault)| {
         let target = target.clone();
         async move {
-            let liar = ZkLiar::start(&target, move |call: &Call| (call.number == number).then_some(lie)).unwrap();
+            let liar = ZkFaultProxy::start(&target, move |call: &Call| (call.number == number).then_some(lie)).unwrap();
             (number, lie, plan(liar.address()).await)
         }
     };
@@ -99,7 +105,7 @@ fn plan_handles_a_fault_in_any_request() {
                 let description = format!("{number} {lie:?}: complete {known}, {items:?}, {:?}", planned.problems);
                 let acceptable = match (known, *lie) {
                     (true, _) => *items == baseline,
-                    (false, Lie::Error(NO_AUTH)) => {
+                    (false, ZkFault::Error(NO_AUTH)) => {
                         let reported = !planned.problems.is_empty() || planned.report.unknown > 0;
                         reported && actionable(items).iter().all(|(subject, item)| baseline.get(subject) == Some(item))
                     }
@@ -130,32 +136,32 @@ fn node_missing_from_listing_is_not_treated_as_deleted() {
     let topics = "/managed-ledgers/faults/n0000/persistent";
     let cursors = fixture.node(5);
     let cursor = format!("{cursors}/s");
-    let names = |first, true_count| Lie::Names { first, true_count };
+    let names = |first, true_count| ZkFault::Names { first, true_count };
     // The path, the operation, the injected response, and whether the plan is still complete.
-    let cases: Vec<(&str, Op, Lie, bool)> = vec![
+    let cases: Vec<(&str, Op, ZkFault, bool)> = vec![
         (topics, Op::GetChildren2, names(0, true), false),
         (topics, Op::GetChildren2, names(7, true), false),
         // A listing that matches its child count looks correct. It can only make the plan smaller.
         (topics, Op::GetChildren2, names(0, false), true),
         (topics, Op::GetChildren2, names(7, false), true),
-        (topics, Op::GetChildren2, Lie::Error(NO_NODE), true),
+        (topics, Op::GetChildren2, ZkFault::Error(NO_NODE), true),
         ("/managed-ledgers/faults", Op::GetChildren2, names(0, false), true),
         // A cursor that is not listed, or is listed but cannot be found, still holds its topic.
         (&cursors, Op::GetChildren2, names(0, true), false),
         // This listing matches its child count, but is older than the node that was read before it.
         (&cursors, Op::GetChildren2, names(0, false), false),
-        (&cursors, Op::GetChildren2, Lie::Error(NO_NODE), true),
-        (&cursor, Op::GetData, Lie::Error(NO_NODE), true),
-        (&cursor, Op::GetData, Lie::Error(NO_AUTH), false),
+        (&cursors, Op::GetChildren2, ZkFault::Error(NO_NODE), true),
+        (&cursor, Op::GetData, ZkFault::Error(NO_NODE), true),
+        (&cursor, Op::GetData, ZkFault::Error(NO_AUTH), false),
         // A missing or unreadable parent.
-        ("/admin/policies/faults/n0000", Op::GetData, Lie::Error(NO_NODE), true),
-        ("/admin/policies/faults/n0000", Op::GetData, Lie::Error(NO_AUTH), false),
-        (&cursors, Op::GetData, Lie::Error(NO_NODE), true),
+        ("/admin/policies/faults/n0000", Op::GetData, ZkFault::Error(NO_NODE), true),
+        ("/admin/policies/faults/n0000", Op::GetData, ZkFault::Error(NO_AUTH), false),
+        (&cursors, Op::GetData, ZkFault::Error(NO_NODE), true),
     ];
     for (path, op, lie, complete) in cases {
         let wanted = path.to_owned();
         let decide = move |call: &Call| (call.op == op && call.path == wanted).then_some(lie);
-        let liar = ZkLiar::start(&fixture.rig.zk(), decide).unwrap();
+        let liar = ZkFaultProxy::start(&fixture.rig.zk(), decide).unwrap();
         let (items, planned) = runtime.block_on(plan(liar.address())).unwrap_or_else(|e| panic!("{path} {lie:?}: {e}"));
         let more: Vec<_> =
             actionable(&items).into_iter().filter(|(name, item)| baseline.get(name) != Some(item)).collect();
@@ -175,10 +181,10 @@ fn hidden_cursor_prevents_action() {
     let broker = mocks.broker(TrimResponder::new(&fixture));
     let hidden = fixture.node(5);
     let hide = move |call: &Call| {
-        let lie = Lie::Names { first: 0, true_count: false };
+        let lie = ZkFault::Names { first: 0, true_count: false };
         (call.op == Op::GetChildren2 && call.path == hidden).then_some(lie)
     };
-    let liar = ZkLiar::start(&fixture.rig.zk(), hide).unwrap();
+    let liar = ZkFaultProxy::start(&fixture.rig.zk(), hide).unwrap();
     let (from, url, topic) = (format!("zk://{}", liar.address()), broker.url(), fixture.topic(5));
     let args = ["run", "--apply", "--from", &from, "--admin", &url, "--topic", &topic];
     let _ = run(&fixture.state("hidden"), &args).exits(4);
@@ -197,12 +203,12 @@ fn apparent_cluster_shrink_stops_the_run() {
     let config = fixture.file("keep.toml", "protect = [\"**\"]\n");
     let topics = "/managed-ledgers/faults/n0000/persistent";
     let cases = [
-        (topics, Lie::Names { first: 0, true_count: false }),
-        (topics, Lie::Names { first: 300, true_count: false }),
-        (topics, Lie::Error(NO_NODE)),
-        ("/managed-ledgers/faults", Lie::Names { first: 1, true_count: false }),
-        ("/managed-ledgers/faults", Lie::Names { first: 0, true_count: false }),
-        ("/managed-ledgers", Lie::Names { first: 0, true_count: false }),
+        (topics, ZkFault::Names { first: 0, true_count: false }),
+        (topics, ZkFault::Names { first: 300, true_count: false }),
+        (topics, ZkFault::Error(NO_NODE)),
+        ("/managed-ledgers/faults", ZkFault::Names { first: 1, true_count: false }),
+        ("/managed-ledgers/faults", ZkFault::Names { first: 0, true_count: false }),
+        ("/managed-ledgers", ZkFault::Names { first: 0, true_count: false }),
     ];
     for (number, (path, lie)) in cases.into_iter().enumerate() {
         let state = fixture.state(&format!("shrunk-{number}"));
@@ -214,7 +220,7 @@ fn apparent_cluster_shrink_stops_the_run() {
         };
         let _ = scan(&fixture.rig.zk(), &[]).exits(0);
         let decide = move |call: &Call| (call.op == Op::GetChildren2 && call.path == path).then_some(lie);
-        let liar = ZkLiar::start(&fixture.rig.zk(), decide).unwrap();
+        let liar = ZkFaultProxy::start(&fixture.rig.zk(), decide).unwrap();
         let ended = scan(liar.address(), &[]).exits(3);
         assert!(ended.err.contains("max_shrink") && ended.err.contains("stopped before the first action"), "{ended:?}");
         // A correct listing is compared with the last accepted scan.

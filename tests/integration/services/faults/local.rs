@@ -9,7 +9,7 @@ use serde_json::Value;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_tests::eventually;
-use trimtab_tests::trimtab::{begin, binary, run};
+use trimtab_tests::trimtab::{binary, run, spawn};
 
 use super::fixture::{Fixture, LEDGERS, MockBrokers, TrimResponder};
 
@@ -104,7 +104,7 @@ fn second_instance_on_same_state_directory_is_refused() {
     let (from, url) = (fixture.metadata_url(), broker.url());
     let state = fixture.state("shared");
     let source = ["--from", &from, "--admin", &url];
-    let first = begin(&state, &[&["run", "--apply", "--every", "1h"], &source[..]].concat(), &[]);
+    let first = spawn(&state, &[&["run", "--apply", "--every", "1h"], &source[..]].concat(), &[]);
     eventually!("the audit log exists", state.join("audit/executor.jsonl"), |log| log.exists());
     for command in [&["run", "--apply"][..], &["run", "--apply", "--every", "1h"]] {
         let second = run(&state, &[command, &source[..]].concat()).exits(1);
@@ -132,7 +132,7 @@ fn interrupted_scan_does_not_block_next_run() {
         let state = fixture.state(name);
         // 1 operation per second keeps the scan running for long enough.
         let slow = [&["run", "--apply", "--metadata-rate", "1"], &source[..]].concat();
-        let first = begin(&state, &slow, &[]);
+        let first = spawn(&state, &slow, &[]);
         let leads = || {
             let written = std::fs::read(state.join("state.db-wal")).unwrap_or_default();
             String::from_utf8_lossy(&written).contains("leader/pulsar")
@@ -140,9 +140,9 @@ fn interrupted_scan_does_not_block_next_run() {
         eventually!("the scan has a leader", leads(), |stored| *stored);
         kill_process(Pid::from_raw(i32::try_from(first.pid()).unwrap()).unwrap(), signal).unwrap();
         let _ = first.wait();
-        let mut second = begin(&state, &[&["run", "--apply", "--metadata-rate", "0"], &source[..]].concat(), &[]);
+        let mut second = spawn(&state, &[&["run", "--apply", "--metadata-rate", "0"], &source[..]].concat(), &[]);
         // Much shorter than the leader's heartbeat timeout.
-        eventually!("the next run ends", second.runs(), |running| !running, within = Duration::from_secs(60));
+        eventually!("the next run ends", second.is_running(), |running| !running, within = Duration::from_secs(60));
         let second = second.wait().exits(0);
         assert_eq!(
             second.out.contains("no action was needed"),
@@ -156,7 +156,7 @@ fn interrupted_scan_does_not_block_next_run() {
 fn plan_reports_unusable_temporary_directory() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = concat!(env!("CARGO_MANIFEST_DIR"), "/data/pulsar/metadata-small.jsonl.gz");
-    let ended = begin(directory.path(), &["plan", "--snapshot", snapshot], &[("TMPDIR", "/nowhere")]).wait().exits(1);
+    let ended = spawn(directory.path(), &["plan", "--snapshot", snapshot], &[("TMPDIR", "/nowhere")]).wait().exits(1);
     assert!(ended.err.contains("in /nowhere") && ended.err.contains("set TMPDIR"), "{ended:?}");
 }
 

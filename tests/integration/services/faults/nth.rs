@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use trimtab_events::{Decision, PlanItem, Status};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::RecordKind;
-use trimtab_scanner::once::{Judgement, Ran};
+use trimtab_scanner::once::{RunResult, RunStatus};
 
 use super::in_process::{
     CONCURRENCY, DUE, Fixture, all_due, assert_invariants, assert_only_due_deleted, assert_recovery, deleted_counts,
@@ -32,7 +32,7 @@ fn lost_budget(point: &InjectionPoint, mode: Mode) -> u64 {
 fn run_recovers_from_a_fault_in_any_call() {
     let points = discover_points(async |process| {
         let ran = process.run().await.unwrap();
-        assert_eq!(ran.judgement(), Judgement::Done, "{ran:?}");
+        assert_eq!(ran.status(), RunStatus::Done, "{ran:?}");
     });
     run_trials(&points, &Mode::ALL, &[false, true], |point, mode, keeps_bus| {
         let fixture = Fixture::with_spare_budget(keeps_bus, lost_budget(point, mode));
@@ -46,11 +46,11 @@ fn run_recovers_from_a_fault_in_any_call() {
             None => assert!(mode.crashes(), "the process crashed without an injected crash"),
             Some(Err(e)) => assert!(e.to_string().len() > 20, "{e}"),
             Some(Ok(ran)) => {
-                let Ran::Through { gate, tally, .. } = &ran else { panic!("{ran:?}") };
+                let RunResult::Through { gate, tally, .. } = &ran else { panic!("{ran:?}") };
                 assert!(tally.outcomes() <= gate.proposed.acts, "counted twice: {tally:?}");
                 let problems = tally.problems.join("; ");
-                match ran.judgement() {
-                    Judgement::Done => assert_eq!(deleted, all_due(), "the run reported success: {tally:?}"),
+                match ran.status() {
+                    RunStatus::Done => assert_eq!(deleted, all_due(), "the run reported success: {tally:?}"),
                     _ => assert!(
                         gate.incomplete || !problems.is_empty() || tally.outcomes() < gate.proposed.acts,
                         "an unfinished run reports no cause: {ran:?}"

@@ -5,7 +5,7 @@ use std::path::Path;
 use rustix::process::{Pid, Signal, kill_process};
 use trimtab_tests::cache;
 use trimtab_tests::eventually;
-use trimtab_tests::trimtab::{Running, begin};
+use trimtab_tests::trimtab::{Running, spawn};
 
 use super::fixture::{Fixture, MockBrokers, TrimResponder};
 
@@ -59,7 +59,7 @@ fn a_spawned_nats_server_ends_with_its_process() {
     let state = fixture.state("spawned");
 
     // A single run over JetStream leaves only the server's directory behind.
-    let ended = begin(&state, &args, &env).wait().exits(0);
+    let ended = spawn(&state, &args, &env).wait().exits(0);
     assert!(ended.out.contains("; deleted ") && server(&state).is_none(), "{ended:?}");
     assert!(state.join("nats/store").is_dir() && !state.join("state.db").exists());
     let conf = std::fs::read_to_string(state.join("nats/server.conf")).unwrap();
@@ -67,7 +67,7 @@ fn a_spawned_nats_server_ends_with_its_process() {
 
     // After SIGKILL the server also stops, and its directory remains usable.
     for round in 0..3 {
-        let mut running = begin(&state, &serving, &env);
+        let mut running = spawn(&state, &serving, &env);
         eventually!("a server listens", server(&state), |pid| pid
             .is_some_and(|pid| !listening_addresses(pid).is_empty()));
         let pid = server(&state).unwrap();
@@ -78,24 +78,24 @@ fn a_spawned_nats_server_ends_with_its_process() {
             // Round 0 kills trimtab after startup; the other rounds can kill it earlier.
             eventually!("the audit log exists", state.join("audit/executor.jsonl"), |log| log.exists());
         }
-        assert!(running.runs());
+        assert!(running.is_running());
         signal(&running, Signal::KILL);
         let _ = running.wait();
         // A process that starts immediately waits for the previous server to stop.
         if round == 1 {
-            let ended = begin(&state, &args, &env).wait();
+            let ended = spawn(&state, &args, &env).wait();
             assert_eq!(ended.code, 0, "{ended:?}");
         }
         eventually!("the server has ended", server(&state), |pid| pid.is_none());
     }
 
     // A second process on the same directory is refused, and the first keeps its server. Ctrl-C reaches only trimtab.
-    let mut running = begin(&state, &serving, &env);
+    let mut running = spawn(&state, &serving, &env);
     eventually!("a server runs", server(&state), |pid| pid.is_some());
     let pid = server(&state);
-    let second = begin(&state, &args, &env).wait().exits(1);
+    let second = spawn(&state, &args, &env).wait().exits(1);
     assert!(second.err.contains("another trimtab uses this state directory"), "{second:?}");
-    assert!(running.runs() && server(&state) == pid);
+    assert!(running.is_running() && server(&state) == pid);
     let group = rustix::process::getpgid(Pid::from_raw(i32::try_from(pid.unwrap()).unwrap())).unwrap();
     assert_ne!(group, rustix::process::getpgid(Pid::from_raw(i32::try_from(running.pid()).unwrap())).unwrap());
     signal(&running, Signal::INT);
@@ -103,7 +103,7 @@ fn a_spawned_nats_server_ends_with_its_process() {
     assert!(!ended.err.contains("Connection refused") && server(&state).is_none(), "{ended:?}");
 
     // The error explains a missing nats-server.
-    let running = begin(&fixture.state("empty-path"), &args, &[("PATH", "/usr/bin:/bin")]);
+    let running = spawn(&fixture.state("empty-path"), &args, &[("PATH", "/usr/bin:/bin")]);
     let ended = running.wait();
     assert!(ended.code == 1 && ended.err.contains("needs a nats-server on the PATH"), "{ended:?}");
 }

@@ -12,7 +12,7 @@ use trimtab_bus::{Bus, BusOptions, InProcess, Role};
 use trimtab_events::{Body, Event, Scope, Trigger};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::Metrics;
-use trimtab_runtime::worker::{Failure, LoopOptions, Out, Worker, run};
+use trimtab_runtime::worker::{Failure, LoopOptions, Publisher, Worker, run};
 use trimtab_scanner::triggers::Triggers;
 
 /// Signals that its handler has started, and never finishes.
@@ -23,7 +23,7 @@ impl Worker for HangingWorker {
         Role::Scanner
     }
 
-    fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         self.0.notify_one();
         Box::pin(std::future::pending())
     }
@@ -62,12 +62,12 @@ impl Worker for UnreadyWorker {
         Role::Scanner
     }
 
-    fn ready<'a>(&'a self, _: &'a Out) -> BoxFuture<'a, bool> {
+    fn ready<'a>(&'a self, _: &'a Publisher) -> BoxFuture<'a, bool> {
         self.polls.fetch_add(1, Ordering::Relaxed);
         Box::pin(std::future::ready(self.ready.load(Ordering::Relaxed)))
     }
 
-    fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         self.started.fetch_add(1, Ordering::Relaxed);
         Box::pin(std::future::pending())
     }

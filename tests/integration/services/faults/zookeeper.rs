@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use trimtab_tests::eventually;
-use trimtab_tests::trimtab::{Ended, SHORT_TIMERS, begin, run};
+use trimtab_tests::trimtab::{CommandOutput, SHORT_TIMERS, run, spawn};
 use trimtab_tests::zk_proxy::{Op, ZkProxy};
 
 use super::fixture::{Fixture, MockBrokers, TrimResponder};
@@ -18,7 +18,7 @@ pub(crate) fn summarize_plan(plan: &Value) -> (BTreeMap<String, Value>, Value) {
     (items.map(|item| (item["subject"].as_str().unwrap().to_owned(), of(item))).collect(), plan["totals"].clone())
 }
 
-fn plan(fixture: &Fixture, from: &str, more: &[&str]) -> Ended {
+fn plan(fixture: &Fixture, from: &str, more: &[&str]) -> CommandOutput {
     let args = [&["plan", "--output", "json", "--from", from, "--metadata-rate", "0"][..], more].concat();
     run(fixture.directory.path(), &args)
 }
@@ -48,7 +48,7 @@ fn unreachable_server_is_named_in_the_error() {
 /// Scans all topics with `--max-acts 0`, and returns the scan report from the audit log.
 fn run_scan(state: &Path, from: &str, rate: &str, env: &[(&str, &str)], during: impl FnOnce()) -> Value {
     let args = ["run", "--apply", "--from", from, "--metadata-rate", rate, "--max-acts", "0"];
-    let running = begin(state, &args, env);
+    let running = spawn(state, &args, env);
     during();
     let ended = running.wait().exits(3);
     assert!(ended.err.contains("max_acts"), "{ended:?}");
@@ -117,7 +117,7 @@ fn plan_is_unchanged_by_connection_loss() {
     let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let from = format!("zk://{}", proxy.address());
     let args = ["plan", "--output", "json", "--from", &from, "--metadata-rate", "2000"];
-    let running = begin(fixture.directory.path(), &args, &[]);
+    let running = spawn(fixture.directory.path(), &args, &[]);
     eventually!("the scan is running", proxy.record().counts().get(&Op::GetData).copied().unwrap_or(0), |count| *count
         > 2_500);
     proxy.proxy().cut();
@@ -133,7 +133,7 @@ fn lasting_outage_makes_plan_incomplete_and_names_namespaces() {
     let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let from = format!("zk://{}", proxy.address());
     let args = ["plan", "--output", "json", "--from", &from, "--metadata-rate", "1000"];
-    let running = begin(fixture.directory.path(), &args, SHORT_TIMERS);
+    let running = spawn(fixture.directory.path(), &args, SHORT_TIMERS);
     eventually!("the scan is running", proxy.record().counts().get(&Op::GetData).copied().unwrap_or(0), |count| *count
         > 300);
     proxy.proxy().cut();
@@ -151,7 +151,7 @@ fn topics_deleted_between_listing_and_reading_are_ignored() {
     let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let from = format!("zk://{}", proxy.address());
     let args = ["plan", "--output", "json", "--from", &from, "--metadata-rate", "40"];
-    let running = begin(fixture.directory.path(), &args, &[]);
+    let running = spawn(fixture.directory.path(), &args, &[]);
     let topics = "/managed-ledgers/faults/n0000/persistent";
     let listed = |request: &trimtab_tests::zk_proxy::Request| request.paths.iter().any(|path| path == topics);
     eventually!("the topics are listed", proxy.record().requests(), |requests| requests.iter().any(listed));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use trimtab_runtime::metrics::{ALL, Declared, Kind, Values, table};
+use trimtab_runtime::metrics::{ALL, Declaration, Kind, Values, table};
 
 mod served;
 
@@ -74,9 +74,9 @@ fn expressions() -> Vec<(String, String)> {
 }
 
 /// The metric that a series of this name belongs to.
-fn metric_of(series: &str) -> Option<&'static Declared> {
+fn metric_of(series: &str) -> Option<&'static Declaration> {
     ALL.iter().copied().find(|metric| {
-        let name = metric.exposed();
+        let name = metric.prometheus_name();
         match metric.kind {
             Kind::Histogram => ["_bucket", "_sum", "_count"].iter().any(|part| series == format!("{name}{part}")),
             _ => series == name,

@@ -3,13 +3,13 @@
 use serde_json::Value;
 use trimtab_bus::conformance::event;
 use trimtab_bus::{Bus, Role};
-use trimtab_tests::book::{Scenario, commands_for, quickstart};
-use trimtab_tests::trimtab::{Ended, run};
-use trimtab_tests::typist::Typist;
+use trimtab_tests::doc_commands::{Scenario, commands_for, quickstart};
+use trimtab_tests::doc_runner::DocCommandRunner;
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 use super::Fixture;
 
-fn find_check(ended: &Ended, what: &str) -> Value {
+fn find_check(ended: &CommandOutput, what: &str) -> Value {
     let mut lines = ended.out.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
     let found = lines.find(|line| line["what"] == what);
     found.unwrap_or_else(|| panic!("nothing about {what}: {ended:?}"))
@@ -56,14 +56,14 @@ fn doctor_reports_missing_streams_with_advice() {
 fn documented_nats_commands_run() {
     let fixture = Fixture::new();
     let url = fixture.nats.url();
-    let mut typist = Typist::new(fixture.state()).fill("nats://HOST:4222", &url);
+    let mut typist = DocCommandRunner::new(fixture.state()).substitute("nats://HOST:4222", &url);
     for section in ["Many workers", "NATS JetStream"] {
-        typist.types(&quickstart(section));
+        typist.run_all(&quickstart(section));
     }
     let made = |name: &str| fixture.state().join(name).exists();
     // Nothing is configured, so `doctor` exits with 1.
     for page in commands_for(Scenario::Installing) {
-        Typist::new(fixture.state()).allow(&[1]).types(&page);
+        DocCommandRunner::new(fixture.state()).allow(&[1]).run_all(&page);
     }
     assert!(made("trimtab.1") && made("trimtab.toml"));
 }

@@ -269,7 +269,8 @@ impl Deployment {
         operator.publish("$SRV.COPY", bytes.clone().into()).await.expect("sent");
         eventually!(async "the copy is stored", self.messages("COPY").await, |count| *count > 0);
         let before = place(&self.admin, "$JS.API.DIRECT.GET.COPY", br#"{"seq":1}"#.to_vec()).await;
-        self.expect_dead_letter(before, role, "a copy by DIRECT.GET", Some(&bytes), "a copy read from stream COPY").await;
+        self.expect_dead_letter(before, role, "a copy by DIRECT.GET", Some(&bytes), "a copy read from stream COPY")
+            .await;
         let republish = json!({ "src": "$SRV.AGAIN", "dest": subject });
         let again = json!({ "name": "AGAIN", "subjects": ["$SRV.AGAIN"], "republish": republish, "storage": "file" });
         let _ = api(&self.admin, "STREAM.CREATE.AGAIN", &again).await;

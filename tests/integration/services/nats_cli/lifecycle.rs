@@ -235,7 +235,7 @@ async fn check_graceful_shutdown(pipeline: &mut Pipeline) {
     let mut last_response = None;
     let mut probe = || {
         last_response = pipeline.get("executor", "/readyz").or(last_response.take());
-        ending.runs().then(|| ending.tail())
+        ending.is_running().then(|| ending.tail())
     };
     eventually!(async "the executor exits", probe(), |log| log.is_none());
     let (status, body) = last_response.expect("the executor answers probes while it finishes the action");
@@ -274,7 +274,7 @@ fn systemd_is_notified_of_readiness_and_liveness() {
     // The watchdog is notified at half this interval.
     let env = [("NOTIFY_SOCKET", address.as_str()), ("WATCHDOG_USEC", "200000")];
     let args = ["decider", "--nats", &url, "--seed-file", &seed, "--http", &port.address()];
-    let running = trimtab_tests::trimtab::begin(fixture.state(), &args, &env);
+    let running = trimtab_tests::trimtab::spawn(fixture.state(), &args, &env);
     assert_eq!(receive().trim(), "READY=1");
     let asked =
         trimtab_tests::trimtab::run(fixture.state(), &["health", "--ready", "--http", &port.address()]).exits(0);

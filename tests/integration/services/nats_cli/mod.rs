@@ -270,12 +270,12 @@ fn exit_when_idle_waits_for_unacknowledged_events() {
     let state = fixture.state().join("idle");
     std::fs::create_dir_all(&state).unwrap();
     let args = ["decider", "--nats", &url, "--seed-file", &seed, "--exit-when-idle", "200ms"];
-    let mut worker = trimtab_tests::trimtab::begin(&state, &args, &[]);
+    let mut worker = trimtab_tests::trimtab::spawn(&state, &args, &[]);
     let pulls = || fixture.api("CONSUMER.INFO.TT_CAND.decider", &json!({}))["num_waiting"].as_u64().unwrap();
     eventually!("the worker asks for events", pulls(), |pulls| *pulls > 0);
     // Ten times the idle limit.
     std::thread::sleep(Duration::from_secs(2));
-    assert!(worker.runs(), "{:?}", worker.wait());
+    assert!(worker.is_running(), "{:?}", worker.wait());
     fixture.runtime.block_on(taken.settle.done()).unwrap();
     assert_eq!(worker.wait().code, 0);
 }

@@ -324,6 +324,6 @@ fn missing_or_unknown_nkey_is_refused() {
     let (file, _) = super::shipped::new_key(shipped.state.path(), "stranger");
     let args = ["nats", "check", "--nats", &url];
     let env = [("TRIMTAB_NATS__NKEY_FILE", file.as_str())];
-    let refused = trimtab_tests::trimtab::begin(shipped.state.path(), &args, &env).wait().exits(1);
+    let refused = trimtab_tests::trimtab::spawn(shipped.state.path(), &args, &env).wait().exits(1);
     assert!(refused.err.to_lowercase().contains("authorization"), "{refused:?}");
 }

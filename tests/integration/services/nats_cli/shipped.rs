@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use trimtab_tests::nats::{NatsRig, ROLES};
 use trimtab_tests::process::Process;
-use trimtab_tests::trimtab::{Ended, begin, run, start};
+use trimtab_tests::trimtab::{CommandOutput, run, spawn, start};
 
 /// The server, and the seeds of its users.
 pub(crate) struct ShippedServer {
@@ -53,10 +53,10 @@ impl ShippedServer {
     }
 
     /// Runs a command to completion as this role's user.
-    pub(crate) fn run(&self, role: &str, args: &[&str]) -> Ended {
+    pub(crate) fn run(&self, role: &str, args: &[&str]) -> CommandOutput {
         let env = self.env(role);
         let env: Vec<(&str, &str)> = env.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        begin(&self.state_dir(role), args, &env).wait()
+        spawn(&self.state_dir(role), args, &env).wait()
     }
 
     /// Starts a process of this role as its user, and waits until it runs.

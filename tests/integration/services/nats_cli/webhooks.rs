@@ -4,7 +4,7 @@ use serde_json::json;
 use trimtab_console::{Grade, new_token};
 use trimtab_tests::http::request;
 use trimtab_tests::ports::Port;
-use trimtab_tests::trimtab::{begin, start};
+use trimtab_tests::trimtab::{spawn, start};
 
 use super::{Fixture, TIMEOUT};
 
@@ -57,6 +57,6 @@ fn neither_a_web_page_nor_a_viewer_can_call_a_webhook() {
 
     file("token", "\n");
     let args = ["run", "--apply", "--from", &fixture.nats.url(), "--http", "127.0.0.1:0"];
-    let ended = begin(fixture.state(), &args, &both).wait().exits(2);
+    let ended = spawn(fixture.state(), &args, &both).wait().exits(2);
     assert!(ended.err.contains("is empty"), "{ended:?}");
 }

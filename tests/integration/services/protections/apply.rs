@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use serde_json::json;
-use trimtab_tests::trimtab::{begin_as, binary, run};
+use trimtab_tests::trimtab::{binary, run, spawn_command};
 use trimtab_tests::webhook::Webhook;
 
 use super::cli::{ANY_SHARE, Cli, Store, outcome};
@@ -26,14 +26,14 @@ fn apply_sends_mark_webhook_once() {
         let cli = Cli::new(store, &config_with_rule(&server, &marking_rule(&webhook)));
         cli.plan_until_due(1, &[]);
         assert_eq!(outcome(&cli.apply(&[]).exits(0), CONSUMER), "done");
-        assert_eq!(webhook.taken().len(), 1, "{store:?}");
-        assert!(webhook.taken()[0].to_string().contains(CONSUMER), "{:?}", webhook.taken());
+        assert_eq!(webhook.accepted().len(), 1, "{store:?}");
+        assert!(webhook.accepted()[0].to_string().contains(CONSUMER), "{:?}", webhook.accepted());
         assert_eq!(cli.list_stored("marked"), [CONSUMER.to_owned()].into());
 
         // Neither a repeat nor the audit worker of a later run sends it again.
         assert_eq!(outcome(&cli.apply(&[]), CONSUMER), "skipped/repeated");
         cli.succeed(&["run", "--apply"]);
-        assert_eq!((webhook.taken().len(), account.messages("ORDERS")), (1, MESSAGES), "{store:?}");
+        assert_eq!((webhook.accepted().len(), account.messages("ORDERS")), (1, MESSAGES), "{store:?}");
     }
 }
 
@@ -51,7 +51,7 @@ fn failed_webhook_fails_item_and_stores_no_mark() {
 
     cli.configure(&config_with_rule(&server, &marking_rule(&working)));
     assert_eq!(outcome(&cli.apply(&[]).exits(0), CONSUMER), "done");
-    assert_eq!((working.taken().len(), cli.list_stored("marked").len()), (1, 1));
+    assert_eq!((working.accepted().len(), cli.list_stored("marked").len()), (1, 1));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn run_printed_hint(cli: &Cli, source: &[&str], held: &str) {
     std::os::unix::fs::symlink(binary(), home.path().join("trimtab")).unwrap();
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", hint]).env_clear().env("PATH", home.path()).env("HOME", home.path());
-    let applied = begin_as(shell).wait();
+    let applied = spawn_command(shell).wait();
     assert_eq!(applied.code, 4, "{hint}: {applied:?}");
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 /// Only a failing test waits this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
@@ -64,19 +64,19 @@ impl Cli {
     }
 
     /// Runs a command with JSON output.
-    pub(crate) fn run(&self, args: &[&str]) -> Ended {
+    pub(crate) fn run(&self, args: &[&str]) -> CommandOutput {
         run(&self.state(), &[args, &["--config", &self.config_file(), "--output", "json"]].concat())
     }
 
     #[track_caller]
-    pub(crate) fn expect_exit(&self, code: i32, args: &[&str]) -> Ended {
+    pub(crate) fn expect_exit(&self, code: i32, args: &[&str]) -> CommandOutput {
         let ended = self.run(args);
         assert_eq!(ended.code, code, "{args:?}\n{}\n{}", ended.out, ended.err);
         ended
     }
 
     #[track_caller]
-    pub(crate) fn succeed(&self, args: &[&str]) -> Ended {
+    pub(crate) fn succeed(&self, args: &[&str]) -> CommandOutput {
         self.expect_exit(0, args)
     }
 
@@ -108,7 +108,7 @@ impl Cli {
     }
 
     /// Applies the last saved plan.
-    pub(crate) fn apply(&self, args: &[&str]) -> Ended {
+    pub(crate) fn apply(&self, args: &[&str]) -> CommandOutput {
         self.run(&[&["apply", &self.path("plan.json")], args].concat())
     }
 }
@@ -133,13 +133,13 @@ pub(crate) fn verdict<'a>(plan: &'a Value, name: &str) -> (&'a str, &'a str) {
     (item["verdict"].as_str().unwrap(), item["reasons"][0]["rule"].as_str().unwrap())
 }
 
-pub(crate) fn json_lines(ended: &Ended) -> Vec<Value> {
+pub(crate) fn json_lines(ended: &CommandOutput) -> Vec<Value> {
     ended.out.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {ended:?}"))).collect()
 }
 
 /// The status that `apply` printed for an item. A skip includes its first reason code: `skipped/repeated`.
 #[track_caller]
-pub(crate) fn outcome(applied: &Ended, name: &str) -> String {
+pub(crate) fn outcome(applied: &CommandOutput, name: &str) -> String {
     let Some(line) = json_lines(applied).into_iter().find(|line| line["subject"] == name) else {
         panic!("no outcome for {name}: {applied:?}")
     };

@@ -1,8 +1,8 @@
 //! Adds the protections of a set of cases and drives one entry point until all its actions have an outcome.
 
 use trimtab_tests::eventually;
-use trimtab_tests::roles::{Crew, Role, Settings};
-use trimtab_tests::trimtab::Ended;
+use trimtab_tests::roles::{Role, Settings, WorkerSet};
+use trimtab_tests::trimtab::CommandOutput;
 
 use super::cases::Case;
 use super::cli::{Cli, Store, items, outcome, verdict};
@@ -30,7 +30,7 @@ pub(crate) const COMBINATIONS: [(EntryPoint, Store); 9] = [
     (EntryPoint::Roles, Store::NatsKv),
 ];
 
-fn check_exit(ended: &Ended, expected: i32) -> Option<String> {
+fn check_exit(ended: &CommandOutput, expected: i32) -> Option<String> {
     let messages: Vec<_> = ended.err.lines().filter(|line| !line.contains(r#""level":"INFO""#)).collect();
     (ended.code != expected).then(|| format!("exit code {} instead of {expected}: {}", ended.code, messages.join("\n")))
 }
@@ -73,7 +73,7 @@ impl Scenario<'_> {
                 let roles = self.start_roles(&cli).unwrap();
                 let gate = cli.succeed(&[&["scan", "--wait"], &scope[..]].concat()).json();
                 let proposed = gate["proposed"]["acts"].as_u64().unwrap();
-                let outcomes = || roles.acts("outcome", &[(Role::Executor, "one")]).len() as u64;
+                let outcomes = || roles.action_records("outcome", &[(Role::Executor, "one")]).len() as u64;
                 eventually!("every proposed action has an outcome", outcomes(), |count| *count >= proposed);
             }
         }
@@ -128,11 +128,11 @@ impl Scenario<'_> {
         subjects.filter_map(check).chain(check_exit(&applied, 4)).collect()
     }
 
-    fn start_roles(&self, cli: &Cli) -> Option<Crew> {
+    fn start_roles(&self, cli: &Cli) -> Option<WorkerSet> {
         let nats = cli.bus.as_ref()?.url();
         let settings =
             Settings { nats, from: self.from.clone(), config: Some(cli.config_file()), ..Settings::default() };
-        Some(Crew::of_each(cli.path("roles").as_ref(), settings))
+        Some(WorkerSet::start_one_of_each(cli.path("roles").as_ref(), settings))
     }
 
     /// Rules are read at startup. Stored protections are added after the console has made its plan.

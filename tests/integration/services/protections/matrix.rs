@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use async_nats::ConnectOptions;
 use serde_json::json;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::together::{Part, side_by_side};
+use trimtab_tests::subtests::{Subtest, run_concurrently};
 
 use super::cases::{Action, Case, Kind, cases_for};
 use super::cli::Store;
@@ -19,14 +19,14 @@ use super::pulsar::{Cluster, ZooKeeper};
 /// Runs `check` for all combinations concurrently, passing the index. It returns the errors that it found.
 fn check_combinations(check: impl Fn(usize, EntryPoint, Store) -> Vec<String> + Sync) {
     let check = &check;
-    let parts = COMBINATIONS.into_iter().enumerate().map(|(index, (entry, store))| -> Part<'_> {
+    let parts = COMBINATIONS.into_iter().enumerate().map(|(index, (entry, store))| -> Subtest<'_> {
         let part = move || {
             let errors = check(index, entry, store);
             assert!(errors.is_empty(), "{entry:?} on {store:?}:\n{}", errors.join("\n"));
         };
         (format!("{entry:?} on {store:?}"), Box::new(part))
     });
-    side_by_side(parts.collect());
+    run_concurrently(parts.collect());
 }
 
 /// A protected resource must get no call and keep its data. A neighbour must get a call and lose data.

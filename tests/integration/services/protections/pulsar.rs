@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 use trimtab_targets::pulsar::managed_ledger_info;
-use trimtab_tests::formats::{self, Proto, Stage, ledger_path};
+use trimtab_tests::formats::{self, LedgerState, Proto, ledger_path};
 use trimtab_tests::java::{JavaClient, Shift};
 use trimtab_tests::now_ms;
 use trimtab_tests::pulsar::{Part, PulsarRig};
@@ -29,7 +29,7 @@ pub(crate) struct ZooKeeper {
 impl ZooKeeper {
     /// Starts with a clock in the past, so that seeded nodes are old.
     pub(crate) fn start() -> ZooKeeper {
-        let rig = PulsarRig::builder().null_metadata().clock(Shift::days_ago(AGE_DAYS)).start().unwrap();
+        let rig = PulsarRig::builder().only_zookeeper().clock(Shift::days_ago(AGE_DAYS)).start().unwrap();
         ZooKeeper { client: Arc::new(Mutex::new(rig.client().unwrap())), rig }
     }
 
@@ -160,7 +160,7 @@ impl Cluster {
     fn seed_ledger(&self, topic: &str, id: i64) {
         let owner = managed_ledger(topic);
         let custom = [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", &owner)];
-        let metadata = formats::ledger(Stage::Closed(ENTRIES, BYTES), &["bookie:3181".to_owned()], None, &custom);
+        let metadata = formats::ledger(LedgerState::Closed(ENTRIES, BYTES), &["bookie:3181".to_owned()], None, &custom);
         self.tree.put(&ledger_path(id), &metadata);
     }
 

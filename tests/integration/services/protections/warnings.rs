@@ -1,7 +1,7 @@
 //! Rules, exclusions, protections and scopes that match nothing are reported by name.
 
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::trimtab::Ended;
+use trimtab_tests::trimtab::CommandOutput;
 
 use super::cli::{Cli, Store};
 use super::console::Console;
@@ -28,7 +28,7 @@ fn set_up(store: Store) -> (NatsRig, Cli) {
 }
 
 #[track_caller]
-fn assert_warns_only_about(cli: &Cli, args: &[&str], names: &[&str]) -> Ended {
+fn assert_warns_only_about(cli: &Cli, args: &[&str], names: &[&str]) -> CommandOutput {
     let ended = cli.run(args);
     let warnings: Vec<String> = serde_json::from_value(ended.json()["warnings"].take())
         .unwrap_or_else(|e| panic!("{args:?} printed no array of warnings: {e}: {ended:?}"));

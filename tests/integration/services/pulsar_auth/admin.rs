@@ -17,7 +17,7 @@ fn client(urls: &[String], credentials: Credentials) -> Admin {
 }
 
 async fn call(admin: &Admin) -> Result<(), TargetError> {
-    admin.standing(&TopicName::of_subject("persistent://a/b/c").unwrap()).await.map(drop)
+    admin.read_cursors(&TopicName::of_subject("persistent://a/b/c").unwrap()).await.map(drop)
 }
 
 async fn advance_minutes(minutes: u64) {

@@ -1,9 +1,9 @@
 //! `--client-conf`, observed through `config check`.
 
 use serde_json::{Value, json};
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 
-fn check(client_conf: &str, pulsar: &str) -> Ended {
+fn check(client_conf: &str, pulsar: &str) -> CommandOutput {
     let directory = tempfile::tempdir().unwrap();
     let [conf, toml] = ["client.conf", "config.toml"].map(|name| directory.path().join(name).display().to_string());
     std::fs::write(&conf, client_conf).unwrap();

@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 use trimtab_tests::ports::Port;
-use trimtab_tests::trimtab::begin;
+use trimtab_tests::trimtab::spawn;
 
 use super::mocks::{CLIENT_SECRET, Server, metadata};
 
@@ -20,7 +20,7 @@ fn doctor_uses_client_conf_and_a_proxy_prefix() {
     std::fs::write(&conf, format!("webServiceUrl={url}\nauthPlugin=oauth2\nauthParams={params}")).unwrap();
     let doctor = |args: &[&str], env: &[(&str, &str)], code: i32, expected: &str| {
         let args = [&["doctor", "--from", &from, "--client-conf", &conf], args].concat();
-        let ended = begin(state.path(), &args, env).wait().exits(code);
+        let ended = spawn(state.path(), &args, env).wait().exits(code);
         assert!(ended.out.contains(expected), "{}", ended.out);
         let output = ended.out + &ended.err;
         assert!(![CLIENT_SECRET, "token-1", &key].iter().any(|secret| output.contains(secret)), "{output}");

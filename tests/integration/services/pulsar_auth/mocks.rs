@@ -96,7 +96,7 @@ impl State {
 
 /// A ZooKeeper with an empty cluster and one registered broker.
 pub(super) fn metadata(broker: &str) -> PulsarRig {
-    let rig = PulsarRig::builder().null_metadata().start().unwrap();
+    let rig = PulsarRig::builder().only_zookeeper().start().unwrap();
     let mut client = rig.client().unwrap();
     for node in ["/managed-ledgers", "/admin/policies", "/admin/partitioned-topics", "/namespace", "/ledgers"] {
         client.put(node, b"").unwrap();

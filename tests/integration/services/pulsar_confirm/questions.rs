@@ -1,7 +1,7 @@
 //! Questions of `--ask-brokers` that fail, and answers that stop a move.
 
 use serde_json::json;
-use trimtab_tests::formats::{self, Stage, ledger_path};
+use trimtab_tests::formats::{self, LedgerState, ledger_path};
 
 use super::{BACKLOG, seed};
 use crate::protections::cli::{outcome, verdict};
@@ -35,7 +35,7 @@ fn loaded_topic_is_asked_under_the_extensible_load_manager(zookeeper: &ZooKeeper
     cluster.register_broker();
     let first = cluster.seed_topic("shop/orders/active", 4);
     cluster.set_cursor("shop/orders/active", first, -1);
-    cluster.put(&ledger_path(first + 3), &formats::ledger(Stage::Open, &["bookie:3181".to_owned()], None, &[]));
+    cluster.put(&ledger_path(first + 3), &formats::ledger(LedgerState::Open, &["bookie:3181".to_owned()], None, &[]));
 
     cluster.answer("/active/stats", 401, json!({}));
     let failed = cli.expect_exit(4, &["plan", "--ask-brokers"]);

@@ -5,7 +5,7 @@ mod notices;
 mod scans;
 mod wording;
 
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 use crate::protections::cli::Cli;
 
@@ -15,7 +15,7 @@ const HEDWIG_SNAPSHOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/hedwig/
 const HEDWIG_NOW_MS: i64 = 1_795_983_400_675;
 
 /// Runs a command with text output.
-fn text(cli: &Cli, args: &[&str]) -> Ended {
+fn text(cli: &Cli, args: &[&str]) -> CommandOutput {
     run(&cli.state(), &[args, &["--config", &cli.config_file()]].concat())
 }
 

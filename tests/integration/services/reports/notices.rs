@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use trimtab_tests::eventually;
-use trimtab_tests::roles::{Crew, Settings};
+use trimtab_tests::roles::{Settings, WorkerSet};
 use trimtab_tests::webhook::Webhook;
 
 use crate::protections::cli::{Cli, Store};
@@ -29,7 +29,7 @@ fn check_notices(cli: &Cli, account: &Account, webhook: &Webhook, bytes: &Value,
     eventually!("an empty stream without marks", step(), |state| *state == (0, BTreeSet::new()));
     // A notice of the scan that removed the mark is sent before this scan ends.
     scan();
-    let notices: Vec<Value> = eventually!("a notice", webhook.taken(), |notices| !notices.is_empty());
+    let notices: Vec<Value> = eventually!("a notice", webhook.accepted(), |notices| !notices.is_empty());
     for notice in notices {
         assert_eq!((notice["announced"].as_str(), &notice["bytes"]), (Some("marked"), bytes), "{notice}");
         assert!(notice["says"].as_str().unwrap().contains("5 unacknowledged messages"), "{notice}");
@@ -59,8 +59,10 @@ fn moved_consumer_gets_no_cleared_notice_with_separate_roles() {
     let bytes = seed(&account);
     let cli = Cli::new(Store::NatsKv, &config_with_rule(&server, &rule_with_grace(&webhook)));
     let (nats, config) = (cli.bus.as_ref().unwrap().url(), Some(cli.config_file()));
-    let roles =
-        Crew::of_each(cli.path("roles").as_ref(), Settings { nats, from: server.url(), config, ..Settings::default() });
+    let roles = WorkerSet::start_one_of_each(
+        cli.path("roles").as_ref(),
+        Settings { nats, from: server.url(), config, ..Settings::default() },
+    );
     check_notices(&cli, &account, &webhook, &bytes, &|| {
         roles.scan_and_wait();
         // Executors start no action during a scan, so they need a gap between two.

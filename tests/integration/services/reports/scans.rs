@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use trimtab_tests::eventually;
-use trimtab_tests::roles::{Crew, Role, Settings};
+use trimtab_tests::roles::{Role, Settings, WorkerSet};
 use trimtab_tests::trimtab::{run, start};
 
 use super::{assert_lacks, text};
@@ -18,7 +18,7 @@ fn scan_and_decider_warn_about_different_rules() {
     let cli = Cli::new(Store::NatsKv, &config_with_rule(&server, PURGE));
     let (nats, config) = (cli.bus.as_ref().unwrap().url(), Some(cli.config_file()));
     let settings = Settings { nats: nats.clone(), from: server.url(), config, ..Settings::default() };
-    let mut roles = Crew::new(cli.path("roles").as_ref(), settings);
+    let mut roles = WorkerSet::new(cli.path("roles").as_ref(), settings);
     roles.start((Role::Scanner, "one"));
     let args = ["decider", "--nats", &nats, "--name", "bare", "--seed-file", &cli.path("roles/decider.seed")];
     let mut decider = start("decider", &cli.state(), &args, &[]).unwrap();
@@ -36,7 +36,7 @@ fn scan_and_decider_warn_about_different_rules() {
 
     assert!(decider.stop().unwrap().success());
     roles.start((Role::Decider, "one"));
-    roles.runs((Role::Decider, "one"), 1);
+    roles.wait_until_running((Role::Decider, "one"), 1);
     assert_lacks(&text(&cli, &["scan", "--wait"]).exits(0).err, &["other rules"]);
     let for_pulsar = run(&cli.state(), &["scan", "--wait", "--nats", &nats]).exits(1);
     assert!(for_pulsar.err.contains("--system"), "{for_pulsar:?}");

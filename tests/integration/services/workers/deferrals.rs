@@ -10,7 +10,7 @@ use trimtab_bus::{Bus, BusOptions, InProcess, Role};
 use trimtab_events::{Body, Event, Scope, Trigger};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::Metrics;
-use trimtab_runtime::worker::{self, Failure, LoopOptions, Out, Worker};
+use trimtab_runtime::worker::{self, Failure, LoopOptions, Publisher, Worker};
 use trimtab_scanner::triggers::Triggers;
 use trimtab_targets::Class;
 
@@ -24,7 +24,7 @@ impl Worker for DefersThenFails {
         Role::Scanner
     }
 
-    fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Out) -> BoxFuture<'a, Result<(), Failure>> {
+    fn handle<'a>(&'a self, _: &'a Event, _: Body, _: &'a Publisher) -> BoxFuture<'a, Result<(), Failure>> {
         let failure = match self.0.fetch_add(1, Ordering::Relaxed) {
             0..DEFERRALS => Failure::Later { after: Duration::from_secs(1), why: "waiting".into() },
             _ => Failure::new(Class::Transient, "unavailable"),

@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use trimtab_tests::dice::Dice;
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::proxy::Proxy;
-use trimtab_tests::roles::{Crew, Name, Role};
+use trimtab_tests::random::SeededRng;
+use trimtab_tests::roles::{Role, WorkerId, WorkerSet};
 use trimtab_tests::trimtab::run;
 use trimtab_tests::zk_proxy::ZkProxy;
 use wiremock::{Request, Respond, ResponseTemplate};
@@ -23,10 +23,10 @@ use wiremock::{Request, Respond, ResponseTemplate};
 use super::fixture::{Fixture, LEDGERS, MockBroker, MockBrokers, TrimResponder};
 use super::support::{count_due_topics, ledgers_to_keep, settings};
 
-const EXECUTORS: [Name; 2] = [(Role::Executor, "a"), (Role::Executor, "b")];
-const SCANNERS: [Name; 2] = [(Role::Scanner, "a"), (Role::Scanner, "b")];
-const DECIDERS: [Name; 2] = [(Role::Decider, "a"), (Role::Decider, "b")];
-const AUDIT: Name = (Role::Audit, "one");
+const EXECUTORS: [WorkerId; 2] = [(Role::Executor, "a"), (Role::Executor, "b")];
+const SCANNERS: [WorkerId; 2] = [(Role::Scanner, "a"), (Role::Scanner, "b")];
+const DECIDERS: [WorkerId; 2] = [(Role::Decider, "a"), (Role::Decider, "b")];
+const AUDIT: WorkerId = (Role::Audit, "one");
 
 /// Limits the rate to 10 actions per second (3 calls each), so that the cleanup lasts long enough.
 const CONFIG: &str = "[limits]\nmetadata_rate = 0.0\nbroker_rate = 30.0\n[caps]\nmax_acts = 100000\n";
@@ -69,7 +69,7 @@ fn read_tail(file: &Path) -> String {
 struct ChaosRun<'a> {
     fixture: &'a Fixture,
     broker: MockBroker<'a>,
-    workers: Crew,
+    workers: WorkerSet,
     topics: usize,
     unrecorded: Arc<Mutex<Vec<String>>>,
     begun: Instant,
@@ -88,8 +88,8 @@ impl<'a> ChaosRun<'a> {
     ) -> ChaosRun<'a> {
         let config = fixture.file("config.toml", &format!("{CONFIG}{config}"));
         let broker = mocks.bare_broker();
-        let workers = Crew::new(&fixture.state("crew"), settings(nats, &format!("zk://{zk}"), &broker, &config));
-        let record = |(role, name): Name| workers.folder((role, name)).join(format!("audit/executor-{name}.jsonl"));
+        let workers = WorkerSet::new(&fixture.state("crew"), settings(nats, &format!("zk://{zk}"), &broker, &config));
+        let record = |(role, name): WorkerId| workers.folder((role, name)).join(format!("audit/executor-{name}.jsonl"));
         let unrecorded = Arc::default();
         let checker = IntentChecker {
             trims: TrimResponder::new(fixture),
@@ -106,17 +106,19 @@ impl<'a> ChaosRun<'a> {
         }
         chaos.workers.scan();
         chaos.workers.scan();
-        eventually!("an action has started", chaos.workers.acts("intent", &EXECUTORS).len(), |intents| *intents > 0);
+        eventually!("an action has started", chaos.workers.action_records("intent", &EXECUTORS).len(), |intents| {
+            *intents > 0
+        });
         chaos
     }
 
-    fn all_workers() -> Vec<Name> {
+    fn all_workers() -> Vec<WorkerId> {
         [&[AUDIT], &DECIDERS[..], &EXECUTORS, &SCANNERS].concat()
     }
 
     /// The number of actions that have an intent and no outcome.
     fn open(&self) -> usize {
-        self.workers.open(&EXECUTORS).len()
+        self.workers.unfinished_actions(&EXECUTORS).len()
     }
 
     /// Waits for the cleanup to finish, requesting scans as a timer would, and checks all invariants.
@@ -134,7 +136,7 @@ impl<'a> ChaosRun<'a> {
             };
             left = eventually!("fewer topics are due", count_due(), |due| *due <= left.saturating_sub(50));
         }
-        eventually!("every action has an outcome", self.workers.open(&EXECUTORS), |open| open.is_empty());
+        eventually!("every action has an outcome", self.workers.unfinished_actions(&EXECUTORS), |open| open.is_empty());
         for worker in ChaosRun::all_workers() {
             assert!(self.workers.worker(worker).stop().unwrap().success(), "{worker:?}");
         }
@@ -153,15 +155,15 @@ impl<'a> ChaosRun<'a> {
             assert!(due.contains(&topic), "request for a topic that is not due: {}", request.url);
         }
         for executor in EXECUTORS {
-            self.workers.begun_once(&[executor]);
+            self.workers.assert_started_once(&[executor]);
             let _ = run(&self.workers.folder(executor), &["audit", "verify"]).exits(0);
         }
-        let freed = self.workers.freed_once(&EXECUTORS);
+        let freed = self.workers.assert_freed_once(&EXECUTORS);
         // The outcomes list every deleted ledger, even if another executor observed the deletion.
         assert_eq!(freed, due.len() * (LEDGERS - 1), "ledgers listed as freed in outcomes");
         let dead = self.workers.run(&["dead", "list", "--output", "json"]).exits(0);
         assert!(!dead.out.contains("decision"), "{dead:?}");
-        let acts = self.workers.acts("intent", &EXECUTORS).len();
+        let acts = self.workers.action_records("intent", &EXECUTORS).len();
         println!("{what}: {} topics, {acts} actions, {} s", due.len(), self.begun.elapsed().as_secs());
     }
 }
@@ -171,7 +173,7 @@ impl<'a> ChaosRun<'a> {
 fn workers_are_killed() {
     let rounds = rounds("TRIMTAB_KILL_ROUNDS", 50);
     let (nats, topics) = (NatsRig::single().unwrap(), 280 + rounds * 4);
-    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), SeededRng::new());
     let mut chaos = ChaosRun::start(&fixture, &mocks, topics, &nats.url(), &fixture.rig.zk(), "");
     let (mut interrupted, mut killed) = (0, std::collections::BTreeMap::<&str, usize>::new());
     // Ensures that at least 1 kill interrupts an action. Random kills might not, because executors wait while a killed
@@ -222,7 +224,7 @@ fn copy(from: &Path, to: &Path) {
 fn the_nats_server_is_killed_and_loses_recent_writes() {
     let rounds = rounds("TRIMTAB_SERVER_ROUNDS", 10);
     let (mut nats, topics) = (NatsRig::single().unwrap(), 200 + rounds * 16);
-    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), SeededRng::new());
     let url = nats.url();
     let chaos = ChaosRun::start(&fixture, &mocks, topics, &url, &fixture.rig.zk(), "");
     let (store, kept) = (nats.store(0), nats.folder().join("kept"));
@@ -250,16 +252,16 @@ fn the_nats_server_is_killed_and_loses_recent_writes() {
 fn cleanup_survives_full_nats_disk() {
     const ROUNDS: usize = 2;
     let (mut nats, topics) = (NatsRig::builder().disk(48).start().unwrap(), 200);
-    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), SeededRng::new());
     let url = nats.url();
     let chaos = ChaosRun::start(&fixture, &mocks, topics, &url, &fixture.rig.zk(), "");
     for _ in 0..ROUNDS {
         dice.sleep(2000);
         let filler = nats.fill_disk().unwrap();
-        let begun = chaos.workers.acts("intent", &EXECUTORS).len();
+        let begun = chaos.workers.action_records("intent", &EXECUTORS).len();
         // The length of the outage.
         std::thread::sleep(Duration::from_secs(8));
-        let meanwhile = chaos.workers.acts("intent", &EXECUTORS).len() - begun;
+        let meanwhile = chaos.workers.action_records("intent", &EXECUTORS).len() - begun;
         println!("{meanwhile} actions started while the disk was full");
         std::fs::remove_file(&filler).unwrap();
         nats.restart(0).unwrap();
@@ -272,7 +274,7 @@ fn cleanup_survives_full_nats_disk() {
 fn cleanup_survives_nats_leader_loss() {
     const ROUNDS: usize = 4;
     let (mut nats, topics) = (NatsRig::builder().cluster().start().unwrap(), 240);
-    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), Dice::new());
+    let (fixture, mocks, mut dice) = (Fixture::new("fire", topics), MockBrokers::new(), SeededRng::new());
     let url = nats.url();
     let chaos = ChaosRun::start(&fixture, &mocks, topics, &url, &fixture.rig.zk(), "[nats]\nreplicas = 3\n");
     let leader = |url: &str, stream: &str| -> Option<usize> {
@@ -315,10 +317,10 @@ fn cleanup_survives_network_stalls_and_session_expiry() {
         stall(&to_nats, 3);
         stall(to_zk.proxy(), 3);
         // Expires every session immediately instead of waiting for its timeout.
-        to_zk.record().bury(true);
+        to_zk.record().close_sessions_on_disconnect(true);
         to_zk.proxy().drop_connections();
         std::thread::sleep(Duration::from_millis(500));
-        to_zk.record().bury(false);
+        to_zk.record().close_sessions_on_disconnect(false);
     }
     chaos.finish_and_verify("networks that stall");
 }

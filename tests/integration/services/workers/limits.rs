@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use trimtab_tests::eventually;
 use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::roles::{Crew, Name, Role};
+use trimtab_tests::roles::{Role, WorkerId, WorkerSet};
 use trimtab_tests::zk_proxy::ZkProxy;
 use wiremock::{Request, Respond, ResponseTemplate};
 
@@ -23,9 +23,9 @@ const WINDOW: Duration = Duration::from_secs(5);
 /// The allowance for such a delay, which this process cannot observe.
 const WORKER_DELAY: Duration = Duration::from_millis(300);
 
-const DECIDER: Name = (Role::Decider, "one");
-const SCANNER: Name = (Role::Scanner, "one");
-const EXECUTORS: [Name; 3] = [(Role::Executor, "a"), (Role::Executor, "b"), (Role::Executor, "c")];
+const DECIDER: WorkerId = (Role::Decider, "one");
+const SCANNER: WorkerId = (Role::Scanner, "one");
+const EXECUTORS: [WorkerId; 3] = [(Role::Executor, "a"), (Role::Executor, "b"), (Role::Executor, "c")];
 
 /// The arrival times of calls.
 #[derive(Clone, Default)]
@@ -105,23 +105,23 @@ fn peak(all: &[Instant], window: Duration) -> usize {
 
 /// During a cleanup, a second and a third executor join, the first is killed and the second stops. `used` returns the
 /// peak share of the limit in any 3 s since a given time, as measured at the server.
-fn churn_executors(fixture: &Fixture, workers: &mut Crew, used: &dyn Fn(Instant) -> f64) {
+fn churn_executors(fixture: &Fixture, workers: &mut WorkerSet, used: &dyn Fn(Instant) -> f64) {
     let [a, b, c] = EXECUTORS;
     for worker in [DECIDER, SCANNER, a] {
         workers.start(worker);
     }
-    workers.runs(SCANNER, 1);
+    workers.wait_until_running(SCANNER, 1);
     workers.scan();
     let since = Instant::now();
     let full = |what: &str, since: Instant| {
         eventually!(format!("the limit is used {what}"), used(since), |share| *share > 0.75)
     };
-    let outcome_count = |workers: &Crew, worker: Name| workers.acts("outcome", &[worker]).len();
+    let outcome_count = |workers: &WorkerSet, worker: WorkerId| workers.action_records("outcome", &[worker]).len();
     full("by one executor", since);
     workers.start(b);
     eventually!("the second executor acts", outcome_count(workers, b), |count| *count > 0);
     workers.start(c);
-    workers.runs(c, 1);
+    workers.wait_until_running(c, 1);
     full("by three", Instant::now());
     workers.worker(a).kill9().unwrap();
     let killed = Instant::now();
@@ -140,8 +140,8 @@ fn churn_executors(fixture: &Fixture, workers: &mut Crew, used: &dyn Fn(Instant)
         count_due_topics(fixture, TOPICS)
     };
     eventually!("no topic is due", count_due(), |due| *due == 0, within = 2 * LIMIT);
-    EXECUTORS.iter().for_each(|executor| workers.begun_once(&[*executor]));
-    workers.freed_once(&EXECUTORS);
+    EXECUTORS.iter().for_each(|executor| workers.assert_started_once(&[*executor]));
+    workers.assert_freed_once(&EXECUTORS);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn executors_share_one_broker_rate_limit() {
     let config = format!("[limits]\nmetadata_rate = 0.0\nbroker_rate = {RATE}\nbroker_concurrency = {CONCURRENCY}\n");
     let config = fixture.file("config.toml", &config);
     let mut workers =
-        Crew::new(&fixture.state("crew"), settings(&nats.url(), &fixture.metadata_url(), &broker, &config));
+        WorkerSet::new(&fixture.state("crew"), settings(&nats.url(), &fixture.metadata_url(), &broker, &config));
     let pauses = PauseMonitor::watch();
     let used = |since: Instant| {
         let all: Vec<Instant> = calls.all().into_iter().filter(|at| *at > since).collect();
@@ -188,10 +188,10 @@ fn workers_share_one_metadata_rate_limit() {
     let config = format!("[limits]\nmetadata_rate = {RATE}\nbroker_rate = 0.0\nbroker_concurrency = 64\n");
     let config = fixture.file("config.toml", &config);
     let from = format!("zk://{}", proxy.address());
-    let mut workers = Crew::new(&fixture.state("crew"), settings(&nats.url(), &from, &broker, &config));
+    let mut workers = WorkerSet::new(&fixture.state("crew"), settings(&nats.url(), &from, &broker, &config));
     let pauses = PauseMonitor::watch();
     let operations = || -> Vec<Instant> {
-        let all = proxy.record().requests().into_iter().filter(|request| !request.op.housekeeping());
+        let all = proxy.record().requests().into_iter().filter(|request| !request.op.is_housekeeping());
         let each =
             all.flat_map(|request| std::iter::repeat_n(begun + request.at, usize::try_from(request.weight).unwrap()));
         let mut times: Vec<Instant> = each.collect();

@@ -7,7 +7,7 @@ use trimtab_bus::{JetStream, NatsOptions, Store};
 use trimtab_tests::eventually;
 use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::roles::{Crew, Name, Role, Settings};
+use trimtab_tests::roles::{Role, Settings, WorkerId, WorkerSet};
 use trimtab_tests::zk_proxy::ZkProxy;
 
 use super::fixture::{Fixture, MockBrokers, TrimResponder};
@@ -15,9 +15,9 @@ use super::support::{count_due_topics, settings};
 
 /// 2 namespaces, the first with 1,000 topics.
 const TOPICS: usize = 1_240;
-const STARTED: [Name; 2] = [(Role::Scanner, "a"), (Role::Scanner, "b")];
-const SECOND: Name = (Role::Scanner, "second");
-const EXECUTORS: [Name; 2] = [(Role::Executor, "a"), (Role::Executor, "b")];
+const STARTED: [WorkerId; 2] = [(Role::Scanner, "a"), (Role::Scanner, "b")];
+const SECOND: WorkerId = (Role::Scanner, "second");
+const EXECUTORS: [WorkerId; 2] = [(Role::Executor, "a"), (Role::Executor, "b")];
 
 /// Reads the scanners' shared documents with their revisions.
 struct Documents {
@@ -65,11 +65,11 @@ fn scanner_takes_over_shards_of_killed_and_paused_scanners() {
     let from = format!("zk://{}", proxy.address());
     // This is the failover test that runs with the default timers.
     let settings = Settings { env: &[], ..settings(&nats.url(), &from, &broker, &config) };
-    let mut workers = Crew::new(&fixture.state("crew"), settings);
+    let mut workers = WorkerSet::new(&fixture.state("crew"), settings);
     let documents = Documents::of(&nats);
     for scanner in STARTED {
         workers.start(scanner);
-        workers.runs(scanner, 1);
+        workers.wait_until_running(scanner, 1);
     }
     workers.start((Role::Decider, "one"));
     let scan = workers.scan();
@@ -103,7 +103,7 @@ fn scanner_takes_over_shards_of_killed_and_paused_scanners() {
     assert_eq!(proposed, Some(TOPICS as u64 / 8 * 6));
     assert!(fence(&documents.get(&gate)) > fence(&leader));
     // The paused scanner resumes its shard while the executors work on the scan's decisions.
-    eventually!("an action has finished", workers.acts("outcome", &EXECUTORS).len(), |count| *count > 0);
+    eventually!("an action has finished", workers.action_records("outcome", &EXECUTORS).len(), |count| *count > 0);
     eventually!("the leader has ended", documents.get("leader/pulsar").unwrap().0, |leader| leader["ended"] == true);
     eventually!("the progress is deleted", documents.get(&format!("progress/{scan}")), |progress| progress.is_none());
     let before = [documents.get(&gate), documents.get("leader/pulsar")];
@@ -114,7 +114,7 @@ fn scanner_takes_over_shards_of_killed_and_paused_scanners() {
         || log.contains("discarding the results of a shard"));
     eventually!("no topic is due", count_due_topics(&fixture, TOPICS), |due| *due == 0, within = 2 * LIMIT);
     assert_eq!([documents.get(&gate), documents.get("leader/pulsar")], before);
-    workers.acted_once(&EXECUTORS);
+    workers.assert_executed_once(&EXECUTORS);
 
     // A later scan by either scanner finds nothing that was missed, and all workers stop cleanly.
     let again = workers.scan_and_wait();
@@ -122,5 +122,5 @@ fn scanner_takes_over_shards_of_killed_and_paused_scanners() {
     for worker in [paused, SECOND, EXECUTORS[0], EXECUTORS[1]] {
         assert!(workers.worker(worker).stop().unwrap().success(), "{worker:?}");
     }
-    workers.acted_once(&EXECUTORS);
+    workers.assert_executed_once(&EXECUTORS);
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::roles::{Crew, Name, Role};
+use trimtab_tests::roles::{Role, WorkerId, WorkerSet};
 
 use super::fixture::{Fixture, MockBrokers, TrimResponder};
 use super::support::{count_due_topics, settings};
@@ -14,9 +14,9 @@ use super::support::{count_due_topics, settings};
 /// 3 of every 4 topics are due, which makes 8 pages of candidates.
 const TOPICS: usize = 320;
 const PAGES: u64 = 8;
-const SCANNER: Name = (Role::Scanner, "one");
-const DECIDER: Name = (Role::Decider, "one");
-const EXECUTOR: Name = (Role::Executor, "one");
+const SCANNER: WorkerId = (Role::Scanner, "one");
+const DECIDER: WorkerId = (Role::Decider, "one");
+const EXECUTOR: WorkerId = (Role::Executor, "one");
 /// Longer than the lease of a scan with short timers.
 const STALL: Duration = Duration::from_secs(14);
 
@@ -51,11 +51,11 @@ fn a_full_queue_slows_the_scanner_and_nothing_is_dropped() {
     let config =
         fixture.file("config.toml", "[limits]\nmetadata_rate = 0.0\nbroker_rate = 0.0\nbroker_concurrency = 64\n");
     let mut workers =
-        Crew::new(&fixture.state("crew"), settings(&nats.url(), &fixture.metadata_url(), &broker, &config));
+        WorkerSet::new(&fixture.state("crew"), settings(&nats.url(), &fixture.metadata_url(), &broker, &config));
     let candidates = || api(&nats, "STREAM.INFO.TT_CAND", &json!({}))["state"].clone();
     for worker in [SCANNER, DECIDER, EXECUTOR] {
         workers.start(worker);
-        workers.runs(worker, 1);
+        workers.wait_until_running(worker, 1);
     }
     // Workers refuse to start on a misconfigured stream, so lower the limit only now. Then pause the decider.
     let before = set_max_messages(&nats, "TT_CAND", 2);
@@ -65,15 +65,15 @@ fn a_full_queue_slows_the_scanner_and_nothing_is_dropped() {
     // The queue stays full for so long that a lease would expire without renewal.
     std::thread::sleep(STALL);
     assert_eq!(candidates()["last_seq"], 2);
-    assert!(workers.acts("intent", &[EXECUTOR]).is_empty());
+    assert!(workers.action_records("intent", &[EXECUTOR]).is_empty());
     workers.worker(DECIDER).thaw().unwrap();
     eventually!("no topic is due", count_due_topics(&fixture, TOPICS), |due| *due == 0);
-    eventually!("every outcome is recorded", workers.acts("outcome", &[EXECUTOR]).len(), |count| *count
+    eventually!("every outcome is recorded", workers.action_records("outcome", &[EXECUTOR]).len(), |count| *count
         == TOPICS / 4 * 3);
     // The leader never changed: each page was stored once and each topic was decided once.
     assert_eq!((candidates()["last_seq"].as_u64(), candidates()["messages"].as_u64()), (Some(PAGES), Some(0)));
     assert!(!workers.log(SCANNER).contains("lost"), "{}", workers.log(SCANNER));
-    workers.acted_once(&[EXECUTOR]);
+    workers.assert_executed_once(&[EXECUTOR]);
     set_max_messages(&nats, "TT_CAND", before);
     let dead = workers.run(&["dead", "list", "--output", "json"]).exits(0);
     assert_eq!(dead.out, "");

@@ -261,7 +261,7 @@ fn batches_are_not_split(fixture: &Fixture, java: &mut JavaClient) {
     java.run(&format!("produce persistent://{topic} 30 20 batch=5")).unwrap();
     fixture.rest.unload(topic);
     let (list, last) = fixture.runtime.block_on(fixture.inventory.list(&name(topic))).unwrap().unwrap();
-    let row = trimtab_targets::pulsar::Row::new(&list.ledgers, &last);
+    let row = trimtab_targets::pulsar::LedgerSequence::new(&list.ledgers, &last);
     let first = row.after(Position { ledger: -1, entry: -1 }).unwrap();
     let second = row.after(first).unwrap();
     expect_done(fixture.consume(topic, "s", second));
@@ -325,7 +325,7 @@ fn open_transactions_limit_the_target(fixture: &Fixture, java: &mut JavaClient) 
     java.run(&format!("txn-produce persistent://{topic} 2 abort")).unwrap();
     fixture.rest.unload(topic);
     let (list, last) = fixture.runtime.block_on(fixture.inventory.list(&name(topic))).unwrap().unwrap();
-    let row = trimtab_targets::pulsar::Row::new(&list.ledgers, &last);
+    let row = trimtab_targets::pulsar::LedgerSequence::new(&list.ledgers, &last);
     let mut end = before[4];
     while let Some(next) = row.after(end).filter(|next| row.place(*next) == trimtab_targets::pulsar::Place::Entry) {
         end = next;

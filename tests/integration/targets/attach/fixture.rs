@@ -7,13 +7,13 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 use trimtab_events::{LastLedger, Position};
 use trimtab_targets::pulsar::subscriptions::{
-    Acted, Consume, Online, Outcome, Skip, Step, Steps, Subscriber, SubscriptionOptions, Subscriptions, Trim,
+    ActionResult, Consume, Online, Outcome, Skip, Step, Steps, Subscriber, SubscriptionOptions, Subscriptions, Trim,
 };
 use trimtab_targets::pulsar::wire::SubType;
 use trimtab_targets::pulsar::{
     Admin, AdminOptions, Binary, BinaryOptions, CursorNode, PulsarInventory, Settings, TopicName,
 };
-use trimtab_targets::{Connection, Mode, Pace, Permit, TargetError, Zk, ZkOptions};
+use trimtab_targets::{Connection, Mode, Permit, RateLimiter, TargetError, Zk, ZkOptions};
 use trimtab_tests::eventually;
 use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::http::{self, Reply};
@@ -218,7 +218,7 @@ impl Fixture {
         topic: &str,
         subscription: &str,
         up_to: Position,
-    ) -> Result<Outcome<Acted>, TargetError> {
+    ) -> Result<Outcome<ActionResult>, TargetError> {
         self.consume_with_hook(topic, subscription, up_to, &Hook::none())
     }
 
@@ -228,7 +228,7 @@ impl Fixture {
         subscription: &str,
         up_to: Position,
         hook: &Hook<'_>,
-    ) -> Result<Outcome<Acted>, TargetError> {
+    ) -> Result<Outcome<ActionResult>, TargetError> {
         let job = Consume { subscriber: self.subscriber(topic, subscription), up_to, trim: Trim::Nothing };
         self.runtime.block_on(self.subscriptions.consume(&job, hook, &permit()))
     }
@@ -259,7 +259,7 @@ fn connect_actions_with(
     options: SubscriptionOptions,
 ) -> (Arc<PulsarInventory>, Arc<Subscriptions>) {
     let connection = Connection::parse(&format!("zk://{}", rig.zk())).unwrap();
-    let pace = Arc::new(Pace::new(0.0).unwrap());
+    let pace = Arc::new(RateLimiter::new(0.0).unwrap());
     let zk = runtime.block_on(Zk::connect(connection, ZkOptions::default(), pace)).unwrap();
     let inventory = Arc::new(PulsarInventory::new(zk, Settings::default(), None));
     let urls = vec![rig.web()];
@@ -327,21 +327,21 @@ impl Steps for Hook<'_> {
     }
 }
 
-pub(crate) fn expect_done(outcome: Result<Outcome<Acted>, TargetError>) -> Acted {
+pub(crate) fn expect_done(outcome: Result<Outcome<ActionResult>, TargetError>) -> ActionResult {
     match outcome {
         Ok(Outcome::Done(result)) => result,
         other => panic!("expected Done, found {other:?}"),
     }
 }
 
-pub(crate) fn expect_online(outcome: Result<Outcome<Acted>, TargetError>) -> Online {
+pub(crate) fn expect_online(outcome: Result<Outcome<ActionResult>, TargetError>) -> Online {
     match outcome {
         Ok(Outcome::Online(online)) => online,
         other => panic!("expected Online, found {other:?}"),
     }
 }
 
-pub(crate) fn expect_skipped(outcome: Result<Outcome<Acted>, TargetError>) -> Skip {
+pub(crate) fn expect_skipped(outcome: Result<Outcome<ActionResult>, TargetError>) -> Skip {
     match outcome {
         Ok(Outcome::Skipped(skip)) => skip,
         other => panic!("expected Skipped, found {other:?}"),

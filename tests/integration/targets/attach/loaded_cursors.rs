@@ -8,9 +8,9 @@ use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Evidence, LedgerCandidate, Log, SubscriberCandidate};
 use trimtab_targets::pulsar::wire::{AckType, SubType};
 use trimtab_targets::pulsar::{
-    Admin, AdminOptions, AskBrokers, PulsarInventory, Settings, ToldCursor, TopicName, TopicPolicies,
+    Admin, AdminOptions, AskBrokers, BrokerCursor, PulsarInventory, Settings, TopicName, TopicPolicies,
 };
-use trimtab_targets::{Connection, Inventory, Pace, TargetError, Zk, ZkOptions};
+use trimtab_targets::{Connection, Inventory, RateLimiter, TargetError, Zk, ZkOptions};
 use trimtab_tests::eventually;
 use trimtab_tests::pulsar::PulsarRig;
 
@@ -27,13 +27,16 @@ impl AskBrokers for RecordingAdmin {
         self.admin.topic_policies(name).boxed()
     }
 
-    fn standing<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<HashMap<String, ToldCursor>, TargetError>> {
+    fn standing<'a>(
+        &'a self,
+        name: &'a TopicName,
+    ) -> BoxFuture<'a, Result<HashMap<String, BrokerCursor>, TargetError>> {
         assert!(
             self.recorded.lock().unwrap().iter().any(|topic| topic.subject == name.subject()),
             "the evidence must be recorded before the broker is queried"
         );
         self.asked.lock().unwrap().push(name.subject());
-        self.admin.standing(name).boxed()
+        self.admin.read_cursors(name).boxed()
     }
 
     fn record<'a>(&'a self, evidence: &'a [LedgerCandidate]) -> BoxFuture<'a, Result<(), TargetError>> {
@@ -48,7 +51,7 @@ impl AskBrokers for RecordingAdmin {
 
 fn inventory(fixture: &Fixture, ask: Option<Arc<RecordingAdmin>>) -> PulsarInventory {
     let connection = Connection::parse(&format!("zk://{}", fixture.rig.zk())).unwrap();
-    let pace = Arc::new(Pace::new(0.0).unwrap());
+    let pace = Arc::new(RateLimiter::new(0.0).unwrap());
     let zk = fixture.runtime.block_on(Zk::connect(connection, ZkOptions::default(), pace)).unwrap();
     PulsarInventory::new(zk, Settings::default(), ask.map(|ask| ask as Arc<dyn AskBrokers>))
 }

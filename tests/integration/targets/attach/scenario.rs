@@ -9,7 +9,7 @@ use serde_json::Value;
 use trimtab_targets::pulsar::wire::{AckType, SubType};
 use trimtab_tests::eventually;
 use trimtab_tests::pulsar::PulsarRig;
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 use super::fixture::Fixture;
 
@@ -33,12 +33,12 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    fn run_with<'b>(&'b self, words: &[&'b str]) -> Ended {
+    fn run_with<'b>(&'b self, words: &[&'b str]) -> CommandOutput {
         let target = ["--from", &self.from, "--config", &self.config, "--namespace", "acme/s"];
         run(self.state, &[words, &target].concat())
     }
 
-    fn run(&self) -> Ended {
+    fn run(&self) -> CommandOutput {
         let ended = self.run_with(&["run", "--apply", "--ask-brokers", "--admin", &self.admin]);
         assert!([0, 4].contains(&ended.code), "{ended:?}");
         ended

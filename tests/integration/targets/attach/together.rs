@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use trimtab_tests::pulsar::PulsarRig;
-use trimtab_tests::together::side_by_side;
+use trimtab_tests::subtests::run_concurrently;
 
 use super::fixture::cluster;
 use super::{boundaries, loaded_cursors, online, scenario, undo};
@@ -14,7 +14,7 @@ use crate::rig_smoke;
 fn subscription_actions_on_a_shared_cluster() {
     let mut shared = cluster(PulsarRig::builder());
     let rig = &shared;
-    side_by_side(vec![
+    run_concurrently(vec![
         ("acknowledgement boundaries and identity".into(), Box::new(|| boundaries::check_boundaries_and_identity(rig))),
         (
             "names, individual acknowledgements and deletions".into(),

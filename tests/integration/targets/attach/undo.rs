@@ -5,7 +5,7 @@ use std::sync::Arc;
 use trimtab_events::Position;
 use trimtab_targets::TargetError;
 use trimtab_targets::pulsar::Hole;
-use trimtab_targets::pulsar::subscriptions::{Acted, Consume, Outcome, Restore, Skip, Trim};
+use trimtab_targets::pulsar::subscriptions::{ActionResult, Consume, Outcome, Restore, Skip, Trim};
 use trimtab_targets::pulsar::wire::{AckType, SubType};
 use trimtab_tests::eventually;
 use trimtab_tests::pulsar::PulsarRig;
@@ -13,7 +13,7 @@ use trimtab_tests::pulsar::PulsarRig;
 use super::fixture::{At, Fixture, Hook, expect_done, expect_online, expect_skipped, permit};
 
 /// Builds the undo job from the recorded result of an action.
-fn undo_job(fixture: &Fixture, topic: &str, result: &Acted) -> Restore {
+fn undo_job(fixture: &Fixture, topic: &str, result: &ActionResult) -> Restore {
     Restore {
         subscriber: fixture.subscriber(topic, "s"),
         left_at: result.now,
@@ -22,7 +22,7 @@ fn undo_job(fixture: &Fixture, topic: &str, result: &Acted) -> Restore {
     }
 }
 
-fn restore(fixture: &Fixture, job: &Restore, hook: &Hook<'_>) -> Result<Outcome<Acted>, TargetError> {
+fn restore(fixture: &Fixture, job: &Restore, hook: &Hook<'_>) -> Result<Outcome<ActionResult>, TargetError> {
     fixture.runtime.block_on(fixture.subscriptions.restore(job, hook, &permit()))
 }
 

@@ -9,26 +9,26 @@ use trimtab_targets::Class;
 use trimtab_targets::hedwig::wire::op;
 use trimtab_targets::hedwig::{Collection, Outcome, Settings, collection};
 use trimtab_tests::eventually;
-use trimtab_tests::frame_proxy::Fate;
-use trimtab_tests::hedwig::{Hands, HedwigRig, TOPICS};
+use trimtab_tests::frame_proxy::FrameAction;
+use trimtab_tests::hedwig::{HedwigClient, HedwigRig, TOPICS};
 use trimtab_tests::java::word;
 
 use super::hubs::{create_topic_on, owner};
 use super::region::{HubProxies, Target, fast_options, planned_move, request_type, scan, settings};
 
 /// Creates a topic whose subscribers are at position 0, and publishes to it.
-fn create_topic(client: &mut Hands, name: &str, subscribers: &[&str], messages: u64) {
+fn create_topic(client: &mut HedwigClient, name: &str, subscribers: &[&str], messages: u64) {
     client.prepare(name, subscribers).unwrap();
     client.run(&format!("publish {} {messages}", word(name))).unwrap();
 }
 
 /// A subscriber's position, node version and last write time, from the metadata.
-fn subscriber_state(client: &mut Hands, topic: &str, name: &str) -> (u64, i32, i64) {
+fn subscriber_state(client: &mut HedwigClient, topic: &str, name: &str) -> (u64, i32, i64) {
     client.show(topic).unwrap().subscribers[name]
 }
 
 pub(crate) fn idle_subscriber_is_freed_and_online_one_skipped(rig: &HedwigRig) {
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     for name in ["t1", "t2", "ns/t4", "zażółć"] {
         create_topic(&mut client, name, &["idle"], 250);
     }
@@ -39,7 +39,7 @@ pub(crate) fn idle_subscriber_is_freed_and_online_one_skipped(rig: &HedwigRig) {
     let seen = requests.clone();
     hub_proxies.set(move |frame| {
         seen.lock().unwrap().extend(request_type(frame));
-        Fate::Pass
+        FrameAction::Pass
     });
     Runtime::new().unwrap().block_on(async {
         let target = Target::connect_with(rig, settings(), hub_proxies.options.clone(), fast_options()).await;
@@ -99,7 +99,7 @@ pub(crate) fn idle_subscriber_is_freed_and_online_one_skipped(rig: &HedwigRig) {
 /// A hub that collects a topic without subscribers remembers the highest possible position. It never sees a higher one,
 /// so it does not collect that topic again.
 pub(crate) fn missing_collection_is_reported(rig: &HedwigRig) {
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     client.run("publish early 50").unwrap();
     // Without subscribers the closed ledgers are deleted, which shows that the hub has run its collection.
     let empty = eventually!("collected ledgers", client.show("early").unwrap(), |shown| shown.ledgers.len() == 1);
@@ -133,7 +133,7 @@ pub(crate) fn missing_collection_is_reported(rig: &HedwigRig) {
 }
 
 pub(crate) fn action_stays_within_the_decision(rig: &HedwigRig) {
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     for name in ["bound", "inside", "large", "gone", "moved", "ahead", "ahead2", "quiet"] {
         create_topic(&mut client, name, &["idle"], 110);
     }
@@ -143,7 +143,7 @@ pub(crate) fn action_stays_within_the_decision(rig: &HedwigRig) {
         let seen = target.topic("bound").await;
         let planned = planned_move(&seen, "idle", None);
         client.run("publish bound 100").unwrap();
-        let (outcome, visit) = target.act.carry_out(&planned, &target.permit).await.unwrap();
+        let (outcome, visit) = target.act.execute(&planned, &target.permit).await.unwrap();
         assert_eq!((outcome, visit.to.unwrap().entry), (Outcome::Consumed, 100));
         assert_eq!(subscriber_state(&mut client, "bound", "idle").0, 100);
         let (outcome, visit) = target.consume("bound", "idle", Some(1_000_000)).await;
@@ -161,7 +161,7 @@ pub(crate) fn action_stays_within_the_decision(rig: &HedwigRig) {
         let seen = target.topic("gone").await;
         client.run("unsubscribe gone idle").unwrap();
         assert_eq!(
-            target.act.carry_out(&planned_move(&seen, "idle", None), &target.permit).await.unwrap().0,
+            target.act.execute(&planned_move(&seen, "idle", None), &target.permit).await.unwrap().0,
             Outcome::Gone
         );
         assert!(client.show("gone").unwrap().subscribers.is_empty());
@@ -171,7 +171,7 @@ pub(crate) fn action_stays_within_the_decision(rig: &HedwigRig) {
         let before =
             eventually!("a stored position", subscriber_state(&mut client, "moved", "idle"), |node| node.0 == 60);
         assert_eq!(
-            target.act.carry_out(&planned_move(&seen, "idle", None), &target.permit).await.unwrap().0,
+            target.act.execute(&planned_move(&seen, "idle", None), &target.permit).await.unwrap().0,
             Outcome::MovedOn
         );
         assert_eq!(subscriber_state(&mut client, "moved", "idle"), before);
@@ -187,13 +187,13 @@ pub(crate) fn action_stays_within_the_decision(rig: &HedwigRig) {
         let seen = target.topic("ahead").await;
         let mut planned = planned_move(&seen, "idle", None);
         planned.stood_at = Some(5);
-        assert_eq!(target.act.carry_out(&planned, &target.permit).await.unwrap().0, Outcome::Consumed);
+        assert_eq!(target.act.execute(&planned, &target.permit).await.unwrap().0, Outcome::Consumed);
         // A different position means that it did.
         client.run("consume ahead2 idle 3").unwrap();
         let seen = target.topic("ahead2").await;
         let mut planned = planned_move(&seen, "idle", None);
         planned.stood_at = Some(5);
-        assert_eq!(target.act.carry_out(&planned, &target.permit).await.unwrap().0, Outcome::Ahead { stands: 8 });
+        assert_eq!(target.act.execute(&planned, &target.permit).await.unwrap().0, Outcome::Ahead { stands: 8 });
         // The move is too small for the hub to persist, or would free nothing.
         assert_eq!(target.consume("quiet", "idle", Some(40)).await.0, Outcome::GapBelowInterval);
         assert_eq!(target.consume("quiet", "idle", Some(10)).await.0, Outcome::NothingToFree);
@@ -202,7 +202,7 @@ pub(crate) fn action_stays_within_the_decision(rig: &HedwigRig) {
 }
 
 pub(crate) fn uncertain_cases_are_kept(rig: &HedwigRig) {
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     for name in ["filter", "window", "hub", "broken"] {
         client.prepare(name, &["idle"]).unwrap();
     }
@@ -253,7 +253,7 @@ fn unreadable(why: &str) -> Outcome {
 
 /// A region that only ever ran releases before 4.2, which do not support CLOSESUBSCRIPTION.
 pub(crate) fn hubs_before_4_2_are_refused(rig: &HedwigRig) {
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     create_topic(&mut client, "old", &["idle"], 110);
     client.run("rm /hedwig/rig/managers/METADATA/LAYOUT").unwrap();
     Runtime::new().unwrap().block_on(async {

@@ -8,13 +8,13 @@ use trimtab_targets::Class;
 use trimtab_targets::hedwig::wire::{self, Incoming, op};
 use trimtab_targets::hedwig::{ActOptions, HubOptions, Outcome};
 use trimtab_tests::eventually;
-use trimtab_tests::frame_proxy::Fate;
-use trimtab_tests::hedwig::{Hands, HedwigRig, Part, TOPICS};
+use trimtab_tests::frame_proxy::FrameAction;
+use trimtab_tests::hedwig::{HedwigClient, HedwigRig, Part, TOPICS};
 
 use super::region::{HubProxies, Target, fast_options, request_type, settings};
 
 /// The hub that the topic's `hub` node names as the owner.
-pub(super) fn owner(rig: &HedwigRig, client: &mut Hands, topic: &str) -> Part {
+pub(super) fn owner(rig: &HedwigRig, client: &mut HedwigClient, topic: &str) -> Part {
     let node = client.run(&format!("get {TOPICS}/{topic}/hub")).unwrap();
     let text = base64::Engine::decode(&base64::engine::general_purpose::STANDARD, node).unwrap();
     let text = String::from_utf8(text).unwrap();
@@ -23,7 +23,7 @@ pub(super) fn owner(rig: &HedwigRig, client: &mut Hands, topic: &str) -> Part {
 }
 
 /// Creates a topic that `hub` owns, with 110 messages and an idle subscriber.
-pub(super) fn create_topic_on(rig: &HedwigRig, client: &mut Hands, name: &str, hub: Part) -> String {
+pub(super) fn create_topic_on(rig: &HedwigRig, client: &mut HedwigClient, name: &str, hub: Part) -> String {
     for number in 0..40 {
         let topic = format!("{name}{number}");
         client.prepare(&topic, &["idle"]).unwrap();
@@ -53,7 +53,7 @@ fn is_lost(outcome: &Outcome) -> bool {
 #[ignore = "needs Hedwig"]
 async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
     let rig = HedwigRig::builder().start().unwrap();
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     let [online, idle, frozen, asked, dying] =
         ["on", "off", "frozen", "asked", "dying"].map(|name| create_topic_on(&rig, &mut client, name, Part::Hub2));
     let [answer, third] = ["answer", "third"].map(|name| create_topic_on(&rig, &mut client, name, Part::Hub1));
@@ -81,7 +81,7 @@ async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
         let rig = rig.clone();
         move || {
             rig.lock().unwrap().process(hub).unwrap().freeze().unwrap();
-            Fate::Pass
+            FrameAction::Pass
         }
     };
     let thaw = |hub| rig.lock().unwrap().process(hub).unwrap().thaw().unwrap();
@@ -111,7 +111,7 @@ async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
     let shared = rig.clone();
     hub_proxies.on_request(op::CONSUME, move || {
         shared.lock().unwrap().kill9(Part::Hub2).unwrap();
-        Fate::Close
+        FrameAction::Close
     });
     let (outcome, _) = target.consume(&dying, "idle", None).await;
     assert!(
@@ -139,16 +139,16 @@ async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
     assert_eq!(left.ledgers[0].1, Some(101));
 
     // The hub processes the CONSUME and crashes before it responds. The metadata confirms the move.
-    let (shared, mut observer, name) = (rig.clone(), rig.lock().unwrap().hands().unwrap(), answer.clone());
+    let (shared, mut observer, name) = (rig.clone(), rig.lock().unwrap().client().unwrap(), answer.clone());
     hub_proxies.set(move |frame| {
         let closed =
             matches!(wire::incoming(&bytes::Bytes::copy_from_slice(frame.body)), Ok(Incoming::Answer { txn: 3, .. }));
         if frame.from_client || !closed {
-            return Fate::Pass;
+            return FrameAction::Pass;
         }
         eventually!("a stored position", observer.show(&name).unwrap(), |shown| shown.subscribers["idle"].1 > 0);
         shared.lock().unwrap().kill9(Part::Hub1).unwrap();
-        Fate::Close
+        FrameAction::Close
     });
     let (outcome, visit) = target.consume(&answer, "idle", None).await;
     assert_eq!(outcome, Outcome::Consumed, "{visit:?}");
@@ -182,13 +182,13 @@ async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
 }
 
 /// Requires a single hub that keeps at most 3 topics.
-async fn topic_is_released_during_the_action(mut client: Hands, target: &Target, hub_proxies: &HubProxies) {
+async fn topic_is_released_during_the_action(mut client: HedwigClient, target: &Target, hub_proxies: &HubProxies) {
     for topic in ["m1", "m2"] {
         client.prepare(topic, &["idle"]).unwrap();
         client.run(&format!("publish {topic} 110")).unwrap();
     }
     let client = Arc::new(Mutex::new(client));
-    let take = |client: &Arc<Mutex<Hands>>, name: &'static str| {
+    let take = |client: &Arc<Mutex<HedwigClient>>, name: &'static str| {
         let client = client.clone();
         move || {
             for number in 0..4 {
@@ -205,7 +205,7 @@ async fn topic_is_released_during_the_action(mut client: Hands, target: &Target,
         if !frame.from_client && frame.number == 1 {
             others.take().into_iter().for_each(|take| take());
         }
-        Fate::Pass
+        FrameAction::Pass
     });
     let outcome = consume_retrying(target, "m1", |_| false).await;
     assert!(matches!(&outcome, Outcome::Lost(why) if why.contains("released the topic")), "{outcome:?}");
@@ -217,7 +217,7 @@ async fn topic_is_released_during_the_action(mut client: Hands, target: &Target,
     let others = take(&client, "y");
     hub_proxies.on_request(op::CONSUME, move || {
         others();
-        Fate::Pass
+        FrameAction::Pass
     });
     let outcome = consume_retrying(target, "m2", |_| false).await;
     hub_proxies.unset();
@@ -236,7 +236,7 @@ async fn dead_owner_in_a_persistent_node_is_detected() {
     let rig = HedwigRig::builder().setting("metadata_manager_based_topic_manager_enabled", "true");
     // With a small cache, messages that are not read immediately come from the bookies.
     let mut rig = rig.setting("cache_size", "262144").start().unwrap();
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     let topic = create_topic_on(&rig, &mut client, "t", Part::Hub2);
     let second = create_topic_on(&rig, &mut client, "u", Part::Hub1);
     let target = Target::connect(&rig).await;
@@ -259,7 +259,7 @@ async fn dead_owner_in_a_persistent_node_is_detected() {
 /// A slow subscriber acknowledges messages that it has not received yet. The hub deletes the ledgers while it still
 /// reads them, and then cannot serve the topic although it remains the owner. An action reports that as `Wedged`, and
 /// restarting the hub fixes it.
-async fn wedged_hub_is_reported(rig: &mut HedwigRig, client: &mut Hands, target: &Target) {
+async fn wedged_hub_is_reported(rig: &mut HedwigRig, client: &mut HedwigClient, target: &Target) {
     let topic = "wedged";
     client.prepare(topic, &["slow", "idle"]).unwrap();
     client.run(&format!("publish {topic} 2000 size=8000")).unwrap();
@@ -270,7 +270,7 @@ async fn wedged_hub_is_reported(rig: &mut HedwigRig, client: &mut Hands, target:
     let mut slow = socket.connect(rig.hub_plain(hub).parse().unwrap()).await.unwrap();
     let seen = target.topic(topic).await;
     let (_, end) = seen.ledgers.present().unwrap().closed_up_to(1500).unwrap();
-    let about = |txn| wire::About { txn, topic, subscriber: "slow" };
+    let about = |txn| wire::RequestContext { txn, topic, subscriber: "slow" };
     let mut out = Vec::new();
     wire::put_frame(&about(1).attach(&[]), &mut out);
     slow.write_all(&out).await.unwrap();

@@ -8,10 +8,10 @@ use prost::Message;
 use trimtab_events::{Candidate, Scope, SubscriberCandidate};
 use trimtab_targets::hedwig::proto::PubSubRequest;
 use trimtab_targets::hedwig::{
-    ActOptions, HedwigAct, HedwigInventory, HubOptions, Hubs, Move, Outcome, Settings, Topic, Visit,
+    ActOptions, HedwigAct, HedwigInventory, HubClient, HubOptions, Move, Outcome, Settings, Topic, Visit,
 };
-use trimtab_targets::{Connection, Inventory, Item, Mode, Pace, Permit, ReadsOf, TargetError, Zk, ZkOptions};
-use trimtab_tests::frame_proxy::{Fate, Frame, FrameProxy};
+use trimtab_targets::{Connection, Inventory, Item, Mode, Permit, RateLimiter, ReadsOf, TargetError, Zk, ZkOptions};
+use trimtab_tests::frame_proxy::{Frame, FrameAction, FrameProxy};
 use trimtab_tests::hedwig::{HedwigRig, Part, REGION};
 
 pub(crate) const NO_READS: ReadsOf<'static> = &|_| trimtab_targets::Reads::default();
@@ -21,7 +21,7 @@ pub(crate) fn settings() -> Settings {
 }
 
 pub(crate) async fn zk(address: &str) -> Zk {
-    let pace = Arc::new(Pace::new(0.0).unwrap());
+    let pace = Arc::new(RateLimiter::new(0.0).unwrap());
     Zk::connect(Connection::parse(&format!("zk://{address}")).unwrap(), ZkOptions::default(), pace).await.unwrap()
 }
 
@@ -59,12 +59,12 @@ impl Target {
 
     fn new(zk: Zk, settings: Settings, hubs: HubOptions, options: ActOptions) -> Target {
         let inventory = Arc::new(HedwigInventory::new(zk, settings));
-        let act = HedwigAct::new(Hubs::new(hubs).unwrap(), inventory.clone(), options).unwrap();
+        let act = HedwigAct::new(HubClient::new(hubs).unwrap(), inventory.clone(), options).unwrap();
         Target { inventory, act, permit: Permit::for_mode(Mode::Apply).unwrap() }
     }
 
     pub(crate) async fn topic(&self, name: &str) -> Topic {
-        self.inventory.look(name).await.unwrap().unwrap_or_else(|| panic!("no topic {name}"))
+        self.inventory.read_topic(name).await.unwrap().unwrap_or_else(|| panic!("no topic {name}"))
     }
 
     /// Observes the topic and moves the subscriber to `up_to`, or to the end of the last closed range.
@@ -80,13 +80,13 @@ impl Target {
     ) -> Result<(Outcome, Visit), TargetError> {
         let seen = self.topic(topic).await;
         let planned = planned_move(&seen, subscriber, up_to);
-        self.act.carry_out(&planned, &self.permit).await
+        self.act.execute(&planned, &self.permit).await
     }
 }
 
 /// Connects through a ZooKeeper proxy at `address`.
 pub(crate) async fn target_through_proxy(address: &str, hubs: HubOptions, options: ActOptions) -> Target {
-    let pace = Arc::new(Pace::new(0.0).unwrap());
+    let pace = Arc::new(RateLimiter::new(0.0).unwrap());
     let one = ZkOptions { sessions: 1, ..ZkOptions::default() };
     let connection = Connection::parse(&format!("zk://{address}")).unwrap();
     Target::new(Zk::connect(connection, one, pace).await.unwrap(), settings(), hubs, options)
@@ -133,7 +133,7 @@ pub(crate) fn request_type(frame: Frame<'_>) -> Option<i32> {
     request.r#type.filter(|_| frame.from_client)
 }
 
-type Hook = Box<dyn FnMut(Frame<'_>) -> Fate + Send>;
+type Hook = Box<dyn FnMut(Frame<'_>) -> FrameAction + Send>;
 
 /// Proxies in front of both hubs, which pass every frame to one hook.
 pub(crate) struct HubProxies {
@@ -144,7 +144,7 @@ pub(crate) struct HubProxies {
 
 impl HubProxies {
     pub(crate) fn start(rig: &HedwigRig) -> HubProxies {
-        let hook: Arc<Mutex<Hook>> = Arc::new(Mutex::new(Box::new(|_| Fate::Pass)));
+        let hook: Arc<Mutex<Hook>> = Arc::new(Mutex::new(Box::new(|_| FrameAction::Pass)));
         let (mut options, mut proxies) = (HubOptions::default(), Vec::new());
         for hub in [Part::Hub1, Part::Hub2] {
             let hook = hook.clone();
@@ -155,21 +155,21 @@ impl HubProxies {
         HubProxies { options, hook, _proxies: proxies }
     }
 
-    pub(crate) fn set(&self, hook: impl FnMut(Frame<'_>) -> Fate + Send + 'static) {
+    pub(crate) fn set(&self, hook: impl FnMut(Frame<'_>) -> FrameAction + Send + 'static) {
         *self.hook.lock().unwrap() = Box::new(hook);
     }
 
     /// Removes the hook, so that every frame passes.
     pub(crate) fn unset(&self) {
-        self.set(|_| Fate::Pass);
+        self.set(|_| FrameAction::Pass);
     }
 
     /// Runs `action` once, at the first request of this type.
-    pub(crate) fn on_request(&self, kind: i32, action: impl FnOnce() -> Fate + Send + 'static) {
+    pub(crate) fn on_request(&self, kind: i32, action: impl FnOnce() -> FrameAction + Send + 'static) {
         let mut action = Some(action);
         self.set(move |frame| match request_type(frame) {
-            Some(found) if found == kind => action.take().map_or(Fate::Pass, |action| action()),
-            _ => Fate::Pass,
+            Some(found) if found == kind => action.take().map_or(FrameAction::Pass, |action| action()),
+            _ => FrameAction::Pass,
         });
     }
 }

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::Value;
-use trimtab_tests::book::quickstart;
+use trimtab_tests::doc_commands::quickstart;
+use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
-use trimtab_tests::hedwig::{Hands, HedwigRig, REGION, TOPICS};
+use trimtab_tests::hedwig::{HedwigClient, HedwigRig, REGION, TOPICS};
 use trimtab_tests::java::Shift;
 use trimtab_tests::trimtab::run;
-use trimtab_tests::typist::Typist;
 use trimtab_tests::webhook::Webhook;
 
 fn verdicts(state: &Path, subject: &str) -> Vec<(String, String)> {
@@ -24,7 +24,7 @@ fn verdicts(state: &Path, subject: &str) -> Vec<(String, String)> {
 #[ignore = "needs Hedwig"]
 fn stale_subscriber_is_found_marked_and_moved() {
     let rig = HedwigRig::builder().start().unwrap();
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     for topic in ["t1", "ns/t2", "t3", "ahead"] {
         client.prepare(topic, &["idle"]).unwrap();
         client.run(&format!("publish {topic} 250")).unwrap();
@@ -51,8 +51,8 @@ fn stale_subscriber_is_found_marked_and_moved() {
     let target = ["--from", &from, "--config", &config];
     // Run the quick start first, in its own state directory. It must not change anything.
     let elsewhere = tempfile::tempdir().unwrap();
-    let runner = Typist::new(elsewhere.path()).config(&text).allow(&[4]);
-    runner.fill("hedwig+zk://HOST:2181", &from).types(&quickstart("Hedwig"));
+    let runner = DocCommandRunner::new(elsewhere.path()).config(&text).allow(&[4]);
+    runner.substitute("hedwig+zk://HOST:2181", &from).run_all(&quickstart("Hedwig"));
     let run_apply = || {
         let ended = run(state, &[&["run", "--apply"][..], &target].concat());
         assert!([0, 4].contains(&ended.code), "{ended:?}");
@@ -69,8 +69,8 @@ fn stale_subscriber_is_found_marked_and_moved() {
     assert_eq!(verdicts(state, &subject("t1")), [("mark".to_owned(), "done".to_owned())]);
     assert_eq!(client.show("t1").unwrap(), before, "a mark must not change the topic");
     // The webhook receives a short notification.
-    assert_eq!((webhook.refused().len(), webhook.taken().len()), (2, 4));
-    let notice = webhook.taken().into_iter().find(|notice| notice["subject"] == subject("t1")).unwrap();
+    assert_eq!((webhook.refused().len(), webhook.accepted().len()), (2, 4));
+    let notice = webhook.accepted().into_iter().find(|notice| notice["subject"] == subject("t1")).unwrap();
     assert_eq!((notice["announced"].as_str(), notice["target"].as_str()), (Some("marked"), Some("hedwig")), "{notice}");
     assert!(notice["not_before_ms"].as_i64() > notice["at_ms"].as_i64() && notice.to_string().len() < 1000, "{notice}");
     assert!(webhook.tokens().iter().all(|token| token == "s3cret") && !webhook.tokens().is_empty());
@@ -118,7 +118,7 @@ fn stale_subscriber_is_found_marked_and_moved() {
 /// Sets ZooKeeper's clock back by 1 hour, and then restricts the topics with a password.
 fn check_clock_skew_and_credentials(
     mut rig: HedwigRig,
-    client: Hands,
+    client: HedwigClient,
     state: &Path,
     from: &str,
     config: &str,
@@ -128,7 +128,7 @@ fn check_clock_skew_and_credentials(
     let target = ["--from", from, "--config", file.to_str().unwrap()];
     drop(client);
     rig.move_clock(Shift::millis(-3_600_000)).unwrap();
-    let mut client = rig.hands().unwrap();
+    let mut client = rig.client().unwrap();
     eventually!("a restarted hub serves t3", client.run("consume t3 idle 60").err(), |error| error.is_none());
     eventually!("a stored position", client.show("t3").unwrap(), |shown| shown.subscribers["idle"].0 == 60);
     let stopped = run(state, &[&["run", "--apply"][..], &target].concat());

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use tokio::runtime::Runtime;
 use trimtab_targets::hedwig::{HubOptions, Outcome};
 use trimtab_tests::eventually;
-use trimtab_tests::frame_proxy::{Fate, Frame, FrameProxy};
-use trimtab_tests::hedwig::{Hands, HedwigRig, Part};
+use trimtab_tests::frame_proxy::{Frame, FrameAction, FrameProxy};
+use trimtab_tests::hedwig::{HedwigClient, HedwigRig, Part};
 
 use super::region::{Target, fast_options, planned_move, target_through_proxy};
 
@@ -32,7 +32,7 @@ impl Tripwire {
         self.armed.lock().unwrap().take().is_none()
     }
 
-    fn hook(&self) -> impl Fn(Frame<'_>) -> Fate + Send + Sync + 'static {
+    fn hook(&self) -> impl Fn(Frame<'_>) -> FrameAction + Send + Sync + 'static {
         let this = self.clone();
         move |frame| {
             // Session pings arrive at arbitrary times and are not counted.
@@ -44,20 +44,20 @@ impl Tripwire {
                     action();
                 }
             }
-            Fate::Pass
+            FrameAction::Pass
         }
     }
 }
 
 struct Fixture {
-    client: Arc<Mutex<Hands>>,
+    client: Arc<Mutex<HedwigClient>>,
     target: Target,
     tripwire: Tripwire,
     _proxies: Vec<FrameProxy>,
 }
 
 async fn start_fixture(rig: &HedwigRig) -> Fixture {
-    let client = Arc::new(Mutex::new(rig.hands().unwrap()));
+    let client = Arc::new(Mutex::new(rig.client().unwrap()));
     let tripwire = Tripwire::default();
     let zk = FrameProxy::start(&rig.zk(), tripwire.hook()).unwrap();
     // The other client's commands run while the action is attached, and count against its hold.
@@ -111,7 +111,7 @@ async fn run_with_interference(
         let ran = shared_client.lock().unwrap().run(&command);
         *client_result.lock().unwrap() = Some(ran.map_err(|e| e.to_string()));
     });
-    let (outcome, visit) = target.act.carry_out(&planned_move(&seen, "idle", None), &target.permit).await.unwrap();
+    let (outcome, visit) = target.act.execute(&planned_move(&seen, "idle", None), &target.permit).await.unwrap();
     let triggered = tripwire.disarm();
     let client_result = result.lock().unwrap().take();
     let mut client = client.lock().unwrap();

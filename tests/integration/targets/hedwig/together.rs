@@ -1,7 +1,7 @@
 //! Runs the tests that need no region of their own concurrently in one region, each on its own topics.
 
 use trimtab_tests::hedwig::{HedwigRig, Part};
-use trimtab_tests::together::{self, side_by_side};
+use trimtab_tests::subtests::{self, run_concurrently};
 
 use super::{actions, steps};
 
@@ -9,7 +9,7 @@ use super::{actions, steps};
 #[ignore = "needs Hedwig"]
 fn actions_on_a_healthy_region() {
     let rig = &HedwigRig::builder().start().unwrap();
-    let mut parts: Vec<together::Part<'_>> = vec![
+    let mut parts: Vec<subtests::Subtest<'_>> = vec![
         (
             "idle subscriber is freed, online one is skipped".into(),
             Box::new(|| actions::idle_subscriber_is_freed_and_online_one_skipped(rig)),
@@ -24,7 +24,7 @@ fn actions_on_a_healthy_region() {
             parts.push((name, Box::new(move || steps::interfere_at_every_step(rig, interference, lane))));
         }
     }
-    side_by_side(parts);
+    run_concurrently(parts);
     // No client stayed attached during a hub's collection, which can make the hub lose a topic.
     assert!(!rig.log_has(Part::Hub1, "Invalid RangeScan") && !rig.log_has(Part::Hub2, "Invalid RangeScan"));
     actions::hubs_before_4_2_are_refused(rig);

@@ -5,7 +5,9 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 use trimtab_targets::hedwig::HubAddress;
 use trimtab_targets::hedwig::proto::{PubSubRequest, PubSubResponse};
-use trimtab_targets::hedwig::wire::{About, Event, Incoming, MAX_FRAME, Status, incoming, put_frame, take_frame};
+use trimtab_targets::hedwig::wire::{
+    Event, Incoming, MAX_FRAME, RequestContext, Status, incoming, put_frame, take_frame,
+};
 use trimtab_targets::hedwig::znodes::MessageId;
 
 #[derive(Debug)]
@@ -80,7 +82,7 @@ fn recorded_frames_decode_and_encode_to_the_same_bytes() {
 
 #[test]
 fn requests_equal_the_recorded_ones() {
-    let about = |txn| About { txn, topic: "wt", subscriber: "idle" };
+    let about = |txn| RequestContext { txn, topic: "wt", subscriber: "idle" };
     let first: HubAddress = "127.0.0.1:17020:17040".parse().unwrap();
     let redirect = writes("redirect");
     assert_eq!(redirect[0], framed(&[about(1).attach(&[])]));
@@ -93,7 +95,7 @@ fn requests_equal_the_recorded_ones() {
 
 #[test]
 fn attach_request_sets_only_its_mode() {
-    let request = About { txn: 1, topic: "t", subscriber: "s" }.attach(&[]).subscribe.unwrap();
+    let request = RequestContext { txn: 1, topic: "t", subscriber: "s" }.attach(&[]).subscribe.unwrap();
     assert_eq!(request.create_or_attach, Some(1));
     assert_eq!((request.force_attach, request.preferences, request.message_bound), (None, None, None));
 }

@@ -7,8 +7,8 @@ use futures::FutureExt;
 use serde_json::{Value, json};
 use trimtab_events::{Candidate, Decision, StreamOwner, StreamRetention, SubscriberClass, Verdict};
 use trimtab_policy::{Action, Rule};
-use trimtab_targets::jetstream::{JetStreamInventory, Moment};
-use trimtab_targets::{Act, Inventory, Pace};
+use trimtab_targets::jetstream::{ActionPhase, JetStreamInventory};
+use trimtab_targets::{Act, Inventory, RateLimiter};
 use trimtab_tests::eventually;
 
 use super::fixture::{
@@ -243,7 +243,7 @@ pub(crate) async fn only_one_of_two_concurrent_actions_runs() {
     let (other, same, second) =
         (fixture.action(FAST_TIMES), (decision.clone(), seen.clone()), Arc::new(Mutex::new(None)));
     let second_result = second.clone();
-    let one = with_hook(fixture.action(FAST_TIMES), Moment::Held, move || {
+    let one = with_hook(fixture.action(FAST_TIMES), ActionPhase::Held, move || {
         async move {
             let effect =
                 other.act(&same.0, &same.1, &RecordedEvidence::default(), &super::fixture::permit()).await.unwrap();
@@ -347,7 +347,7 @@ async fn decide_with_ttl(
     more: &(dyn Fn(Rule) -> Rule + Sync),
 ) -> (Decision, Candidate) {
     let account = account(&fixture.rig.url(), None, None).await.unwrap();
-    let pace = Arc::new(Pace::new(0.0).unwrap());
+    let pace = Arc::new(RateLimiter::new(0.0).unwrap());
     let subject = format!("jetstream://$G/{stream}");
     // A slow read would count young messages as old.
     let (age_s, seen, _) = eventually!(async "a timely read", {

@@ -7,18 +7,19 @@ use futures::future::FutureExt;
 use serde_json::{Value, json};
 use trimtab_events::{Candidate, Evidence};
 use trimtab_policy::Action;
-use trimtab_targets::jetstream::{Moment, Times};
+use trimtab_targets::jetstream::{ActionPhase, ActionTimings};
 use trimtab_targets::{Act, Class, Effect, Inventory, TargetError};
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 
 use super::fixture::{FAST_TIMES, Fixture, RecordedEvidence, api, known_state_of, permit, stream_of, with_hook};
 
-const MOMENTS: [Moment; 4] = [Moment::Checked, Moment::Held, Moment::Looked, Moment::Called];
+const MOMENTS: [ActionPhase; 4] = [ActionPhase::Checked, ActionPhase::Held, ActionPhase::Looked, ActionPhase::Called];
 
 /// Long enough for an election. An action that misses its deadline does nothing, and a delayed request still arrives
 /// during the pause.
-const ELECTION_TIMES: Times = Times { hold: Duration::from_secs(14), within: Duration::from_secs(7), ..FAST_TIMES };
+const ELECTION_TIMES: ActionTimings =
+    ActionTimings { hold: Duration::from_secs(14), within: Duration::from_secs(7), ..FAST_TIMES };
 
 /// Creates a stream of 100 messages, of which `live` has acknowledged 60 and `old` none.
 async fn prepare_stream(fixture: &Fixture, stream: &str) -> String {
@@ -167,7 +168,7 @@ async fn blocking(mut fixture: Fixture, call: impl FnOnce(&mut Fixture) + Send +
 
 /// The new leader reports a client that has returned.
 async fn client_returns_during_a_leader_change(fixture: &Fixture) {
-    futures::future::join_all([Moment::Checked, Moment::Held].map(async |moment| {
+    futures::future::join_all([ActionPhase::Checked, ActionPhase::Held].map(async |moment| {
         let stream = format!("B{moment:?}").to_uppercase();
         prepare_stream(fixture, &stream).await;
         let (client, stream_name) = (fixture.client.clone(), stream.clone());

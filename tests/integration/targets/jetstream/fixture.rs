@@ -12,15 +12,17 @@ use trimtab_events::{
     Candidate, Decision, History, JetStreamConsumer, JetStreamStream, Log, ScanRef, Scope, SubscriberCandidate,
 };
 use trimtab_policy::{Action, Context, Policy, PolicyConfig, Rule, check_any, decide_any, narrow, reinstate};
-use trimtab_targets::jetstream::{Account, Dial, JetStreamAct, JetStreamInventory, Moment, Times, Wire};
-use trimtab_targets::{Act, Effect, Inventory, Item, Mode, Pace, Permit, Reads, Record, TargetError};
+use trimtab_targets::jetstream::{
+    Account, ActionPhase, ActionTimings, Connector, JetStreamAct, JetStreamInventory, NatsConnection,
+};
+use trimtab_targets::{Act, Effect, Inventory, Item, Mode, Permit, RateLimiter, Reads, Record, TargetError};
 use trimtab_tests::eventually;
 use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::{Builder, NatsRig};
 use trimtab_tests::now_ms;
 
 /// Short waits for tests. The pause is long enough for what a test does during it.
-pub(crate) const FAST_TIMES: Times = Times {
+pub(crate) const FAST_TIMES: ActionTimings = ActionTimings {
     hold: Duration::from_secs(90),
     probe: Duration::from_millis(700),
     look_every: Duration::from_millis(100),
@@ -68,7 +70,7 @@ pub(crate) async fn account_with(
     url: &str,
     name: Option<&str>,
     user: Option<&str>,
-    on_dial: impl Fn(trimtab_bus::Connection) -> Wire + Clone + Send + Sync + 'static,
+    on_dial: impl Fn(trimtab_bus::Connection) -> NatsConnection + Clone + Send + Sync + 'static,
 ) -> Result<Account, TargetError> {
     let options = trimtab_bus::NatsOptions {
         servers: url.split(',').map(str::to_owned).collect(),
@@ -81,7 +83,7 @@ pub(crate) async fn account_with(
     };
     let shared = trimtab_bus::Connection::open_target(&options.clone().into()).await.unwrap();
     let brief = trimtab_bus::NatsSettings::from(trimtab_bus::NatsOptions { brief: true, ..options });
-    let dial: Dial = Arc::new(move || {
+    let dial: Connector = Arc::new(move || {
         let (brief, on_dial) = (brief.clone(), on_dial.clone());
         async move { trimtab_bus::Connection::open_target(&brief).await.map(on_dial).map_err(|e| e.to_string()) }
             .boxed()
@@ -89,13 +91,13 @@ pub(crate) async fn account_with(
     Account::open(wire(shared), dial, name.map(str::to_owned), None).await
 }
 
-pub(crate) fn wire(connection: trimtab_bus::Connection) -> Wire {
+pub(crate) fn wire(connection: trimtab_bus::Connection) -> NatsConnection {
     let client = connection.client.clone();
-    Wire { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) }
+    NatsConnection { client, refusal: Arc::new(move |subject, since| connection.refusal(subject, since)) }
 }
 
 pub(crate) fn inventory(accounts: Vec<Account>) -> Arc<JetStreamInventory> {
-    Arc::new(JetStreamInventory::new(accounts, Arc::new(Pace::new(0.0).unwrap())).unwrap())
+    Arc::new(JetStreamInventory::new(accounts, Arc::new(RateLimiter::new(0.0).unwrap())).unwrap())
 }
 
 /// Collects the evidence that an action records.
@@ -237,7 +239,7 @@ impl Fixture {
         scan(&self.inventory).await
     }
 
-    pub(crate) fn action(&self, times: Times) -> JetStreamAct {
+    pub(crate) fn action(&self, times: ActionTimings) -> JetStreamAct {
         JetStreamAct::new(self.inventory.clone(), times)
     }
 
@@ -460,11 +462,11 @@ fn sequence(reply: &str) -> u64 {
 /// Runs `call` at one step of an action, which waits for it.
 pub(crate) fn with_hook(
     act: JetStreamAct,
-    moment: Moment,
+    moment: ActionPhase,
     call: impl FnOnce() -> BoxFuture<'static, ()> + Send + 'static,
 ) -> JetStreamAct {
     let call = Mutex::new(Some(call));
-    act.watched(Arc::new(move |reached| {
+    act.with_phase_hook(Arc::new(move |reached| {
         let call = (reached == moment).then(|| call.lock().unwrap().take()).flatten();
         match call {
             Some(call) => call(),

@@ -6,7 +6,7 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 use trimtab_tests::eventually;
 use trimtab_tests::proxy::Proxy;
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 use super::fixture::{Fixture, api};
 
@@ -54,7 +54,7 @@ impl Operator {
         self.folder.path().join(name).display().to_string()
     }
 
-    pub(super) fn run(&self, args: &[&str]) -> Ended {
+    pub(super) fn run(&self, args: &[&str]) -> CommandOutput {
         let config = self.file("rules.toml");
         let args = [args, &["--from", &self.url, "--config", &config]].concat();
         tokio::task::block_in_place(|| run(self.folder.path(), &args))
@@ -77,7 +77,7 @@ impl Operator {
         Planned(items)
     }
 
-    pub(super) fn apply(&self) -> Ended {
+    pub(super) fn apply(&self) -> CommandOutput {
         self.run(&["apply", &self.file("plan.json")])
     }
 

@@ -9,7 +9,7 @@ use futures::future::FutureExt;
 use serde_json::{Value, json};
 use trimtab_events::Candidate;
 use trimtab_policy::Action;
-use trimtab_targets::jetstream::{JetStreamAct, Moment, Times};
+use trimtab_targets::jetstream::{ActionPhase, ActionTimings, JetStreamAct};
 use trimtab_targets::{Act, Class, Inventory};
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
@@ -127,8 +127,8 @@ pub(crate) async fn request_on_a_lost_connection_is_not_resent() {
     };
     let through = inventory(vec![account_with(&url, Some("$G"), None, on_dial).await.unwrap()]);
     let shared_proxy = proxy.clone();
-    let short = Times { hold: Duration::from_secs(10), within: Duration::from_secs(9), ..FAST_TIMES };
-    let act = with_hook(JetStreamAct::new(through.clone(), short), Moment::Looked, move || {
+    let short = ActionTimings { hold: Duration::from_secs(10), within: Duration::from_secs(9), ..FAST_TIMES };
+    let act = with_hook(JetStreamAct::new(through.clone(), short), ActionPhase::Looked, move || {
         async move {
             shared_proxy.lock().unwrap().cut();
             let client = connections.try_iter().last().unwrap();

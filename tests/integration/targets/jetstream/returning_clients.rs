@@ -9,20 +9,21 @@ use serde_json::{Value, json};
 use trimtab_events::Candidate;
 use trimtab_policy::Action;
 use trimtab_targets::Act;
-use trimtab_targets::jetstream::{Moment, Times};
+use trimtab_targets::jetstream::{ActionPhase, ActionTimings};
 use trimtab_tests::eventually;
 
 use super::fixture::{FAST_TIMES, Fixture, Reader, RecordedEvidence, acknowledge, api, permit, reader, with_hook};
 
-const MOMENTS: [Moment; 5] = [Moment::Checked, Moment::Held, Moment::Looked, Moment::Called, Moment::LetGo];
+const MOMENTS: [ActionPhase; 5] =
+    [ActionPhase::Checked, ActionPhase::Held, ActionPhase::Looked, ActionPhase::Called, ActionPhase::LetGo];
 
 /// Whether the action detects a client that returns at this step, so that the client loses nothing.
-fn is_detected(moment: Moment) -> bool {
-    matches!(moment, Moment::Checked | Moment::Held)
+fn is_detected(moment: ActionPhase) -> bool {
+    matches!(moment, ActionPhase::Checked | ActionPhase::Held)
 }
 
 /// The sequences that the consumer receives, given 100 messages, a move to 100, and 5 later messages.
-fn expected_sequences(moment: Moment) -> Vec<u64> {
+fn expected_sequences(moment: ActionPhase) -> Vec<u64> {
     if is_detected(moment) { (1..=105).collect() } else { (101..=105).collect() }
 }
 
@@ -81,8 +82,9 @@ pub(crate) async fn brief_fetch_is_detected() {
         ("SHORT", json!({ "batch": 10, "expires": 1_000_000 })),
         ("NOWAIT", json!({ "batch": 10, "no_wait": true, "expires": 1_000_000 })),
     ];
-    let cases =
-        fetches.into_iter().flat_map(|(how, pull)| [Moment::Checked, Moment::Held].map(|at| (how, pull.clone(), at)));
+    let cases = fetches
+        .into_iter()
+        .flat_map(|(how, pull)| [ActionPhase::Checked, ActionPhase::Held].map(|at| (how, pull.clone(), at)));
     futures::future::join_all(cases.map(async |(how, pull, moment)| {
         let stream = format!("F{how}{moment:?}");
         fixture.stream(&stream, json!({})).await;
@@ -132,7 +134,7 @@ pub(crate) async fn late_acknowledgement_is_detected() {
         let client = fixture.client.clone();
         let act = with_hook(fixture.action(FAST_TIMES), moment, move || {
             async move {
-                if matches!(moment, Moment::Called | Moment::LetGo) {
+                if matches!(moment, ActionPhase::Called | ActionPhase::LetGo) {
                     // The server does not confirm this acknowledgement, because the message was released.
                     client.publish(ack, "+ACK".into()).await.unwrap();
                     return client.flush().await.unwrap();
@@ -240,7 +242,7 @@ pub(crate) async fn pause_by_a_user_is_preserved() {
     fixture.consumer("W", "old", json!({})).await;
     fixture.publish("w.a", 100).await;
     let client = fixture.client.clone();
-    let act = with_hook(fixture.action(FAST_TIMES), Moment::Held, move || {
+    let act = with_hook(fixture.action(FAST_TIMES), ActionPhase::Held, move || {
         async move {
             let until = json!({ "pause_until": "2100-01-01T00:00:00Z" });
             api(&client, "CONSUMER.PAUSE.W.old", until).await;
@@ -260,7 +262,7 @@ pub(crate) async fn pause_by_a_user_is_preserved() {
 /// A crash between any two steps leaves a pause that expires, and the consumer at either its old or its new position.
 pub(crate) async fn pause_of_an_interrupted_action_expires() {
     let fixture = Fixture::new().await;
-    let short = Times { hold: Duration::from_secs(10), within: Duration::from_secs(9), ..FAST_TIMES };
+    let short = ActionTimings { hold: Duration::from_secs(10), within: Duration::from_secs(9), ..FAST_TIMES };
     futures::future::join_all(MOMENTS.map(async |moment| {
         let stream = format!("C{moment:?}");
         fixture.stream(&stream, json!({})).await;
@@ -283,11 +285,15 @@ pub(crate) async fn pause_of_an_interrupted_action_expires() {
         task.abort();
         assert!(task.await.unwrap_err().is_cancelled());
         let paused = fixture.info(&stream, "old").await["paused"].as_bool().unwrap_or(false);
-        assert_eq!(paused, matches!(moment, Moment::Held | Moment::Looked | Moment::Called), "{moment:?}");
+        assert_eq!(
+            paused,
+            matches!(moment, ActionPhase::Held | ActionPhase::Looked | ActionPhase::Called),
+            "{moment:?}"
+        );
         eventually!(async "the hold expires", fixture.info(&stream, "old").await, |info| info["paused"] != true);
         fixture.publish(&subject, 5).await;
         let expected: Vec<u64> = match moment {
-            Moment::Called | Moment::LetGo => (101..=105).collect(),
+            ActionPhase::Called | ActionPhase::LetGo => (101..=105).collect(),
             _ => (1..=105).collect(),
         };
         assert_eq!(fixture.drain_backlog(&stream, "old", expected.len()).await, expected, "{moment:?}");

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use trimtab_bus::{BusOptions, JetStream, NatsOptions};
-use trimtab_tests::book::{Scenario, commands_for};
 use trimtab_tests::cache;
+use trimtab_tests::doc_commands::{Scenario, commands_for};
+use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::trimtab::{Ended, binary, run};
-use trimtab_tests::typist::Typist;
+use trimtab_tests::trimtab::{CommandOutput, binary, run};
 
 use super::fixture::Fixture;
 
@@ -58,7 +58,7 @@ impl Operator<'_> {
         [args, &["--from", &self.from, "--config", &self.config]].concat()
     }
 
-    fn run(&self) -> Ended {
+    fn run(&self) -> CommandOutput {
         let ended = run(self.state, &self.with_target(&["run", "--apply"]));
         assert!([0, 4].contains(&ended.code), "{ended:?}");
         ended
@@ -167,13 +167,13 @@ pub(crate) async fn stale_consumer_is_marked_moved_and_restored() {
     assert_eq!(fixture.drain_backlog("WISH", "s", 100).await, (1..=100).collect::<Vec<u64>>());
 
     // Run the documented commands.
-    let runner = Typist::new(folder.path()).config(RULES).allow(&[4]).one_at_a_time();
+    let runner = DocCommandRunner::new(folder.path()).config(RULES).allow(&[4]).one_at_a_time();
     let mut runner = runner
-        .fill("nats://HOST:4222", &operator.from)
-        .fill("ID", id)
+        .substitute("nats://HOST:4222", &operator.from)
+        .substitute("ID", id)
         .env("PATH", &cache::path_with_nats_server().unwrap());
     for page in commands_for(Scenario::JetStream) {
-        runner.types(&page);
+        runner.run_all(&page);
     }
     let shown = run(folder.path(), &["audit", "show", gone]).exits(0).out;
 
@@ -222,7 +222,10 @@ pub(crate) async fn apply_skips_items_that_changed_since_the_plan() {
     let guarded_config = guarded_config.display().to_string();
     let reported =
         run(folder.path(), &["plan", "--explain", "--from", &operator.from, "--config", &guarded_config]).exits(0);
-    assert!(reported.out.contains("allow_unguarded = true") && reported.out.starts_with("Nothing can be reclaimed now"), "{reported:?}");
+    assert!(
+        reported.out.contains("allow_unguarded = true") && reported.out.starts_with("Nothing can be reclaimed now"),
+        "{reported:?}"
+    );
 
     fixture.drain("TWO", "old", 1).await;
     // These messages arrive after the plan and must be kept.

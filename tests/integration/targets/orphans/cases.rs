@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use trimtab_events::Verdict;
 use trimtab_policy::decide_orphan;
-use trimtab_tests::formats::{self, Stage, ledger_path};
+use trimtab_tests::formats::{self, LedgerState, ledger_path};
 
 use super::fake::{FakeTree, Fault, NOW_MS, ScanResult, context, policy, scan_live};
 use super::world::{DAY_MS, World};
@@ -65,7 +65,7 @@ fn ledger_being_created_is_kept() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[49]);
     world.ledger(49, "t/n/persistent/x");
-    world.ledger_in_stage(50, "t/n/persistent/x", Stage::Open);
+    world.ledger_in_stage(50, "t/n/persistent/x", LedgerState::Open);
     world.set_ledger_time(50, NOW_MS - 70_000);
     assert_eq!(rule_of(&world.scan(), 50), "ceiling");
     world.topic("t/n/persistent/y", &[9_000]);
@@ -76,7 +76,7 @@ fn ledger_being_created_is_kept() {
     let result = world.scan();
     assert_eq!((rule_of(&result, 50), result.decisions[&50].verdict), ("suspect-open", Verdict::Report));
     // Recovery fences the writer and closes the ledger, which makes it an orphan.
-    world.ledger_in_stage(50, "t/n/persistent/x", Stage::Closed(0, 0));
+    world.ledger_in_stage(50, "t/n/persistent/x", LedgerState::Closed(0, 0));
     assert_eq!(orphans(&world), [50]);
     // It is kept if its id was allocated after the scan began.
     world.set_allocated_ids(50);
@@ -112,12 +112,12 @@ fn ledgers_without_custom_metadata_are_kept_and_counted() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[90]);
     world.ledger(90, "t/n/persistent/x");
-    world.ledger_with_metadata(5, Stage::Closed(1, 1), &[]);
-    world.ledger_with_metadata(6, Stage::Closed(1, 1), &[("application", "backup")]);
-    world.ledger_with_metadata(7, Stage::Closed(1, 1), &[("application", "pulsar"), ("component", "functions")]);
-    world.ledger_with_metadata(8, Stage::Closed(1, 1), &[("mine", "1")]);
+    world.ledger_with_metadata(5, LedgerState::Closed(1, 1), &[]);
+    world.ledger_with_metadata(6, LedgerState::Closed(1, 1), &[("application", "backup")]);
+    world.ledger_with_metadata(7, LedgerState::Closed(1, 1), &[("application", "pulsar"), ("component", "functions")]);
+    world.ledger_with_metadata(8, LedgerState::Closed(1, 1), &[("mine", "1")]);
     world.node("/pulsar/functions/a/b/f/<default>/ledgers/inprogress_000", b"5;9;1;1;0;0");
-    world.ledger_with_metadata(9, Stage::Open, &[]);
+    world.ledger_with_metadata(9, LedgerState::Open, &[]);
     let result = world.scan();
     assert!(result.orphans().is_empty());
     assert_eq!(result.by_rule("foreign"), [5, 6]);
@@ -198,7 +198,7 @@ fn ids_above_the_highest_reference_are_kept() {
     let mut world = World::new();
     world.topic("t/n/persistent/x", &[3, 9, 15]);
     for id in 1..=20 {
-        world.ledger_in_stage(id, "t/n/persistent/x", Stage::Closed(0, 0));
+        world.ledger_in_stage(id, "t/n/persistent/x", LedgerState::Closed(0, 0));
     }
     assert_eq!(orphans(&world), [1, 2, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14]);
     assert_eq!(world.scan().by_rule("ceiling"), [16, 17, 18, 19, 20]);
@@ -212,7 +212,7 @@ fn gaps_in_the_hierarchy_do_not_end_the_listing() {
     for id in ids {
         let custom_metadata =
             [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", "t/n/persistent/x")];
-        let value = formats::ledger(Stage::Closed(1, 1), &["b:1".to_owned()], None, &custom_metadata);
+        let value = formats::ledger(LedgerState::Closed(1, 1), &["b:1".to_owned()], None, &custom_metadata);
         world.node(&trimtab_targets::pulsar::ledger_path("/ledgers", false, false, id), &value);
     }
     world.topic("t/n/persistent/x", &[4_200_040_002, 5_000_000_000]);
@@ -324,7 +324,7 @@ fn possibly_hidden_reference_keeps_a_ledger() {
         ("pulsar/compactedTopic", "persistent://t/n/x"),
         ("pulsar/compactedTo", "?"),
     ];
-    world.ledger_with_metadata(5, Stage::Closed(1, 1), &compacted);
+    world.ledger_with_metadata(5, LedgerState::Closed(1, 1), &compacted);
     let bucket = [
         pulsar,
         ("component", "delayed-index-bucket"),
@@ -332,7 +332,7 @@ fn possibly_hidden_reference_keeps_a_ledger() {
         ("pulsar/delayedIndexTopic", "persistent://t/n/x"),
         ("pulsar/delayedIndexCursor", "s"),
     ];
-    world.ledger_with_metadata(6, Stage::Closed(1, 1), &bucket);
+    world.ledger_with_metadata(6, LedgerState::Closed(1, 1), &bucket);
     world.cursor("t/n/persistent/x", "__compaction", &formats::cursor(-1, None, &[]));
     world.cursor("t/n/persistent/x", "s", &formats::cursor(-1, None, &[]));
     assert_eq!(orphans(&world), [5, 6, 80]);
@@ -358,8 +358,8 @@ fn unknown_fields_leave_a_namespace_undecided() {
             world.ledger(first, &name);
             world.ledger(first - 50, &name);
         }
-        world.ledger_with_metadata(91, Stage::Open, &[]);
-        world.ledger_with_metadata(92, Stage::Open, &[]);
+        world.ledger_with_metadata(91, LedgerState::Open, &[]);
+        world.ledger_with_metadata(92, LedgerState::Open, &[]);
         world.node(path, &value);
         assert_eq!(orphans(&world), [40, 45], "{path}");
         value.extend([15 << 3, 1]);
@@ -412,7 +412,7 @@ fn ledgers_of_an_active_second_cluster_stop_all_deletions() {
     let here: Vec<i64> = (1..200).step_by(2).collect();
     world.topic("t/n/persistent/x", &here);
     for id in 1..=200 {
-        world.ledger_in_stage(id, "t/n/persistent/x", Stage::Closed(0, 0));
+        world.ledger_in_stage(id, "t/n/persistent/x", LedgerState::Closed(0, 0));
     }
     assert_eq!(world.scan().orphans().len(), 99);
     for id in (150..200).step_by(2) {
@@ -462,7 +462,7 @@ fn every_layout_is_read() {
         }
         let custom_metadata =
             [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", "t/n/persistent/x")];
-        let value = formats::ledger(Stage::Closed(1, 1), &["b:1".to_owned()], None, &custom_metadata);
+        let value = formats::ledger(LedgerState::Closed(1, 1), &["b:1".to_owned()], None, &custom_metadata);
         for id in [0, 1234, 90_000] {
             world.node(&trimtab_targets::pulsar::ledger_path("/ledgers", flat, long, id), &value);
         }

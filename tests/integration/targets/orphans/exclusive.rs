@@ -3,7 +3,7 @@
 use serde_json::json;
 use trimtab_events::Verdict;
 use trimtab_targets::bookkeeper::Topology;
-use trimtab_tests::formats::{Stage, ledger_path};
+use trimtab_tests::formats::{LedgerState, ledger_path};
 
 use super::fake::{FakeTree, Fault, NOW_MS, scan_live_with, scan_snapshot_file};
 use super::revalidation::{decide_after_revalidation, observe_ledger_with};
@@ -32,7 +32,7 @@ fn revalidate(world: &World, id: i64, topology: Topology) -> String {
 
 fn add_schema_ledger(world: &mut World, id: i64, schema: &str) {
     let custom_metadata = [("application", "pulsar"), ("component", "schema"), ("pulsar/schemaId", schema)];
-    world.ledger_with_metadata(id, Stage::Closed(1, 1), &custom_metadata);
+    world.ledger_with_metadata(id, LedgerState::Closed(1, 1), &custom_metadata);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn lone_cluster_needs_no_declaration() {
     world.node("/kafka/brokers/ids", b"");
     world.namespace("managed-ledgers/managed-ledgers");
     // A crash during a rollover leaves an empty ledger anywhere in the list.
-    world.ledger_in_stage(55, TOPIC, Stage::Closed(0, 0));
+    world.ledger_in_stage(55, TOPIC, LedgerState::Closed(0, 0));
     // Many producers raced to create a schema an hour ago.
     world.schema("t/n/x", &[20]);
     for id in 20..40 {

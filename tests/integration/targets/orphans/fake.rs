@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, FutureExt};
 use serde_json::{Value, json};
 use trimtab_events::{Decision, Evidence, OrphanCandidate, ScanRef, Sighting, SurveyReport, Verdict};
 use trimtab_policy::{Context, OrphanRules, Policy, PolicyConfig, check_orphan, decide_orphan};
-use trimtab_targets::bookkeeper::{Named, Others, Topology, Tree, Valued, survey_snapshot_with, survey_with};
+use trimtab_targets::bookkeeper::{ExternalRoots, Listing, Topology, Tree, Valued, survey_snapshot_with, survey_with};
 use trimtab_targets::{Class, Stat, TargetError};
 use uuid::Uuid;
 
@@ -302,7 +302,7 @@ impl Tree for FakeTree {
         .boxed()
     }
 
-    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Named>, TargetError>> {
+    fn children<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Option<Listing>, TargetError>> {
         async move {
             let fault = self.call("children", path)?;
             let Some((_, mut stat, mut names)) = self.nodes.get(path).cloned() else { return Ok(None) };
@@ -420,7 +420,8 @@ pub(crate) fn scan_snapshot_file(path: &Path) -> Result<ScanResult, TargetError>
 }
 
 pub(crate) fn scan_snapshot_file_with(path: &Path, topology: Topology) -> Result<ScanResult, TargetError> {
-    survey_snapshot_with(path, "/ledgers", &Others::default(), topology, NOW_MS, &AtomicU64::new(0)).map(decide_all)
+    survey_snapshot_with(path, "/ledgers", &ExternalRoots::default(), topology, NOW_MS, &AtomicU64::new(0))
+        .map(decide_all)
 }
 
 pub(crate) fn captured_file() -> PathBuf {
@@ -435,5 +436,5 @@ pub(crate) fn scan_live(tree: &FakeTree) -> Result<ScanResult, TargetError> {
 /// Scans a tree through the live code path. The clock is paused, so retry delays take no time.
 pub(crate) fn scan_live_with(tree: &FakeTree, topology: Topology) -> Result<ScanResult, TargetError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(survey_with(tree, "/ledgers", &Others::default(), topology, NOW_MS)).map(decide_all)
+    runtime.block_on(survey_with(tree, "/ledgers", &ExternalRoots::default(), topology, NOW_MS)).map(decide_all)
 }

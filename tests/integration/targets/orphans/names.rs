@@ -1,6 +1,6 @@
 //! Owners with unusual names or paths.
 
-use trimtab_tests::formats::{self, Stage};
+use trimtab_tests::formats::{self, LedgerState};
 
 use super::revalidation::{decide_after_revalidation, observe_ledger};
 use super::world::World;
@@ -50,7 +50,7 @@ fn cursor_with_an_encoded_name_is_guarded() {
         ("pulsar/managed-ledger", topic),
         ("pulsar/cursor", "a%2Fb"),
     ];
-    world.ledger_with_metadata(5, Stage::Closed(1, 1), &custom_metadata);
+    world.ledger_with_metadata(5, LedgerState::Closed(1, 1), &custom_metadata);
     assert!(world.scan().candidates[&5].guards[1].node.present().is_some());
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use trimtab_targets::bookkeeper::Topology;
-use trimtab_tests::formats::{self, Stage};
+use trimtab_tests::formats::{self, LedgerState};
 
 use super::fake::{FakeTree, Fault, scan_live, scan_snapshot};
 use super::world::World;
@@ -48,7 +48,7 @@ fn build(ledgers: &[Ledger], references: &[Reference]) -> World {
     world.namespace("t/m");
     world.namespace("pulsar/system");
     for (id, topic, kind, closed) in ledgers {
-        let stage = if *closed { Stage::Closed(1, 1) } else { Stage::Open };
+        let stage = if *closed { LedgerState::Closed(1, 1) } else { LedgerState::Open };
         let full = format!("persistent://{}", TOPICS[*topic].replace("/persistent/", "/"));
         let schema = TOPICS[*topic].replace("/persistent/", "/");
         let pulsar = ("application", "pulsar");

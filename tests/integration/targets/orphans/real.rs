@@ -10,15 +10,15 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 use trimtab_targets::bookkeeper::full_metadata;
 use trimtab_targets::pulsar::cursor_references;
-use trimtab_tests::book::{Scenario, commands_for};
+use trimtab_tests::doc_commands::{Scenario, commands_for};
+use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::formats::{ledger_of, ledger_path};
 use trimtab_tests::http;
 use trimtab_tests::java::{JavaClient, Shift, word};
-use trimtab_tests::mess::Mess;
 use trimtab_tests::pulsar::{Part, PulsarRig};
-use trimtab_tests::trimtab::{Ended, run};
-use trimtab_tests::typist::Typist;
+use trimtab_tests::seeded_cluster::SeededCluster;
+use trimtab_tests::trimtab::{CommandOutput, run};
 use trimtab_tests::zk_proxy::{Op, ZkProxy};
 
 /// Periods of 1 s suffice: the seeded data is months old, and the test waits for newer data to age. The rig's ZooKeeper
@@ -58,7 +58,7 @@ impl Fixture {
         format!("zk://{}", self.proxy.address())
     }
 
-    fn trimtab(&self, args: &[&str]) -> Ended {
+    fn trimtab(&self, args: &[&str]) -> CommandOutput {
         let config = self.state.path().join("config.toml");
         std::fs::write(&config, CONFIG).unwrap();
         run(self.state.path(), &[args, &["--config", config.to_str().unwrap()]].concat())
@@ -132,24 +132,24 @@ impl Fixture {
 
     /// Kills the broker, waits until its session has ended, and restarts it.
     fn crash_and_restart_broker(&mut self) {
-        self.broker.record().bury(true);
+        self.broker.record().close_sessions_on_disconnect(true);
         self.rig.kill9(Part::Broker).unwrap();
         eventually!("no registered broker", self.client.run("ls /loadbalance/brokers").unwrap(), |all| all.is_empty());
-        self.broker.record().bury(false);
+        self.broker.record().close_sessions_on_disconnect(false);
         self.rig.start(Part::Broker).unwrap();
     }
 }
 
 /// Routes the broker through a ZooKeeper proxy and crashes it twice. Returns the ledger that was created but never
 /// listed, and the ledgers that were removed from a list but never deleted.
-fn leave_orphans_by_crashing(cluster: Mess) -> (Fixture, i64, BTreeSet<i64>) {
+fn leave_orphans_by_crashing(cluster: SeededCluster) -> (Fixture, i64, BTreeSet<i64>) {
     let mut rig = cluster.rig;
     let broker = ZkProxy::start(&rig.zk()).unwrap();
     for key in ["metadataStoreUrl", "configurationMetadataStoreUrl"] {
         rig.set(key, &format!("zk:{}", broker.address()));
     }
     rig.start(Part::Broker).unwrap();
-    let (client, owners) = (rig.client().unwrap(), rig.owners().unwrap());
+    let (client, owners) = (rig.client().unwrap(), rig.ledger_owner_client().unwrap());
     let proxy = ZkProxy::start(&rig.zk()).unwrap();
     let state = tempfile::tempdir().unwrap();
     let mut fixture = Fixture { rig, client, owners, proxy, broker, state, began: Instant::now() };
@@ -170,7 +170,7 @@ fn leave_orphans_by_crashing(cluster: Mess) -> (Fixture, i64, BTreeSet<i64>) {
     let before = fixture.ledgers();
     fixture.broker.record().hold(Op::SetData, &format!("/managed-ledgers/{topic}"));
     fixture.client.run("bg x produce attic/torn/made 12 100 from=5").unwrap();
-    eventually!("the proxy holds the ledger list update", fixture.broker.record().holds(), |held| *held);
+    eventually!("the proxy holds the ledger list update", fixture.broker.record().is_holding(), |held| *held);
     fixture.crash_and_restart_broker();
     let new: Vec<i64> = fixture.ledgers().difference(&before).copied().collect();
     // The restarted broker has created and listed another ledger.
@@ -198,7 +198,7 @@ fn leave_orphans_by_crashing(cluster: Mess) -> (Fixture, i64, BTreeSet<i64>) {
     let trim = format!("{}/admin/v2/persistent/attic/torn/cut/trim", fixture.rig.web());
     // The broker applies the policy asynchronously. The trim that the proxy holds gets no reply.
     let request = || http::once("POST", &trim, None, None, Duration::from_secs(1));
-    let _ = eventually!("the proxy holds the ledger deletion", request(), |_| fixture.broker.record().holds());
+    let _ = eventually!("the proxy holds the ledger deletion", request(), |_| fixture.broker.record().is_holding());
     let left = fixture.listed("attic/torn/persistent/cut");
     let never_deleted: BTreeSet<i64> = listed.iter().copied().filter(|id| !left.contains(id)).collect();
     fixture.crash_and_restart_broker();
@@ -219,7 +219,7 @@ fn only_orphans_are_deleted_and_owners_keep_their_data() {
     let builder = PulsarRig::builder().only(&[Part::ZooKeeper, Part::Bookie]);
     let builder = builder.setting("retentionCheckIntervalInSeconds", "3600");
     // The bookie collects garbage only on request.
-    let cluster = Mess::start_with(builder.bookie_setting("gcWaitTime", "3600000")).unwrap();
+    let cluster = SeededCluster::start_with(builder.bookie_setting("gcWaitTime", "3600000")).unwrap();
     let ledgers = cluster.ledgers.clone();
     eprintln!("{:6.1} s  seeded the cluster", began.elapsed().as_secs_f64());
     let (mut fixture, never_listed, never_deleted) = leave_orphans_by_crashing(cluster);
@@ -285,10 +285,10 @@ fn only_orphans_are_deleted_and_owners_keep_their_data() {
 
     owners_can_read_their_data(&mut fixture);
 
-    let runner = Typist::new(fixture.state.path()).config(CONFIG).allow(&[4]).one_at_a_time();
-    let mut runner = runner.fill("zk://zk1:2181", &fixture.from()).fill("ID", &decision);
+    let runner = DocCommandRunner::new(fixture.state.path()).config(CONFIG).allow(&[4]).one_at_a_time();
+    let mut runner = runner.substitute("zk://zk1:2181", &fixture.from()).substitute("ID", &decision);
     for page in commands_for(Scenario::Orphans) {
-        runner.types(&page);
+        runner.run_all(&page);
     }
     fixture.step("ran the documented commands");
 }

@@ -6,7 +6,7 @@ use trimtab_events::{
 };
 use trimtab_policy::{check_orphan, decide_orphan, reinstate_orphan};
 use trimtab_targets::TargetError;
-use trimtab_targets::bookkeeper::{Topology, Tree, look_with};
+use trimtab_targets::bookkeeper::{Topology, Tree, read_candidate_with};
 use trimtab_targets::pulsar::managed_ledger_info;
 use uuid::Uuid;
 
@@ -23,7 +23,7 @@ pub(super) fn observe_ledger_with(
     topology: Topology,
 ) -> Result<Option<OrphanCandidate>, TargetError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(look_with(tree, "/ledgers", id, topology, NOW_MS))
+    runtime.block_on(read_candidate_with(tree, "/ledgers", id, topology, NOW_MS))
 }
 
 /// The executor's decision after a revalidation, given that 2 scans found the ledger unreferenced and unchanged.

@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde_json::Value;
 use trimtab_tests::eventually;
 use trimtab_tests::formats::ledger_of;
-use trimtab_tests::mess::Mess;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::pulsar::PulsarRig;
-use trimtab_tests::roles::{Crew, Role, Settings};
+use trimtab_tests::roles::{Role, Settings, WorkerSet};
+use trimtab_tests::seeded_cluster::SeededCluster;
 use trimtab_tests::trimtab::run;
 use trimtab_tests::zk_proxy::ZkProxy;
 
@@ -28,7 +28,7 @@ exclusive = true
 fn roles_over_nats_delete_exactly_the_orphans() {
     let nats = NatsRig::single().unwrap();
     // Only ZooKeeper is contacted, so no bookie or broker is needed.
-    let cluster = Mess::start_with(PulsarRig::builder().null_metadata()).unwrap();
+    let cluster = SeededCluster::start_with(PulsarRig::builder().only_zookeeper()).unwrap();
     let proxy = ZkProxy::start(&cluster.rig.zk()).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
@@ -38,7 +38,7 @@ fn roles_over_nats_delete_exactly_the_orphans() {
     let common = ["--nats", &url, "--config", &config];
     let from = format!("zk://{}", proxy.address());
     let settings = Settings { nats: url.clone(), from, config: Some(config.clone()), ..Settings::default() };
-    let mut workers = Crew::of_each(state, settings);
+    let mut workers = WorkerSet::start_one_of_each(state, settings);
     let scan = || run(state, &[&["scan", "--wait"], &common[..]].concat()).exits(0).json();
 
     let first_scan = scan();

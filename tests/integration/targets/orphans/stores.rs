@@ -5,11 +5,11 @@ use std::sync::Mutex;
 
 use serde_json::Value;
 use trimtab_tests::eventually;
-use trimtab_tests::formats::{self, Stage, ledger_path};
+use trimtab_tests::formats::{self, LedgerState, ledger_path};
 use trimtab_tests::java::JavaClient;
 use trimtab_tests::pulsar::PulsarRig;
-use trimtab_tests::together::side_by_side;
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::subtests::run_concurrently;
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 const TOPIC: &str = "t/n/persistent/x";
 const MIGRATION: &str = "/pulsar/migration-coordinator/migration";
@@ -42,7 +42,7 @@ impl<'a> Fixture<'a> {
             [(1, DATA), (2, [("component", "schema"), ("pulsar/schemaId", "t/n/x")]), (5, DATA)]
         {
             let custom_metadata = [("application", "pulsar"), custom_metadata[0], custom_metadata[1]];
-            let value = formats::ledger(Stage::Closed(1, 1), &["bookie:3181".to_owned()], None, &custom_metadata);
+            let value = formats::ledger(LedgerState::Closed(1, 1), &["bookie:3181".to_owned()], None, &custom_metadata);
             fixture.put(bookkeeper, &ledger_path(id), &value);
         }
         fixture
@@ -60,7 +60,7 @@ impl<'a> Fixture<'a> {
         self.state.path().join(name).display().to_string()
     }
 
-    fn trimtab(&self, args: &[&str]) -> Ended {
+    fn trimtab(&self, args: &[&str]) -> CommandOutput {
         std::fs::write(self.file("config.toml"), &self.config).unwrap();
         run(self.state.path(), &[args, &["--config", &self.file("config.toml")]].concat())
     }
@@ -132,10 +132,10 @@ fn separate_bookkeeper_needs_the_declaration(mut fixture: Fixture<'_>) {
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn deletion_depends_on_the_topology() {
-    let rig = PulsarRig::builder().null_metadata().start().unwrap();
+    let rig = PulsarRig::builder().only_zookeeper().start().unwrap();
     let (zk, client) = (rig.zk(), Mutex::new(rig.client().unwrap()));
     let seed = |chroots| Fixture::seed(&zk, &client, chroots);
-    side_by_side(vec![
+    run_concurrently(vec![
         ("two clusters".into(), Box::new(|| second_cluster_keeps_its_ledgers(&seed(["/a"; 3])))),
         ("two stores".into(), Box::new(|| separate_configuration_needs_no_declaration(&seed(["/b", "/c", "/b"])))),
         ("three stores".into(), Box::new(|| separate_bookkeeper_needs_the_declaration(seed(["/d", "/e", "/f"])))),

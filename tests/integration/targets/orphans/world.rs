@@ -2,7 +2,7 @@
 
 use trimtab_events::Decision;
 use trimtab_targets::bookkeeper::Topology;
-use trimtab_tests::formats::{self, Stage, ledger_path};
+use trimtab_tests::formats::{self, LedgerState, ledger_path};
 
 use super::fake::{FakeTree, NOW_MS, Nodes, ScanResult, scan_live_with, scan_snapshot_file_with};
 
@@ -73,17 +73,17 @@ impl World {
     }
 
     /// Adds a ledger with this custom metadata.
-    pub(crate) fn ledger_with_metadata(&mut self, id: i64, stage: Stage, custom_metadata: &[(&str, &str)]) {
+    pub(crate) fn ledger_with_metadata(&mut self, id: i64, stage: LedgerState, custom_metadata: &[(&str, &str)]) {
         let value = formats::ledger(stage, &["bookie:3181".to_owned()], None, custom_metadata);
         self.node(&ledger_path(id), &value);
     }
 
     /// A closed ledger of a topic.
     pub(crate) fn ledger(&mut self, id: i64, managed_ledger: &str) {
-        self.ledger_in_stage(id, managed_ledger, Stage::Closed(10, 1000));
+        self.ledger_in_stage(id, managed_ledger, LedgerState::Closed(10, 1000));
     }
 
-    pub(crate) fn ledger_in_stage(&mut self, id: i64, managed_ledger: &str, stage: Stage) {
+    pub(crate) fn ledger_in_stage(&mut self, id: i64, managed_ledger: &str, stage: LedgerState) {
         let custom_metadata =
             [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", managed_ledger)];
         self.ledger_with_metadata(id, stage, &custom_metadata);

@@ -19,8 +19,8 @@ pub(crate) fn approve_one(state: &Path, from: &str, policies: &str, subject: &st
     let get =
         |path: &str| client.get(format!("{base}{path}")).send().and_then(|answer| answer.error_for_status()?.text());
     let json = |path: &str| -> Value { serde_json::from_str(&get(path).unwrap()).unwrap() };
-    eventually!("a plan", get("/api/v1/plan").err(), |error| error.is_none() || !console.runs());
-    assert!(console.runs(), "{}", console.tail());
+    eventually!("a plan", get("/api/v1/plan").err(), |error| error.is_none() || !console.is_running());
+    assert!(console.is_running(), "{}", console.tail());
     let field = |page: &str, name: &str| -> String {
         let after =
             page.split(&format!("name=\"{name}\" value=\"")).nth(1).unwrap_or_else(|| panic!("no {name}: {page}"));

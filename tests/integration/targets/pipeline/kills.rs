@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use trimtab_tests::dice::Dice;
 use trimtab_tests::eventually;
-use trimtab_tests::mess::{Fate, Mess};
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::roles::{Crew, Name, Role, Settings};
+use trimtab_tests::random::SeededRng;
+use trimtab_tests::roles::{Role, Settings, WorkerId, WorkerSet};
+use trimtab_tests::seeded_cluster::{Fate, SeededCluster};
 use trimtab_tests::trimtab::{SHORT_TIMERS, run};
 
 use super::{Lists, lists, lost, topic_policies};
@@ -17,7 +17,7 @@ use super::{Lists, lists, lost, topic_policies};
 /// The topics that lost more ledgers than expected, and those that lost fewer.
 fn find_mismatches(before: &Lists, after: &Lists) -> (Vec<String>, Vec<String>) {
     let (mut too_much, mut too_little) = (Vec::new(), Vec::new());
-    for (name, fate) in Mess::topics() {
+    for (name, fate) in SeededCluster::topics() {
         let gone = lost(before, after, &name).len();
         let due = match fate {
             Fate::Trim(n) | Fate::ExpireThenTrim(n) => n,
@@ -35,16 +35,16 @@ fn find_mismatches(before: &Lists, after: &Lists) -> (Vec<String>, Vec<String>) 
 /// Covers the lease expiries and redeliveries that follow a kill.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 
-const SCANNERS: [Name; 3] = [(Role::Scanner, "a"), (Role::Scanner, "b"), (Role::Scanner, "c")];
-const DECIDERS: [Name; 2] = [(Role::Decider, "a"), (Role::Decider, "b")];
-const EXECUTORS: [Name; 3] = [(Role::Executor, "a"), (Role::Executor, "b"), (Role::Executor, "c")];
-const AUDIT: Name = (Role::Audit, "one");
+const SCANNERS: [WorkerId; 3] = [(Role::Scanner, "a"), (Role::Scanner, "b"), (Role::Scanner, "c")];
+const DECIDERS: [WorkerId; 2] = [(Role::Decider, "a"), (Role::Decider, "b")];
+const EXECUTORS: [WorkerId; 3] = [(Role::Executor, "a"), (Role::Executor, "b"), (Role::Executor, "c")];
+const AUDIT: WorkerId = (Role::Audit, "one");
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper, nats-server"]
 fn work_is_done_once_after_half_of_the_workers_crash() {
     let nats = NatsRig::single().unwrap();
-    let cluster = Mess::start().unwrap();
+    let cluster = SeededCluster::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let mut client = cluster.rig.client().unwrap();
@@ -54,11 +54,11 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     let from = format!("zk://{}", cluster.rig.zk());
     let settings =
         Settings { nats: url.clone(), from, policies: Some(policies), env: SHORT_TIMERS, ..Settings::default() };
-    let mut workers = Crew::new(state, settings);
+    let mut workers = WorkerSet::new(state, settings);
     for worker in [&[AUDIT], &DECIDERS[..], &EXECUTORS, &SCANNERS].concat() {
         workers.start(worker);
     }
-    let mut dice = Dice::new();
+    let mut dice = SeededRng::new();
 
     // Request a scan as any NATS client can. The reply contains the scan's id.
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -85,7 +85,7 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     let mut candidates = EXECUTORS.into_iter().cycle();
     let mut freeze_if_busy = |executor| {
         workers.worker(executor).freeze().unwrap();
-        let open = workers.open(&[executor]);
+        let open = workers.unfinished_actions(&[executor]);
         if open.is_empty() {
             workers.worker(executor).thaw().unwrap();
         }
@@ -102,15 +102,15 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
         dice.sleep_from(0, 600);
         let executor = if round == 0 { busy } else { EXECUTORS[dice.below(3) as usize] };
         workers.worker(executor).kill9().unwrap();
-        interrupted += workers.open(&[executor]).len();
+        interrupted += workers.unfinished_actions(&[executor]).len();
         if round == 3 {
             workers.worker(AUDIT).kill9().unwrap();
             workers.start(AUDIT);
         }
         workers.start(executor);
         // Paces the kills: the next one follows a new action, or 3 s if no work is left.
-        let (known, waited) = (workers.acts("intent", &EXECUTORS).len(), Instant::now());
-        eventually!("the next kill", workers.acts("intent", &EXECUTORS).len(), |count| {
+        let (known, waited) = (workers.action_records("intent", &EXECUTORS).len(), Instant::now());
+        eventually!("the next kill", workers.action_records("intent", &EXECUTORS).len(), |count| {
             *count > known || waited.elapsed() > Duration::from_secs(3)
         });
     }
@@ -146,23 +146,24 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     // a killed executor were redelivered to another one, which revalidated them.
     stopped.iter().for_each(|executor| workers.start(*executor));
     let missing = || {
-        EXECUTORS.iter().for_each(|executor| workers.begun_once(&[*executor]));
-        let audited: BTreeSet<String> = workers.acts("outcome", &[AUDIT]).into_iter().map(|(key, _)| key).collect();
+        EXECUTORS.iter().for_each(|executor| workers.assert_started_once(&[*executor]));
+        let audited: BTreeSet<String> =
+            workers.action_records("outcome", &[AUDIT]).into_iter().map(|(key, _)| key).collect();
         let scans: BTreeSet<String> = workers
             .records(AUDIT)
             .iter()
             .filter(|record| record["kind"] == "scan")
             .map(|record| record["id"].as_str().unwrap().to_owned())
             .collect();
-        let intents = workers.acts("intent", &EXECUTORS).into_iter().map(|(key, _)| key);
-        let open = EXECUTORS.iter().flat_map(|executor| workers.open(&[*executor]));
+        let intents = workers.action_records("intent", &EXECUTORS).into_iter().map(|(key, _)| key);
+        let open = EXECUTORS.iter().flat_map(|executor| workers.unfinished_actions(&[*executor]));
         let open = open.map(|key| format!("no outcome of {key}"));
         let unaudited = intents.filter(|key| !audited.contains(key)).map(|key| format!("the audit lacks {key}"));
         let unknown = [&id, &second].into_iter().filter(|id| !scans.contains(*id)).map(|id| format!("no scan {id}"));
         open.chain(unaudited).chain(unknown).collect::<Vec<String>>()
     };
     eventually!("complete audit logs", missing(), |missing| missing.is_empty(), within = RECOVERY_TIMEOUT);
-    workers.freed_once(&EXECUTORS);
+    workers.assert_freed_once(&EXECUTORS);
     for worker in [&[AUDIT], &EXECUTORS[..]].concat() {
         assert!(workers.worker(worker).stop().unwrap().success());
         let _ = run(&workers.folder(worker), &["audit", "verify"]).exits(0);

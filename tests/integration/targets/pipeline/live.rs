@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use trimtab_targets::pulsar::managed_ledger_info;
-use trimtab_tests::book::{Scenario, commands_for, quickstart};
 use trimtab_tests::cache::path_with_nats_server;
+use trimtab_tests::doc_commands::{Scenario, commands_for, quickstart};
+use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::formats::Proto;
 use trimtab_tests::http::request;
 use trimtab_tests::java::JavaClient;
 use trimtab_tests::kafka::unpack;
-use trimtab_tests::mess::Mess;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::now_ms;
 use trimtab_tests::ports::Port;
+use trimtab_tests::seeded_cluster::SeededCluster;
 use trimtab_tests::trimtab::{run, start};
-use trimtab_tests::typist::Typist;
 
 fn ids(client: &mut JavaClient, topic: &str) -> Vec<i64> {
-    client.listed(&Mess::managed_ledger(topic)).unwrap().iter().map(|ledger| ledger.id).collect()
+    client.listed(&SeededCluster::managed_ledger(topic)).unwrap().iter().map(|ledger| ledger.id).collect()
 }
 
 fn varint(mut value: u64, out: &mut Vec<u8>) {
@@ -42,7 +42,7 @@ fn cursor_before(ledger: i64) -> Vec<u8> {
 
 /// Only the reviewed plan is executed. A topic that changed since is skipped, and the outcome states the difference. A
 /// topic that is due but not in the plan is kept.
-pub(super) fn apply_executes_only_unchanged_items_of_the_plan(cluster: &Mess) {
+pub(super) fn apply_executes_only_unchanged_items_of_the_plan(cluster: &SeededCluster) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let mut client = cluster.rig.client().unwrap();
@@ -81,7 +81,9 @@ pub(super) fn apply_executes_only_unchanged_items_of_the_plan(cluster: &Mess) {
 
     let changed = "persistent://attic/bulk/t004";
     let first = ids(&mut client, changed)[0];
-    client.put(&format!("/managed-ledgers/{}/late", Mess::managed_ledger(changed)), &cursor_before(first)).unwrap();
+    client
+        .put(&format!("/managed-ledgers/{}/late", SeededCluster::managed_ledger(changed)), &cursor_before(first))
+        .unwrap();
     let outside = "persistent://attic/zero/consumed";
     let before: BTreeMap<&str, Vec<i64>> =
         items.keys().map(String::as_str).chain([outside]).map(|topic| (topic, ids(&mut client, topic))).collect();
@@ -148,7 +150,7 @@ fn comparable_items(plan: &Value) -> BTreeMap<String, Value> {
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
 fn snapshot_yields_the_same_plan_as_the_cluster() {
-    let cluster = Mess::start_with(trimtab_tests::pulsar::PulsarRig::builder().null_metadata()).unwrap();
+    let cluster = SeededCluster::start_with(trimtab_tests::pulsar::PulsarRig::builder().only_zookeeper()).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let from = format!("zk://{}", cluster.rig.zk());
@@ -197,13 +199,16 @@ fn documented_commands_work(from: &str, admin: &str) {
     let _ = run(state, &["snapshot", "--from", from, "-o", &snapshot]);
     let runner = || {
         // Parts of the seeded cluster are unreadable, so exit code 4 is allowed.
-        let runner = Typist::new(state).allow(&[4]).config("[caps]\nmax_share = 1.0\n");
-        let runner = runner.fill("zk://HOST:2181", from).fill("http://BROKER:8080", admin).fill("TOPIC", topic);
-        let runner = runner.fill("nats://HOST:4222", &nats.url()).fill("FILE", &snapshot);
-        runner.fill("/tmp/kafka/unclean-small", &log_dir).fill("2027-02-01T", "2999-02-01T")
+        let runner = DocCommandRunner::new(state).allow(&[4]).config("[caps]\nmax_share = 1.0\n");
+        let runner = runner
+            .substitute("zk://HOST:2181", from)
+            .substitute("http://BROKER:8080", admin)
+            .substitute("TOPIC", topic);
+        let runner = runner.substitute("nats://HOST:4222", &nats.url()).substitute("FILE", &snapshot);
+        runner.substitute("/tmp/kafka/unclean-small", &log_dir).substitute("2027-02-01T", "2999-02-01T")
     };
-    runner().types(&quickstart("Orphan ledgers of BookKeeper"));
-    runner().types(&quickstart("Pulsar"));
+    runner().run_all(&quickstart("Orphan ledgers of BookKeeper"));
+    runner().run_all(&quickstart("Pulsar"));
     let timeline = run(state, &["audit", "show", topic]).exits(0);
     assert!(timeline.out.contains("freed"), "{timeline:?}");
     let listed = run(state, &["audit", "list", "--output", "json"]).exits(0);
@@ -212,18 +217,18 @@ fn documented_commands_work(from: &str, admin: &str) {
     let id = action["decision"].as_str().unwrap();
     let bundled = concat!(env!("CARGO_MANIFEST_DIR"), "/data/");
     for page in commands_for(Scenario::Pulsar) {
-        let runner = runner().fill("383423f2b0649fb61371cf3d63d32a50", id).fill("tests/data/", bundled);
-        runner.env("PATH", &path_with_nats_server().unwrap()).types(&page);
+        let runner = runner().substitute("383423f2b0649fb61371cf3d63d32a50", id).substitute("tests/data/", bundled);
+        runner.env("PATH", &path_with_nats_server().unwrap()).run_all(&page);
     }
     for page in commands_for(Scenario::Console) {
-        runner().one_at_a_time().types(&page);
+        runner().one_at_a_time().run_all(&page);
     }
 }
 
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
 fn http_api_starts_scans_and_trims() {
-    let cluster = Mess::start().unwrap();
+    let cluster = SeededCluster::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let mut client = cluster.rig.client().unwrap();
@@ -347,7 +352,7 @@ fn http_api_starts_scans_and_trims() {
 
 /// Follow mode: an unloaded topic changes, becomes due a few seconds later by age alone, and is trimmed by its broker
 /// without a second full scan.
-fn follow_mode_trims_a_topic_when_due(cluster: &Mess, client: &mut JavaClient) {
+fn follow_mode_trims_a_topic_when_due(cluster: &SeededCluster, client: &mut JavaClient) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let config = state.join("trimtab.toml").display().to_string();
@@ -356,7 +361,7 @@ fn follow_mode_trims_a_topic_when_due(cluster: &Mess, client: &mut JavaClient) {
     std::fs::write(&config, rules).unwrap();
     // Rewrites the ledger list so that the first ledger was closed at `first_ms` and the others just now.
     let topic = "persistent://attic/bulk/t000";
-    let node = format!("/managed-ledgers/{}", Mess::managed_ledger(topic));
+    let node = format!("/managed-ledgers/{}", SeededCluster::managed_ledger(topic));
     let list = managed_ledger_info(&client.get(&node).unwrap()).unwrap().ledgers;
     let write = |client: &mut JavaClient, first_ms: i64| {
         let mut changed = Proto::default();

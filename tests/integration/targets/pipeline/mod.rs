@@ -13,12 +13,12 @@ use serde_json::Value;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_tests::eventually;
-use trimtab_tests::jaeger::{Jaeger, Told};
+use trimtab_tests::jaeger::{Jaeger, JaegerSpan};
 use trimtab_tests::java::JavaClient;
-use trimtab_tests::mess::{Fate, Mess};
 use trimtab_tests::pulsar::{PulsarRig, SUPERUSER};
-use trimtab_tests::roles::{Crew, Role, Settings};
-use trimtab_tests::together::side_by_side;
+use trimtab_tests::roles::{Role, Settings, WorkerSet};
+use trimtab_tests::seeded_cluster::{Fate, SeededCluster};
+use trimtab_tests::subtests::run_concurrently;
 use trimtab_tests::trimtab::run;
 use trimtab_tests::zk_proxy::ZkProxy;
 
@@ -34,10 +34,10 @@ type Lists = BTreeMap<String, BTreeMap<i64, i64>>;
 
 fn lists(client: &mut JavaClient) -> Lists {
     let list = |(name, _): (String, Fate)| {
-        let listed = client.listed(&Mess::managed_ledger(&name)).unwrap();
+        let listed = client.listed(&SeededCluster::managed_ledger(&name)).unwrap();
         (name, listed.iter().map(|l| (l.id, l.entries)).collect())
     };
-    Mess::topics().into_iter().map(list).collect()
+    SeededCluster::topics().into_iter().map(list).collect()
 }
 
 /// The ledgers that a topic no longer lists, except those without entries.
@@ -55,7 +55,7 @@ fn topic_policies(folder: &Path) -> String {
 /// Asserts that every topic lost the expected number of ledgers, and returns their ids.
 fn assert_expected_losses(before: &Lists, after: &Lists) -> BTreeSet<i64> {
     let (mut wrong, mut all) = (Vec::new(), BTreeSet::new());
-    for (name, fate) in Mess::topics() {
+    for (name, fate) in SeededCluster::topics() {
         let gone = lost(before, after, &name);
         let due = match fate {
             Fate::Trim(n) | Fate::ExpireThenTrim(n) => n,
@@ -84,7 +84,7 @@ fn audit(state: &Path) -> Vec<Value> {
 #[test]
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
 fn single_process_frees_exactly_the_due_ledgers() {
-    let cluster = Mess::start().unwrap();
+    let cluster = SeededCluster::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let policies = topic_policies(state);
@@ -149,7 +149,7 @@ fn single_process_frees_exactly_the_due_ledgers() {
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper, nats-server"]
 fn roles_over_nats_free_due_ledgers_with_one_trace_per_topic() {
     let nats = trimtab_tests::nats::NatsRig::single().unwrap();
-    let cluster = Mess::start().unwrap();
+    let cluster = SeededCluster::start().unwrap();
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let policies = topic_policies(state);
@@ -157,11 +157,11 @@ fn roles_over_nats_free_due_ledgers_with_one_trace_per_topic() {
     let before = lists(&mut client);
     // If a real Jaeger is available, it also receives every span.
     let jaeger = Jaeger::start().unwrap();
-    let spans = trimtab_tests::otlp::Receiver::in_front_of(jaeger.as_ref().map(Jaeger::otlp)).unwrap();
+    let spans = trimtab_tests::otlp::Receiver::forwarding_to(jaeger.as_ref().map(Jaeger::otlp)).unwrap();
     let from = format!("zk://{}", cluster.rig.zk());
     let url = nats.url();
     let otlp = Some(spans.url());
-    let mut workers = Crew::of_each(
+    let mut workers = WorkerSet::start_one_of_each(
         state,
         Settings { nats: url.clone(), from, policies: Some(policies), otlp, ..Settings::default() },
     );
@@ -203,14 +203,15 @@ fn assert_single_trace(outcome: &Value, jaeger: &Jaeger) {
     let found = eventually!("the trace is indexed", find(), |found| !found.is_empty());
     assert_eq!(found, [text("trace_id")], "{outcome}");
     let spans = jaeger.trace(&found[0]).unwrap();
-    let tag = |span: &Told, key: &str| {
+    let tag = |span: &JaegerSpan, key: &str| {
         let mut tags = span.attributes.as_array().unwrap().iter();
         tags.find(|tag| tag["key"] == key).map(|tag| tag["value"].clone()).unwrap_or_default()
     };
     let verdict = format!("act {}", text("verdict"));
     let action_span = spans.iter().find(|span| span.name == verdict).unwrap_or_else(|| panic!("{verdict}: {spans:#?}"));
-    let calls: Vec<&Told> = spans.iter().filter(|span| span.parent == action_span.id).collect();
-    let answered = |call: &&Told| tag(call, "http.response.status_code").as_i64().is_some_and(|status| status < 300);
+    let calls: Vec<&JaegerSpan> = spans.iter().filter(|span| span.parent == action_span.id).collect();
+    let answered =
+        |call: &&JaegerSpan| tag(call, "http.response.status_code").as_i64().is_some_and(|status| status < 300);
     assert!(calls.iter().any(answered), "no broker answered: {spans:#?}");
     // Follow the parents to the root span.
     let (mut span, mut ancestors) = (action_span, vec![(action_span.role.as_str(), action_span.name.as_str())]);
@@ -306,15 +307,16 @@ fn redirects_to_the_owner_work_with_tokens_and_tls() {
 #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
 fn saved_plans_and_broker_queries_on_a_shared_cluster() {
     // The broker must not trim loaded topics on its own.
-    let cluster = &Mess::start_with(PulsarRig::builder().setting("retentionCheckIntervalInSeconds", "3600")).unwrap();
-    side_by_side(vec![
+    let cluster =
+        &SeededCluster::start_with(PulsarRig::builder().setting("retentionCheckIntervalInSeconds", "3600")).unwrap();
+    run_concurrently(vec![
         ("reviewed plan".into(), Box::new(|| live::apply_executes_only_unchanged_items_of_the_plan(cluster))),
         ("interrupted action".into(), Box::new(|| interrupted_action_is_verified_and_its_topic_unloaded(cluster))),
     ]);
     asking_brokers_gives_the_same_plan_and_loads_no_topic(cluster);
 }
 
-fn interrupted_action_is_verified_and_its_topic_unloaded(cluster: &Mess) {
+fn interrupted_action_is_verified_and_its_topic_unloaded(cluster: &SeededCluster) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let from = format!("zk://{}", cluster.rig.zk());
@@ -357,7 +359,7 @@ fn interrupted_action_is_verified_and_its_topic_unloaded(cluster: &Mess) {
     assert!(!loaded().contains("loaded:"), "{}", loaded());
 }
 
-fn asking_brokers_gives_the_same_plan_and_loads_no_topic(cluster: &Mess) {
+fn asking_brokers_gives_the_same_plan_and_loads_no_topic(cluster: &SeededCluster) {
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let (from, url, policies) = (format!("zk://{}", cluster.rig.zk()), cluster.rig.web(), topic_policies(state));

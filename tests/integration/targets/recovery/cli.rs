@@ -9,18 +9,18 @@ use std::time::Duration;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::process::{Pid, Signal, kill_process};
 use trimtab_recovery::{DirState, Outcome, PartitionState, RunReport};
-use trimtab_tests::book::quickstart;
+use trimtab_tests::doc_commands::quickstart;
+use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::ports::Port;
-use trimtab_tests::trimtab::{Ended, Running, begin, run, start};
-use trimtab_tests::typist::Typist;
+use trimtab_tests::trimtab::{CommandOutput, Running, run, spawn, start};
 
 use super::support;
 
 use support::{NOW, content, fixture, large_log_dir, step, step_to_report, tear};
 
 /// Runs `recover` on `dir`. In text output, the path is replaced by `DIR` and the duration by `TIME`.
-fn recover(dir: &Path, more: &[&str]) -> Ended {
+fn recover(dir: &Path, more: &[&str]) -> CommandOutput {
     let state = tempfile::tempdir().unwrap();
     let name = dir.display().to_string();
     let mut ended = run(state.path(), &[&["recover", &name, "--now", NOW, "--threads", "2"][..], more].concat());
@@ -49,10 +49,10 @@ fn without_times(text: &str) -> String {
 fn quick_start_commands_work() {
     let ((_top, dir), state) = (fixture(), tempfile::tempdir().unwrap());
     let dir = dir.display().to_string();
-    Typist::new(state.path()).fill("LOG_DIR", &dir).types(&quickstart("Kafka"));
+    DocCommandRunner::new(state.path()).substitute("LOG_DIR", &dir).run_all(&quickstart("Kafka"));
 }
 
-fn report(ended: &Ended) -> RunReport {
+fn report(ended: &CommandOutput) -> RunReport {
     serde_json::from_str(&ended.out).unwrap_or_else(|e| panic!("{e}: {ended:?}"))
 }
 
@@ -98,7 +98,11 @@ fn output_lists_the_cuts() {
     assert!(check.out.starts_with("DIR: would be recovered\n"), "{}", check.out);
     assert!(check.out.ends_with("check only: recovery would succeed (TIME)"), "{}", check.out);
     assert!(!check.out.contains("trimtab-cut"), "{}", check.out);
-    assert!(ended.out.contains("\n  the removed data is saved in ") && ended.out.contains(".trimtab-cut/RUN\n"), "{}", ended.out);
+    assert!(
+        ended.out.contains("\n  the removed data is saved in ") && ended.out.contains(".trimtab-cut/RUN\n"),
+        "{}",
+        ended.out
+    );
 }
 
 #[test]
@@ -143,7 +147,11 @@ fn a_failure_names_every_segment_and_exits_with_1() {
     assert!(ended.out.ends_with("log recovery failed (TIME)"), "{}", ended.out);
     assert!(ended.err.starts_with("log recovery failed:\n"), "{}", ended.err);
     for folder in ["lab-plain-0-0", "lab-gzip-1-1"] {
-        assert!(ended.err.contains(&format!("  DIR/{folder}: could not read the metadata of DIR/{folder}/")), "{}", ended.err);
+        assert!(
+            ended.err.contains(&format!("  DIR/{folder}: could not read the metadata of DIR/{folder}/")),
+            "{}",
+            ended.err
+        );
     }
     assert_eq!(ended.err.lines().count(), 3, "{}", ended.err);
     assert!(!dir.join(".kafka_cleanshutdown").exists());
@@ -190,10 +198,13 @@ fn refusal_names_the_next_step_and_exits_with_4() {
     let (_top, dir) = fixture();
     fs::write(dir.join("recovery-point-offset-checkpoint"), [0; 20]).unwrap();
     let ended = recover(&dir, &[]).exits(4);
-    assert_eq!(ended.out, "DIR: refused, no clean-shutdown marker\nlog recovery refused a directory or partition (TIME)");
-    assert!(
-        ended.err.starts_with("log recovery refused a directory or partition:\n  DIR: refused DIR/recovery-point-offset-checkpoint: ")
+    assert_eq!(
+        ended.out,
+        "DIR: refused, no clean-shutdown marker\nlog recovery refused a directory or partition (TIME)"
     );
+    assert!(ended.err.starts_with(
+        "log recovery refused a directory or partition:\n  DIR: refused DIR/recovery-point-offset-checkpoint: "
+    ));
     assert!(ended.err.contains("--repair-checkpoints"), "{}", ended.err);
     let ended = recover(&dir, &["--repair-checkpoints"]).exits(0);
     assert!(ended.out.contains("  recovery-point-offset-checkpoint is unreadable ("), "{}", ended.out);
@@ -286,7 +297,7 @@ fn signal_during_recovery_exits_with_3() {
     let (_top, dir) = large();
     let state = tempfile::tempdir().unwrap();
     let name = dir.display().to_string();
-    let mut running = begin(state.path(), &["recover", &name, "--threads", "1"], &[]);
+    let mut running = spawn(state.path(), &["recover", &name, "--threads", "1"], &[]);
     freeze_midway(&mut running, &dir);
     running.stop();
     running.thaw();
@@ -306,7 +317,7 @@ fn piped_progress_is_printed_line_by_line() {
     large_log_dir(&more, "u", 4, 4, 12);
     let state = tempfile::tempdir().unwrap();
     let names = [dir.display().to_string(), more.display().to_string()];
-    let mut running = begin(state.path(), &["recover", &names[0], &names[1], "--threads", "1"], &[]);
+    let mut running = spawn(state.path(), &["recover", &names[0], &names[1], "--threads", "1"], &[]);
     freeze_midway(&mut running, &dir);
     // Elapsed time is the input: a progress line is printed every second.
     std::thread::sleep(Duration::from_millis(1_500));
@@ -344,7 +355,7 @@ fn console_shows_progress_and_a_heartbeat_timeout() {
     eventually!("the console starts", fs::read_to_string(console.log()).unwrap(), |log| log.contains("\"running\""));
     assert_eq!(recoveries(&port), serde_json::json!([]));
     let name = dir.display().to_string();
-    let begin = || begin(state.path(), &["recover", &name, "--now", NOW, "--threads", "1"], &[]);
+    let begin = || spawn(state.path(), &["recover", &name, "--now", NOW, "--threads", "1"], &[]);
     let mut running = begin();
     freeze_midway(&mut running, &dir);
     eventually!(
@@ -410,7 +421,10 @@ fn progress_records_refusals_and_its_write_errors_are_not_fatal() {
     for dir in reports {
         assert_eq!(dir["state"], "refused", "{dir}");
         assert!(dir["failed"].as_u64().unwrap() > 0 && dir["partitions"][0] == dir["partitions"][1], "{dir}");
-        assert!(dir["errors"][0].as_str().unwrap().contains("the same partition also exists in another log dir"), "{dir}");
+        assert!(
+            dir["errors"][0].as_str().unwrap().contains("the same partition also exists in another log dir"),
+            "{dir}"
+        );
     }
 
     // The progress directory is a regular file.

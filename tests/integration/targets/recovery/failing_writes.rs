@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use trimtab_tests::kafka::{Load, Loaded, Loader, copy};
-use trimtab_tests::trimtab::Ended;
+use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, copy};
+use trimtab_tests::trimtab::CommandOutput;
 
 use super::support::{
     FIXTURE_NOW, MARKER, all_files, differences, fixture, in_memory, recover_command, second_log_dir,
@@ -46,16 +46,17 @@ fn damaged_broker(top: &Path, damages: &[&str]) {
 fn load(loader: &mut Loader, top: &Path, case: &str) -> Option<u64> {
     let dirs = [top.join("a"), top.join("b")];
     let dirs = dirs.iter().map(PathBuf::as_path).collect();
-    match loader.load(&Load { dirs, threads: 1, now_ms: FIXTURE_NOW, defaults: vec![], topics: vec![] }).unwrap() {
-        Loaded::Well { clean_epoch, .. } => clean_epoch,
-        Loaded::Not(why) => panic!("{case}: the broker does not start: {why}"),
+    match loader.load(&LoadOptions { dirs, threads: 1, now_ms: FIXTURE_NOW, defaults: vec![], topics: vec![] }).unwrap()
+    {
+        LoadResult::Well { clean_epoch, .. } => clean_epoch,
+        LoadResult::Not(why) => panic!("{case}: the broker does not start: {why}"),
     }
 }
 
-fn recover_failing(top: &Path, preload: &Path, with: &str, at: u32) -> Ended {
+fn recover_failing(top: &Path, preload: &Path, with: &str, at: u32) -> CommandOutput {
     let mut command = recover_command(&[&top.join("a"), &top.join("b")], &["--threads", "1"]);
     command.env("LD_PRELOAD", preload).env("FAIL_BELOW", top).env("FAIL_WITH", with).env("FAIL_AT", at.to_string());
-    trimtab_tests::trimtab::begin_as(command).wait()
+    trimtab_tests::trimtab::spawn_command(command).wait()
 }
 
 fn epochs(top: &Path) -> Vec<String> {

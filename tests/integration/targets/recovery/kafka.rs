@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use trimtab_recovery::{CutPolicy, Options, Outcome};
 use trimtab_tests::eventually;
-use trimtab_tests::kafka::{KafkaRig, Load, Loaded, Loader, Mess, copy, mess};
+use trimtab_tests::kafka::{KafkaRig, LoadOptions, LoadResult, Loader, UncleanLogDir, copy, unclean_log_dir};
 
 use super::damage;
 use super::support;
@@ -41,11 +41,11 @@ fn seeded_log_dir() -> (PathBuf, i64) {
             round.push(format!("fill {kind} 1 {kind} 60000 400 4096 {i}"));
         }
     }
-    mess(&Mess { name: "everything", settings: &[], rounds, heap_mb: 512 }).unwrap()
+    unclean_log_dir(&UncleanLogDir { name: "everything", settings: &[], rounds, heap_mb: 512 }).unwrap()
 }
 
-fn load<'a>(dir: &'a Path, now_ms: i64) -> Load<'a> {
-    Load { dirs: vec![dir], threads: 1, now_ms, defaults: Vec::new(), topics: vec![DISORDER.to_owned()] }
+fn load<'a>(dir: &'a Path, now_ms: i64) -> LoadOptions<'a> {
+    LoadOptions { dirs: vec![dir], threads: 1, now_ms, defaults: Vec::new(), topics: vec![DISORDER.to_owned()] }
 }
 
 /// Compares Kafka's result with ours. Kafka's marker holds a broker epoch; ours must be empty.
@@ -75,7 +75,7 @@ fn compare_with_kafka(loader: &mut Loader, source: &Path, now_ms: i64, case: &Ca
     let fail = |what: &str| {
         Err(format!("{name}: {what}; Kafka: {verdict:?}; trimtab: {:?} {:?}", report.outcome, report.errors))
     };
-    let started = matches!(verdict, Loaded::Well { .. });
+    let started = matches!(verdict, LoadResult::Well { .. });
     match expect {
         Expect::Refuse if started || report.outcome != Outcome::Refused => fail("both should refuse"),
         Expect::OnlyTrimtabRefuses if report.outcome != Outcome::Refused => fail("trimtab should refuse"),
@@ -202,11 +202,11 @@ fn random_damage_is_recovered_as_by_kafka() {
         let verdict = loader.load(&load(&theirs, seeded_ms)).unwrap();
         let report = run(&Options { cut: CutPolicy::Discard, ..options(&ours, seeded_ms) });
         let outcome = match (&verdict, report.outcome) {
-            (Loaded::Not(_), Outcome::Refused) => {
+            (LoadResult::Not(_), Outcome::Refused) => {
                 refused += 1;
                 continue;
             }
-            (Loaded::Well { .. }, Outcome::Recovered) => differences_from_kafka(&theirs, &ours).join("; "),
+            (LoadResult::Well { .. }, Outcome::Recovered) => differences_from_kafka(&theirs, &ours).join("; "),
             _ => format!("Kafka {verdict:?}, trimtab {:?} {:?}", report.outcome, report.errors),
         };
         if !outcome.is_empty() {
@@ -283,7 +283,7 @@ fn kafka_finishes_a_recovery_stopped_by_the_time_limit() {
         assert_eq!(report.outcome, Outcome::Stopped);
         assert!(!ours.join(".kafka_cleanshutdown").exists());
         for dir in [&ours, &theirs] {
-            assert!(matches!(loader.load(&load(dir, now_ms)).unwrap(), Loaded::Well { .. }));
+            assert!(matches!(loader.load(&load(dir, now_ms)).unwrap(), LoadResult::Well { .. }));
         }
         fs::remove_file(ours.join(".trimtab-recovery.journal")).unwrap();
         assert_eq!(differences(&theirs, &ours), Vec::<String>::new(), "after {good} segments");
@@ -345,7 +345,7 @@ fn broker_killed_under_load_does_not_repeat_the_recovery() {
     copy(rig.log_dir(), &theirs).unwrap();
     let now = trimtab_tests::now_ms();
     run_successfully(&options(rig.log_dir(), now));
-    Loader::start().unwrap().load(&Load { topics: Vec::new(), ..load(&theirs, now) }).unwrap();
+    Loader::start().unwrap().load(&LoadOptions { topics: Vec::new(), ..load(&theirs, now) }).unwrap();
     assert_eq!(differences_from_kafka(&theirs, rig.log_dir()), Vec::<String>::new());
     rig.start().unwrap();
     assert_eq!(recovered_lines(&rig.log_text().unwrap()), Vec::<&str>::new());

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use trimtab_tests::trimtab::{Ended, begin_as};
+use trimtab_tests::trimtab::{CommandOutput, spawn_command};
 
 use super::support::{MARKER, fixture, recover_command, recover_dirs, second_log_dir};
 
@@ -15,12 +15,12 @@ const PROVIDERS: &str = "config.providers=env,file,dir,vault\n\
     ssl.key.password=${vault:kafka:password}\n";
 
 /// Runs with `lines` as the broker's properties, and with the parent of `dir` in the environment variable TOP.
-fn recover_with(dir: &Path, lines: &str, flags: &[&str]) -> Ended {
+fn recover_with(dir: &Path, lines: &str, flags: &[&str]) -> CommandOutput {
     let file = dir.with_file_name("server.properties");
     fs::write(&file, format!("{PROVIDERS}{lines}\n")).unwrap();
     let mut command = recover_command(&[], &[&["--properties", file.to_str().unwrap()], flags].concat());
     command.env("TOP", dir.parent().unwrap()).env("THREE", "3");
-    begin_as(command).wait()
+    spawn_command(command).wait()
 }
 
 fn make_zookeeper_mode(dir: &Path) {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use trimtab_recovery::{CutPolicy, Options, Outcome, Properties, RunReport, Settings, Stop, recover};
 use trimtab_tests::kafka::unpack;
-use trimtab_tests::trimtab::{Ended, Running, begin_as, binary};
+use trimtab_tests::trimtab::{CommandOutput, Running, binary, spawn_command};
 
 use super::reference::crc32c;
 
@@ -64,7 +64,7 @@ pub fn run_out_of_time(options: &Options, good: usize) -> RunReport {
 
 /// Lets a recovery run for one time slice and freezes it, so that it cannot finish while the test observes it.
 pub fn step(running: &mut Running) {
-    assert!(running.runs(), "the recovery ended early");
+    assert!(running.is_running(), "the recovery ended early");
     running.thaw();
     std::thread::sleep(Duration::from_millis(20));
     running.freeze();
@@ -98,8 +98,8 @@ pub fn recover_command(dirs: &[&Path], flags: &[&str]) -> Command {
     command
 }
 
-pub fn recover_dirs(dirs: &[&Path], flags: &[&str]) -> Ended {
-    begin_as(recover_command(dirs, flags)).wait()
+pub fn recover_dirs(dirs: &[&Path], flags: &[&str]) -> CommandOutput {
+    spawn_command(recover_command(dirs, flags)).wait()
 }
 
 /// A directory in memory if possible, because each recovery flushes its whole file system.

@@ -116,7 +116,12 @@ fn a_cut_without_a_place_for_its_data_is_not_made_and_not_counted() {
     fs::write(&file, "").unwrap();
     for flag in ["--check", "--threads=2"] {
         let ended = recover_dirs(&[&dir], &["--cut-dir", file.to_str().unwrap(), flag]).exits(4);
-        assert!(ended.out.contains(if flag == "--check" { " 0 B would be cut" } else { " 0 B cut" }) && ended.out.contains("the cut was not made"), "{}", ended.out);
+        assert!(
+            ended.out.contains(if flag == "--check" { " 0 B would be cut" } else { " 0 B cut" })
+                && ended.out.contains("the cut was not made"),
+            "{}",
+            ended.out
+        );
         assert!(ended.err.contains("--cut-dir") && fs::read(dir.join(ACTIVE)).unwrap() == torn, "{}", ended.err);
     }
 }

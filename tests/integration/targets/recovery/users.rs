@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use trimtab_tests::trimtab::{Ended, begin_as, binary};
+use trimtab_tests::trimtab::{CommandOutput, binary, spawn_command};
 
 use super::support::{ACTIVE, MARKER, NOW, all_files, content, fixture, in_memory, recover_dirs, second_log_dir, tear};
 
@@ -34,14 +34,14 @@ fn change(program: &str, to: &str, path: &Path) {
 }
 
 /// Runs `--check` and then the recovery, which must agree.
-fn recover_as(uid: u32, gid: u32, dirs: &[&Path]) -> Ended {
+fn recover_as(uid: u32, gid: u32, dirs: &[&Path]) -> CommandOutput {
     // The user may be unable to reach the build directory.
     let program = File::open(binary()).unwrap();
     let run = |flags: &[&str]| {
         let mut command = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()));
         command.args(["recover", "--now", NOW]).args(flags).args(dirs).uid(uid).gid(gid);
         command.env_clear().current_dir("/");
-        begin_as(command).wait()
+        spawn_command(command).wait()
     };
     let predicted = run(&["--check"]).code;
     run(&[]).exits(predicted)

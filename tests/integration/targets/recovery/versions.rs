@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 mod tiered;
 mod zookeeper;
 
-fn recover(args: &[&str]) -> Ended {
+fn recover(args: &[&str]) -> CommandOutput {
     let state = tempfile::tempdir().unwrap();
     run(state.path(), &[&["recover"], args].concat())
 }

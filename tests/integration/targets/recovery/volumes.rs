@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use trimtab_tests::kafka::{Load, Loaded, Loader, copy};
+use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, copy};
 
 use super::damage::{UNIQUE, cut};
 use super::support::{ACTIVE, FIXTURE_NOW, MARKER, content, fixture, recover_dirs, tear};
@@ -63,9 +63,10 @@ fn fresh_log_dir(disk: &Path) -> PathBuf {
 /// The logs that Kafka's loader leaves, if it starts.
 fn logs_after_load(loader: &mut Loader, dirs: &Path) -> Option<Vec<(String, Vec<u8>)>> {
     let topics = vec!["lab-ooo-9:index.interval.bytes:1024".to_owned()];
-    let loaded = loader.load(&Load { dirs: vec![dirs], threads: 1, now_ms: FIXTURE_NOW, defaults: vec![], topics });
+    let loaded =
+        loader.load(&LoadOptions { dirs: vec![dirs], threads: 1, now_ms: FIXTURE_NOW, defaults: vec![], topics });
     let logs = content(dirs).into_iter().filter(|(name, _)| name.contains('/') && name.ends_with(".log"));
-    matches!(loaded.unwrap(), Loaded::Well { .. }).then(|| logs.collect())
+    matches!(loaded.unwrap(), LoadResult::Well { .. }).then(|| logs.collect())
 }
 
 #[test]
@@ -115,7 +116,7 @@ fn leftovers_are_removed_first_on_a_full_disk() {
         // The temporary directory is full too.
         let mut command = super::support::recover_command(&[&dir], &[]);
         command.env("TMPDIR", disk);
-        let _ = trimtab_tests::trimtab::begin_as(command).wait().exits(0);
+        let _ = trimtab_tests::trimtab::spawn_command(command).wait().exits(0);
         let (_top, roomy) = fixture();
         let _ = recover_dirs(&[&roomy], &[]).exits(0);
         assert!(content(&dir) == content(&roomy) && !leftover.exists());

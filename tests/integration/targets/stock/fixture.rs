@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::Value;
 use tempfile::TempDir;
 use trimtab_events::{Decision, Outcome, Status};
-use trimtab_tests::trimtab::{Ended, run};
+use trimtab_tests::trimtab::{CommandOutput, run};
 
 /// A state directory, and the options that select a cluster.
 pub struct Cli {
@@ -39,7 +39,7 @@ impl Cli {
         self
     }
 
-    pub fn run(&self, args: &[&str]) -> Ended {
+    pub fn run(&self, args: &[&str]) -> CommandOutput {
         let options = self.options.iter().map(String::as_str);
         run(self.state.path(), &args.iter().copied().chain(options).collect::<Vec<_>>())
     }

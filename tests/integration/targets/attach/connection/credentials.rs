@@ -141,7 +141,7 @@ pub(super) fn oauth2_tokens_are_renewed(fixture: &Fixture, files: &Certificates,
     // A role without permissions keeps its token.
     let issuer = runtime.block_on(Issuer::start(&fixture.rig, fixture.rig.token("nobody").unwrap()));
     let (admin, _) = clients(fixture, None, issuer.credentials());
-    assert_eq!(runtime.block_on(admin.standing(&name(topic))).unwrap_err().class(), Class::Refused);
+    assert_eq!(runtime.block_on(admin.read_cursors(&name(topic))).unwrap_err().class(), Class::Refused);
     runtime.block_on(admin.check_credentials()).unwrap();
     assert_eq!(issuer.issued(), 1);
 

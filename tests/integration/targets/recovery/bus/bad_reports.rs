@@ -8,10 +8,10 @@ use sha2::{Digest, Sha256};
 use trimtab_bus::{Bus, Role};
 use trimtab_events::{Body, Event, RecoveryReport, RecoverySegment, RecoveryWork, SegmentFound, SideFile, Trace};
 use trimtab_recovery::{Control, Outcome, SegmentReport, Stop};
-use trimtab_recovery_worker::{LogDirLane, OverOptions, build};
+use trimtab_recovery_worker::{LogDirLane, RemoteOptions, build};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::Signer;
-use trimtab_runtime::worker::{self, LoopOptions, Out, Worker};
+use trimtab_runtime::worker::{self, LoopOptions, Publisher, Worker};
 
 use super::fixture::{Fixture, SMALL_SEGMENTS, offer_everything};
 use crate::recovery::reference::crc32c;
@@ -64,7 +64,7 @@ impl<F: Fn(&mut DraftReport<'_>, &Signer) -> Option<Signer> + Send + Sync + 'sta
         &'a self,
         _event: &'a Event,
         body: Body,
-        out: &'a Out,
+        out: &'a Publisher,
     ) -> futures::future::BoxFuture<'a, Result<(), worker::Failure>> {
         Box::pin(async move {
             let Body::RecoverySegment(job) = body else { panic!("{body:?}") };
@@ -103,7 +103,7 @@ impl<F: Fn(&mut DraftReport<'_>, &Signer) -> Option<Signer> + Send + Sync + 'sta
 /// Recovers with a trusted worker that modifies its reports. Returns how many reports were accepted.
 async fn recover_with_tampering(
     tamper: impl Fn(&mut DraftReport<'_>, &Signer) -> Option<Signer> + Send + Sync + 'static,
-    over: OverOptions,
+    over: RemoteOptions,
 ) -> u64 {
     let fixture = Fixture::small();
     let signer = Signer::ephemeral();
@@ -242,7 +242,7 @@ async fn inconsistent_reports_are_rejected() {
 /// Such reports are ignored: the segment waits for the heartbeat timeout and is then verified locally.
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_with_an_untrusted_key_or_unknown_job_are_ignored() {
-    let over = OverOptions { silence: Duration::from_millis(200), slots: 80, ahead: 80, ..offer_everything() };
+    let over = RemoteOptions { silence: Duration::from_millis(200), slots: 80, ahead: 80, ..offer_everything() };
     let other_key = |_: &mut DraftReport<'_>, _: &Signer| Some(Signer::ephemeral());
     assert_eq!(recover_with_tampering(other_key, over.clone()).await, 0);
     let other_job = |draft: &mut DraftReport<'_>, _: &Signer| {
@@ -255,7 +255,7 @@ async fn reports_with_an_untrusted_key_or_unknown_job_are_ignored() {
 /// The worker sends 1 heartbeat and nothing after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn segment_is_verified_locally_after_a_heartbeat_timeout() {
-    let over = OverOptions { silence: Duration::from_millis(300), slots: 80, ahead: 80, ..offer_everything() };
+    let over = RemoteOptions { silence: Duration::from_millis(300), slots: 80, ahead: 80, ..offer_everything() };
     let silent = |draft: &mut DraftReport<'_>, _: &Signer| {
         draft.report.state = RecoveryWork::Working;
         None

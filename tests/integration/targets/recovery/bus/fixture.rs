@@ -8,7 +8,9 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use trimtab_bus::{Bus, BusOptions, InProcess};
 use trimtab_recovery::{Options, RunReport, Stop, recover_with};
-use trimtab_recovery_worker::{LogDirLane, OverBus, OverOptions, RecoveryParts, RecoveryWorker, Segments};
+use trimtab_recovery_worker::{
+    LogDirLane, RecoveryParts, RecoveryWorker, RemoteOptions, RemoteWorkers, SegmentVerifier,
+};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::{Metrics, RecoveryMetrics};
 use trimtab_runtime::sign::{Signer, Trusted};
@@ -22,8 +24,8 @@ pub(super) const SAMPLE_SEGMENTS: u64 = 72;
 pub(super) const SMALL_SEGMENTS: u64 = 6;
 
 /// Offers every segment to the workers, with a short heartbeat timeout.
-pub(super) fn offer_everything() -> OverOptions {
-    OverOptions { min_bytes: 0, silence: Duration::from_secs(20), ..OverOptions::default() }
+pub(super) fn offer_everything() -> RemoteOptions {
+    RemoteOptions { min_bytes: 0, silence: Duration::from_secs(20), ..RemoteOptions::default() }
 }
 
 /// A log dir to recover with workers, and a twin that a single process has recovered.
@@ -96,9 +98,9 @@ impl Fixture {
         &self,
         local_threads: usize,
         trusted: impl IntoIterator<Item = String>,
-        over: OverOptions,
+        over: RemoteOptions,
     ) -> (RunReport, u64) {
-        let over = OverBus {
+        let over = RemoteWorkers {
             bus: self.bus.clone(),
             runtime: tokio::runtime::Handle::current(),
             lanes: vec![self.lane.clone()],
@@ -107,7 +109,7 @@ impl Fixture {
             clock: Clock::system(),
             options: over,
         };
-        let segments = Arc::new(Segments::new(local_threads, Some(over), Arc::new(RecoveryMetrics::new())));
+        let segments = Arc::new(SegmentVerifier::new(local_threads, Some(over), Arc::new(RecoveryMetrics::new())));
         let listening = tokio::spawn(segments.clone().listen(self.stop.clone()));
         let options = Options { threads: local_threads.max(1), ..options(&self.dir, FIXTURE_NOW) };
         let verifier = segments.clone();
@@ -115,7 +117,7 @@ impl Fixture {
         let report = tokio::task::spawn_blocking(run).await.unwrap();
         self.stop.cancel();
         listening.await.unwrap();
-        (report, segments.elsewhere())
+        (report, segments.verified_by_workers())
     }
 
     pub(super) fn assert_equals_twin(&self) {

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use trimtab_bus::{Bus, Role};
 use trimtab_events::{Body, Event, RecoverySegment, RecoveryWork, Trace};
 use trimtab_recovery::Outcome;
-use trimtab_recovery_worker::{LogDirLane, OverOptions, RecoveryParts, RecoveryWorker};
+use trimtab_recovery_worker::{LogDirLane, RecoveryParts, RecoveryWorker, RemoteOptions};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::metrics::{Metrics, RecoveryMetrics};
 use trimtab_runtime::sign::{Signer, Trusted};
@@ -38,7 +38,7 @@ async fn workers_produce_the_same_files_as_one_process() {
 async fn only_large_segments_are_offered_to_workers() {
     let fixture = Fixture::sample(|_| ());
     let keys = [fixture.worker(&fixture.lane)];
-    let over = OverOptions { min_bytes: 15_001, ..offer_everything() };
+    let over = RemoteOptions { min_bytes: 15_001, ..offer_everything() };
     let (report, by_workers) = fixture.recover(0, keys, over).await;
     assert_eq!(report.outcome, Outcome::Recovered);
     assert!(by_workers > 0 && by_workers < SAMPLE_SEGMENTS, "{by_workers}");
@@ -69,7 +69,7 @@ async fn segments_are_verified_locally_without_workers() {
     fixture.assert_equals_twin();
     // The remaining offers are bounded. They expire, so a later worker does not start them.
     let on_offer = fixture.bus.depth(Role::Recovery).await.unwrap();
-    assert!(on_offer <= OverOptions::default().ahead as u64 * 24, "{on_offer}");
+    assert!(on_offer <= RemoteOptions::default().ahead as u64 * 24, "{on_offer}");
 }
 
 /// A worker on another lane receives no segment.
@@ -124,7 +124,7 @@ async fn expired_offers_are_repeated() {
         worker::run(late, bus, LoopOptions { at_once: 1, ..LoopOptions::default() }, Arc::new(Metrics::new()), stop)
             .await;
     });
-    let over = OverOptions { ahead: 2, valid: Duration::from_millis(700), ..offer_everything() };
+    let over = RemoteOptions { ahead: 2, valid: Duration::from_millis(700), ..offer_everything() };
     let (report, by_workers) = fixture.recover(0, [key], over).await;
     assert_eq!((report.outcome, by_workers), (Outcome::Recovered, SMALL_SEGMENTS), "{:?}", report.errors);
     fixture.assert_equals_twin();

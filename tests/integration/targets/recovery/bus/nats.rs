@@ -4,14 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use trimtab_tests::book::{Scenario, commands_for};
+use trimtab_tests::doc_commands::{Scenario, commands_for};
+use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::eventually::{Deadline, LIMIT};
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
 use trimtab_tests::trimtab as binary;
-use trimtab_tests::typist::Typist;
 
 use crate::recovery::support::{
     FIXTURE_NOW, differences, large_log_dir, options, run_successfully, step, step_to_report,
@@ -63,7 +63,7 @@ impl ProcessFixture {
         let (seed, one, two) = (&self.keys[0].0, &self.keys[1].1, &self.keys[2].1);
         let args = ["recover", &dir, "--threads", "1", "--now", "2026-11-29T00:00:00Z", "--nats", &url];
         let trust = ["--seed-file", seed, "--trust-worker", one, "--trust-worker", two];
-        binary::begin(&self.state_dirs[0], &[&args[..], &trust, more].concat(), env)
+        binary::spawn(&self.state_dirs[0], &[&args[..], &trust, more].concat(), env)
     }
 
     /// The number of offers in the server's job stream.
@@ -102,7 +102,7 @@ impl ProcessFixture {
 }
 
 /// The number of segments that workers verified, from the output of `recover`.
-fn verified_by_workers(ended: &binary::Ended) -> usize {
+fn verified_by_workers(ended: &binary::CommandOutput) -> usize {
     let line = ended.out.lines().find(|line| line.ends_with(" verified by workers"));
     line.and_then(|line| line.split(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("{ended:?}"))
 }
@@ -272,12 +272,15 @@ fn documented_recovery_commands_work() {
     let (dir, properties) = (dir.display().to_string(), top.path().join("server.properties"));
     fs::write(&properties, format!("log.dirs={dir}\n")).unwrap();
     let nats = NatsRig::single().unwrap();
-    let runner = Typist::new(top.path()).fill("/var/lib/kafka/data", &dir).fill("DIR…", &dir).fill("URL", &nats.url());
-    let runner = runner.fill("/etc/kafka/server.properties", &properties.display().to_string());
-    let mut runner = runner.fill("/var/lib/trimtab", &top.path().display().to_string());
+    let runner = DocCommandRunner::new(top.path())
+        .substitute("/var/lib/kafka/data", &dir)
+        .substitute("DIR…", &dir)
+        .substitute("URL", &nats.url());
+    let runner = runner.substitute("/etc/kafka/server.properties", &properties.display().to_string());
+    let mut runner = runner.substitute("/var/lib/trimtab", &top.path().display().to_string());
     let keys = ["finisher", "worker"].map(|of| ["keys", "new", &format!("{of}.seed")].map(str::to_owned).to_vec());
-    runner.types(&keys);
+    runner.run_all(&keys);
     for page in commands_for(Scenario::Recovery) {
-        runner.types(&page);
+        runner.run_all(&page);
     }
 }

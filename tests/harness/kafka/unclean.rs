@@ -13,7 +13,7 @@ use crate::cache;
 /// Describes an unclean log dir: its cache name, broker settings and rounds of client commands. The last round ends
 /// with `kill -9`, and the others with a clean shutdown.
 #[derive(Clone, Debug)]
-pub struct Mess<'a> {
+pub struct UncleanLogDir<'a> {
     /// Name in the cache.
     pub name: &'a str,
     /// Lines of server.properties.
@@ -24,34 +24,34 @@ pub struct Mess<'a> {
     pub heap_mb: u32,
 }
 
-/// Returns the cached log dir of a [`Mess`] and its creation time, creating it if necessary.
-pub fn mess(mess: &Mess<'_>) -> Result<(PathBuf, i64)> {
-    let commands: Vec<&str> = mess.rounds.iter().flatten().map(String::as_str).collect();
-    let texts = [Release::V4_4.pom(), CLIENT, include_str!("config.rs"), include_str!("mess.rs")];
-    let key = cache::key(texts.into_iter().chain(mess.settings.iter().copied()).chain(commands));
+/// Returns the cached log dir of a [`UncleanLogDir`] and its creation time, creating it if necessary.
+pub fn unclean_log_dir(recipe: &UncleanLogDir<'_>) -> Result<(PathBuf, i64)> {
+    let commands: Vec<&str> = recipe.rounds.iter().flatten().map(String::as_str).collect();
+    let texts = [Release::V4_4.pom(), CLIENT, include_str!("config.rs"), include_str!("unclean.rs")];
+    let key = cache::key(texts.into_iter().chain(recipe.settings.iter().copied()).chain(commands));
     let folder = cache::entry(
-        &format!("kafka/{}-{key}", mess.name),
+        &format!("kafka/{}-{key}", recipe.name),
         |folder| folder.join("made").is_file(),
-        |folder| create_log_dir(mess, folder),
+        |folder| create_log_dir(recipe, folder),
     )?;
     let made =
         fs::read_to_string(folder.join("made"))?.trim().parse().context("reading the log dir's creation time")?;
     Ok((folder.join("logs"), made))
 }
 
-fn create_log_dir(mess: &Mess<'_>, folder: &Path) -> Result<()> {
+fn create_log_dir(recipe: &UncleanLogDir<'_>, folder: &Path) -> Result<()> {
     let started = Instant::now();
-    let mut builder = KafkaRig::builder().heap_mb(mess.heap_mb);
-    for line in mess.settings {
+    let mut builder = KafkaRig::builder().heap_mb(recipe.heap_mb);
+    for line in recipe.settings {
         builder = builder.setting(line);
     }
     let mut rig = builder.start()?;
-    for (i, round) in mess.rounds.iter().enumerate() {
+    for (i, round) in recipe.rounds.iter().enumerate() {
         let mut client = rig.client()?;
         client.run_all(round.iter().map(String::as_str)).context("filling the broker")?;
         // The client exits without closing anything, so that open transactions stay open.
         drop(client);
-        if i + 1 < mess.rounds.len() {
+        if i + 1 < recipe.rounds.len() {
             rig.stop()?;
             rig.start()?;
         }
@@ -59,6 +59,6 @@ fn create_log_dir(mess: &Mess<'_>, folder: &Path) -> Result<()> {
     rig.kill9()?;
     copy(rig.log_dir(), &folder.join("logs"))?;
     fs::write(folder.join("made"), crate::now_ms().to_string())?;
-    eprintln!("rig: created the unclean Kafka log dir {} in {} s", mess.name, started.elapsed().as_secs());
+    eprintln!("rig: created the unclean Kafka log dir {} in {} s", recipe.name, started.elapsed().as_secs());
     Ok(())
 }

@@ -4,9 +4,6 @@ use std::time::Duration;
 
 use crate::now_ms;
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Dice;
-
 /// A random number generator that prints its seed. Set `TRIMTAB_SEED` to that seed to reproduce a failure.
 #[derive(Debug)]
 pub struct SeededRng {

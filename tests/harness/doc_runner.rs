@@ -1,4 +1,4 @@
-//! Runs the commands that [`crate::book`] extracts from the documentation.
+//! Runs the commands that [`crate::doc_commands`] extracts from the documentation.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -10,9 +10,6 @@ use crate::http;
 use crate::ports::Port;
 use crate::process::Process;
 use crate::trimtab::{CommandOutput, binary, spawn_command, start};
-
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Typist;
 
 /// Runs a page's commands as a reader would. Long-running commands stay in the background while later ones run.
 pub struct DocCommandRunner {

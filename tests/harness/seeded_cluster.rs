@@ -10,7 +10,7 @@
 //! acquire a bundle, the broker loads and trims all its topics, and rewrites their cursors when it unloads them. For
 //! the same reason, a test that calls a broker about one topic must not expect its neighbours to stay unchanged.
 
-mod growth;
+mod seed;
 mod validation;
 
 use std::fs;
@@ -62,9 +62,6 @@ const fn topic(name: &'static str, fate: Fate, stale: &'static [&'static str]) -
 }
 
 use Fate::{Blocked, ExpireThenTrim, Keep, Nothing, Report, Skip, StartClock, Trim};
-
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::Mess;
 
 /// The tenant's topics, except system topics and the [`BULK`] plain ones (`bulk/t000` and so on, each `Trim(3)`).
 pub const TOPICS: &[Topic] = &[
@@ -204,7 +201,7 @@ impl SeededCluster {
     /// Seeds and validates the cluster unless the cache has a recent one. Returns its directory.
     pub fn seeded() -> Result<PathBuf> {
         let fates = format!("{:?}", Self::topics());
-        let own = [include_str!("mess/growth.rs"), include_str!("mess/validation.rs"), &fates];
+        let own = [include_str!("seeded_cluster/seed.rs"), include_str!("seeded_cluster/validation.rs"), &fates];
         let sources = pulsar::SOURCES.into_iter().chain(own);
         let is_recent = |folder: &Path| {
             fs::read_to_string(folder.join("note.json"))
@@ -215,7 +212,7 @@ impl SeededCluster {
         Self::remove_expired(is_recent)?;
         cache::entry(&format!("mess/{}", cache::key(sources)), is_recent, |folder| {
             let started = Instant::now();
-            let note = growth::Seeder::seed(folder)?;
+            let note = seed::Seeder::seed(folder)?;
             validation::validate(&folder.join("state.tar.gz"), &note).context("validating the seeded cluster")?;
             fs::write(folder.join("note.json"), note.to_string())?;
             eprintln!("rig: seeded the cluster in {} s", started.elapsed().as_secs());

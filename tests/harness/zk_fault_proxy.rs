@@ -10,9 +10,6 @@ use anyhow::{Context, Result};
 
 use crate::zk_proxy::{Jute, Op};
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::{Lie, ZkLiar};
-
 /// A request other than session housekeeping.
 #[derive(Debug, Clone)]
 pub struct Call {

@@ -3,9 +3,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
-#[allow(deprecated, reason = "released name")]
-pub use crate::compat::{Part, side_by_side};
-
 /// A subtest's name and body.
 pub type Subtest<'a> = (String, Box<dyn FnOnce() + Send + 'a>);
 
