@@ -44,6 +44,14 @@ impl TelemetryError {
 /// # Errors
 /// If the OTLP endpoint is invalid or telemetry is already running.
 pub fn start(role: &str, config: &TelemetryConfig) -> Result<Telemetry, TelemetryError> {
+    start_with_log_filter(role, config, "warn,trimtab=info,opentelemetry=warn")
+}
+
+/// Like [`start`], with the log filter to use if `RUST_LOG` is not set.
+///
+/// # Errors
+/// See [`start`].
+pub fn start_with_log_filter(role: &str, config: &TelemetryConfig, default: &str) -> Result<Telemetry, TelemetryError> {
     let resource = Resource::builder()
         .with_service_name("trimtab")
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
@@ -61,8 +69,7 @@ pub fn start(role: &str, config: &TelemetryConfig) -> Result<Telemetry, Telemetr
     let meters = with_metric_export(meters, config)?.build();
     opentelemetry::global::set_meter_provider(meters.clone());
 
-    let filter =
-        EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,trimtab=info,opentelemetry=warn"));
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
     // At trace level the NATS client logs its CONNECT message, which holds the password or token.
     let filter = filter.and(filter_fn(|metadata| metadata.fields().field("connect_info").is_none()));
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());

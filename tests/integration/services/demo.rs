@@ -35,6 +35,7 @@ fn dry_run_needs_no_other_program_and_agrees_with_the_plan() {
     assert!(proposed["acts"].as_u64().unwrap() > 50, "{proposed}");
 
     let ended = run_demo("");
+    assert_eq!(ended.err, "", "the workers' logs are hidden");
     let found = format!("found {} topics with {} expired ledgers", proposed["acts"], proposed["ledgers"]);
     let recorded = format!("recorded {} outcomes", proposed["acts"]);
     assert_prints(&ended, &["dry run", "embedded bus", &found, &recorded, "nats-server is not on PATH"]);

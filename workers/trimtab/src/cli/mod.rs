@@ -39,7 +39,8 @@ mod undo;
 use std::process::ExitCode;
 
 use trimtab_bus::Role;
-use trimtab_runtime::telemetry;
+use trimtab_runtime::config::TelemetryConfig;
+use trimtab_runtime::telemetry::{self, Telemetry, TelemetryError};
 
 pub use args::{Args, Command, command};
 
@@ -83,14 +84,23 @@ impl From<Exit> for ExitCode {
 #[error("{0}")]
 pub(crate) struct Usage(pub(crate) String);
 
+fn start_telemetry(args: &Args) -> Result<Telemetry, TelemetryError> {
+    let role = args.command.role();
+    if matches!(args.command, Command::Demo) {
+        // The workers' logs would bury the demo's own output.
+        return telemetry::start_with_log_filter(role, &TelemetryConfig::default(), "error");
+    }
+    // The command itself reports an invalid configuration.
+    telemetry::start(role, &args.global.config().map(|config| config.released.telemetry).unwrap_or_default())
+}
+
 /// Runs the command line.
 pub fn main() -> ExitCode {
     let args = parse::parse();
     // Every TLS client needs a provider. This fails only if one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Started outside the runtime: the exporter has a blocking client of its own.
-    let telemetry = args.global.config().map(|config| config.released.telemetry).unwrap_or_default();
-    let telemetry = match telemetry::start(args.command.role(), &telemetry) {
+    let telemetry = match start_telemetry(&args) {
         Ok(telemetry) => telemetry,
         Err(e) => {
             eprintln!("trimtab: {e}");

@@ -178,6 +178,7 @@ impl Trimtab<'_> {
                 command.env_remove(name);
             }
         }
+        command.env("RUST_LOG", std::env::var_os("RUST_LOG").unwrap_or_else(|| "warn".into()));
         command.args(args).arg("--state-dir").arg(self.directory.join("state"));
         let status = command.current_dir(self.directory).stdin(Stdio::null()).status().context("cannot run trimtab")?;
         match status.success() {

@@ -71,7 +71,7 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
 
     print_step("The largest actions that --apply would execute:\n");
     outcomes.sort_by_key(|outcome| (Reverse(outcome.predicted_bytes), outcome.subject.clone()));
-    let mut rows = table::table(&["topic", "action", "ledgers", "size"], &[2, 3]);
+    let mut rows = table::table(&["TOPIC", "ACTION", "LEDGERS", "SIZE"], &[2, 3]);
     for outcome in outcomes.iter().take(LISTED_TOPICS) {
         let (ledgers, size) = (outcome.predicted.len().to_string(), show_bytes(outcome.predicted_bytes));
         rows.add_row([outcome.subject.clone(), outcome.verdict.to_string(), ledgers, size]);
