@@ -247,7 +247,13 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             vec![step(*at_ms, "noted", says, vec![fact("number", id.clone())], Vec::new())]
         }
         RecordKind::Evidence => {
-            vec![step(*at_ms, "noted", "saved evidence that the action may erase".to_owned(), Vec::new(), Vec::new())]
+            vec![step(
+                *at_ms,
+                "noted",
+                "saved the state before the action, for audit and undo".to_owned(),
+                Vec::new(),
+                Vec::new(),
+            )]
         }
         RecordKind::Note => vec![step(*at_ms, "noted", text(&body["says"]).to_owned(), Vec::new(), Vec::new())],
     }

@@ -25,7 +25,9 @@ pub use crate::compat::Desk;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
     /// A seed or public key is invalid. Holds the key's description and the cause.
-    #[error("{0} is not a usable key: {1}; create one with `trimtab keys new`")]
+    #[error(
+        "{0} is not a usable key: {1}; `trimtab keys new FILE` creates a seed, and `trimtab keys public FILE` prints its public key"
+    )]
     Key(String, String),
     /// The task that was signing a batch stopped before it finished.
     #[error("the task that was signing a batch of events stopped")]

@@ -1,7 +1,7 @@
 //! Scan coordination: leases, fencing tokens, progress, the gate and the action budget.
 //!
 //! Models `lead_scan` and `start_or_resume_scan` in `workers/scanner/src/coordinator.rs`, `handle_shard` and
-//! `read_and_merge` in `shard.rs`, `end_scan` in `report.rs`, `leader.rs`, `progress.rs`, `gate.rs` and `budget.rs` in
+//! `read_and_merge` in `shard.rs`, `end_scan` in `finish.rs`, `leader.rs`, `progress.rs`, `gate.rs` and `budget.rs` in
 //! `crates/state/src/scans`, and `handle` in `workers/executor/src/worker.rs`.
 //!
 //! A lease only saves work: its holder can be paused at any point and continue after another scanner has acquired the

@@ -16,9 +16,9 @@ use trimtab_state::activity::ClearedMark;
 use trimtab_state::sightings::Sightings;
 use trimtab_target_api::{Reads, TargetError};
 
-use crate::batch::{Pages, TOO_LARGE, needs_own_page, prepare};
 use crate::due::horizon_ms;
 use crate::evaluate::{Evaluator, History, ScanPolicy};
+use crate::publish::{Pages, TOO_LARGE, needs_own_page, prepare};
 use crate::scanner::Scanner;
 use crate::shard::ShardScan;
 

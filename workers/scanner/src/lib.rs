@@ -8,24 +8,24 @@
 //! 3. `coordinator.rs` lists the shards and publishes an event for each.
 //! 4. `shard.rs` leases one shard, has it read and merges its totals into the scan.
 //! 5. `candidates.rs` reads the shard's resources, and `evaluate.rs` applies the rules to each.
-//! 6. `batch.rs` publishes those that need an action to the deciders.
-//! 7. `report.rs` ends the scan after the last shard: it checks the safety limits and stores the executors' gate.
+//! 6. `publish.rs` publishes those that need an action to the deciders.
+//! 7. `finish.rs` ends the scan after the last shard: it checks the safety limits and stores the executors' gate.
 //!
 //! `scanner.rs` holds the shared state, `lease.rs` renews leases, `defer.rs` postpones events, and `due.rs` stores when
 //! topics need another scan. [`plan`] uses `evaluate.rs` without a bus.
 
-mod batch;
 mod candidates;
 mod compat;
 mod coordinator;
 mod defer;
 mod due;
 mod evaluate;
+mod finish;
 pub mod follow;
 mod lease;
 pub mod once;
 pub mod plan;
-mod report;
+mod publish;
 mod scanner;
 mod shard;
 pub mod triggers;

@@ -44,7 +44,7 @@ pub(crate) async fn item(
                     }
                 }
                 @if let Some(holder) = &full.holder {
-                    dt { "Retained by" }
+                    dt { "Held by" }
                     dd {
                         (terms.holder()) " " strong { (holder.cursor) } " at " (holder.position) ": "
                         (terms.size(holder.bytes)) ", since " (format_time(holder.since_ms))

@@ -122,7 +122,7 @@ fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
         }
         div class="grid" {
             section class="card" {
-                h2 { "By rule" }
+                h2 { "By reason" }
                 @if acting.is_empty() { p class="quiet" { "No action is proposed." } }
                 (bars(&acting, "acts=true&reason", Measure::Freed, terms))
             }
@@ -134,7 +134,7 @@ fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
             }
             @if !held.is_empty() {
                 section class="card" {
-                    h2 { "Retained by " (terms.holder()) "s" }
+                    h2 { "Held by " (terms.holder()) "s" }
                     (bars(&held, "namespace", Measure::Held, terms))
                 }
             }

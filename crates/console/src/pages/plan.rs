@@ -63,7 +63,7 @@ pub(crate) async fn plan(
                 thead {
                     tr {
                         @if selectable { th { "Include" } }
-                        th { "Name" } th { "Verdict" } th class="n" { "Frees" } th class="n" { "Retained" }
+                        th { "Name" } th { "Verdict" } th class="n" { "Frees" } th class="n" { "Held" }
                         th { "Reason" }
                     }
                 }
@@ -115,7 +115,7 @@ pub(crate) async fn plan(
                 (count(list.total.items, "item", "items")) ", "
                 (terms.size(list.total.bytes)) " reclaimable"
                 @if list.total.held_bytes > 0 {
-                    ", " (terms.size(list.total.held_bytes)) " retained by " (terms.holder()) "s"
+                    ", " (terms.size(list.total.held_bytes)) " held by " (terms.holder()) "s"
                 }
                 @if query.text.as_deref().is_some_and(|text| !text.is_empty()) { " (totals ignore the name filter)" }
                 ". Largest first."
@@ -162,7 +162,7 @@ fn item_row(item: &ItemView, selectable: bool, terms: Terms) -> Markup {
             td class="n" data-label="Frees" {
                 @if item.acts { (terms.for_resource(&item.subject).amount(item.ledgers, item.bytes)) } @else { "–" }
             }
-            td class="n" data-label="Retained" {
+            td class="n" data-label="Held" {
                 @if item.held_bytes > 0 { (terms.size(item.held_bytes)) } @else { "–" }
             }
             td data-label="Reason" { @if !item.reason.is_empty() { strong { (item.reason) } ": " } (item.says) }

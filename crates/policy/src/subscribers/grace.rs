@@ -15,7 +15,9 @@ pub(super) fn grace_verdict(
 ) -> Option<Evaluation> {
     match grace_state(subscriber, rule, now_ms) {
         Grace::Unmarked(grace_s) => {
-            let message = format!("the action will run in {grace_s} s unless there is activity before then");
+            let message = format!(
+                "a grace period of {grace_s} s starts; a later scan proposes the action if the subscriber stays idle"
+            );
             let mut one = Evaluation::from((Verdict::Mark, reason("mark", message)));
             one.consume = Some(consume());
             Some(one)

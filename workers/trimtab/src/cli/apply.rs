@@ -54,7 +54,8 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     }
     if plan.target != config.target() {
         anyhow::bail!(Usage(format!(
-            "the plan is for target {:?}, but the configuration is for {:?}",
+            "the plan is for target {:?}, but this command uses {:?}; give the --from and --config that the plan \
+             was made with",
             plan.target,
             config.target()
         )));

@@ -33,6 +33,9 @@ pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<
         return Ok(vec![file.clone()]);
     }
     let directory = context.global.config()?.state_dir()?.join("audit");
+    if directory.try_exists().is_ok_and(|exists| !exists) {
+        anyhow::bail!("{} does not exist: nothing has been recorded yet, or --state-dir is wrong", directory.display());
+    }
     let entries = std::fs::read_dir(&directory)
         .with_context(|| format!("cannot read the audit log directory {}", directory.display()))?;
     let mut files: Vec<PathBuf> = entries
@@ -149,7 +152,8 @@ fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
     }
     if found.is_empty() {
         anyhow::bail!(Usage(format!(
-            "the audit log has no record of {:?}; give a decision ID, scan ID, trace ID or resource name",
+            "the audit log has no record of {:?}; give a decision ID, scan ID, trace ID, or a subject exactly as \
+             `trimtab audit list` shows it",
             args.what
         )));
     }

@@ -59,7 +59,9 @@ fn build_config(prompter: &mut Prompter<'_>, broker_conf: Option<&Path>) -> anyh
     let every = prompter.ask("Interval between scans?", "1h", |text| check_duration(text).map(|()| text.to_owned()))?;
     writeln!(out, "# The interval between scans of `trimtab run` and of scanners.")?;
     writeln!(out, "every = {}\n", quote_toml(&every))?;
-    match prompter.ask_optional("Directory for the audit log and the state?", |_| Ok(()))? {
+    match prompter
+        .ask_optional("Directory for the audit log and the state? (none: ~/.local/state/trimtab)", |_| Ok(()))?
+    {
         Some(directory) => writeln!(
             out,
             "# The directory for the audit log and the state that is kept between scans.\nstate_dir = {}\n",
@@ -82,7 +84,7 @@ fn build_config(prompter: &mut Prompter<'_>, broker_conf: Option<&Path>) -> anyh
 
 fn write_bus(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result<()> {
     let url = prompter.ask_optional(
-        "NATS bus for workers in separate processes (nats://host:port)? With none, all run in one process",
+        "NATS bus for workers in separate processes (nats://host:port)? (none: run all workers in one process)",
         check_nats_urls,
     )?;
     writeln!(out, "[nats]\n# The bus between workers. Without an address, all workers run in one process.")?;
@@ -137,10 +139,7 @@ fn write_rules(prompter: &mut Prompter<'_>, target: &dyn Target, out: &mut Strin
     )?;
     writeln!(out, "# protect = {{ by = \"legal\", until = \"2030-01-01T00:00:00Z\" }}\n")?;
     let Some(extra_keys) = target.stale_rule_keys() else { return Ok(()) };
-    let stale = prompter.ask_optional(
-        "After how long without activity is a subscriber stale? With none, no subscriber is",
-        check_duration,
-    )?;
+    let stale = prompter.ask_optional("Idle time after which a subscriber is stale? (none: never)", check_duration)?;
     writeln!(
         out,
         "# A subscriber without activity for this long gets a notice. After `grace`, its backlog is acknowledged."

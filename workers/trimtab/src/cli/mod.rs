@@ -63,10 +63,7 @@ pub enum Exit {
 
 /// The message for a plan or scan that exceeded a safety limit.
 fn describe_exceeded_limit(why: &str) -> String {
-    format!(
-        "stopped before the first action: {why}. Review the actions with `trimtab plan`; to raise a limit, use its \
-         flag or [caps] in the configuration"
-    )
+    format!("stopped before the first action: {why}. Limits can also be set under [caps] in the configuration")
 }
 
 fn print_warnings(warnings: &[String]) {

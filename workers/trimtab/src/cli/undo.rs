@@ -27,7 +27,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     }
     if undo.decision.target != config.target() {
         let why = format!(
-            "the action ran on target {:?}, but the configuration is for {:?}",
+            "the action ran on target {:?}, but this command uses {:?}; give that target's --from or --config",
             undo.decision.target,
             config.target()
         );

@@ -66,8 +66,8 @@ pub struct PulsarConfig {
     pub ledgers_root: String,
     /// File with the topic-level policies. trimtab assumes that it lists all of them.
     pub topic_policies_file: Option<PathBuf>,
-    /// Ask brokers for topic-level policies and for the cursor positions of loaded topics. The first request can load
-    /// all topics of a bundle, so their state is written to the audit log first.
+    /// Ask brokers for topic-level policies and for the cursor positions of loaded topics. This loads each
+    /// namespace's `__change_events` topic, and is refused if the broker could load other topics with it.
     pub ask_brokers: bool,
 }
 

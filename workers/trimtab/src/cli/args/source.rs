@@ -38,8 +38,8 @@ pub struct SourceArgs {
     /// topic that is not listed is assumed to have none
     #[arg(long, value_name = "FILE", help_heading = SOURCE)]
     pub topic_policies: Option<PathBuf>,
-    /// Query brokers for topic-level policies and the cursor positions of loaded topics. A query can load a topic, so
-    /// the topic's state is written to the audit log first
+    /// Query brokers for topic-level policies and the cursor positions of loaded topics. This loads each namespace's
+    /// __change_events topic, and is refused if the broker could load other topics with it
     #[arg(long, help_heading = SOURCE)]
     pub ask_brokers: bool,
     /// Admin URL of a Pulsar broker or proxy, http(s)://HOST:PORT with an optional path prefix; may be repeated

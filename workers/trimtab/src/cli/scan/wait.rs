@@ -51,7 +51,7 @@ fn describe(gate: &Gate, system: System) -> String {
         text += "\nThe scan is incomplete; the scanner's log names what could not be read.";
     }
     if let Some(why) = gate.closed() {
-        text += &format!("\nNo action runs: {why}.\nTo approve the scan: trimtab confirm {id} --by NAME");
+        text += &format!("\nNo action runs: {why}.\nTo approve the scan: trimtab confirm {id} --by NAME --nats URL");
     } else if gate.proposed.acts > 0 {
         text += "\nThe executors run the actions next; `trimtab audit list` on their host shows the outcomes.";
     }

@@ -34,7 +34,7 @@ pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
     // A client that fetches from time to time is not connected, but is probably in use.
     without_rule.sort_by_key(|backlog| matches!(backlog.idle, Idle::For(..RECENT_MS)));
     if let Some(rule) = without_rule.into_iter().find_map(|backlog| stale_rule(&backlog.log, &backlog.holder, system)) {
-        println!("\nTo discard the largest idle backlog that has no rule once it becomes stale,");
+        println!("\nNo rule covers the largest idle backlog. To discard it after 14 idle days,");
         println!("add this to the file that you give as --config:\n\n{rule}");
         println!("Idle time counts from the first recorded scan, and 3 scans must agree. The backlog is then marked,");
         println!("and the action follows after `grace` (default 24 h).");

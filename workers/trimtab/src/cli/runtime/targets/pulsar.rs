@@ -86,7 +86,7 @@ impl Target for PulsarTarget {
         let digest =
             prompter.ask_optional("File with user:password for ZooKeeper digest authentication?", check_readable)?;
         let admin = prompter.ask_optional(
-            "Admin URL of a broker? With none, the brokers registered in the metadata are used",
+            "Admin URL of a broker? (none: use the brokers registered in the metadata)",
             check_http_url,
         )?;
         let token = prompter.ask_optional("File with the authentication token for brokers?", check_readable)?;
