@@ -195,7 +195,7 @@ async fn viewer_sees_no_action_buttons() {
     let (token, line) = new_token("bob", Grade::Viewer).unwrap();
     std::fs::write(file.path(), line).unwrap();
     let config = ConsoleConfig { tokens_file: Some(file.path().to_owned()), ..ConsoleConfig::default() };
-    let fixture = Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("it only looks".to_owned())).await;
+    let fixture = Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("this console is read-only".to_owned())).await;
     let driver = Driver::start().await.unwrap();
     let session = driver.open(DESKTOP).await.unwrap();
     session.navigate(&format!("{}/plan", fixture.base)).await.unwrap();

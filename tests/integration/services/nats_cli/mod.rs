@@ -184,7 +184,7 @@ fn dead_letters_can_be_listed_shown_retried_and_dropped() {
     kept.sort_unstable();
     assert_eq!(kept, [bytes(0), bytes(1)]);
     let shown = run(fixture.state(), &["dead", "show", &number(&letters[0]), "--nats", &url]).exits(0).out;
-    assert!(shown.contains("role    decider") && shown.contains("\"specversion\": \"1.0\""), "{shown}");
+    assert!(shown.contains("role      decider") && shown.contains("\"specversion\": \"1.0\""), "{shown}");
     let table = run(fixture.state(), &["dead", "list", "--nats", &url]).exits(0).out;
     assert!(table.lines().count() == 3 && table.contains("decider"), "{table}");
     // A retry is queued immediately despite deduplication, and is dead-lettered again.
