@@ -29,7 +29,8 @@ async fn with_tokens() -> (Fixture, String, String) {
     let (bob, second) = new_token("bob", Grade::Viewer).unwrap();
     writeln!(file, "{first}\n{second}").unwrap();
     let config = ConsoleConfig { tokens_file: Some(file.path().to_owned()), ..ConsoleConfig::default() };
-    let fixture = Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("this console is read-only".to_owned())).await;
+    let fixture =
+        Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("this console is read-only".to_owned())).await;
     (fixture, alice, bob)
 }
 

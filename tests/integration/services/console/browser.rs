@@ -90,7 +90,7 @@ const VIEWS: [(&str, &str, &str); 10] = [
     ("overview", "/", "Reclaimable storage"),
     ("plan", "/plan?acts=true", "persistent://acme/sizetime/old"),
     ("item", "/plan/item/1", "Rules and evidence"),
-    ("approve", "/plan/approve", "this console only looks"),
+    ("approve", "/plan/approve", "this console is read-only"),
     ("story", "/story?about=d0", "2.0 KiB of the predicted 2.0 KiB"),
     ("acts", "/acts", "persistent://acme/week/done"),
     ("limits", "/limits", "more than max_share"),
@@ -195,7 +195,8 @@ async fn viewer_sees_no_action_buttons() {
     let (token, line) = new_token("bob", Grade::Viewer).unwrap();
     std::fs::write(file.path(), line).unwrap();
     let config = ConsoleConfig { tokens_file: Some(file.path().to_owned()), ..ConsoleConfig::default() };
-    let fixture = Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("this console is read-only".to_owned())).await;
+    let fixture =
+        Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("this console is read-only".to_owned())).await;
     let driver = Driver::start().await.unwrap();
     let session = driver.open(DESKTOP).await.unwrap();
     session.navigate(&format!("{}/plan", fixture.base)).await.unwrap();

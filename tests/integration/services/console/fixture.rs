@@ -79,7 +79,7 @@ impl Response {
 impl Fixture {
     pub(crate) async fn start() -> Fixture {
         Fixture::with(ConsoleConfig::default(), Caps { max_share: 1.0, ..Caps::default() }, |_| {
-            PlanDispatcher::None("this console only looks".to_owned())
+            PlanDispatcher::None("this console is read-only".to_owned())
         })
         .await
     }
