@@ -34,6 +34,9 @@ pub use release::{Release, classpath};
 pub use unclean::{UncleanLogDir, unclean_log_dir};
 pub use zookeeper::ZooKeeper;
 
+/// Logs to stderr at INFO, a broker's default level.
+pub const LOG4J2_PROPERTIES: &str = include_str!("java/kafka/log4j2.properties");
+
 /// Unpacks a captured log dir of `tests/data/kafka` into `to`.
 ///
 /// # Panics

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use trimtab_tests::kafka::LOG4J2_PROPERTIES;
 use trimtab_tests::process::tail;
 
 /// The heap and collector settings of Kafka's start scripts. The test harness's flags favour a fast start over fast
@@ -21,9 +22,6 @@ const JVM_FLAGS: [&str; 8] = [
     "-XX:+ExplicitGCInvokesConcurrent",
     "-XX:MaxInlineLevel=15",
 ];
-
-/// Logs to stderr at INFO, a broker's default level.
-const LOGGING: &str = include_str!("../../harness/java/kafka/log4j2.properties");
 
 /// Whether a broker would skip recovery of the log dir.
 fn is_clean(dir: &Path) -> bool {
@@ -85,7 +83,7 @@ impl Kafka {
     /// Fetches Kafka if necessary. Its logging configuration and log go into `dir`.
     pub(crate) fn new(dir: &Path, threads: u16) -> Result<Self> {
         let logging = dir.join("log4j2.properties");
-        fs::write(&logging, LOGGING)?;
+        fs::write(&logging, LOG4J2_PROPERTIES)?;
         Ok(Self { classpath: trimtab_tests::kafka::classpath()?, logging, log: dir.join("kafka.log"), threads })
     }
 

@@ -47,7 +47,7 @@ impl Release {
     /// A JVM that runs `class` in `folder` and logs to `NAME.log` there.
     pub(super) fn java(self, name: &str, folder: &Path, heap_mb: u32, class: &str, args: &[String]) -> Result<Spec> {
         let (classpath, logging_property, logging) = match self {
-            Self::V4_4 => (classpath()?, "log4j2.configurationFile", include_str!("../java/kafka/log4j2.properties")),
+            Self::V4_4 => (classpath()?, "log4j2.configurationFile", super::LOG4J2_PROPERTIES),
             _ => (self.jars()?, "log4j.configuration", include_str!("../java/kafka/log4j.properties")),
         };
         let logging_file = folder.join(format!("{name}-logging.properties"));
