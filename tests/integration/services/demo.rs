@@ -31,7 +31,7 @@ fn dry_run_needs_no_other_program_and_agrees_with_the_plan() {
     let source = ["--snapshot", &snapshot, "--topic-policies", &policies, "--now", "2026-11-29T21:02:04.974Z"];
     let directory = tempfile::tempdir().unwrap();
     let plan = run(directory.path(), &[&["plan", "--output", "json"][..], &source].concat()).json();
-    let proposed = &plan["report"]["proposed"];
+    let proposed = &plan["totals"]["proposed"];
     assert!(proposed["acts"].as_u64().unwrap() > 50, "{proposed}");
 
     let ended = run_demo("");
