@@ -10,6 +10,7 @@ mod candidate;
 mod compat;
 mod data;
 mod decision;
+mod disk;
 mod envelope;
 mod evidence;
 mod ids;
@@ -35,6 +36,10 @@ pub use body::{Body, Invalid};
 pub use candidate::{Candidate, LedgerPage, MAX_PAGE, OrphanPage, Page, SubscriberPage};
 pub use data::Data;
 pub use decision::{Consume, Decision, Expire, Holder, Reason, Stale, Verdict};
+pub use disk::{
+    BookieStatus, CauseBytes, CompactionSettings, DamagedLog, DiskCause, DiskForecast, DiskReport, DiskSource,
+    EntryLogReads, ForecastStage, HeldBytes, LedgerDirectory, ThresholdForecast, TopicDiskUsage,
+};
 pub use envelope::{Event, MAX_EVENT_BYTES, Trace};
 pub use evidence::{CHANGE_EVENTS_OPEN, DELAYED_SUFFIX, Evidence, NOT_READ};
 pub use ids::{SHARDS, decision_id, event_id, key_of, shard_of};

@@ -1,6 +1,7 @@
 //! The interface between workers and target systems: [`Inventory`] reads metadata and [`Act`] executes actions.
 
 mod action;
+pub mod bookie;
 mod call_limits;
 mod compat;
 mod error;

@@ -1,6 +1,7 @@
 //! Tests of each target system: Pulsar, BookKeeper, Hedwig, JetStream and Kafka.
 
 mod attach;
+mod disk;
 mod hedwig;
 mod jetstream;
 mod orphans;

@@ -12,6 +12,8 @@ mod source;
 mod audit;
 mod config;
 mod control;
+mod disk;
+mod disk_compact;
 mod nats;
 mod plan;
 mod recover;
@@ -30,6 +32,8 @@ pub(crate) use audit::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditS
 pub(crate) use bus::BusArgs;
 pub(crate) use config::{ConfigArgs, ConfigCommand, InitArgs};
 pub(crate) use control::{ConfirmArgs, ProtectArgs, ScanArgs, UndoArgs};
+pub(crate) use disk::{BookieFiles, DiskArgs, DiskCommand};
+pub(crate) use disk_compact::CompactArgs;
 pub(crate) use global::{Global, Output};
 pub(crate) use limits::CapArgs;
 #[cfg(feature = "nats")]
@@ -55,9 +59,39 @@ pub struct Args {
     pub command: Command,
 }
 
+/// Reclaim unused storage in Pulsar, BookKeeper, Hedwig and NATS JetStream, and recover Kafka log directories
+#[derive(Debug, Parser)]
+#[command(name = "trimtab", version, propagate_version = true)]
+pub(crate) struct FullArgs {
+    #[command(flatten)]
+    pub(crate) global: Global,
+    #[command(subcommand)]
+    pub(crate) command: FullCommand,
+}
+
+// New commands go here: `Command` is released, and another variant would break programs that match on it.
+#[derive(Debug, Subcommand)]
+pub(crate) enum FullCommand {
+    #[command(flatten)]
+    Released(Box<Command>),
+    /// Show what uses the disk space of bookies and what compaction will free, or start a compaction
+    #[command(display_order = 4)]
+    Disk(Box<DiskArgs>),
+}
+
+impl FullCommand {
+    /// The role name in traces and logs.
+    pub(crate) fn role(&self) -> &'static str {
+        match self {
+            FullCommand::Released(command) => command.role(),
+            FullCommand::Disk(_) => "cli",
+        }
+    }
+}
+
 /// The complete command definition, for parsing, completions and man pages.
 pub fn command() -> clap::Command {
-    hidden::hide_ignored_flags(examples::add_examples(Args::command()))
+    hidden::hide_ignored_flags(examples::add_examples(FullArgs::command()))
 }
 
 /// The commands.
@@ -117,7 +151,7 @@ pub enum Command {
 
 impl Command {
     /// The role name in traces and logs.
-    pub(crate) fn role(&self) -> &'static str {
+    fn role(&self) -> &'static str {
         match self {
             Command::Run(_) => "run",
             Command::Console(_) => "console",

@@ -11,6 +11,7 @@ mod credentials_check;
 mod dead;
 mod demo;
 mod detect;
+mod disk;
 mod doctor;
 mod generate;
 mod health;
@@ -43,6 +44,7 @@ use trimtab_runtime::config::TelemetryConfig;
 use trimtab_runtime::telemetry::{self, Telemetry, TelemetryError};
 
 pub use args::{Args, Command, command};
+use args::{FullArgs, FullCommand};
 
 /// Exit codes, the same for all commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,9 +83,9 @@ impl From<Exit> for ExitCode {
 #[error("{0}")]
 pub(crate) struct Usage(pub(crate) String);
 
-fn start_telemetry(args: &Args) -> Result<Telemetry, TelemetryError> {
+fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
     let role = args.command.role();
-    if matches!(args.command, Command::Demo) {
+    if matches!(&args.command, FullCommand::Released(command) if matches!(**command, Command::Demo)) {
         // The workers' logs would bury the demo's own output.
         return telemetry::start_with_log_filter(role, &TelemetryConfig::default(), "error");
     }
@@ -143,7 +145,11 @@ impl Context {
     }
 }
 
-async fn dispatch(context: &Context, command: Command) -> anyhow::Result<Exit> {
+async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exit> {
+    let command = match command {
+        FullCommand::Disk(disk) => return disk::disk(context, *disk).await,
+        FullCommand::Released(command) => *command,
+    };
     match command {
         Command::Plan(plan) => plan::plan(context, plan).await,
         Command::Apply(apply) => apply::apply(context, apply).await,

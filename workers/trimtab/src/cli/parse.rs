@@ -4,11 +4,12 @@ use clap::FromArgMatches;
 use trimtab_events::secret::SecretUrl;
 use trimtab_runtime::terminal;
 
-use super::{Args, Exit, command};
+use super::args::FullArgs;
+use super::{Exit, command};
 
 /// Parses the arguments. Prints help or an error and exits if there is no command to run.
-pub(super) fn parse() -> Args {
-    command().try_get_matches().and_then(|matches| Args::from_arg_matches(&matches)).unwrap_or_else(|error| {
+pub(super) fn parse() -> FullArgs {
+    command().try_get_matches().and_then(|matches| FullArgs::from_arg_matches(&matches)).unwrap_or_else(|error| {
         let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
         let message = error.to_string();
         let values = words.iter().map(|word| match word.split_once('=') {

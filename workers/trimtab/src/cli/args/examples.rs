@@ -39,6 +39,15 @@ const EXAMPLES: &[(&str, &[&str])] = &[
              trimtab run --from zk://zk1:2181 --apply --every 6h --http 127.0.0.1:8222",
         ],
     ),
+    (
+        "disk",
+        &[
+            "# On a bookie's host: show what uses its disks, and what compaction will free\n\
+             trimtab disk --ledger-dir /data/ledgers --bookie-conf bookkeeper.conf --from zk://zk1:2181",
+            "# Forecast the space that a plan would return\n\
+             trimtab disk --ledger-dir /data/ledgers --from zk://zk1:2181 --plan plan.json",
+        ],
+    ),
     ("snapshot", &["trimtab snapshot --from zk://zk1:2181 -o metadata.jsonl.zst"]),
     (
         "recover",

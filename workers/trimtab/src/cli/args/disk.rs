@@ -1,0 +1,51 @@
+//! The arguments of `disk`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::SourceArgs;
+use super::disk_compact::CompactArgs;
+use super::heading::{NETWORK, OUTPUT, SOURCE};
+
+/// Arguments of `disk`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct DiskArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<DiskCommand>,
+    #[command(flatten)]
+    pub(crate) files: BookieFiles,
+    /// Treat the ledgers that this plan deletes as deleted, to forecast its effect
+    #[arg(long, value_name = "FILE", requires = "ledger_dir")]
+    pub(crate) plan: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) source: SourceArgs,
+    /// Read a file from `snapshot --kind orphan` instead of a live cluster
+    #[arg(long, value_name = "FILE", conflicts_with = "from", requires = "ledger_dir", help_heading = SOURCE)]
+    pub(crate) snapshot: Option<PathBuf>,
+    /// Number of topics and cursors to list
+    #[arg(long, value_name = "N", default_value_t = 10, help_heading = OUTPUT)]
+    pub(crate) top: usize,
+    /// Publish the report to these NATS servers, for the console
+    #[arg(long, value_name = "URL", help_heading = NETWORK)]
+    pub(crate) nats: Option<String>,
+}
+
+/// The subcommands of `disk`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DiskCommand {
+    /// Ask bookies to collect garbage and compact now, one at a time; a dry run without --apply
+    Compact(Box<CompactArgs>),
+}
+
+/// The files of the bookie on this host.
+#[derive(Debug, Default, Args)]
+pub(crate) struct BookieFiles {
+    /// The bookie's ledger directories, as in ledgerDirectories; separate several with spaces or commas
+    #[arg(long, value_name = "DIR", num_args = 1.., value_delimiter = ',')]
+    pub(crate) ledger_dir: Vec<PathBuf>,
+    /// The bookie's bookkeeper.conf, for its compaction thresholds [default: the values that Pulsar ships]
+    #[arg(long, value_name = "FILE", requires = "ledger_dir")]
+    pub(crate) bookie_conf: Option<PathBuf>,
+}
