@@ -7,6 +7,7 @@
 //! Class paths, `nats-server`, compiled helpers and seeded clusters are downloaded or built once and kept in the
 //! [`cache`], outside the source tree. A missing tool is an error that names it, never a skipped test.
 
+pub mod bookie;
 pub mod browser;
 pub mod cache;
 pub mod doc_commands;
