@@ -15,6 +15,7 @@
 //! # Ok(()) }
 //! ```
 //!
+//! Pulsar's `/managed-ledgers` and `/admin/policies` exist and are empty, so trimtab sees a cluster without topics.
 //! `bookie/settings.rs` lists where the bookies differ from those that Pulsar ships.
 
 mod client;
@@ -73,7 +74,7 @@ impl BookieRig {
         let zk = zookeeper_port.address();
         let mut client = JavaClient::start(&jvm.spec("client", "BookieRigClient", &[&zk, root]))?;
         let zookeeper = start_zookeeper(&jvm, &zookeeper_port)?;
-        client.run("init")?;
+        client.run_all(["init", "put /managed-ledgers", "put /admin/policies"])?;
         let uri = format!("zk+hierarchical://{zk}{root}");
         let bookies = bookies.into_iter().enumerate().map(|(index, options)| Bookie::new(&jvm, index, &uri, options));
         let mut bookies = bookies.collect::<Result<Vec<_>>>()?;

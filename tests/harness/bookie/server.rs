@@ -144,9 +144,11 @@ impl Bookie {
 
     /// The bookie registers before it opens its port, and starts the HTTP server last.
     pub(super) fn wait_until_ready(&mut self) -> Result<()> {
-        let has_http = self.settings.get("httpServerEnabled").is_some_and(|value| value == "true");
-        let (address, url) = (self.port.address(), format!("http://{}/heartbeat", self.http_address()));
-        let is_ready = || match has_http {
+        let is_set = |key: &str| self.settings.get(key).is_some_and(|value| value == "true");
+        let (has_http, has_tls) = (is_set("httpServerEnabled"), is_set("httpServerTlsEnable"));
+        let address = if has_http { self.http_address() } else { self.port.address() };
+        let url = format!("http://{address}/heartbeat");
+        let is_ready = || match has_http && !has_tls {
             true => http::once("GET", &url, None, None, Duration::from_secs(3)).is_ok_and(|reply| reply.status == 200),
             false => std::net::TcpStream::connect(&address).is_ok(),
         };

@@ -34,6 +34,7 @@ const CHANGED: &[(&str, &str)] = &[
     // Pulsar 4.2 ships a port of this provider to a newer Jetty, which is unused while the HTTP API is enabled.
     ("statsProviderClass", "org.apache.bookkeeper.stats.prometheus.PrometheusMetricsProvider"),
     // Nothing listens outside loopback.
+    ("prometheusStatsHttpEnable", "false"),
     ("httpServerHost", "127.0.0.1"),
     ("advertisedAddress", "127.0.0.1"),
     ("listeningInterface", "lo"),
