@@ -30,6 +30,8 @@ pub struct Bookie {
     pub registration: Registration,
     /// `HOST:PORT` of its HTTP server, if it has registered one.
     pub http_address: Option<String>,
+    /// The host on which it serves BookKeeper clients, if it has registered one.
+    pub rpc_host: Option<String>,
     /// Its ledger directories according to its cookie, if that could be read.
     pub ledger_directories: Option<Vec<String>>,
 }

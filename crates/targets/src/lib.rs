@@ -4,6 +4,7 @@
 //! This crate makes no decisions. A system leaves out the operations that it does not support.
 
 pub mod address;
+pub mod bookies;
 pub mod bookkeeper;
 mod compat;
 pub mod hedwig;

@@ -4,6 +4,7 @@
 //! is generated from them.
 
 mod auth_params;
+mod bookie_http;
 mod bookkeeper;
 mod bus_sizes;
 pub(crate) mod client_conf;
@@ -259,6 +260,9 @@ mod tests {
             ("[pulsar]\nname = \"A b\"", "pulsar.name"),
             ("[jetstream]\nname = \"\"", "jetstream.name"),
             ("[jetstream]\nprobe = \"1s\"", "jetstream.probe"),
+            ("[bookkeeper.http]\nallowed_hosts = ['a', 'http://b']", "allowed_hosts, entry 2"),
+            ("[bookkeeper.http]\nhosts = []", "hosts"),
+            ("[bookkeeper.http]\ntimeout = '0s'", "bookkeeper.http.timeout"),
             ("[follow]\ninterval = \"0s\"", "follow.interval"),
             ("system = \"hedwig\"\n[follow]\nenabled = true", "follow.enabled"),
         ] {

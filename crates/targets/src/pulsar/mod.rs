@@ -35,6 +35,7 @@ pub use crate::bookkeeper::ledger_metadata;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Row, ToldCursor};
 pub use act::{ActOptions, PulsarAct};
+pub(crate) use admin::reason::{chain, reason_of};
 pub use admin::topics::{BrokerCursor, ConnectedConsumer, SubscriptionStats};
 pub use admin::{Admin, AdminOptions};
 pub use assemble::Settings;

@@ -10,6 +10,7 @@ mod source;
 
 // The arguments of the commands.
 mod audit;
+mod bookie_http;
 mod config;
 mod control;
 mod disk;
@@ -29,6 +30,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use trimtab_runtime::values::parse_moment;
 
 pub(crate) use audit::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
+pub(crate) use bookie_http::BookieHttpArgs;
 pub(crate) use bus::BusArgs;
 pub(crate) use config::{ConfigArgs, ConfigCommand, InitArgs};
 pub(crate) use control::{ConfirmArgs, ProtectArgs, ScanArgs, UndoArgs};

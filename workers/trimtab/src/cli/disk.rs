@@ -15,6 +15,7 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
     }
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
+    args.bookie_http.apply(&mut config);
     config.nats.url = args.nats.clone().or(config.nats.url.take());
     config.check()?;
     let reports = if args.files.ledger_dir.is_empty() {

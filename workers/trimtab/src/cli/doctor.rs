@@ -2,6 +2,8 @@
 //!
 //! It changes nothing, except that it creates the state directory and briefly writes a temporary file there.
 
+mod bookies;
+
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt;
@@ -32,6 +34,7 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
     let mut config = context.global.config()?;
     args.source.apply(&mut config)?;
     args.bus.apply(&mut config);
+    args.bookie_http.apply(&mut config);
     let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(&config) }];
     for &system in SYSTEMS.iter().filter(|&&system| target_for(system).is_configured(&config)) {
         let name = Config { system, ..config.released.clone() }.target().to_owned();
@@ -106,6 +109,9 @@ async fn check_target(config: &FullConfig, system: System) -> Vec<Finding> {
     }];
     found.extend(live.inventory.examine().await);
     found.extend(live.act.examine().await);
+    if matches!(system, System::Pulsar | System::Bookkeeper) {
+        found.extend(bookies::check_bookies(&config).await);
+    }
     found
 }
 
@@ -254,6 +260,7 @@ fn secret_files(config: &FullConfig) -> Vec<(&'static str, &Path)> {
         ("pulsar.zk_digest_file", &config.pulsar.zk_digest_file),
         ("pulsar.zk_sasl_file", &config.pulsar.zk_sasl_file),
         ("pulsar.zk_key_file", &config.pulsar.zk_key_file),
+        ("bookkeeper.http.key_file", &config.bookie_http.key_file),
         ("hedwig.zk_digest_file", &config.hedwig.zk_digest_file),
         ("hedwig.zk_sasl_file", &config.hedwig.zk_sasl_file),
         ("hedwig.zk_key_file", &config.hedwig.zk_key_file),
@@ -356,6 +363,7 @@ mod tests {
         (config.jetstream.key_file, config.keys.seed_file) = (some(), some());
         (config.http.token_file, config.notify.token_file) = (some(), some());
         (config.bus_keys.token_file, config.target_keys.token_file) = (some(), some());
+        config.bookie_http.key_file = some();
         assert_eq!(secret_files(&config).len(), configured);
         config.oauth2.get_or_insert_default().key = Some(Secret::File("/oauth2.json".into()));
         assert!(secret_files(&config).contains(&("pulsar.oauth2.credentials_file", Path::new("/oauth2.json"))));

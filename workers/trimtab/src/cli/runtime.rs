@@ -1,5 +1,6 @@
 //! Builds a process's target, bus, store and audit log from the configuration.
 
+mod bookies;
 mod metadata;
 #[cfg(feature = "nats")]
 mod nats;
@@ -7,6 +8,7 @@ mod nats;
 mod nats_login;
 pub(super) mod prompt;
 pub(super) mod targets;
+mod tls;
 
 use std::sync::Arc;
 
@@ -18,6 +20,7 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::timers;
 use trimtab_scanner::triggers::ScopeCheck;
 
+pub(crate) use self::bookies::{CONCURRENT_BOOKIES, connect_bookies};
 #[cfg(feature = "nats")]
 pub(crate) use self::nats::definition_settings;
 pub(crate) use self::targets::ConnectedTarget;

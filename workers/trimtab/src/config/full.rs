@@ -13,6 +13,7 @@ use trimtab_recovery::Properties;
 use trimtab_runtime::config::redact;
 use trimtab_targets::pulsar::auth::Secret;
 
+use super::bookie_http::BookieHttpConfig;
 use super::bus_sizes::BusLimits;
 use super::nats_access::{NatsFlags, NatsKeys, check_domain};
 use super::redaction::redact_parse_error;
@@ -23,11 +24,12 @@ pub(super) const TOP_LEVEL_VARIABLES: [&str; 6] =
     ["MODE", "SYSTEM", "STATE_DIR", "EVERY", "AGE_RULE", "DECISION_VALID"];
 
 /// The keys whose environment variable is a comma-separated list.
-pub(super) const LIST_VARIABLES: [&str; 9] = [
+pub(super) const LIST_VARIABLES: [&str; 10] = [
     "pulsar.admin",
     "pulsar.service",
     "pulsar.allowed_hosts",
     "pulsar.system_cursors",
+    "bookkeeper.http.allowed_hosts",
     "keys.trusted_deciders",
     "keys.trusted_executors",
     "console.trusted_proxies",
@@ -53,6 +55,10 @@ pub(crate) struct FullConfig {
     /// Declares that no other Pulsar cluster uses this BookKeeper, and disables the checks for a shared one.
     #[schemars(rename = "bookkeeper.exclusive", default)]
     pub(crate) exclusive_bookkeeper: bool,
+    /// Access to the HTTP API of bookies, for `trimtab disk` and `trimtab doctor`. Requests carry no token, follow no
+    /// redirect and use no proxy.
+    #[schemars(rename = "bookkeeper.http")]
+    pub(crate) bookie_http: BookieHttpConfig,
     /// OAuth2 client credentials for brokers. `--token-file` overrides this section.
     #[schemars(rename = "pulsar.oauth2")]
     pub(crate) oauth2: Option<OAuth2Config>,
@@ -108,6 +114,7 @@ impl FullConfig {
         }
         config.check()?;
         config.bus_limits.check()?;
+        config.bookie_http.check()?;
         config.bus_domain.as_deref().map(check_domain).transpose()?;
         Ok(config)
     }
@@ -125,6 +132,7 @@ impl FullConfig {
             configuration_metadata: take_key(&mut root, "pulsar", "configuration_metadata")?,
             bookkeeper_metadata: take_key(&mut root, "pulsar", "bookkeeper_metadata")?,
             exclusive_bookkeeper: take_key(&mut root, "bookkeeper", "exclusive")?.unwrap_or(false),
+            bookie_http: take_key(&mut root, "bookkeeper", "http")?.unwrap_or_default(),
             oauth2: take_key(&mut root, "pulsar", "oauth2")?,
             inline_token: None,
             bus_keys: take_nats_keys(&mut root, "nats")?,
@@ -172,6 +180,7 @@ impl FullConfig {
         json["pulsar"]["configuration_metadata"] = self.configuration_metadata.clone().into();
         json["pulsar"]["bookkeeper_metadata"] = self.bookkeeper_metadata.clone().into();
         json["bookkeeper"]["exclusive"] = self.exclusive_bookkeeper.into();
+        json["bookkeeper"]["http"] = serde_json::to_value(&self.bookie_http)?;
         json["pulsar"]["oauth2"] = serde_json::to_value(&self.oauth2)?;
         if let Some(token) = &self.inline_token {
             json["pulsar"]["token_file"] = token.to_string().into();

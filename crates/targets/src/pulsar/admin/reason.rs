@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// The reason in an error response: a broker's JSON, the title of an HTML page, or plain text.
-pub(super) fn reason_of(body: &[u8]) -> String {
+pub(crate) fn reason_of(body: &[u8]) -> String {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let text = String::from_utf8_lossy(body);
     let text = json["reason"].as_str().or(json["message"].as_str()).unwrap_or(&text).trim();
@@ -24,7 +24,7 @@ pub(in crate::pulsar) fn one_line(text: &str) -> String {
 }
 
 /// An error with all its causes.
-pub(in crate::pulsar) fn chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }

@@ -33,9 +33,9 @@ impl TlsOptions {
     /// If a certificate or the key is invalid. The message names which one.
     pub fn client(&self) -> Result<Arc<ClientConfig>, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let authorities = parse_certificates(self.ca_pem.as_deref(), "the certificate authorities of the brokers")?;
+        let authorities = parse_certificates(self.ca_pem.as_deref(), "the certificate authorities")?;
         let verifier = Verifier::new_with_extra_roots(authorities, provider.clone())
-            .map_err(|e| format!("the certificate authorities of the brokers: {e}"))?;
+            .map_err(|e| format!("the certificate authorities: {e}"))?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|e| e.to_string())?
@@ -49,7 +49,7 @@ impl TlsOptions {
     }
 
     /// An HTTP client with these certificates. It follows no redirects, since requests carry credentials.
-    pub(in crate::pulsar) fn http_client(&self) -> Result<reqwest::ClientBuilder, String> {
+    pub(crate) fn http_client(&self) -> Result<reqwest::ClientBuilder, String> {
         let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
         if self.ca_pem.is_none() && self.identity_pem.is_none() {
             return Ok(builder);
@@ -61,7 +61,7 @@ impl TlsOptions {
 }
 
 fn parse_identity(pem: &[u8]) -> Result<CertifiedKey, String> {
-    let what = "the client certificate for brokers";
+    let what = "the client certificate";
     // The parser's own message can quote a line of the key.
     let key = PrivateKeyDer::from_pem_slice(pem)
         .map_err(|_| format!("{what}: found no private key; supply it as unencrypted PEM"))?;

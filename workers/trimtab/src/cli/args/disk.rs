@@ -27,6 +27,8 @@ pub(crate) struct DiskArgs {
     /// Number of topics and cursors to list
     #[arg(long, value_name = "N", default_value_t = 10, help_heading = OUTPUT)]
     pub(crate) top: usize,
+    #[command(flatten)]
+    pub(crate) bookie_http: super::BookieHttpArgs,
     /// Publish the report to these NATS servers, for the console
     #[arg(long, value_name = "URL", help_heading = NETWORK)]
     pub(crate) nats: Option<String>,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{BusArgs, SourceArgs};
+use super::{BookieHttpArgs, BusArgs, SourceArgs};
 
 /// Arguments of `health`.
 #[derive(Debug, Args)]
@@ -27,6 +27,8 @@ pub struct DoctorArgs {
     /// The event bus to check.
     #[command(flatten)]
     pub bus: BusArgs,
+    #[command(flatten)]
+    pub(crate) bookie_http: BookieHttpArgs,
 }
 
 /// Arguments of `keys`.

@@ -1,20 +1,17 @@
 //! Builds the clients for Pulsar brokers.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use trimtab_targets::pulsar::auth::{Credentials, OAuth2Options, Secret};
-use trimtab_targets::pulsar::wire::TlsOptions;
 use trimtab_targets::pulsar::{Admin, AdminOptions, Binary, BinaryOptions};
 
-use crate::cli::Usage;
+use crate::cli::runtime::tls::{read_authorities, read_certificates};
 use crate::config::{FullConfig, secret};
 
 /// The clients for the admin API and the binary protocol. Neither connects yet.
 pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {
     let pulsar = &config.pulsar;
-    let certificates = certificates(config)?;
+    let certificates = read_certificates("pulsar", &pulsar.ca_file, &pulsar.cert_file, &pulsar.key_file)?;
     let https = has_scheme(&pulsar.admin, "https");
     let has_certificate = pulsar.cert_file.is_some();
     let tls = https || has_certificate || pulsar.ca_file.is_some() || has_scheme(&pulsar.service, "pulsar+ssl");
@@ -61,32 +58,6 @@ fn credentials(config: &FullConfig) -> anyhow::Result<Credentials> {
     options.issuer_url = non_empty(&oauth2.issuer_url);
     options.audience = non_empty(&oauth2.audience);
     options.scope = non_empty(&oauth2.scope);
-    options.certificates = authorities(oauth2.ca_file.as_deref().or(config.pulsar.ca_file.as_deref()))?;
+    options.certificates = read_authorities(oauth2.ca_file.as_deref().or(config.pulsar.ca_file.as_deref()))?;
     Ok(Credentials::from_oauth2(options))
-}
-
-fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
-}
-
-fn authorities(file: Option<&Path>) -> anyhow::Result<TlsOptions> {
-    let Some(file) = file else { return Ok(TlsOptions::default()) };
-    let options = TlsOptions { ca_pem: Some(read(file)?), identity_pem: None };
-    options.client().map_err(|why| anyhow::anyhow!("cannot use {}: {why}", file.display()))?;
-    Ok(options)
-}
-
-/// Validates the certificates here, where an error can name the file.
-fn certificates(config: &FullConfig) -> anyhow::Result<TlsOptions> {
-    let mut options = authorities(config.pulsar.ca_file.as_deref())?;
-    match (&config.pulsar.cert_file, &config.pulsar.key_file) {
-        (Some(cert), Some(key)) => {
-            options.identity_pem = Some([read(cert)?, read(key)?].join(&b'\n'));
-            let (cert, key) = (cert.display(), key.display());
-            options.client().map_err(|why| anyhow::anyhow!("cannot use {cert} with the key {key}: {why}"))?;
-        }
-        (None, None) => {}
-        _ => anyhow::bail!(Usage("pulsar.cert_file and key_file go together; set both or neither".to_owned())),
-    }
-    Ok(options)
 }

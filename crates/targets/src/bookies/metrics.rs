@@ -1,0 +1,62 @@
+//! Reads the usage of entry logs from a bookie's Prometheus metrics.
+
+/// The sealed entry logs of a bookie, as each directory's last garbage collection found them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EntryLogUsage {
+    /// The number of entry logs. It is 0 until the first garbage collection.
+    pub logs: u64,
+    /// Their bytes that belong to existing ledgers.
+    pub live_bytes: u64,
+    /// Their live and dead bytes. BookKeeper reports this since 4.18.
+    pub total_bytes: Option<u64>,
+    /// The number of ledger directories that contribute to these figures.
+    pub directories: usize,
+}
+
+pub(super) fn parse_entry_log_usage(text: &str) -> Option<EntryLogUsage> {
+    let sum = |values: &[u64]| values.iter().copied().fold(0, u64::saturating_add);
+    // The second name was used before BookKeeper 4.16.
+    let logs = read_samples(text, "bookie_ACTIVE_ENTRY_LOG_TOTAL")
+        .or_else(|| read_samples(text, "bookie_ACTIVE_ENTRY_LOG_COUNT"))?;
+    Some(EntryLogUsage {
+        logs: sum(&logs),
+        live_bytes: sum(&read_samples(text, "bookie_ACTIVE_ENTRY_LOG_SPACE_BYTES")?),
+        total_bytes: read_samples(text, "bookie_ENTRY_LOG_SPACE_BYTES").as_deref().map(sum),
+        directories: logs.iter().filter(|&&count| count > 0).count(),
+    })
+}
+
+/// The values of a gauge, one per ledger directory. `None` if there is none, or one is not a count.
+fn read_samples(text: &str, name: &str) -> Option<Vec<u64>> {
+    let samples = text.lines().filter_map(|line| line.strip_prefix(name)).filter(|rest| rest.starts_with(['{', ' ']));
+    let parse = |sample: &str| {
+        // Labels contain paths, which can contain spaces.
+        let value: f64 = sample.rsplit('}').next()?.split_whitespace().next()?.parse().ok()?;
+        (value.is_finite() && value >= 0.0).then_some(value as u64)
+    };
+    samples.map(parse).collect::<Option<Vec<_>>>().filter(|values| !values.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_are_added_up() {
+        let text = "# TYPE bookie_ACTIVE_ENTRY_LOG_TOTAL gauge\n\
+                    bookie_ACTIVE_ENTRY_LOG_TOTAL{ledgerDir=\"/a {b} 7\"} 3\n\
+                    bookie_ACTIVE_ENTRY_LOG_TOTAL{ledgerDir=\"/c\"} 0\n\
+                    bookie_ACTIVE_ENTRY_LOG_TOTAL_other 100\n\
+                    bookie_ACTIVE_ENTRY_LOG_SPACE_BYTES{ledgerDir=\"/a {b} 7\"} 1.5E9 1700000000000\n\
+                    bookie_ACTIVE_ENTRY_LOG_SPACE_BYTES{ledgerDir=\"/c\"} 0\n\
+                    bookie_ENTRY_LOG_SPACE_BYTES 2000000000\n";
+        let expected =
+            EntryLogUsage { logs: 3, live_bytes: 1_500_000_000, total_bytes: Some(2_000_000_000), directories: 1 };
+        assert_eq!(parse_entry_log_usage(text), Some(expected));
+        assert_eq!(parse_entry_log_usage(&text.replace("_TOTAL", "_COUNT")), Some(expected));
+        for value in ["NaN", "-1", "+Inf", "x"] {
+            assert_eq!(parse_entry_log_usage(&text.replace("1.5E9", value)), None, "{value}");
+        }
+        assert_eq!(parse_entry_log_usage("jvm_threads_current 3\n"), None);
+    }
+}

@@ -1,0 +1,31 @@
+//! Connects to the bookies of the configured cluster.
+
+use std::sync::Arc;
+
+use trimtab_targets::bookies::{BookieCluster, BookieHttpOptions};
+
+use super::metadata::{bookkeeper_location, rate_limiter, stores};
+use super::tls::read_certificates;
+use crate::cli::Usage;
+use crate::config::{FullConfig, System};
+
+/// The number of bookies that a read-only command queries concurrently.
+pub(crate) const CONCURRENT_BOOKIES: usize = 8;
+
+/// Connects to BookKeeper's metadata. No bookie is contacted yet.
+pub(crate) async fn connect_bookies(config: &FullConfig) -> anyhow::Result<Arc<BookieCluster>> {
+    if !matches!(config.system, System::Pulsar | System::Bookkeeper) {
+        anyhow::bail!(Usage("bookies are found through a Pulsar cluster; give --from zk://HOST:PORT".to_owned()));
+    }
+    let http = &config.bookie_http;
+    let certificates = read_certificates("bookkeeper.http", &http.ca_file, &http.cert_file, &http.key_file)?;
+    let uses_tls = http.tls || http.ca_file.is_some() || http.cert_file.is_some();
+    let options = BookieHttpOptions {
+        allowed_hosts: http.host_patterns()?,
+        tls: uses_tls.then_some(certificates),
+        timeout: http.timeout,
+    };
+    let (_, root) = bookkeeper_location(config)?;
+    let stores = stores(config, &rate_limiter(config)?).await?;
+    Ok(Arc::new(BookieCluster::new(stores, &root, options)?))
+}
