@@ -138,6 +138,11 @@ impl ZooKeeperRig {
         (self.folder.path().join("client.pem"), self.folder.path().join("client.key"))
     }
 
+    /// The server's key store and trust store (PKCS12), and their password.
+    pub fn server_stores(&self) -> (PathBuf, PathBuf, &'static str) {
+        (self.folder.path().join("server.p12"), self.folder.path().join("trust.p12"), PASSWORD)
+    }
+
     /// The certificate (PEM) of an unrelated CA.
     pub fn other_ca(&self) -> PathBuf {
         self.folder.path().join("other.pem")

@@ -1,1 +1,3 @@
 //! Tests of `trimtab disk`.
+
+mod bookies;
