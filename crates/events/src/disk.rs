@@ -244,6 +244,8 @@ pub struct CompactionSettings {
     pub use_target_log_size: bool,
     /// `entryLogPerLedgerEnabled`.
     pub log_per_ledger: bool,
+    /// `useTransactionalCompaction`.
+    pub transactional: bool,
     /// True if the bookie's settings were not available, so that these are the values that Pulsar ships.
     pub assumed: bool,
 }
@@ -256,6 +258,7 @@ impl Default for CompactionSettings {
             log_size_limit: 1 << 30,
             use_target_log_size: false,
             log_per_ledger: false,
+            transactional: false,
             assumed: true,
         }
     }

@@ -25,6 +25,7 @@ mod coverage;
 mod decide;
 mod diagnose;
 mod due;
+mod ledger_causes;
 mod lint;
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
@@ -49,6 +50,7 @@ pub use context::Context;
 pub use coverage::Coverage;
 pub use decide::decide;
 pub use due::due;
+pub use ledger_causes::ledger_causes;
 pub use needs::{Needs, needs, report_needs};
 pub use orphan::{decide_orphan, reinstate_orphan};
 pub use pinned::annotate;

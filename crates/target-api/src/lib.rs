@@ -8,6 +8,7 @@ mod error;
 pub mod filter;
 mod finding;
 mod inventory;
+pub mod ledger_table;
 pub mod pulsar;
 mod rate_limit;
 

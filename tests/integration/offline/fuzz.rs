@@ -12,6 +12,9 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
+#[path = "../../../fuzz/fuzz_targets/entry_log.rs"]
+#[expect(unused_attributes, reason = "`no_main` is for the linker of a fuzz target")]
+mod entry_log;
 #[path = "../../../fuzz/fuzz_targets/event.rs"]
 #[expect(unused_attributes, reason = "`no_main` is for the linker of a fuzz target")]
 mod event;
@@ -255,4 +258,9 @@ fn pulsar_frame_decoding() {
         b"\x02________\x08\x09\x4a\x08\x08\x01\x12\x04\x08\x05\x10\x06abc",
     ];
     run(&commands.map(<[u8]>::to_vec), 40_000, pulsar_wire::target);
+}
+
+#[test]
+fn entry_log_reading() {
+    run(&stored_seeds("entry_log"), 20_000, entry_log::target);
 }

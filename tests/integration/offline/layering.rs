@@ -9,10 +9,11 @@ use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 const APPLICATION: &str = "trimtab";
 
 /// The libraries and the workspace crates that each may use.
-const LIBRARIES: [(&str, &[&str]); 8] = [
+const LIBRARIES: [(&str, &[&str]); 9] = [
     ("trimtab-state", &["trimtab-runtime", "trimtab-target-api", "trimtab-bus", "trimtab-policy", "trimtab-events"]),
     ("trimtab-runtime", &["trimtab-target-api", "trimtab-bus", "trimtab-events", "trimtab-recovery"]),
     ("trimtab-targets", &["trimtab-target-api", "trimtab-events"]),
+    ("trimtab-disk", &["trimtab-target-api", "trimtab-events"]),
     ("trimtab-target-api", &["trimtab-events"]),
     ("trimtab-bus", &["trimtab-events"]),
     ("trimtab-policy", &["trimtab-events"]),

@@ -12,7 +12,7 @@
 //! 7. `finish.rs` ends the scan after the last shard: it checks the safety limits and stores the executors' gate.
 //!
 //! `scanner.rs` holds the shared state, `lease.rs` renews leases, `defer.rs` postpones events, and `due.rs` stores when
-//! topics need another scan. [`plan`] uses `evaluate.rs` without a bus.
+//! topics need another scan. [`plan`] uses `evaluate.rs` without a bus, and `ledger_causes.rs` serves the disk report.
 
 mod candidates;
 mod compat;
@@ -23,6 +23,7 @@ mod evaluate;
 mod finish;
 pub mod follow;
 mod lease;
+mod ledger_causes;
 pub mod once;
 pub mod plan;
 mod publish;
@@ -32,4 +33,5 @@ pub mod triggers;
 mod worker;
 
 pub use evaluate::has_read_errors;
+pub use ledger_causes::record_ledger_causes;
 pub use scanner::{Scanner, ScannerParts};

@@ -86,6 +86,10 @@ impl LedgerInventory {
         &self.stores
     }
 
+    pub(super) fn topology(&self) -> Topology {
+        self.topology
+    }
+
     pub(super) fn others(&self) -> &ExternalRoots {
         &self.options.others
     }

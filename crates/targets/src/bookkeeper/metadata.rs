@@ -106,7 +106,7 @@ pub fn full_metadata(value: &[u8]) -> Result<LedgerMetadata, Undecodable> {
     }
 }
 
-fn version(value: &[u8]) -> Result<(&[u8], &[u8]), Undecodable> {
+pub(super) fn version(value: &[u8]) -> Result<(&[u8], &[u8]), Undecodable> {
     let rest = value
         .strip_prefix(b"BookieMetadataFormatVersion\t")
         .ok_or_else(|| undecodable("the value is not ledger metadata"))?;

@@ -4,7 +4,9 @@
 //! difference (`survey`). A candidate is read again (`revalidate`) just before its deletion (`act`).
 
 mod act;
+mod bookie_ledgers;
 mod dump;
+mod ensembles;
 mod guards;
 mod inventory;
 mod ledgers;
@@ -24,6 +26,7 @@ mod tree;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::bookkeeper::{Named, Others, Owned, look, owned, write};
 pub use act::LedgerAct;
+pub use bookie_ledgers::{BookieIdentity, look_up_ledgers, look_up_ledgers_in_snapshot};
 pub use dump::write_snapshot;
 pub use inventory::{ALL_LEDGERS, LedgerInventory, LedgerOptions, LedgerSnapshot};
 pub(crate) use ledgers::{Layout, layout_of};

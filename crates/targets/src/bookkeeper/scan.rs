@@ -23,6 +23,10 @@ impl Surveyed {
         Surveyed { survey }
     }
 
+    pub(super) fn survey_mut(&mut self) -> &mut Survey {
+        &mut self.survey
+    }
+
     /// Passes each unreferenced ledger to `each` in ID order, until it returns false. Earlier observations are not
     /// filled in.
     ///
@@ -61,7 +65,7 @@ pub async fn survey_with(
     survey.set_layout(before.0);
     ledgers::list(tree, root, before.0, &mut survey).await?;
     if read_layout(tree, root).await? != before {
-        survey.invalidate(format!("{root}/LAYOUT changed while ledgers were listed"));
+        survey.invalidate_listing(format!("{root}/LAYOUT changed while ledgers were listed"));
     }
     // References are read after the ledgers, so a ledger that is created in between is not in the list.
     retry_once(|| tree.sync()).await?;

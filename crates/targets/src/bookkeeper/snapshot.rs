@@ -59,8 +59,8 @@ pub fn survey_snapshot_with(
     count: &AtomicU64,
 ) -> Result<Surveyed> {
     if header(file)?.scan_order {
-        let why =
-            "the snapshot was taken for trims and does not contain all ledgers; take a snapshot of the whole tree";
+        let why = "the snapshot was taken for trims and does not contain all ledgers; take a snapshot of the whole tree \
+             with `trimtab snapshot --kind orphan`";
         return Err(invalid(file, why));
     }
     let origin = Origin::read(file)?;
@@ -93,7 +93,7 @@ pub fn survey_snapshot_with(
     Ok(Surveyed::new(survey))
 }
 
-fn for_each_line(
+pub(super) fn for_each_line(
     file: &Path,
     count: &AtomicU64,
     take: &mut dyn FnMut(&Line<'_>) -> std::result::Result<(), String>,
@@ -112,7 +112,7 @@ fn decode_line(line: &Line<'_>, value: &mut Vec<u8>) -> std::result::Result<Stat
 }
 
 /// The path relative to `root`, without a leading slash.
-fn below<'p>(path: &'p str, root: &str) -> Option<&'p str> {
+pub(super) fn below<'p>(path: &'p str, root: &str) -> Option<&'p str> {
     path.strip_prefix(root)?.strip_prefix('/')
 }
 
@@ -226,7 +226,7 @@ impl FirstPass<'_> {
             self.clusters.1 |= below(path, CLUSTERS) == Some(GLOBAL_CLUSTER);
             if path == MIGRATION {
                 decode_line(line, &mut self.value)?;
-                check_migration_flag(&self.value).unwrap_or_else(|why| self.survey.invalidate(why));
+                check_migration_flag(&self.value).unwrap_or_else(|why| self.survey.invalidate_listing(why));
                 self.present.insert(path.to_owned());
             }
             if path.starts_with("/loadbalance/brokers/") {

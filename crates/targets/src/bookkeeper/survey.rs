@@ -8,6 +8,7 @@
 
 mod candidates;
 mod difference;
+mod existence;
 mod report_only;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,8 @@ pub(crate) struct Survey {
     shards: BTreeMap<String, Shard>,
     /// Why the whole survey is invalid.
     broken: Option<String>,
+    /// Why even the list of ledgers is invalid.
+    listing_invalid: Option<String>,
     /// Why the set of namespaces with policies is unknown.
     policies_unknown: Option<String>,
     handed_out: Evidence<i64>,
@@ -94,6 +97,7 @@ impl Survey {
             other_cluster: None,
             shards: BTreeMap::new(),
             broken: None,
+            listing_invalid: None,
             policies_unknown: None,
             handed_out: Evidence::not_read(),
             highest_named: None,
@@ -102,6 +106,10 @@ impl Survey {
             order: TimeBounds::default(),
             report: SurveyReport::default(),
         })
+    }
+
+    pub(crate) fn layout(&self) -> Layout {
+        self.layout
     }
 
     pub(crate) fn set_layout(&mut self, layout: Layout) {
@@ -121,6 +129,12 @@ impl Survey {
     /// Invalidates the whole survey, so that no ledger is deleted. The first reason is reported.
     pub(crate) fn invalidate(&mut self, why: impl Into<String>) {
         self.broken.get_or_insert(why.into());
+    }
+
+    /// As `invalidate`, if the list of ledgers cannot be trusted either.
+    pub(crate) fn invalidate_listing(&mut self, why: String) {
+        self.invalidate(&why);
+        self.listing_invalid.get_or_insert(why);
     }
 
     pub(crate) fn record_times(&mut self, stat: &Stat) {

@@ -1,1 +1,4 @@
 //! Tests of `trimtab disk`.
+
+mod fixture;
+mod report;

@@ -20,7 +20,7 @@ use super::text::strip_code;
 use super::{Context, Exit, Usage, runtime, table};
 use crate::config::{FullConfig, RunMode, System, show_bytes};
 
-fn load_plan(file: &Path) -> anyhow::Result<PlanDocument> {
+pub(super) fn load_plan(file: &Path) -> anyhow::Result<PlanDocument> {
     let text = std::fs::read(file).with_context(|| format!("cannot read the plan {}", file.display()))?;
     let version: serde_json::Value =
         serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan file: {e}", file.display())))?;

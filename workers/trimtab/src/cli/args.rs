@@ -75,7 +75,6 @@ pub(crate) enum FullCommand {
     #[command(flatten)]
     Released(Box<Command>),
     /// Show what uses the disk space of bookies and what compaction will free, or start a compaction
-    #[command(display_order = 4)]
     Disk(Box<DiskArgs>),
 }
 
@@ -91,7 +90,11 @@ impl FullCommand {
 
 /// The complete command definition, for parsing, completions and man pages.
 pub fn command() -> clap::Command {
-    hidden::hide_ignored_flags(examples::add_examples(FullArgs::command()))
+    let root = FullArgs::command();
+    // The help lists `disk` among the commands for a cluster, instead of last.
+    let position = root.find_subcommand("snapshot").map_or(0, clap::Command::get_display_order);
+    let root = root.mut_subcommand("disk", |disk| disk.display_order(position));
+    hidden::hide_ignored_flags(examples::add_examples(root))
 }
 
 /// The commands.

@@ -1,7 +1,9 @@
 //! `disk`: reports what uses the disk space of bookies.
 
+mod bookie_conf;
 mod compact;
 mod estimate;
+mod ledgers;
 mod measure;
 mod print;
 mod publish;
@@ -18,7 +20,9 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
     config.nats.url = args.nats.clone().or(config.nats.url.take());
     config.check()?;
     let reports = if args.files.ledger_dir.is_empty() {
-        estimate::estimate_all(&config).await?
+        let reports = estimate::estimate_all(&config).await?;
+        print::print_estimates(context, &reports)?;
+        reports
     } else {
         let options = measure::Options {
             snapshot: args.snapshot.as_deref(),
@@ -26,9 +30,10 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
             settings: None,
             top: args.top,
         };
-        vec![measure::measure(&config, &args.files, options).await?]
+        let report = measure::measure(&config, &args.files, options).await?;
+        print::print_measured(context, &report)?;
+        vec![report]
     };
-    print::print_reports(context, &reports, args.files.ledger_dir.is_empty())?;
     if args.nats.is_some() {
         publish::publish(&config, &reports).await?;
     }

@@ -2,10 +2,15 @@
 
 use std::path::Path;
 
+use trimtab_disk::BookieDisk;
 use trimtab_events::{CompactionSettings, DiskReport};
+use trimtab_runtime::clock::Clock;
 
+use super::bookie_conf::read_settings;
+use super::ledgers;
+use crate::cli::Usage;
 use crate::cli::args::BookieFiles;
-use crate::config::FullConfig;
+use crate::config::{FullConfig, System};
 
 #[derive(Default)]
 pub(super) struct Options<'a> {
@@ -19,6 +24,32 @@ pub(super) struct Options<'a> {
     pub(super) top: usize,
 }
 
-pub(super) async fn measure(_: &FullConfig, _: &BookieFiles, _: Options<'_>) -> anyhow::Result<DiskReport> {
-    anyhow::bail!("not built")
+pub(super) async fn measure(
+    config: &FullConfig,
+    files: &BookieFiles,
+    options: Options<'_>,
+) -> anyhow::Result<DiskReport> {
+    let measured_ms = Clock::system().now_ms();
+    let mut config = config.clone();
+    if !matches!(config.system, System::Pulsar | System::Bookkeeper) {
+        anyhow::bail!(Usage("a disk report needs BookKeeper's metadata; give --from zk://HOST:PORT".to_owned()));
+    }
+    config.system = System::Pulsar;
+    let mut warnings = Vec::new();
+    let from_file = files.bookie_conf.as_deref().map(|path| read_settings(path, &mut warnings)).transpose()?;
+    let disk = tokio::task::block_in_place(|| BookieDisk::read(&files.ledger_dir)).map_err(|e| Usage(e.to_string()))?;
+    // The metadata is read after the files. Otherwise a ledger that is created in between would look deleted.
+    let table = ledgers::look_up(&config, &disk, options.snapshot, options.plan).await?;
+    let settings = options.settings.or(from_file).unwrap_or_default();
+    if settings.assumed {
+        warnings.push(format!(
+            "the forecast assumes the compaction thresholds that Pulsar ships ({} and {}); give --bookie-conf",
+            settings.minor_threshold, settings.major_threshold
+        ));
+    }
+    let mut report = disk.report(&table, &settings, options.top);
+    report.measured_ms = measured_ms;
+    report.assumes_plan = options.plan.is_some();
+    report.warnings.extend(warnings);
+    Ok(report)
 }

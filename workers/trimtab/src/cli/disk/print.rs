@@ -1,10 +1,153 @@
 //! Prints disk reports.
 
-use trimtab_events::DiskReport;
+use trimtab_events::{BookieStatus, DiskCause, DiskForecast, DiskReport};
 
 use crate::cli::Context;
+use crate::cli::table::{print, printable, size, table};
 
-pub(super) fn print_reports(_: &Context, reports: &[DiskReport], _: bool) -> anyhow::Result<()> {
-    println!("{}", serde_json::json!({"bookies": reports}));
+/// Prints the report on the bookie of this host.
+pub(super) fn print_measured(context: &Context, report: &DiskReport) -> anyhow::Result<()> {
+    if context.json() {
+        println!("{}", serde_json::to_string(report)?);
+    } else {
+        println!("{}\n", headline(report));
+        print_directories(report);
+        print_causes(report);
+        report.forecast.iter().for_each(print_forecast);
+        print_topics(report);
+        if let Some(state) = report.status.as_ref().map(describe_state).filter(|state| state != "writable") {
+            println!("\nThe bookie's state: {state}.");
+        }
+    }
+    for log in &report.damaged {
+        eprintln!("damaged: {}: {}", printable(&log.path), printable(&log.why));
+    }
+    report.warnings.iter().for_each(|warning| eprintln!("warning: {}", printable(warning)));
     Ok(())
+}
+
+/// Prints the estimates for all bookies.
+pub(super) fn print_estimates(context: &Context, reports: &[DiskReport]) -> anyhow::Result<()> {
+    if context.json() {
+        println!("{}", serde_json::json!({"bookies": reports}));
+    } else {
+        println!("Estimates from the bookies' HTTP API, as of each bookie's last garbage collection.\n");
+        let mut rows = table(&["BOOKIE", "FREE", "CAPACITY", "LIVE (EST.)", "DEAD (EST.)", "STATE"], &[1, 2, 3, 4]);
+        for report in reports {
+            let status = report.status.clone().unwrap_or_default();
+            let estimate = |cause| size_or_unknown(report.total_bytes.map(|_| report.bytes_of(cause)));
+            rows.add_row([
+                printable(&report.bookie),
+                size_or_unknown(status.free_bytes),
+                size_or_unknown(status.capacity_bytes),
+                estimate(DiskCause::Live),
+                estimate(DiskCause::Dead),
+                describe_state(&status),
+            ]);
+        }
+        print(&rows);
+        println!("\nFor exact figures and a forecast, run `trimtab disk --ledger-dir DIR` on the bookie's host.");
+    }
+    for report in reports {
+        let bookie = printable(&report.bookie);
+        report.warnings.iter().for_each(|warning| eprintln!("warning: bookie {bookie}: {}", printable(warning)));
+    }
+    Ok(())
+}
+
+fn size_or_unknown(bytes: Option<u64>) -> String {
+    bytes.map_or_else(|| "unknown".to_owned(), size)
+}
+
+fn describe_state(status: &BookieStatus) -> String {
+    let mode = status.read_only.map_or("unknown", |read_only| if read_only { "read-only" } else { "writable" });
+    match (status.major_suspended, status.minor_suspended) {
+        (Some(true), Some(true)) => format!("{mode}, all compaction suspended"),
+        (Some(true), _) => format!("{mode}, major compaction suspended"),
+        (_, Some(true)) => format!("{mode}, minor compaction suspended"),
+        _ => mode.to_owned(),
+    }
+}
+
+fn headline(report: &DiskReport) -> String {
+    let stages = report.forecast.iter().flat_map(|forecast| [&forecast.gc, &forecast.minor, &forecast.major]);
+    let freed = size(stages.map(|stage| stage.freed_bytes).sum());
+    let stays = size(report.bytes_of(DiskCause::AboveThreshold) + report.bytes_of(DiskCause::ActiveLog));
+    let (subject, verb) = if report.assumes_plan { ("After the plan, garbage", "would") } else { ("Garbage", "will") };
+    format!(
+        "Bookie {} uses {}{}. {subject} collection and compaction {verb} free {freed} and leave {stays} of deleted data.",
+        printable(&report.bookie),
+        size_or_unknown(report.total_bytes),
+        if report.complete { "" } else { " (incomplete report)" },
+    )
+}
+
+fn print_directories(report: &DiskReport) {
+    let mut rows = table(&["DIRECTORY", "FILES", "ALLOCATED", "FREE", "CAPACITY"], &[1, 2, 3, 4]);
+    for directory in &report.directories {
+        rows.add_row([
+            printable(&directory.path),
+            size(directory.bytes),
+            size(directory.allocated_bytes),
+            size_or_unknown(directory.free_bytes),
+            size_or_unknown(directory.capacity_bytes),
+        ]);
+    }
+    print(&rows);
+}
+
+fn print_causes(report: &DiskReport) {
+    let mut rows = table(&["CAUSE", "SIZE", "SHARE", "NEXT STEP"], &[1, 2]);
+    let total = report.total_bytes.unwrap_or_default().max(1) as f64;
+    for part in &report.causes {
+        let share = format!("{:.1} %", part.bytes as f64 * 100.0 / total);
+        rows.add_row([part.cause.label(), &size(part.bytes), &share, &part.next_step]);
+    }
+    println!();
+    print(&rows);
+}
+
+fn print_forecast(forecast: &DiskForecast) {
+    let mut rows = table(&["FORECAST", "LOGS", "FREES", "REWRITES"], &[1, 2, 3]);
+    let compaction = |name: &str, threshold: f64| match threshold > 0.0 {
+        true => format!("{name} compaction (threshold {threshold})"),
+        false => format!("{name} compaction (disabled)"),
+    };
+    for (name, stage) in [
+        ("garbage collection".to_owned(), &forecast.gc),
+        (compaction("minor", forecast.settings.minor_threshold), &forecast.minor),
+        (compaction("major", forecast.settings.major_threshold), &forecast.major),
+    ] {
+        rows.add_row([name, stage.logs.len().to_string(), size(stage.freed_bytes), size(stage.rewritten_bytes)]);
+    }
+    for higher in forecast.thresholds.iter().filter(|higher| higher.log_count > 0) {
+        rows.add_row([
+            format!("with a major threshold of {}", higher.threshold),
+            format!("+{}", higher.log_count),
+            format!("+{}", size(higher.freed_bytes)),
+            format!("+{}", size(higher.rewritten_bytes)),
+        ]);
+    }
+    println!();
+    print(&rows);
+}
+
+fn print_topics(report: &DiskReport) {
+    let mut topics = table(&["TOPIC", "LIVE", "PINS", "DELETED"], &[1, 2, 3]);
+    for topic in &report.topics {
+        topics.add_row([
+            printable(&topic.topic),
+            size(topic.live_bytes),
+            size(topic.pinned_bytes),
+            size(topic.dead_bytes),
+        ]);
+    }
+    let mut cursors = table(&["CURSOR", "HOLDS"], &[1]);
+    for holder in &report.holders {
+        cursors.add_row([printable(&holder.cursor), size(holder.bytes)]);
+    }
+    for rows in [topics, cursors].iter().filter(|rows| !rows.is_empty()) {
+        println!();
+        print(rows);
+    }
 }

@@ -1,0 +1,130 @@
+//! Fills in the state of a bookie's ledgers from the metadata, a plan and the audit log.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use trimtab_disk::BookieDisk;
+use trimtab_events::{Verdict, ledger_of_subject, split_subscriber};
+use trimtab_policy::Policy;
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::{self, RecordKind};
+use trimtab_scanner::record_ledger_causes;
+use trimtab_target_api::ledger_table::LedgerTable;
+use trimtab_target_api::{Class, TargetError};
+use trimtab_targets::Inventory;
+use trimtab_targets::bookkeeper::{BookieIdentity, look_up_ledgers, look_up_ledgers_in_snapshot};
+
+use crate::cli::process::Process;
+use crate::cli::runtime::{self, StoreAccess};
+use crate::cli::snapshot::open_snapshot;
+use crate::cli::{Usage, apply};
+use crate::config::FullConfig;
+
+/// Looks up every ledger on the bookie. `config` must select Pulsar's topics.
+pub(super) async fn look_up(
+    config: &FullConfig,
+    disk: &BookieDisk,
+    snapshot: Option<&Path>,
+    plan: Option<&Path>,
+) -> anyhow::Result<LedgerTable> {
+    let (mut table, clock) = (disk.ledger_table(), Clock::system());
+    let bookie = BookieIdentity { id: disk.id(), instance_id: disk.instance_id() };
+    let plan = plan.map(|file| apply::load_plan(file).map(|document| (file, document.plan))).transpose()?;
+    let (topics, taken_ms): (Arc<dyn Inventory>, _) = match snapshot {
+        Some(file) => open_snapshot(config, file, None)?,
+        None => {
+            let journal = config.pulsar.ask_brokers.then(|| runtime::open_audit_log(config, "disk", clock.clone()));
+            (runtime::connect_target(config, journal.transpose()?).await?.inventory, None)
+        }
+    };
+    if let Some((file, plan)) = &plan {
+        check_plan_cluster(file, &plan.cluster, &topics.identity().await?)?;
+    }
+    let looked_up = match snapshot {
+        Some(file) => {
+            let (options, exclusive) = (runtime::ledger_options(config)?, config.exclusive_bookkeeper);
+            tokio::task::block_in_place(|| look_up_ledgers_in_snapshot(file, &options, exclusive, bookie, &mut table))
+        }
+        None => look_up_ledgers(&runtime::ledger_inventory(config).await?.0, bookie, &mut table).await,
+    };
+    // A BookKeeper cluster without Pulsar has no topics to evaluate.
+    if looked_up.map_err(classify_error)? > 0 {
+        let policy = load_policy(config, &mut table).await?;
+        let now_ms = taken_ms.unwrap_or_else(|| clock.now_ms());
+        if let Err(e) = record_ledger_causes(topics.as_ref(), &policy, config.target(), now_ms, &mut table).await {
+            table.add_problem(format!("cannot read the topics, so their ledgers are shown as retained: {e}"));
+        }
+    }
+    name_deleted_ledgers(config, &mut table);
+    for decision in plan.iter().flat_map(|(_, plan)| &plan.items).filter_map(|item| item.decision.as_ref()) {
+        // A mark only starts a grace period.
+        let freed =
+            decision.ledgers.iter().chain(&decision.offloaded_copies).filter(|_| decision.verdict != Verdict::Mark);
+        for id in freed {
+            name_ledger(&mut table, *id, &decision.subject);
+            table.get_mut(*id).into_iter().for_each(|row| row.deleted = true);
+        }
+    }
+    Ok(table)
+}
+
+fn classify_error(error: TargetError) -> anyhow::Error {
+    if error.class() == Class::Invalid { Usage(error.to_string()).into() } else { error.into() }
+}
+
+fn check_plan_cluster(file: &Path, planned: &str, actual: &str) -> Result<(), Usage> {
+    let [planned, actual] = [planned, actual].map(|identity| identity.strip_prefix("snapshot of ").unwrap_or(identity));
+    // A dump by another tool does not record its cluster.
+    if planned == actual || [planned, actual].iter().any(|identity| identity.starts_with("snapshot ")) {
+        return Ok(());
+    }
+    Err(Usage(format!("{} is a plan for cluster {planned:?}, but this is {actual:?}; check --plan", file.display())))
+}
+
+/// The rules with the stored protections. Those only separate trimmable from retained bytes, so they are optional.
+async fn load_policy(config: &FullConfig, table: &mut LedgerTable) -> anyhow::Result<Policy> {
+    let stored = async {
+        let process = Process::open_store(config.clone(), StoreAccess::ReadOnly).await?;
+        let protections = process.activity().load_protections().await;
+        process.shut_down().await;
+        anyhow::Ok(protections?)
+    };
+    let policy = config.policy()?;
+    Ok(match stored.await {
+        Ok(protections) => policy.with_stored(protections),
+        Err(e) => {
+            table.add_warning(format!(
+                "cannot read the protections, so protected data may be shown as trimmable: {e:#}"
+            ));
+            policy
+        }
+    })
+}
+
+/// Names the former topics of the ledgers that the audit log records as freed.
+fn name_deleted_ledgers(config: &FullConfig, table: &mut LedgerTable) {
+    let Some(entries) = config.state_dir().ok().and_then(|state| std::fs::read_dir(state.join("audit")).ok()) else {
+        return;
+    };
+    for file in
+        entries.flatten().map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|e| e == "jsonl"))
+    {
+        let read = journal::read(&file, |record| {
+            if record.kind == RecordKind::Outcome && record.body["target"] == config.target() {
+                for id in record.body["freed"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_i64) {
+                    name_ledger(table, id, &record.subject);
+                }
+            }
+        });
+        if let Err(e) = read {
+            table.add_warning(format!("some deleted ledgers may lack their topic: {e}"));
+        }
+    }
+}
+
+/// Attributes a ledger without a topic to the subject of an action.
+fn name_ledger(table: &mut LedgerTable, id: i64, subject: &str) {
+    if ledger_of_subject(subject).is_none() && table.get(id).is_some_and(|row| row.topic.is_none()) {
+        table.set_topic(id, split_subscriber(subject).map_or(subject, |(topic, _)| topic));
+    }
+}
