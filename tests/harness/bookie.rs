@@ -123,7 +123,8 @@ pub fn install() -> Result<()> {
     classpath().map(drop)
 }
 
-fn classpath() -> Result<String> {
+/// The class path of BookKeeper and of the rig's client.
+pub fn classpath() -> Result<String> {
     let pulsar = cache::maven_classpath("pulsar", POM)?;
     let client = cache::java_jar("bookie-client", &[CLIENT], &pulsar, "")?;
     Ok(format!("{pulsar}:{}:{}", cache::maven_jars("bookie", METRICS_POM)?, client.display()))

@@ -4,6 +4,7 @@
 mod attach;
 mod console;
 mod consumers;
+mod disk;
 mod history;
 mod limiter;
 mod measure;
@@ -31,6 +32,8 @@ const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
   attach    topics=60 rate=20       actions on the subscribers of one Hedwig hub against two
   orphans   rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan of unreferenced ledgers from a generated snapshot against gzip -dc
+  disk      rounds=5 small=1000 large=10000 folder=DIR
+                                    a disk report on generated entry logs against readlogmetadata
   consumers rounds=5 each=1000 small=5000 large=50000
                                     the JetStream inventory against raw lists and one request per consumer
   window    acts=20                 the time between the last read of a JetStream consumer and its reset
@@ -79,6 +82,7 @@ fn main() -> Result<()> {
         "attach" => attach::run(&options),
         "history" => history::run(&options),
         "orphans" => orphans::run(&options),
+        "disk" => disk::run(&options),
         "consumers" => consumers::run(&options),
         "window" => consumers::run_window(&options),
         "pipeline" => pipeline::run(&options),

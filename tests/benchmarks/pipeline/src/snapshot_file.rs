@@ -18,6 +18,10 @@ const TOPICS_PER_NAMESPACE: u64 = 1_000;
 /// Ledgers in a topic's list.
 const LEDGERS: i64 = 4;
 
+/// The lowest ledger id and the BookKeeper instance id in the output of [`write_ledgers`].
+pub(crate) const FIRST_LEDGER: u64 = 10_000;
+pub(crate) const INSTANCE_ID: &str = "bench";
+
 /// Which topics have data to reclaim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Due {
@@ -147,12 +151,11 @@ fn topic(writer: &mut Writer, shard: &str, index: u64) -> Result<()> {
 /// Writes a snapshot of a whole tree with `ledgers` ledgers, 5 per topic, in the order of a dump instead of a scan.
 /// Every 20th topic omits one of its ledgers from its list.
 pub(crate) fn write_ledgers(path: &Path, ledgers: u64) -> Result<()> {
-    const FIRST: u64 = 10_000;
     let mut writer = Writer::create(path, Due::OneInHundred)?;
     let (topics, old) = (ledgers / LEDGERS_PER_TOPIC, TAKEN_MS - 30 * DAY_MS);
     let namespaces = topics.div_ceil(TOPICS_PER_NAMESPACE);
     let folders = ledgers.div_ceil(10_000);
-    let tops = (FIRST + ledgers).div_ceil(100_000_000);
+    let tops = (FIRST_LEDGER + ledgers).div_ceil(100_000_000);
     writer.node("/", b"", 6, TAKEN_MS, &format!("\"source\":\"pulsar 2@1\",\"taken_ms\":{TAKEN_MS},"))?;
     for (path, children) in [
         ("/admin", 1),
@@ -165,12 +168,13 @@ pub(crate) fn write_ledgers(path: &Path, ledgers: u64) -> Result<()> {
         ("/admin/policies/tenant", namespaces),
         ("/pulsar", 0),
         ("/schemas", 0),
-        ("/ledgers", 2 + tops),
+        ("/ledgers", 3 + tops),
         ("/ledgers/available", 0),
     ] {
         writer.node(path, b"", children, TAKEN_MS - 60_000, "")?;
     }
-    let idgen_cversion = 2 * (FIRST + ledgers + 1);
+    writer.node("/ledgers/INSTANCEID", INSTANCE_ID.as_bytes(), 0, old, "")?;
+    let idgen_cversion = 2 * (FIRST_LEDGER + ledgers + 1);
     writer.lines += 1;
     writeln!(
         writer.out,
@@ -179,7 +183,7 @@ pub(crate) fn write_ledgers(path: &Path, ledgers: u64) -> Result<()> {
     )?;
     writer.node("/ledgers/00", b"", folders, TAKEN_MS, "")?;
     for index in 0..ledgers {
-        let id = (FIRST + index) as i64;
+        let id = (FIRST_LEDGER + index) as i64;
         if index % 10_000 == 0 {
             let parent = formats::ledger_path(id);
             let children = (ledgers - index).min(10_000);
@@ -199,7 +203,7 @@ pub(crate) fn write_ledgers(path: &Path, ledgers: u64) -> Result<()> {
         writer.node(&format!("/managed-ledgers/{path}/persistent"), b"", within, old, "")?;
         for topic in first..first + within {
             let mut listed: Vec<i64> =
-                (0..LEDGERS_PER_TOPIC).map(|k| (FIRST + topic * LEDGERS_PER_TOPIC + k) as i64).collect();
+                (0..LEDGERS_PER_TOPIC).map(|k| (FIRST_LEDGER + topic * LEDGERS_PER_TOPIC + k) as i64).collect();
             if topic % 20 == 0 {
                 listed.remove(2);
             }

@@ -1,4 +1,5 @@
 //! Tests of `trimtab disk`.
 
 mod fixture;
+mod forecast;
 mod report;

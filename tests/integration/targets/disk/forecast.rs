@@ -1,0 +1,79 @@
+//! The forecast beside running bookies, compared with what each forced pass then removes.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use trimtab_tests::bookie::{Bookie, BookieOptions, BookieRig, LOG_SIZE_LIMIT, Pass};
+use trimtab_tests::trimtab::run;
+
+use super::fixture::{bytes_of, sorted};
+
+const ENTRY_BYTES: usize = 8192;
+/// Entries per entry log.
+const LOG: usize = LOG_SIZE_LIMIT as usize / ENTRY_BYTES;
+
+fn report(rig: &BookieRig, bookie: &Bookie) -> Value {
+    let (url, conf) = (rig.zk_url(), bookie.conf().to_str().unwrap());
+    let mut arguments = vec!["disk", "--from", &url, "--bookie-conf", conf, "--output", "json", "--ledger-dir"];
+    arguments.extend(bookie.ledger_dirs().iter().map(|directory| directory.to_str().unwrap()));
+    run(&rig.folder().join("state"), &arguments).exits(0).json()
+}
+
+/// Runs a pass, which must remove exactly the logs of `stage`.
+fn check_pass(bookie: &Bookie, pass: Pass, stage: &Value) {
+    let before = bookie.entry_logs().unwrap();
+    bookie.run_pass(pass).unwrap();
+    let after = bookie.entry_logs().unwrap();
+    let removed = before.keys().filter(|log| !after.contains_key(*log)).map(|log| log.to_str().unwrap());
+    let (forecast, context) = (sorted(&stage["logs"]), format!("{pass:?} on {:?}", bookie.ledger_dirs()));
+    assert!(!forecast.is_empty(), "{context}");
+    assert_eq!(removed.collect::<BTreeSet<_>>(), forecast.into_iter().collect(), "{context}");
+
+    let [before, after] = [before, after].map(|logs| logs.values().sum::<u64>() as i64);
+    let (freed, forecast) = (before - after, stage["freed_bytes"].as_i64().unwrap());
+    println!("{context}: forecast {forecast} bytes, freed {freed}");
+    // The direct-I/O logger allocates the log that receives the live entries whole.
+    let is_direct = std::fs::read_to_string(bookie.conf()).unwrap().contains("dbStorage_directIOEntryLogger=true");
+    let tolerance = if is_direct && pass != Pass::Gc { LOG_SIZE_LIMIT } else { freed.unsigned_abs() / 100 };
+    assert!(freed.abs_diff(forecast) <= tolerance, "{context}: forecast {forecast} bytes, freed {freed}");
+}
+
+#[test]
+#[ignore = "needs BookKeeper"]
+fn each_pass_removes_the_forecast_logs_and_keeps_all_live_entries() {
+    // Transactional compaction numbers its logs differently, which affects the search for the active log.
+    let transactional = BookieOptions::default().setting("useTransactionalCompaction", "true");
+    let options = [BookieOptions::default(), BookieOptions::default().direct_io(), transactional];
+    let mut rig = BookieRig::start(options).unwrap();
+    let [kept, deleted] = rig.create_ledgers(2).unwrap()[..] else { unreachable!() };
+    // The live shares aim at each stage. The last entries are all live, so no pass removes a log that is active now.
+    let mut kept_entries = 0;
+    for (live_in_8, logs) in [(0, 3), (1, 4), (3, 4), (5, 4), (8, 2)] {
+        let ledgers: Vec<i64> = (0..8).map(|slot| if slot < live_in_8 { kept } else { deleted }).collect();
+        rig.write(&ledgers, logs * LOG, ENTRY_BYTES).unwrap();
+        kept_entries += logs * LOG * live_in_8 / 8;
+    }
+    rig.close(&[kept, deleted]).unwrap();
+    rig.wait_until_flushed().unwrap();
+    let untouched = report(&rig, rig.bookie(0));
+    assert_eq!(bytes_of(&untouched, "foreign"), (17 * LOG * (ENTRY_BYTES + 40)) as u64, "{untouched}");
+    rig.delete(&[deleted]).unwrap();
+
+    for index in 0..rig.bookies().len() {
+        let first = report(&rig, rig.bookie(index));
+        for (pass, stage) in [(Pass::Gc, "gc"), (Pass::Minor, "minor"), (Pass::Major, "major")] {
+            check_pass(rig.bookie(index), pass, &first["forecast"][stage]);
+        }
+        // The restart leaves an unsealed log, and activates the threshold.
+        rig.bookie_mut(index).set("majorCompactionThreshold", "0.8");
+        rig.bookie_mut(index).restart().unwrap();
+        let second = report(&rig, rig.bookie(index));
+        let thresholds = first["forecast"]["thresholds"].as_array().unwrap();
+        let at_80 = thresholds.iter().find(|higher| higher["threshold"] == 0.8).unwrap();
+        assert_eq!(at_80["freed_bytes"], second["forecast"]["major"]["freed_bytes"]);
+        rig.bookie(index).run_pass(Pass::Gc).unwrap();
+        check_pass(rig.bookie(index), Pass::Major, &second["forecast"]["major"]);
+        rig.bookie_mut(index).restart().unwrap();
+    }
+    assert_eq!(rig.verify(kept).unwrap(), kept_entries as u64);
+}
