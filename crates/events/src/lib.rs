@@ -24,9 +24,11 @@ mod orphan;
 mod outcome;
 mod plan;
 mod recovery;
+mod replication;
 mod scan;
 pub mod schema;
 pub mod secret;
+mod storage;
 pub mod subjects;
 mod subscriber;
 mod survey;
@@ -64,7 +66,9 @@ pub use recovery::{
     FileSeen, RecoveryCut, RecoveryOutcome, RecoveryReport, RecoverySegment, RecoveryState, RecoveryWork, SegmentFound,
     SideFile, lane_of,
 };
+pub use replication::Replication;
 pub use scan::{Proposed, ScanRef, ScanReport, ScanRequest, ScanShard, Scope, Trigger};
+pub use storage::{ByteCount, STORAGE, STORAGE_AFTER_TRIM, StorageTotals};
 pub use subscriber::{
     BROKER_NOT_ASKED, HedwigHub, HedwigPointer, HedwigRange, HedwigTopic, History, Log, Mark, ObservedPosition,
     Protection, Subscriber, SubscriberCandidate, SubscriberClass, split_subscriber, subscriber_subject,

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Accounting, Decision, Holder, Proposed, Reason, Scope, SurveyReport, Verdict};
+use crate::{Accounting, Decision, Holder, Proposed, Reason, Scope, StorageTotals, SurveyReport, Verdict};
 
 /// The version of the plan format. Minor versions are compatible, and readers refuse an unknown major version.
 pub const PLAN_FORMAT: &str = "1.0";
@@ -76,6 +76,10 @@ pub struct PlanNotes {
     /// Where the scanned bytes are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accounting: Option<Accounting>,
+    /// What applying the plan would free in each kind of storage. Absent for a target without bookies, and in plans of
+    /// release 0.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageTotals>,
 }
 
 /// The totals of a plan.

@@ -3,10 +3,11 @@
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use trimtab_events::names::Alias;
-use trimtab_events::{Candidate, LedgerCandidate, Scope, SurveyReport};
+use trimtab_events::{Candidate, LedgerCandidate, Replication, Scope, SurveyReport};
 
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
+use crate::replication::replication_of_orphan;
 
 /// A part of a target that is scanned and resumed as a unit. For Pulsar, a namespace (`tenant/namespace`).
 pub type Shard = String;
@@ -75,6 +76,20 @@ pub trait Inventory: Send + Sync {
     /// returns all of them, so that none is reported as a miss.
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
         [scope.include.as_slice(), &scope.exclude].concat()
+    }
+
+    /// Whether the target stores its data on BookKeeper bookies.
+    fn has_bookies(&self) -> bool {
+        true
+    }
+
+    /// How the bookies store a candidate that was just read: an unreferenced ledger, or the last ledger of a topic.
+    /// Sends no request. `None` if that is unknown.
+    fn replication(&self, candidate: &Candidate) -> Option<Replication> {
+        match candidate {
+            Candidate::Orphan(ledger) => replication_of_orphan(ledger),
+            Candidate::Ledger(_) | Candidate::Subscriber(_) => None,
+        }
     }
 
     /// The shards in a scope, in order.

@@ -10,6 +10,7 @@ mod finding;
 mod inventory;
 pub mod pulsar;
 mod rate_limit;
+mod replication;
 
 pub use action::{Act, Confirmation, Effect, LoadGuard, Mode, Permit, Record, Skipped, Undo};
 pub use call_limits::{Calls, CallsTo, Slot};
@@ -17,6 +18,7 @@ pub use error::{Class, Result, TargetError, Undecodable};
 pub use finding::{Finding, Grade, ZK_RIGHTS, clock};
 pub use inventory::{Change, Changes, Inventory, Item, Reads, ReadsOf, Shard};
 pub use rate_limit::{RateLimitError, RateLimiter};
+pub use replication::decode_replication;
 
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::Pace;

@@ -1,14 +1,15 @@
 //! Calls the target to execute an action, then reads the metadata again.
 
 use tracing::{Instrument, info, info_span, warn};
-use trimtab_events::{Candidate, Decision, SubscriberCandidate, TopicState, show_ledgers};
+use trimtab_events::{Candidate, Decision, Status, SubscriberCandidate, TopicState, show_ledgers};
+use trimtab_policy::measure_storage;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::{Effect, Permit};
 
 use crate::audit_log::EvidenceRecorder;
 use crate::conclusion::Conclusion;
 use crate::executor::Executor;
-use crate::verify::{state_if_deleted, state_of, verify_action};
+use crate::verify::{freed_ledgers, state_if_deleted, state_of, verify_action};
 
 impl Executor {
     /// Executes the action and verifies it. If the target cannot be read afterwards, the intent stays open and is
@@ -36,14 +37,17 @@ impl Executor {
             "executing the action"
         );
         let record = EvidenceRecorder { journal: &self.parts.journal, decision };
+        let replication = self.parts.inventory.replication(seen);
         let result = self.parts.act.act(decision, seen, &record, permit).instrument(span).await;
         // The metadata determines the result, whatever the call returned.
-        let seen = self.parts.inventory.observe(&decision.subject).await;
-        if let (Ok(effect), Ok(Some(Candidate::Subscriber(log)))) = (&result, &seen) {
+        let observed = self.parts.inventory.observe(&decision.subject).await;
+        if let (Ok(effect), Ok(Some(Candidate::Subscriber(log)))) = (&result, &observed) {
             self.save_subscriber_state(decision, effect, log).await;
         }
-        let after = match seen {
-            Ok(seen) => seen.map(|seen| state_of(decision, &seen)).or_else(|| state_if_deleted(decision)),
+        let after = match &observed {
+            Ok(observed) => {
+                observed.as_ref().map(|observed| state_of(decision, observed)).or_else(|| state_if_deleted(decision))
+            }
             // The action was skipped, so there is nothing to verify.
             Err(_) if result.as_ref().is_ok_and(|effect| effect.skipped.is_some()) => None,
             Err(e) => {
@@ -60,7 +64,13 @@ impl Executor {
                 return Err(Failure::new(e.class(), why));
             }
         };
-        Ok(verify_action(decision, before, result, after))
+        let mut conclusion = verify_action(decision, before, result, after);
+        let (gone, _) = freed_ledgers(conclusion.before.as_ref(), conclusion.after.as_ref());
+        if self.parts.inventory.has_bookies() && (conclusion.status != Status::Skipped || !gone.is_empty()) {
+            let observed = observed.ok().flatten();
+            conclusion.storage = Some(measure_storage(decision, seen, observed.as_ref(), &gone, replication));
+        }
+        Ok(conclusion)
     }
 
     /// Records where the action left a subscriber, so that later scans do not take the move for activity. This applies

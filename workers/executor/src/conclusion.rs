@@ -1,6 +1,6 @@
 //! The result of an attempt at an action, before it becomes an outcome.
 
-use trimtab_events::{Reason, Status, TopicState};
+use trimtab_events::{Reason, Status, StorageTotals, TopicState};
 
 /// How an action ended, or why it was not executed.
 pub(crate) struct Conclusion {
@@ -11,6 +11,8 @@ pub(crate) struct Conclusion {
     pub(crate) unloaded: bool,
     /// The freed bytes, if the action measured them itself.
     pub(crate) freed_bytes: Option<i64>,
+    /// What was freed in each kind of storage, if that was measured.
+    pub(crate) storage: Option<StorageTotals>,
 }
 
 impl Conclusion {
@@ -21,7 +23,15 @@ impl Conclusion {
 
     pub(crate) fn skipped(rule: &'static str, says: impl Into<String>) -> Conclusion {
         let reasons = vec![reason(rule, says)];
-        Conclusion { status: Status::Skipped, reasons, before: None, after: None, unloaded: false, freed_bytes: None }
+        Conclusion {
+            status: Status::Skipped,
+            reasons,
+            before: None,
+            after: None,
+            unloaded: false,
+            freed_bytes: None,
+            storage: None,
+        }
     }
 }
 

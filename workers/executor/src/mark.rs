@@ -60,6 +60,7 @@ impl Executor {
             before: Some(before),
             unloaded: false,
             freed_bytes: None,
+            storage: None,
         })
     }
 }

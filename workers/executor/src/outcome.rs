@@ -1,7 +1,7 @@
 //! Builds, records and publishes the outcome of a decision.
 
 use tracing::{Span, info};
-use trimtab_events::{Decision, Event, Outcome, Status, event_id};
+use trimtab_events::{Decision, Event, Outcome, STORAGE, Status, event_id};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, Publisher};
@@ -29,7 +29,7 @@ impl Executor {
             status = outcome.status.name(),
             freed = outcome.freed.len(),
             freed_bytes = outcome.freed_bytes,
-            why = outcome.reasons.first().map_or("", |r| r.says.as_str()),
+            why = outcome.explanations().next().map_or("", |r| r.says.as_str()),
             "outcome"
         );
         Ok(outcome)
@@ -66,7 +66,11 @@ impl Executor {
             subject: decision.subject.clone(),
             verdict: decision.verdict,
             status: conclusion.status,
-            reasons: conclusion.reasons,
+            reasons: conclusion
+                .reasons
+                .into_iter()
+                .chain(conclusion.storage.map(|all| all.to_reason(STORAGE)))
+                .collect(),
             before: conclusion.before,
             after: conclusion.after,
             predicted: decision.ledgers.clone(),

@@ -49,7 +49,7 @@ impl Executor {
                 Err(e) => reasons.push(reason("call", format!("cannot clean up after the interrupted action: {e}"))),
             }
         }
-        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes: None };
+        let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes: None, storage: None };
         self.finish_action(&decision, conclusion, decision.decided_ms, out).await
     }
 }

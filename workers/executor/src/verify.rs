@@ -123,7 +123,7 @@ pub(crate) fn verify_action(
             "the retention period of the topic's last ledger starts now; a later action will free the ledger",
         ));
     }
-    Conclusion { status, reasons, before: Some(before), after, unloaded, freed_bytes }
+    Conclusion { status, reasons, before: Some(before), after, unloaded, freed_bytes, storage: None }
 }
 
 #[cfg(test)]

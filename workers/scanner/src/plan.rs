@@ -5,6 +5,7 @@ mod discards;
 mod limits;
 mod planner;
 mod spool;
+mod storage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use tracing::warn;
 use trimtab_bus::Store;
 use trimtab_events::names::group_of;
 use trimtab_events::{
-    Accounting, Candidate, Decision, LedgerCandidate, PlanItem, PlanNotes, ScanRef, ScanReport, Scope, Verdict,
+    Accounting, Candidate, Decision, LedgerCandidate, PlanItem, PlanNotes, ScanRef, ScanReport, Scope, StorageTotals,
+    Verdict,
 };
 use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
 use trimtab_runtime::worker::Failure;
@@ -28,6 +30,7 @@ pub use self::discards::DISCARDS;
 pub use self::limits::{exceeded_limit, stopped};
 pub use self::planner::Planner;
 pub use self::spool::Spool;
+use self::storage::StorageCounter;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::Planned;
 use crate::evaluate::{Evaluator, History, ScanPolicy};
@@ -87,7 +90,7 @@ impl Planning<'_> {
         let policy = ScanPolicy::new(self.policy, self.inventory, self.scope, self.watch.map(|(watch, _)| watch));
         let policy = policy.map_err(|e| TargetError::new(Class::Invalid, "reading the scope", e))?;
         let (mut coverage, mut accounting) = (Coverage::default(), Accounting::default());
-        let mut backlogs = Backlogs::default();
+        let (mut backlogs, mut storage) = (Backlogs::default(), StorageTotals::default());
         let report = ScanReport::begun(scan, self.target, self.scope, self.now_ms);
         let mut planned = PlanSummary { report, user_topics: 0, problems: Vec::new() };
         let shards = self.inventory.shards(self.scope).await?;
@@ -104,11 +107,12 @@ impl Planning<'_> {
                     .await;
                 tries += 1;
                 match read {
-                    Ok((matched, bytes, held)) => {
+                    Ok((matched, bytes, held, freed)) => {
                         planned.report.shards += 1;
                         coverage.merge(&matched);
                         accounting.merge(&bytes);
                         backlogs.merge(held);
+                        storage.merge(&freed);
                     }
                     Err(e) if unsorted => return Err(e),
                     Err(e) => {
@@ -133,6 +137,7 @@ impl Planning<'_> {
         notes.warnings = coverage.warnings(&policy.effective, &planned.report);
         notes.user_resources = Some(planned.user_topics);
         notes.accounting = Some(accounting);
+        notes.storage = self.inventory.has_bookies().then_some(storage);
         Ok((planned, notes, backlogs))
     }
 
@@ -142,7 +147,7 @@ impl Planning<'_> {
         policy: &ScanPolicy,
         planned: &mut PlanSummary,
         each: &mut (dyn FnMut(PlanItem) + '_),
-    ) -> Result<(Coverage, Accounting, Backlogs), TargetError> {
+    ) -> Result<(Coverage, Accounting, Backlogs, StorageTotals), TargetError> {
         let scan = planned.report.scan;
         let context = Context { scan, target: self.target, now_ms: self.now_ms };
         let reads = |topic: &LedgerCandidate| {
@@ -154,6 +159,12 @@ impl Planning<'_> {
             self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
         let mut evaluator = Evaluator::new(policy, history, sightings);
         let mut backlogs = Backlogs::default();
+        let mut storage = StorageCounter {
+            inventory: self.inventory,
+            policy: &policy.effective,
+            context: &context,
+            total: StorageTotals::default(),
+        };
         let mut items = self.inventory.scan(shard, self.scope, &reads);
         while let Some(item) = items.next().await {
             let evaluated = evaluator.evaluate(item?, &mut planned.report, &context).await.map_err(history_error)?;
@@ -161,7 +172,10 @@ impl Planning<'_> {
             if let Candidate::Subscriber(log) = &candidate {
                 backlogs.add(log, &decisions, &policy.effective, &context);
             }
-            for item in decisions.into_iter().filter_map(|decision| self.build_item(&candidate, decision)) {
+            for decision in decisions {
+                let figures = storage.add(&candidate, &decision);
+                let Some(mut item) = self.build_item(&candidate, decision) else { continue };
+                item.reasons.extend(figures);
                 each(item);
             }
         }
@@ -170,7 +184,7 @@ impl Planning<'_> {
         for (part, problem) in summary.problems {
             planned.add_problem(part.map(|part| format!("{part}: {problem}")).unwrap_or(problem));
         }
-        Ok((summary.coverage, summary.accounting, backlogs))
+        Ok((summary.coverage, summary.accounting, backlogs, storage.total))
     }
 
     /// The plan item for a decision, if the plan lists it.

@@ -2,6 +2,7 @@
 
 use rusqlite::{Connection, OptionalExtension, params};
 use serde_json::Value;
+use trimtab_events::STORAGE;
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
@@ -143,7 +144,7 @@ pub(super) fn index_record(
                 body["predicted_bytes"].as_i64().unwrap_or(0),
                 record.trace_id,
                 text(&body["executor"]),
-                text(&body["reasons"][0]["says"]),
+                if body["reasons"][0]["rule"] == STORAGE { "" } else { text(&body["reasons"][0]["says"]) },
                 body["started_ms"].as_i64().unwrap_or(record.at_ms),
             ];
             let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why) \

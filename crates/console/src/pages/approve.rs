@@ -5,6 +5,7 @@ use axum::extract::{Query, State};
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 
+use super::storage::storage_figures;
 use super::{ConsoleState, EmptyQuery, PageResult, Terms, count, format_time, resource_size, tag};
 use crate::HttpError;
 use crate::access::{Grade, User};
@@ -38,6 +39,7 @@ pub(crate) async fn approve(
                 @if selection.marks > 0 { "; " (terms.count_stale(selection.marks)) " to mark" }
                 @if selection.left_out > 0 { "; " (count(selection.left_out, "item", "items")) " excluded" }
             }
+            (storage_figures(index.selected_storage()))
             @if !index.head.complete {
                 p class="note warn" { "Some metadata could not be read: " (index.head.problems.join("; ")) }
             }

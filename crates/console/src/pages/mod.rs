@@ -10,6 +10,7 @@ mod marks;
 mod overview;
 mod plan;
 mod recovery;
+mod storage;
 mod timeline;
 
 use std::sync::Arc;

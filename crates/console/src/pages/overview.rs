@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use trimtab_events::Verdict;
 
 use super::acts::acts_table;
+use super::storage::storage_figures;
 use super::{
     ConsoleState, PageResult, Terms, count, feed_warnings, format_time, percent_encode, planning_note, signed,
     status_label, timeline_url,
@@ -88,12 +89,13 @@ fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
                         @if plan.total.ledgers > 0 { "in " (count(plan.total.ledgers, "ledger", "ledgers")) ", " }
                         "by " (count(plan.total.items.saturating_sub(marked), "action", "actions"))
                         @if marked > 0 { ", and " (terms.count_stale(marked)) " to mark" }
-                        ". Scanned: " (terms.count_resources(plan.topics)) ", " (terms.size(signed(plan.seen_bytes)))
-                        @if terms.has_sizes() { " (one replica)" } "."
+                        ". Scanned: " (terms.count_resources(plan.topics))
+                        @if plan.scanned_bytes > 0 { ", " (terms.size(signed(plan.scanned_bytes))) " (one replica)" } "."
                     }
                 }
                 a class="button main" href="/plan?acts=true" { "Review and approve" }
             }
+            (storage_figures(plan.storage))
             @if marked > 0 {
                 p class="note" {
                     "A marked " (terms.subscriber()) " keeps its backlog until its grace period ends. "
@@ -246,6 +248,9 @@ mod tests {
             warnings: Vec::new(),
             topics: 3,
             seen_bytes: bytes.unsigned_abs(),
+            scanned_bytes: bytes.unsigned_abs(),
+            storage: None,
+            selected_storage: None,
             unknown: 0,
             total: sum(""),
             namespaces: vec![sum("group")],

@@ -10,7 +10,7 @@ use trimtab_scanner::plan::group_of_item;
 
 use super::selection::hash_decision;
 use super::totals::{SUMS, Totals, summary, sums};
-use super::{Category, PlanIndex, index_failure};
+use super::{Category, PlanIndex, index_failure, storage};
 
 const TABLES: &str = "
     PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;
@@ -24,6 +24,7 @@ const TABLES: &str = "
         sink INTEGER NOT NULL, place INTEGER NOT NULL
     );
     CREATE TABLE bodies (id INTEGER PRIMARY KEY, json TEXT NOT NULL);
+    CREATE TABLE storage (id INTEGER PRIMARY KEY, alone TEXT NOT NULL, after_trim TEXT, topic TEXT);
     CREATE TABLE left_out (id INTEGER PRIMARY KEY, who TEXT NOT NULL);
 ";
 
@@ -97,6 +98,7 @@ impl PlanIndex {
                     size.saturating_neg(),
                 ])
                 .map_err(index_failure)?;
+                storage::insert(&all, id, &item)?;
                 body.execute(params![id, line]).map_err(index_failure)?;
             }
         }
@@ -118,6 +120,7 @@ impl PlanIndex {
             file,
             summary,
             shown,
+            selected_storage: Mutex::default(),
             categories,
             pool,
         })

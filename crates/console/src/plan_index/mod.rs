@@ -8,6 +8,7 @@
 mod build;
 mod paging;
 mod selection;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod totals;
@@ -17,7 +18,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use maud::Markup;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
-use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef};
+use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef, StorageTotals};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
@@ -85,6 +86,8 @@ pub(crate) struct PlanIndex {
     pub(crate) summary: Summary,
     /// The rendered summary, cached on first use.
     pub(crate) shown: OnceLock<Markup>,
+    /// What the selection frees, once a user has changed it.
+    selected_storage: Mutex<Option<StorageTotals>>,
     categories: Vec<Category>,
     pool: Mutex<Vec<Connection>>,
 }

@@ -1,12 +1,14 @@
 //! The items that an approval covers, and the digest that identifies them.
 
+use std::sync::PoisonError;
+
 use rusqlite::{Connection, params};
 use sha2::{Digest, Sha256};
 use trimtab_events::{Decision, PlanItem, Proposed, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
-use super::{COLUMNS, Item, PlanIndex, index_failure, read_item};
+use super::{COLUMNS, Item, PlanIndex, index_failure, read_item, storage};
 
 /// What a user would approve: all executable items that are not excluded, identified by a digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +50,12 @@ impl PlanIndex {
                 };
                 all.execute(sql, params![id, user]).map_err(index_failure)?;
             }
-            all.commit().map_err(index_failure)
+            let selected = storage::sum_selected(&all)?;
+            // Locked across the commit, so that concurrent changes are stored in the order of their transactions.
+            let mut cached = self.selected_storage.lock().unwrap_or_else(PoisonError::into_inner);
+            all.commit().map_err(index_failure)?;
+            *cached = Some(selected);
+            Ok(())
         })
     }
 

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use serde_json::{Value, json};
-use trimtab_events::{PLAN_FORMAT, PlanTotals, Scope};
+use trimtab_events::{PLAN_FORMAT, PlanTotals, STORAGE, STORAGE_AFTER_TRIM, Scope};
 use uuid::Uuid;
 
 use super::paging::MAX_SEARCHED;
@@ -37,6 +37,10 @@ fn item(n: u64) -> Value {
 }
 
 fn plan(folder: &Path, items: u64) -> PlanIndex {
+    plan_of(&folder.join(format!("plan-{items}.index")), (0..items).map(item))
+}
+
+fn plan_of(path: &Path, items: impl Iterator<Item = Value>) -> PlanIndex {
     let head = Plan {
         format_version: PLAN_FORMAT.to_owned(),
         made_by: String::new(),
@@ -52,9 +56,8 @@ fn plan(folder: &Path, items: u64) -> PlanIndex {
         survey: None,
         items: Vec::new(),
     };
-    let lines = (0..items).map(|n| Ok(item(n).to_string()));
-    let path = folder.join(format!("plan-{items}.index"));
-    PlanIndex::build(&path, path.with_extension("json"), head, ScanRef { id: Uuid::nil(), fence: 0 }, lines).unwrap()
+    let lines = items.map(|item| Ok(item.to_string()));
+    PlanIndex::build(path, path.with_extension("json"), head, ScanRef { id: Uuid::nil(), fence: 0 }, lines).unwrap()
 }
 
 /// Every combination of some filter values.
@@ -177,4 +180,28 @@ fn text_search_is_bounded_and_returns_a_cursor() {
     assert_eq!(page.items, []);
     let page = index.page(&filter, PagePosition::After(page.after.expect("there is more")), 20).unwrap();
     assert_eq!((page.items.len(), page.after), (0, None));
+}
+
+#[test]
+fn move_frees_the_ledgers_of_an_excluded_trim() {
+    let logical = |bytes: u64, code| {
+        let mut totals = StorageTotals::default();
+        totals.logical = Some(bytes).into();
+        totals.to_reason(code)
+    };
+    let (mut trim, mut consume) = (item(0), item(4));
+    trim["reasons"] = json!([logical(100, STORAGE)]);
+    consume["reasons"] = json!([logical(400, STORAGE), logical(300, STORAGE_AFTER_TRIM)]);
+    let position = json!({ "ledger": 1, "entry": 1 });
+    consume["decision"]["consume"] = json!({
+        "log": trim["subject"], "subscription": "s", "from": position, "to": position, "messages": 1, "grace_s": 0,
+        "stale": [],
+    });
+    let folder = tempfile::tempdir().unwrap();
+    let mut index = plan_of(&folder.path().join("plan.index"), [trim, consume].into_iter());
+    index.notes.storage = Some(StorageTotals::default());
+    for (selected, bytes) in [(&[1, 2][..], 400), (&[2], 400), (&[1], 100), (&[], 0)] {
+        index.choose(&[1, 2], selected, "user").unwrap();
+        assert_eq!(index.selected_storage().unwrap().logical.bytes, Some(bytes), "{selected:?}");
+    }
 }

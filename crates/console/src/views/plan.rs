@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use trimtab_events::PlanItem;
+use trimtab_events::{PlanItem, StorageTotals};
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
@@ -43,6 +43,9 @@ impl PlanView {
             warnings: index.notes.warnings.clone(),
             topics: head.totals.topics,
             seen_bytes: head.totals.bytes,
+            scanned_bytes: index.notes.accounting.as_ref().map_or(head.totals.bytes, |all| all.scanned_bytes),
+            storage: index.notes.storage,
+            selected_storage: index.selected_storage(),
             unknown: head.totals.unknown,
             total: summary.total.clone().into(),
             namespaces: sums(&summary.namespaces),
@@ -81,8 +84,14 @@ pub(crate) struct PlanView {
     pub(crate) warnings: Vec<String>,
     /// The number of topics or streams scanned.
     pub(crate) topics: u64,
-    /// Bytes of all closed ledgers scanned, for one replica.
+    /// The bytes that `max_share` refers to, for one replica: closed ledgers, or user streams.
     pub(crate) seen_bytes: u64,
+    /// All scanned bytes, for one replica, as `trimtab plan` prints them. 0 for Hedwig and for unreferenced ledgers.
+    pub(crate) scanned_bytes: u64,
+    /// What the whole plan would free in each kind of storage; absent for a target without bookies.
+    pub(crate) storage: Option<StorageTotals>,
+    /// What approval would free, which is `storage` without the excluded items.
+    pub(crate) selected_storage: Option<StorageTotals>,
     /// The number of resources that are kept because they could not be evaluated.
     pub(crate) unknown: u64,
     /// The totals of all items that approval would execute.

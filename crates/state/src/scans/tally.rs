@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trimtab_events::{Outcome, Status, Verdict, key_of, shard_of};
+use trimtab_events::{Outcome, Status, StorageTotals, Verdict, key_of, shard_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Skipped;
 use uuid::Uuid;
@@ -46,6 +46,17 @@ struct TallyPart {
     /// Skipped actions by reason code.
     #[serde(default)]
     skipped: BTreeMap<String, u64>,
+    /// Absent if an earlier release wrote the part.
+    #[serde(default)]
+    storage: Option<StorageTotals>,
+}
+
+impl TallyPart {
+    fn storage(&self) -> StorageTotals {
+        self.storage.unwrap_or_else(|| {
+            if self.counted.is_empty() { StorageTotals::default() } else { StorageTotals::unknown() }
+        })
+    }
 }
 
 impl Scans {
@@ -57,9 +68,12 @@ impl Scans {
         let key = format!("{}{}", tally_prefix(outcome.scan.id), shard_of(id));
         let hash: String = key_of("", id).chars().take(16).collect();
         self.update_or_default(&key, |part: &mut TallyPart| {
+            let mut storage = part.storage();
             if !part.counted.insert(hash.clone()) {
                 return false;
             }
+            storage.merge(&outcome.storage());
+            part.storage = Some(storage);
             let tally = &mut part.tally;
             let code = outcome.reasons.first().map_or("", |reason| &*reason.rule);
             // A mark is not one of the proposed actions.
@@ -75,7 +89,7 @@ impl Scans {
                 *part.skipped.entry(code.to_owned()).or_default() += 1;
             }
             if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
-                let why = outcome.reasons.iter().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
+                let why = outcome.explanations().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
                 tally.problems.push(format!("{}: {}: {why}", outcome.subject, outcome.status.name()));
             }
             true
@@ -101,6 +115,15 @@ impl Scans {
             all.problems.extend(tally.problems);
         }
         all.problems.truncate(TALLY_PROBLEMS);
+        Ok(all)
+    }
+
+    /// What a scan's actions freed in each kind of storage. Meaningful only for a target with bookies.
+    pub async fn freed_storage(&self, scan: Uuid) -> Result<StorageTotals, Failure> {
+        let mut all = StorageTotals::default();
+        for document in self.store.list(BUCKET, &tally_prefix(scan), None, 1000).await? {
+            all.merge(&decode::<TallyPart>(&document)?.storage());
+        }
         Ok(all)
     }
 

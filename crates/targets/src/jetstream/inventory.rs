@@ -98,6 +98,10 @@ pub(super) fn candidate(name: &StreamName, mut stream: JetStreamStream, consumer
 }
 
 impl Inventory for JetStreamInventory {
+    fn has_bookies(&self) -> bool {
+        false
+    }
+
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
         self.matches.of(scope)
     }

@@ -10,13 +10,14 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::OnceCell;
 use trimtab_events::{
-    Candidate, Cursor, CursorKind, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, Scope, Seen,
-    TopicClass, split_subscriber,
+    Candidate, Cursor, CursorKind, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, Replication,
+    Scope, Seen, TopicClass, split_subscriber,
 };
 
 use self::ask::AskBrokers;
 use self::namespace::NamespaceScan;
 use super::assemble::{self, Namespace, Settings};
+use super::last_ledgers::LastLedgers;
 use super::metadata::{CursorInfo, ManagedLedger};
 use super::names::{self, SegmentName, TopicName};
 use super::policies::TopicLevel;
@@ -61,6 +62,7 @@ pub struct PulsarInventory {
     settings: Settings,
     ask: Option<Arc<dyn AskBrokers>>,
     layout: OnceCell<std::result::Result<Layout, String>>,
+    last_ledgers: LastLedgers,
 }
 
 impl PulsarInventory {
@@ -71,7 +73,8 @@ impl PulsarInventory {
 
     /// An inventory of a cluster whose metadata may be spread over several stores.
     pub fn with_stores(stores: Stores, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
-        PulsarInventory { stores, settings, ask, layout: OnceCell::new(), matches: FilterMatches::default() }
+        let (layout, matches, last_ledgers) = Default::default();
+        PulsarInventory { stores, settings, ask, layout, matches, last_ledgers }
     }
 
     /// The client of the local metadata store.
@@ -182,7 +185,10 @@ impl PulsarInventory {
             Err(why) => return Ok(LastLedger::Unknown { why }),
         };
         Ok(match self.stores.get(&path).await? {
-            Some((value, stat)) => assemble::last_ledger(&value, stat),
+            Some((value, stat)) => {
+                self.last_ledgers.record(last.id, &value);
+                assemble::last_ledger(&value, stat)
+            }
             None if self.has_ledgers().await? => LastLedger::Missing,
             None => LastLedger::Unknown { why: assemble::NO_LEDGERS.to_owned() },
         })
@@ -392,6 +398,10 @@ fn unreadable_topic(name: &TopicName, facts: &Namespace, settings: &Settings, er
 }
 
 impl Inventory for PulsarInventory {
+    fn replication(&self, candidate: &Candidate) -> Option<Replication> {
+        self.last_ledgers.replication(candidate)
+    }
+
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
         self.matches.of(scope)
     }

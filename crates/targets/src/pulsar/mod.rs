@@ -18,6 +18,7 @@ mod change_events;
 mod confirm;
 mod doctor;
 mod inventory;
+mod last_ledgers;
 pub(crate) mod metadata;
 mod policies;
 mod preload;

@@ -77,6 +77,11 @@ impl Cluster {
         self.put(&format!("{}/{name}", node(topic)), &cursor(ledger).0);
     }
 
+    /// Sets the ledger list that a trim of the topic leaves.
+    pub(super) fn set_trim_result(&self, topic: &str, list: &[u8]) {
+        self.put(&format!("/trim-results/{topic}"), list);
+    }
+
     pub(super) fn ledgers(&self, topic: &str) -> Range<i64> {
         listed(&mut self.client.lock().unwrap(), &format!("{}{}", self.root, node(topic)))
     }
@@ -116,7 +121,7 @@ fn listed(client: &mut JavaClient, node: &str) -> Range<i64> {
     list[0].id..list.last().unwrap().id + 1
 }
 
-/// A trim deletes the ledgers before the subscription `reader`, or else all but the last.
+/// A trim deletes the ledgers before the subscription `reader`, or else all but the last, unless its result is set.
 fn answer(client: &mut JavaClient, root: &str, path: &str) -> ResponseTemplate {
     let Some((topic, call)) = path.strip_prefix("/admin/v2/persistent/").and_then(|rest| rest.rsplit_once('/')) else {
         return ResponseTemplate::new(403);
@@ -128,7 +133,8 @@ fn answer(client: &mut JavaClient, root: &str, path: &str) -> ResponseTemplate {
         let node = format!("{root}{}", node(topic));
         let (ids, reader) = (listed(client, &node), client.get(&format!("{node}/reader")).ok());
         let first = ids.clone().find(|id| reader == Some(cursor(*id).0)).unwrap_or(ids.end - 1);
-        client.put(&node, &ledger_list(first..ids.end)).unwrap();
+        let result = client.get(&format!("{root}/trim-results/{topic}"));
+        client.put(&node, &result.unwrap_or_else(|_| ledger_list(first..ids.end))).unwrap();
     }
     ResponseTemplate::new(204)
 }

@@ -2,6 +2,7 @@
 
 mod fixture;
 mod large;
+mod storage;
 mod subscribers;
 mod summary;
 
@@ -29,6 +30,11 @@ fn reports_explain_every_byte() {
         summary::topic_with_nothing_due_costs_one_read,
         subscribers::plan_shows_what_a_move_discards,
         subscribers::one_partition_speaks_for_the_subscription,
+        storage::each_topic_has_its_own_write_quorum_and_copies,
+        storage::unknown_sizes_make_a_lower_bound,
+        storage::apply_reports_what_was_freed_and_not_the_plan,
+        storage::plan_without_figures_is_applied_and_measured,
+        storage::data_that_a_trim_and_a_move_both_free_counts_once,
     ]);
 }
 

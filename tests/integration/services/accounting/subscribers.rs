@@ -8,7 +8,7 @@ use super::fixture::{CLOSED, Cluster, cursor, node, text};
 use super::summary::parts;
 use crate::protections::cli::{Store, actions, verdict};
 
-const STALE: &str = "[[rules]]\nmatch = [\"**\"]\nstale_after = \"1s\"\ntrust = \"field\"\ngrace = \"0s\"\n";
+pub(super) const STALE: &str = "[[rules]]\nmatch = [\"**\"]\nstale_after = \"1s\"\ntrust = \"field\"\ngrace = \"0s\"\n";
 
 pub(super) fn plan_shows_what_a_move_discards(cluster: &mut Cluster) {
     cluster.namespace("t/n", 7, json!({}));

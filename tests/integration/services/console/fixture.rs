@@ -25,7 +25,7 @@ use trimtab_tests::eventually;
 /// When the snapshot was taken.
 pub(crate) const NOW_MS: i64 = 1_795_986_124_974;
 
-fn data(name: &str) -> PathBuf {
+pub(crate) fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar").join(name)
 }
 

@@ -5,3 +5,4 @@ mod approval;
 mod browser;
 mod fixture;
 mod responses;
+mod totals;

@@ -13,7 +13,9 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
     account.seed_stream("A", &[]);
     account.seed_stream("B", &[]);
     let cli = Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE));
-    let totals = cli.plan_until_due(2, &[])["totals"].take();
+    let plan = cli.plan_until_due(2, &[]);
+    assert_eq!(plan.get("storage"), None);
+    let totals = &plan["totals"];
     assert_eq!((&totals["verdicts"], &totals["subscribers"]), (&json!({ "purge": 2 }), &json!(null)));
 
     let commands: [&[&str]; 4] = [&["plan"], &["plan", "--explain"], &["run"], &["apply", &cli.path("plan.json")]];
@@ -21,7 +23,7 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
     for out in &outputs {
         assert_eq!(out.matches("This plan purges streams. Mirrors and sources").count(), 1, "{out}");
         assert!(out.contains("trimtab protect"), "{out}");
-        assert_lacks(out, &["topic", "ledger", "cursor", "subscriber", "namespace"]);
+        assert_lacks(out, &["topic", "ledger", "cursor", "subscriber", "namespace", "bookie"]);
     }
     assert!(
         outputs[0].starts_with("2 actions would free") && outputs[0].contains("2 streams: 2 purge\n"),
@@ -29,7 +31,7 @@ fn purge_counts_as_a_stream_and_warns_once_about_remote_copies() {
         outputs[0]
     );
     assert!(outputs[3].find("leaf nodes") < outputs[3].find("done"), "{}", outputs[3]);
-    assert_lacks(&text(&cli, &["run", "--apply"]).exits(0).out, &["topic", "ledger", "cursor", "leaf nodes"]);
+    assert_lacks(&text(&cli, &["run", "--apply"]).exits(0).out, &["topic", "ledger", "cursor", "leaf nodes", "bookie"]);
 }
 
 #[test]

@@ -1,1 +1,2 @@
 //! Tests of `trimtab disk`.
+mod totals;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::parser::ValueSource;
 use futures::StreamExt;
-use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, show_ledgers};
+use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, StorageTotals, show_ledgers};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::execute;
 use trimtab_runtime::clock::{Clock, timestamp};
@@ -167,6 +167,8 @@ async fn execute_plan(
             Ok(outcome) => totals.record(context.json(), &outcome)?,
             Err(e) => {
                 totals.failed += 1;
+                // The action may have run without being verified.
+                totals.storage.merge(&StorageTotals::unknown());
                 eprintln!("failed   {}: {e}", decision.subject);
             }
         }
@@ -184,6 +186,7 @@ struct Totals {
     failed: u64,
     ledgers: u64,
     bytes: i64,
+    storage: StorageTotals,
 }
 
 impl Totals {
@@ -196,12 +199,13 @@ impl Totals {
         }
         self.ledgers += outcome.freed.len() as u64;
         self.bytes += outcome.freed_bytes;
+        self.storage.merge(&outcome.storage());
         if json {
             println!("{}", serde_json::to_string(outcome)?);
             return Ok(());
         }
         let why: Vec<&str> =
-            outcome.reasons.iter().map(|reason| strip_code(outcome.status.name(), &reason.says)).collect();
+            outcome.explanations().map(|reason| strip_code(outcome.status.name(), &reason.says)).collect();
         let freed = match outcome.freed.as_slice() {
             [] if outcome.freed_bytes > 0 => format!(" freed {}", show_bytes(outcome.freed_bytes)),
             [] => String::new(),
@@ -223,6 +227,7 @@ impl Totals {
             let (done, pending, skipped, failed) = (self.done, self.pending, self.skipped, self.failed);
             let freed = table::describe_freed(self.ledgers, self.bytes, done + pending + failed > 0, self.system);
             println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {freed}");
+            table::print_freed_storage((self.system != System::JetStream).then_some(&self.storage));
         }
         match (self.done, self.pending + self.skipped + self.failed) {
             (_, 0) => Exit::Done,

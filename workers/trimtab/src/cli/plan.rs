@@ -4,7 +4,7 @@ use std::io::BufWriter;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use trimtab_events::{Accounting, PlanDocument, PlanItem, ScanRef};
+use trimtab_events::{Accounting, PlanDocument, PlanItem, ScanRef, StorageTotals};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_scanner::has_read_errors;
 use trimtab_scanner::plan::{Backlogs, PlanSummary, Spool};
@@ -82,7 +82,13 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     if context.json() {
         spool.write_document(&head, &mut BufWriter::new(std::io::stdout().lock())).context(failed)?;
     } else {
-        let findings = Findings { planned: &planned, groups: &groups, backlogs: &backlogs, accounting: &accounting };
+        let findings = Findings {
+            planned: &planned,
+            groups: &groups,
+            backlogs: &backlogs,
+            accounting: &accounting,
+            storage: head.notes.storage,
+        };
         print_plan(&findings, &mut spool, now_ms, &args, &config)?;
     }
     Ok(if has_read_errors(&planned.report, &accounting) || (args.detailed_exitcode && planned.report.unknown > 0) {
@@ -100,14 +106,16 @@ pub(super) struct Findings<'a> {
     pub(super) groups: &'a Groups,
     pub(super) backlogs: &'a Backlogs,
     pub(super) accounting: &'a Accounting,
+    pub(super) storage: Option<StorageTotals>,
 }
 
 impl Findings<'_> {
-    /// Prints the first line of the output.
+    /// Prints the first paragraph of the output.
     pub(super) fn print_result(&self, config: &FullConfig) {
         let has_findings = !self.groups.is_empty() || self.backlogs.subscribers.count + self.backlogs.streams.count > 0;
         let over_limit = self.exceeded_limit(config).is_some();
         println!("{}", table::headline(&self.planned.report, has_findings, over_limit, config.system));
+        table::print_planned_storage(self.storage.as_ref());
     }
 
     pub(super) fn print_groups(&self, system: System) {

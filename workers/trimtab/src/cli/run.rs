@@ -4,7 +4,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use trimtab_bus::Role;
 use trimtab_console::PlanDispatcher;
-use trimtab_events::{Accounting, ScanRef, Scope};
+use trimtab_events::{Accounting, ScanRef, Scope, StorageTotals};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_scanner::has_read_errors;
@@ -19,7 +19,7 @@ use super::progress::{PlanProgress, show_stored_during};
 use super::table::{self, Groups};
 use super::text::count;
 use super::{Context, Exit, Usage, runtime};
-use crate::config::{FullConfig, RunMode};
+use crate::config::{FullConfig, RunMode, System};
 
 pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit> {
     let config = args.config(&context.global)?;
@@ -63,10 +63,16 @@ async fn dry_run(context: &Context, config: &FullConfig, scope: &Scope) -> anyho
         planned.problems.iter().for_each(|problem| eprintln!("incomplete: {problem}"));
         let accounting = notes.accounting.unwrap_or_default();
         if context.json() {
-            println!("{}", with_notes(&planned.report, &notes.warnings, Some(&accounting))?);
+            let result = WithStorage { result: &planned.report, storage: notes.storage };
+            println!("{}", with_notes(&result, &notes.warnings, Some(&accounting))?);
         } else {
-            let findings =
-                Findings { planned: &planned, groups: &groups, backlogs: &backlogs, accounting: &accounting };
+            let findings = Findings {
+                planned: &planned,
+                groups: &groups,
+                backlogs: &backlogs,
+                accounting: &accounting,
+                storage: notes.storage,
+            };
             findings.print_result(config);
             findings.print_groups(config.system);
             findings.print_totals(config.system);
@@ -151,20 +157,28 @@ async fn run_once(context: &Context, process: &Process, scope: Scope) -> anyhow:
             let summary = process.scans.summary(process.config.target(), *scan).await?;
             let accounting = summary.as_ref().map(|summary| &summary.accounting);
             let skipped = process.scans.skipped(*scan).await?;
+            let missing = gate.proposed.acts.saturating_sub(tally.outcomes());
+            let mut storage = match process.config.system {
+                System::JetStream => None,
+                System::Pulsar | System::Bookkeeper | System::Hedwig => Some(process.scans.freed_storage(*scan).await?),
+            };
+            if let Some(storage) = storage.as_mut().filter(|_| missing > 0) {
+                storage.merge(&StorageTotals::unknown());
+            }
             if context.json() {
                 let warnings = process.scans.warnings(process.config.target(), *scan).await?;
                 let result =
                     serde_json::json!({ "scan": scan, "proposed": gate.proposed, "tally": tally, "skipped": skipped });
-                println!("{}", with_notes(&result, &warnings, accounting)?);
+                println!("{}", with_notes(&WithStorage { result: &result, storage }, &warnings, accounting)?);
             } else {
                 let evaluated_all = !gate.incomplete && accounting.is_some_and(|all| all.not_evaluated.is_empty());
                 println!("{}", table::tally(tally, &skipped, evaluated_all, process.config.system));
+                table::print_freed_storage(storage.as_ref());
                 accounting.into_iter().for_each(|all| table::print_accounting(all, process.config.system));
             }
             for problem in summary.iter().flat_map(|summary| &summary.problems) {
                 eprintln!("incomplete: {problem}");
             }
-            let missing = gate.proposed.acts.saturating_sub(tally.outcomes());
             if missing > 0 {
                 let proposed = count(gate.proposed.acts, "proposed action");
                 eprintln!("no outcome was recorded for {missing} of {proposed}; see the log for the cause");
@@ -177,6 +191,15 @@ async fn run_once(context: &Context, process: &Process, scope: Scope) -> anyhow:
         RunStatus::Stopped => Exit::Stopped,
         RunStatus::Partial => Exit::Partial,
     })
+}
+
+/// A JSON object with the additional field `storage`, for a target with bookies.
+#[derive(serde::Serialize)]
+struct WithStorage<'a, T> {
+    #[serde(flatten)]
+    result: &'a T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    storage: Option<StorageTotals>,
 }
 
 /// A JSON object with the additional fields `warnings` and `accounting`, where they exist.

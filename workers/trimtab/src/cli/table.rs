@@ -6,6 +6,7 @@ mod explain;
 mod groups;
 mod result;
 mod rules;
+mod storage;
 mod summary;
 mod terms;
 
@@ -16,6 +17,7 @@ pub(crate) use backlogs::print_backlogs;
 pub(crate) use explain::print_explanations;
 pub(crate) use groups::Groups;
 pub(crate) use result::{headline, proposed};
+pub(crate) use storage::{print_freed_storage, print_planned_storage};
 pub(crate) use summary::{survey, tally, totals};
 pub(crate) use terms::{REMOTE_COPIES, describe_freed, ledger_size, purges_stream};
 

@@ -13,6 +13,7 @@ use super::sort::{Place, place};
 use crate::Item;
 use crate::pulsar::assemble::{self, Namespace, Settings};
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
+use crate::pulsar::last_ledgers::LastLedgers;
 use crate::pulsar::names::{self, SegmentName, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::pulsar::scope::ScopeFilter;
@@ -25,6 +26,7 @@ type Emit<'e> = &'e mut dyn FnMut(Item) -> bool;
 pub(super) struct Assembler<'f> {
     settings: Arc<Settings>,
     filter: &'f ScopeFilter,
+    last_ledgers: LastLedgers,
     /// Which subtrees the file contains. A node that is missing from an omitted subtree is unknown, not absent.
     has_policies: bool,
     has_ledgers: bool,
@@ -62,10 +64,11 @@ struct PendingTopic {
 }
 
 impl<'f> Assembler<'f> {
-    pub(super) fn new(settings: Arc<Settings>, filter: &'f ScopeFilter) -> Assembler<'f> {
+    pub(super) fn new(settings: Arc<Settings>, filter: &'f ScopeFilter, last_ledgers: LastLedgers) -> Assembler<'f> {
         Assembler {
             settings,
             filter,
+            last_ledgers,
             has_policies: false,
             has_ledgers: false,
             has_partitioned: false,
@@ -139,6 +142,7 @@ impl<'f> Assembler<'f> {
             Place::Ledger(id) => {
                 // A ledger precedes its topic, so the previous topic is complete.
                 self.finish_topic(emit);
+                self.last_ledgers.record(id, node.value);
                 self.ledgers.insert(id, assemble::last_ledger(node.value, node.stat));
             }
             Place::Topic(shard, path) => {

@@ -13,11 +13,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
-use trimtab_events::{Candidate, LedgerCandidate, Scope, split_subscriber};
+use trimtab_events::{Candidate, LedgerCandidate, Replication, Scope, split_subscriber};
 
 use self::assembler::Assembler;
 pub use self::write::write;
 use super::assemble::Settings;
+use super::last_ledgers::LastLedgers;
 use super::names::TopicName;
 use super::scope::ScopeFilter;
 use crate::snapshot::{Header, Lines, Node, header, items};
@@ -35,6 +36,7 @@ pub struct Snapshot {
     settings: Arc<Settings>,
     header: Header,
     lines: Arc<AtomicU64>,
+    last_ledgers: LastLedgers,
 }
 
 impl Snapshot {
@@ -49,6 +51,7 @@ impl Snapshot {
             settings: Arc::new(settings),
             header,
             lines: Arc::default(),
+            last_ledgers: LastLedgers::default(),
             matches: FilterMatches::default(),
         })
     }
@@ -63,7 +66,7 @@ impl Snapshot {
     /// # Errors
     /// If the file is damaged. The error names the line, and the items already passed on must be discarded.
     fn read(&self, filter: &ScopeFilter, sink: &mut dyn FnMut(Vec<Item>) -> bool) -> Result<()> {
-        let mut assembler = Assembler::new(self.settings.clone(), filter);
+        let mut assembler = Assembler::new(self.settings.clone(), filter, self.last_ledgers.clone());
         let mut batch = Vec::with_capacity(BATCH);
         let mut wanted = true;
         let mut emit = |item: Item| {
@@ -98,6 +101,10 @@ impl Snapshot {
 }
 
 impl Inventory for Snapshot {
+    fn replication(&self, candidate: &Candidate) -> Option<Replication> {
+        self.last_ledgers.replication(candidate)
+    }
+
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
         self.matches.of(scope)
     }
@@ -122,6 +129,7 @@ impl Inventory for Snapshot {
             settings: self.settings.clone(),
             header: self.header.clone(),
             lines: self.lines.clone(),
+            last_ledgers: self.last_ledgers.clone(),
         };
         let items = items(move |sink| this.read(&filter, sink));
         super::inventory::with_subscribers(items, whole, reads)

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use trimtab_events::names::Alias;
-use trimtab_events::{Candidate, Scope};
+use trimtab_events::{Candidate, Replication, Scope};
 use trimtab_target_api::{Changes, Finding, Inventory, Item, ReadsOf, Result, Shard};
 
 use super::Sample;
@@ -80,6 +80,14 @@ impl Inventory for TrackedInventory {
 
     fn aliases(&self) -> Vec<Alias> {
         self.inner.aliases()
+    }
+
+    fn has_bookies(&self) -> bool {
+        self.inner.has_bookies()
+    }
+
+    fn replication(&self, candidate: &Candidate) -> Option<Replication> {
+        self.inner.replication(candidate)
     }
 
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {

@@ -1,0 +1,27 @@
+//! Shows what actions free logically, on the bookies and in tiered storage.
+
+use maud::{Markup, html};
+use trimtab_events::StorageTotals;
+use trimtab_runtime::values::show_bytes;
+
+/// Empty if nothing is freed, and for a target without bookies.
+pub(super) fn storage_figures(totals: Option<StorageTotals>) -> Markup {
+    let Some(totals) = totals.filter(|totals| !totals.is_zero()) else { return html! {} };
+    html! {
+        dl class="facts" {
+            @for (name, figure) in totals.figures(&show_bytes) {
+                @let (initial, rest) = name.split_at(1);
+                dt { (initial.to_uppercase()) (rest) } dd { (figure) }
+            }
+        }
+        p class="quiet small" {
+            @for note in totals.notes() {
+                // Backticks enclose a command.
+                @for (index, part) in note.split('`').enumerate() {
+                    @if index % 2 == 1 { code { (part) } } @else { (part) }
+                }
+                " "
+            }
+        }
+    }
+}
