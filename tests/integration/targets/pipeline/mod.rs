@@ -4,6 +4,7 @@
 mod console;
 mod kills;
 mod live;
+mod offload;
 mod protections;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,8 +116,11 @@ fn single_process_frees_exactly_the_due_ledgers() {
     let one = lists(&mut client);
     assert!(!lost(&before, &one, approved).is_empty());
 
+    offload::free_only_bookie_copies(&cluster.rig, &mut client, &args[2..]);
+
     let ran = run(state, &[&args[..], &["--max-share", "1"]].concat()).exits(0);
-    assert!(ran.out.contains("; deleted "), "{ran:?}");
+    assert!(ran.out.contains("; deleted ") && ran.out.contains("Storage freed: logical"), "{ran:?}");
+    assert!(!ran.out.contains("tiered storage none"), "{ran:?}");
     let after = lists(&mut client);
     let gone = assert_expected_losses(&before, &after);
     for id in &gone {
