@@ -4,3 +4,4 @@ mod bookies;
 mod fixture;
 mod forecast;
 mod report;
+mod totals;
