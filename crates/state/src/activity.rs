@@ -7,6 +7,7 @@ mod marks;
 mod notes;
 mod pages;
 mod protections;
+mod undo;
 
 use std::sync::Arc;
 

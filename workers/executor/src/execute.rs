@@ -102,6 +102,11 @@ impl Executor {
             self.record_intent(&revalidated, &before, &seen, &confirmation).await?;
             return self.mark_subscriber(&revalidated, &seen, before, out).await;
         }
+        if let Some(orphan) = &revalidated.orphan {
+            // `disk compact` may run on another host, which cannot read this audit log.
+            let deadline_ms = self.now_ms().saturating_add(orphan.collected_within_s.saturating_mul(1000));
+            parts.activity.set_undo_deadline(deadline_ms).await?;
+        }
         let records = parts.activity.record_action(&revalidated, &seen).await?;
         let bytes = u64::try_from(revalidated.bytes).unwrap_or(0);
         if !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {

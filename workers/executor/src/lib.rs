@@ -12,11 +12,12 @@
 //! 8. `outcome.rs` records the outcome and publishes it to the audit worker.
 //!
 //! `resume.rs` verifies interrupted actions, and `retry.rs` lets a plan be applied again. `executor.rs` holds the
-//! state that all steps share.
+//! state that all steps share. [`compaction`] takes the same steps for requests to bookies.
 
 pub mod apply;
 mod audit_log;
 mod call;
+pub mod compaction;
 mod compat;
 mod conclusion;
 mod execute;

@@ -1,0 +1,159 @@
+//! Records the intent, sends one request and records the outcome. No request is sent twice.
+
+use serde_json::json;
+use tracing::{Instrument, Span, info, info_span};
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
+use trimtab_target_api::bookie::Pass;
+use uuid::Uuid;
+
+use super::guards;
+use super::memory::FaultKind;
+use super::observe::Observation;
+use super::records::Call;
+use super::report::{Step, StepReport, StepStatus};
+use super::run::{Run, Writer};
+use crate::conclusion::reason;
+
+/// The longest time from reading a bookie's state to sending the request. It is shorter than the lock's lease.
+const MAX_OBSERVATION_AGE_MS: i64 = 20_000;
+
+fn span_of(call: &Call) -> Span {
+    info_span!(
+        "act",
+        otel.name = format!("act {}", call.verdict()),
+        otel.kind = "client",
+        trimtab.subject = call.subject(),
+        trimtab.verdict = call.verdict(),
+        trimtab.decision = %call.id,
+    )
+}
+
+impl Run<'_> {
+    /// Executes a step that the guards have accepted.
+    pub(super) async fn call(
+        &self,
+        writer: &Writer,
+        seen: &Observation,
+        planned: StepReport,
+    ) -> Result<StepReport, Failure> {
+        let at_ms = self.now_ms();
+        let timeout_ms = i64::try_from(self.parts.options.timeout.as_millis()).unwrap_or(i64::MAX);
+        let call = Call {
+            id: Uuid::now_v7(),
+            run: self.id,
+            instance_id: self.instance_id.clone(),
+            bookie: seen.bookie.id.clone(),
+            step: planned.step,
+            may_compact: guards::may_compact(planned.step, seen),
+            at_ms,
+            deadline_ms: at_ms.saturating_add(timeout_ms),
+            started_ms: seen.started_ms,
+            log_size_limit: seen.settings.log_size_limit,
+            free_bytes: seen.status.free_bytes,
+            expected: planned.expected.clone(),
+            listed: Some(seen.listed.clone()),
+        };
+        if !(writer.lock.hold().await? && self.memory.claim(&call).await?) {
+            return Ok(planned.with_reason(StepStatus::Refused, guards::locked()));
+        }
+        self.call_claimed(writer, seen, &call, planned.warnings).instrument(span_of(&call)).await
+    }
+
+    async fn call_claimed(
+        &self,
+        writer: &Writer,
+        seen: &Observation,
+        call: &Call,
+        warnings: Vec<String>,
+    ) -> Result<StepReport, Failure> {
+        let activity = &self.parts.activity;
+        let earlier_end_ms = match self.record_intent(writer, seen, call).await {
+            Ok(earlier_end_ms) => earlier_end_ms,
+            Err(e) => return self.memory.release(call).await.and(Err(e)),
+        };
+        let mut report = self.send(writer, seen, call).await?;
+        report.warnings.extend(warnings);
+        self.record_outcome(call, &report, call.at_ms).await?;
+        match (call.step, report.status) {
+            (Step::Resume, _) | (_, StepStatus::Pending) => {}
+            (_, StepStatus::Refused) => activity.set_collected_until(earlier_end_ms).await?,
+            _ => activity.set_collected_until(earlier_end_ms.max(Some(self.now_ms()))).await?,
+        }
+        Ok(report)
+    }
+
+    /// Also makes `undo` refuse for as long as the pass may run. Returns the time up to which it refused before.
+    async fn record_intent(&self, writer: &Writer, seen: &Observation, call: &Call) -> Result<Option<i64>, Failure> {
+        let (activity, options) = (&self.parts.activity, &self.parts.options);
+        let earlier_end_ms = activity.collected_until().await?;
+        if call.step != Step::Resume {
+            activity.set_collected_until(earlier_end_ms.max(Some(call.deadline_ms))).await?;
+        }
+        let evidence = json!({
+            "address": seen.bookie.http_address, "status": seen.status,
+            "directories": seen.local.as_ref().map(|local| &local.directories), "give_up_undo": options.give_up_undo,
+        });
+        if let Err(e) = writer.journal.write(call.intent(self.parts.cluster.as_deref(), evidence)).await {
+            return activity.set_collected_until(earlier_end_ms).await.and(Err(e.into()));
+        }
+        Ok(earlier_end_ms)
+    }
+
+    async fn send(&self, writer: &Writer, seen: &Observation, call: &Call) -> Result<StepReport, Failure> {
+        let (bookie, http, report) = (&call.bookie, seen.http.as_ref(), call.report(StepStatus::Done));
+        let age_ms = self.now_ms().saturating_sub(seen.at_ms);
+        if age_ms > MAX_OBSERVATION_AGE_MS {
+            let says = format!("the checks of bookie {bookie} are {} s old; try again", age_ms / 1000);
+            return Ok(report.with_reason(StepStatus::Refused, reason("stale", says)));
+        }
+        info!(bookie, request = call.step.request(), "sending the request");
+        let sent = match call.step {
+            Step::Gc => http.start_pass(Pass::GcOnly, &writer.permit).await,
+            Step::Resume => http.resume_compaction(&writer.permit).await,
+            Step::Compact => http.start_pass(Pass::Compaction, &writer.permit).await,
+        };
+        match (call.step, sent) {
+            (Step::Resume, Ok(())) => Ok(report),
+            (_, Ok(())) => self.wait_and_verify(call, http, self.parts.options.timeout).await,
+            (Step::Gc | Step::Compact, Err(e)) if e.class() == Class::Transient => {
+                let says = format!("{e}; the pass may have started, and the next `trimtab disk compact` verifies it");
+                Ok(report.with_reason(StepStatus::Pending, reason("call", says)))
+            }
+            (_, Err(e)) => Ok(report.with_reason(StepStatus::Failed, reason("call", e.to_string()))),
+        }
+    }
+
+    /// Verifies a request that is pending or has no outcome. A dry run does not record the result.
+    pub(super) async fn finish_earlier(&self, call: &Call) -> Result<StepReport, Failure> {
+        let finish = async {
+            let started_ms = self.now_ms();
+            let report = StepReport { earlier: true, ..self.verify_earlier(call).await? };
+            if report.status != StepStatus::Pending {
+                self.record_outcome(call, &report, started_ms).await?;
+            }
+            Ok(report)
+        };
+        finish.instrument(span_of(call)).await
+    }
+
+    /// After an error the request stays unfinished, so a failure cannot be forgotten.
+    async fn record_outcome(&self, call: &Call, report: &StepReport, started_ms: i64) -> Result<(), Failure> {
+        let Some(writer) = &self.writer else { return Ok(()) };
+        if report.status == StepStatus::Failed && call.step != Step::Resume {
+            // A process that started during the pass counts too, because it may have repeated the failure by itself.
+            let process = self.read_start_time(&call.bookie).await.max(call.started_ms);
+            self.record_fault(call.id, &call.bookie, FaultKind::FailedPass, process).await?;
+        }
+        writer.journal.write(call.outcome(report, &self.parts.instance, started_ms, self.now_ms())).await?;
+        if report.status != StepStatus::Pending {
+            self.memory.release(call).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_start_time(&self, id: &str) -> Option<i64> {
+        let bookie = self.parts.bookies.list().await.ok()?.into_iter().find(|bookie| bookie.id == id)?;
+        self.parts.bookies.http(&bookie).ok()?.started_ms().await.ok()?
+    }
+}

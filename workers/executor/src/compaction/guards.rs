@@ -1,0 +1,252 @@
+//! Decides from an observation whether a request may be sent, and what it must remove.
+
+use std::path::{Path, PathBuf};
+
+use trimtab_events::{ForecastStage, Reason};
+use trimtab_runtime::clock::timestamp;
+use trimtab_target_api::bookie::Registration;
+
+use super::CompactionOptions;
+use super::headroom::{FileSystem, usage_of};
+use super::memory::FaultKind;
+use super::observe::{LocalState, Observation};
+use super::report::{Expected, Step, StepReport, StepStatus};
+use crate::conclusion::reason;
+
+pub(super) fn locked() -> Reason {
+    let says = "another `trimtab disk compact` is working on this cluster; wait until it ends, or for 30 s if it crashed";
+    reason("locked", says)
+}
+
+/// Returns the step as `Planned`, `Unneeded` or `Refused`, with all reasons. `resumed` is true if this invocation has
+/// lifted the bookie's suspension.
+pub(super) fn check(step: Step, seen: &Observation, options: &CompactionOptions, resumed: bool) -> StepReport {
+    let mut report = StepReport::new(&seen.bookie.id, step, StepStatus::Planned);
+    report.free_bytes_before = seen.status.free_bytes;
+    report.expected = seen.local.as_ref().and_then(|local| expected_of(step, seen, local, resumed));
+    check_one_at_a_time(seen, &mut report);
+    check_undo(seen, options, &mut report);
+    check_restart(seen, FaultKind::FailedPass, &mut report);
+    if may_compact(step, seen) {
+        check_compaction(seen, &mut report);
+    }
+    if let (Step::Gc, Some(why)) = (step, why_gc_may_compact(seen)) {
+        report.warnings.push(format!("garbage collection needs the checks of a compaction, because {why}"));
+    }
+    if step == Step::Compact {
+        check_suspension(seen, resumed, &mut report);
+    }
+    let is_unneeded = match step {
+        Step::Resume => !may_be_suspended(seen),
+        Step::Gc | Step::Compact => report.expected.as_ref().is_some_and(|expected| expected.logs.is_empty()),
+    };
+    if !report.reasons.is_empty() {
+        report.status = StepStatus::Refused;
+    } else if is_unneeded {
+        report.status = StepStatus::Unneeded;
+    }
+    report
+}
+
+/// Lifting a suspension counts, because the bookie's timer can then start a compaction.
+pub(super) fn may_compact(step: Step, seen: &Observation) -> bool {
+    step != Step::Gc || why_gc_may_compact(seen).is_some()
+}
+
+/// A request for garbage collection alone otherwise skips compaction, even one that is due.
+fn why_gc_may_compact(seen: &Observation) -> Option<&'static str> {
+    if seen.status.major_suspended.is_none() {
+        // The endpoint for suspensions exists since 4.16. Before 4.15, the request's body is ignored.
+        Some("the bookie may be older than BookKeeper 4.15")
+    } else if seen.settings.compacts_when_full {
+        // The request sets a flag that also forces the bookie's own passes, and no suspension would stop those.
+        Some("the bookie has isForceGCAllowWhenNoSpace=true")
+    } else if seen.settings.compacts_index {
+        Some("the bookie has entryLocationCompactionInterval set")
+    } else {
+        None
+    }
+}
+
+fn check_one_at_a_time(seen: &Observation, report: &mut StepReport) {
+    if seen.is_compacting {
+        let says = format!("bookie {} is already collecting or compacting; try again later", seen.bookie.id);
+        report.reasons.push(reason("busy", says));
+    }
+    for (other, answer) in &seen.others {
+        match answer {
+            Ok(false) => {}
+            Ok(true) => {
+                report.reasons.push(reason("busy", format!("bookie {other} is in a forced pass; try again later")));
+            }
+            Err(e) => report.warnings.push(format!("cannot tell whether bookie {other} is in a forced pass: {e}")),
+        }
+    }
+}
+
+fn check_undo(seen: &Observation, options: &CompactionOptions, report: &mut StepReport) {
+    let (problem, next) = match &seen.undo_deadline_ms {
+        Ok(Some(deadline_ms)) if *deadline_ms > seen.at_ms => {
+            let until = timestamp(*deadline_ms).strftime("%Y-%m-%d %H:%M:%SZ");
+            (format!("an orphan deletion can be undone until {until}"), "wait")
+        }
+        Ok(_) => return,
+        Err(e) => (format!("cannot tell whether an orphan deletion can be undone: {e}"), "fix that"),
+    };
+    if options.give_up_undo {
+        report.warnings.push(format!("{problem}; a pass ends that"));
+    } else {
+        let says = format!("{problem}, and a pass would drop its data; {next}, or use --give-up-undo");
+        report.reasons.push(reason("undo", says));
+    }
+}
+
+fn check_restart(seen: &Observation, kind: FaultKind, report: &mut StepReport) {
+    let Some(fault) = seen.faults.iter().filter(|fault| fault.kind == kind).max_by_key(|fault| fault.at_ms) else {
+        return;
+    };
+    let mut says = fault.describe();
+    if seen.started_ms.is_none() {
+        says += "; a restart is recognised by process_start_time_seconds in the bookie's /metrics, which is missing, so \
+                 also enable its Prometheus stats provider";
+    } else if fault.started_ms.is_none() {
+        says += "; the bookie's start time was unknown then, so the restart must be caps.max_clock_skew later";
+    }
+    report.reasons.push(reason(kind.name(), says));
+}
+
+fn check_compaction(seen: &Observation, report: &mut StepReport) {
+    report.reasons.extend(check_headroom(seen));
+    check_restart(seen, FaultKind::FullDisk, report);
+    let reasons = &mut report.reasons;
+    match &seen.under_replicated {
+        Ok(false) => {}
+        Ok(true) => {
+            let says = "some ledgers are under-replicated, so this bookie may have their only copy; wait for \
+                        autorecovery (`bookkeeper shell listunderreplicated`)";
+            reasons.push(reason("under-replicated", says));
+        }
+        Err(e) => reasons.push(reason("unknown", format!("cannot tell whether ledgers are under-replicated: {e}"))),
+    }
+    match &seen.damaged {
+        Ok(paths) if paths.is_empty() => {}
+        Ok(paths) => {
+            let says = format!(
+                "compaction could lose the entries of damaged entry logs ({}); replicate the bookie's ledgers to \
+                 other bookies, or measure again if the cause is fixed",
+                paths.join(", ")
+            );
+            reasons.push(reason("damaged", says));
+        }
+        Err(e) => reasons.push(reason("unknown", format!("cannot tell whether an entry log is damaged: {e}"))),
+    }
+    if let Some(LocalState { report, .. }) = &seen.local
+        && (report.forecast.is_none() || (!report.complete && report.damaged.is_empty()))
+    {
+        let says = format!("the report on bookie {} is incomplete; `trimtab disk` shows why", seen.bookie.id);
+        reasons.push(reason("unknown", says));
+    }
+}
+
+fn check_headroom(seen: &Observation) -> Vec<Reason> {
+    let unknown = |why: String| vec![reason("headroom", format!("the free space is unknown: {why}"))];
+    let id = &seen.bookie.id;
+    let count = seen.bookie.ledger_directories.as_ref().map_or(0, Vec::len);
+    // Also with files: the bookie's own figure is right even if the directories are a copy.
+    let total = FileSystem::of_status(&seen.status, count);
+    let systems = match (&seen.local, &total) {
+        (Some(local), _) => match FileSystem::of_directories(&local.directories) {
+            Ok(systems) => systems,
+            Err(path) => return unknown(format!("the file system of {path} does not report it")),
+        },
+        (None, Some(_)) if count == 1 => Vec::new(),
+        (None, Some(_)) => {
+            return unknown(format!(
+                "bookie {id} reports only the total, and is not known to have a single ledger directory; run this \
+                 command on its host with --ledger-dir"
+            ));
+        }
+        (None, None) => {
+            return unknown(format!("bookie {id} does not report it; run this command on its host with --ledger-dir"));
+        }
+    };
+    // Logs that were written under a higher logSizeLimit keep their size.
+    let largest = seen.local.iter().flat_map(|local| local.logs.values()).max();
+    let log_size = seen.settings.log_size_limit.max(largest.copied().unwrap_or(0));
+    let is_read_only = seen.bookie.registration == Registration::ReadOnly && seen.status.read_only == Some(true);
+    let check = |system: &FileSystem| system.check(log_size, (!is_read_only).then_some(seen.settings.usage_limit));
+    let refusals: Vec<Reason> = systems.iter().filter_map(check).collect();
+    if refusals.is_empty() { total.iter().filter_map(check).collect() } else { refusals }
+}
+
+/// A bookie reports a suspension only if all its directories have it.
+fn may_be_suspended(seen: &Observation) -> bool {
+    let has_several = seen.bookie.ledger_directories.as_ref().is_none_or(|directories| directories.len() > 1);
+    [seen.status.major_suspended, seen.status.minor_suspended]
+        .into_iter()
+        .flatten()
+        .any(|is_suspended| is_suspended || has_several)
+}
+
+fn check_suspension(seen: &Observation, resumed: bool, report: &mut StepReport) {
+    let id = &seen.bookie.id;
+    let next = if resumed {
+        "the bookie suspended it again, so add space"
+    } else {
+        "use --resume-compaction unless an operator suspended it on purpose"
+    };
+    match (seen.status.major_suspended, seen.status.minor_suspended) {
+        (Some(true), Some(true)) => {
+            report.reasons.push(reason("suspended", format!("compaction is suspended on bookie {id}; {next}")));
+        }
+        (Some(true), _) => {
+            report.warnings.push(format!("major compaction is suspended, so only minor compaction runs; {next}"));
+        }
+        _ => {
+            let directories = seen.local.iter().flat_map(|local| &local.directories);
+            for directory in directories.filter(|one| !resumed && usage_of(one) > Some(seen.settings.usage_warning)) {
+                let path = &directory.path;
+                report.warnings.push(format!("{path} is nearly full, so major compaction skips it; {next}"));
+            }
+        }
+    }
+    if seen.settings.has_time_limit {
+        let warning = "the bookie limits the duration of a compaction; a pass that leaves forecast logs counts as failed";
+        report.warnings.push(warning.to_owned());
+    }
+}
+
+/// The forecast logs that still exist, and that no suspension keeps the request from removing.
+fn expected_of(step: Step, seen: &Observation, local: &LocalState, resumed: bool) -> Option<Expected> {
+    let forecast = local.report.forecast.as_ref()?;
+    // The bookie suspends major compaction in a nearly full directory, and does not report that for a single one.
+    let is_nearly_full = |log: &Path| {
+        let directory = local.directories.iter().filter(|one| log.starts_with(&one.path)).max_by_key(|one| one.path.len());
+        !seen.settings.compacts_when_full && directory.and_then(usage_of) > Some(seen.settings.usage_warning)
+    };
+    let major_runs = |log: &Path| {
+        forecast.settings.major_threshold > 0.0
+            && seen.status.major_suspended != Some(true)
+            && (resumed || !is_nearly_full(log))
+    };
+    let mut expected = Expected::default();
+    match step {
+        Step::Gc => add_stage(&mut expected, &forecast.gc, local, |_| true),
+        Step::Resume => return None,
+        Step::Compact => {
+            let minor_runs = seen.status.minor_suspended != Some(true);
+            add_stage(&mut expected, &forecast.minor, local, |log| minor_runs || major_runs(log));
+            add_stage(&mut expected, &forecast.major, local, major_runs);
+        }
+    }
+    Some(expected)
+}
+
+fn add_stage(expected: &mut Expected, stage: &ForecastStage, local: &LocalState, applies: impl Fn(&Path) -> bool) {
+    let logs = stage.logs.iter().map(PathBuf::from).filter(|log| local.logs.contains_key(log) && applies(log));
+    let logs: Vec<PathBuf> = logs.collect();
+    // The forecast has no figure per log, so a part of a stage is prorated.
+    let freed = u128::from(stage.freed_bytes) * logs.len() as u128 / stage.logs.len().max(1) as u128;
+    expected.freed_bytes += u64::try_from(freed).unwrap_or(stage.freed_bytes);
+    expected.logs.extend(logs);
+}

@@ -1,0 +1,51 @@
+//! The bookie settings that the guards depend on.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+/// An absent setting has BookKeeper's default.
+#[derive(Debug, Clone)]
+pub(super) struct Settings {
+    pub(super) log_size_limit: u64,
+    /// The share of a disk above which the bookie stops writing to it, but at most 0.95.
+    pub(super) usage_limit: f64,
+    /// The share of a disk above which the bookie suspends major compaction.
+    pub(super) usage_warning: f64,
+    /// `isForceGCAllowWhenNoSpace`: the bookie never suspends compaction, and forces it on a full disk.
+    pub(super) compacts_when_full: bool,
+    /// Any pass rewrites the index if that is due.
+    pub(super) compacts_index: bool,
+    /// Compaction can end before it has processed all entry logs.
+    pub(super) has_time_limit: bool,
+}
+
+impl Settings {
+    pub(super) fn parse(values: &BTreeMap<String, String>) -> Result<Settings, String> {
+        let share = |key: &str, default: f64| match number(values, key, default)? {
+            share if share > 0.0 && share <= 1.0 => Ok(share),
+            share => Err(format!("{key} is {share}, which is not between 0 and 1")),
+        };
+        let is_positive = |key: &str| number(values, key, -1_i64).map(|value| value > 0);
+        // BookKeeper has several spellings for true, so any other text counts as true.
+        let is_off = |value: &String| value.trim().eq_ignore_ascii_case("false");
+        let log_size_limit = number(values, "logSizeLimit", 1 << 30)?;
+        if log_size_limit == 0 {
+            return Err("logSizeLimit is 0".to_owned());
+        }
+        Ok(Settings {
+            log_size_limit,
+            usage_limit: share("diskUsageThreshold", 0.95)?.min(0.95),
+            usage_warning: share("diskUsageWarnThreshold", 0.90)?,
+            compacts_when_full: !values.get("isForceGCAllowWhenNoSpace").is_none_or(is_off),
+            compacts_index: is_positive("entryLocationCompactionInterval")?,
+            has_time_limit: is_positive("majorCompactionMaxTimeMillis")?
+                || is_positive("minorCompactionMaxTimeMillis")?,
+        })
+    }
+}
+
+fn number<T: FromStr>(values: &BTreeMap<String, String>, key: &str, default: T) -> Result<T, String> {
+    values.get(key).map_or(Ok(default), |text| {
+        text.trim().parse().map_err(|_| format!("{key} is {text:?}, which is not a valid number"))
+    })
+}

@@ -1,0 +1,314 @@
+//! Bookies in memory that behave like BookKeeper 4.17.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use futures::future::{BoxFuture, FutureExt, LocalBoxFuture, ready};
+use trimtab_events::{BookieStatus, DamagedLog, DiskForecast, DiskReport, ForecastStage, LedgerDirectory};
+use trimtab_runtime::journal::{self, RecordKind};
+use trimtab_target_api::bookie::{Bookie, BookieHttp, Bookies, Pass, Registration};
+use trimtab_target_api::{Class, Permit, Result, TargetError};
+
+use crate::compaction::observe::file_name;
+use crate::compaction::{LedgerFiles, PublishedReports};
+
+pub(super) const LOG_SIZE: u64 = 1_000;
+pub(super) const CAPACITY: u64 = 1_000_000;
+pub(super) const NOW_MS: i64 = 1_800_000_000_000;
+
+/// The stage that removes an entry log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Gc,
+    Minor,
+    Major,
+    Never,
+}
+
+pub(super) struct FakeBookie {
+    pub(super) entry: Bookie,
+    pub(super) settings: BTreeMap<String, String>,
+    pub(super) status: BookieStatus,
+    pub(super) directories: Vec<LedgerDirectory>,
+    pub(super) logs: BTreeMap<PathBuf, (u64, Stage)>,
+    pub(super) damaged: Vec<String>,
+    pub(super) started_ms: Option<i64>,
+    pub(super) is_running: bool,
+    pub(super) is_compacting: bool,
+    pub(super) is_forced: bool,
+    /// A compaction removes nothing, as after an I/O error.
+    pub(super) fails_to_compact: bool,
+    /// A compaction runs until [`FakeBookie::finish_pass`].
+    pub(super) is_slow: bool,
+    /// Replaces the names that the HTTP API lists.
+    pub(super) listed: Option<Vec<String>>,
+}
+
+impl FakeBookie {
+    fn new(id: &str) -> FakeBookie {
+        let stages = [Stage::Gc, Stage::Minor, Stage::Major, Stage::Never].into_iter().enumerate();
+        let mut bookie = FakeBookie {
+            entry: Bookie {
+                id: id.to_owned(),
+                registration: Registration::Writable,
+                http_address: Some(format!("{id}:8000")),
+                ledger_directories: Some(Vec::new()),
+                ..Bookie::default()
+            },
+            settings: BTreeMap::from([("logSizeLimit".to_owned(), LOG_SIZE.to_string())]),
+            status: BookieStatus { read_only: Some(false), ..BookieStatus::default() },
+            directories: Vec::new(),
+            logs: stages.map(|(id, stage)| (format!("/d0/current/{id}.log").into(), (LOG_SIZE, stage))).collect(),
+            damaged: Vec::new(),
+            started_ms: Some(NOW_MS - 1_000_000),
+            is_running: true,
+            is_compacting: false,
+            is_forced: false,
+            fails_to_compact: false,
+            is_slow: false,
+            listed: None,
+        };
+        bookie.add_directory(0, CAPACITY / 2);
+        bookie.suspend(false, false);
+        bookie
+    }
+
+    pub(super) fn add_directory(&mut self, device: u64, free: u64) {
+        let path = format!("/d{}", self.directories.len());
+        self.entry.ledger_directories.as_mut().unwrap().push(path.clone());
+        let capacity_bytes = Some(CAPACITY);
+        self.directories.push(LedgerDirectory { path, device, capacity_bytes, ..LedgerDirectory::default() });
+        self.set_free(device, free);
+    }
+
+    pub(super) fn set_free(&mut self, device: u64, free: u64) {
+        self.directories.iter_mut().filter(|one| one.device == device).for_each(|one| one.free_bytes = Some(free));
+        let devices: BTreeMap<_, _> = self.directories.iter().map(|one| (one.device, one.free_bytes)).collect();
+        self.status.capacity_bytes = Some(CAPACITY * devices.len() as u64);
+        self.status.free_bytes = devices.into_values().sum();
+    }
+
+    pub(super) fn set(&mut self, key: &str, value: &str) {
+        self.settings.insert(key.to_owned(), value.to_owned());
+    }
+
+    pub(super) fn suspend(&mut self, major: bool, minor: bool) {
+        (self.status.major_suspended, self.status.minor_suspended) = (Some(major), Some(minor));
+    }
+
+    pub(super) fn make_read_only(&mut self) {
+        (self.entry.registration, self.status.read_only) = (Registration::ReadOnly, Some(true));
+    }
+
+    pub(super) fn make_old(&mut self) {
+        (self.status.major_suspended, self.status.minor_suspended) = (None, None);
+    }
+
+    pub(super) fn restart(&mut self, now_ms: i64) {
+        (self.started_ms, self.is_compacting, self.is_forced) = (Some(now_ms), false, false);
+        self.entry.registration = Registration::Writable;
+    }
+
+    pub(super) fn finish_pass(&mut self) {
+        (self.is_compacting, self.is_forced) = (false, false);
+        let (major, minor) = (self.status.major_suspended != Some(true), self.status.minor_suspended != Some(true));
+        if !self.fails_to_compact {
+            self.logs.retain(|_, (_, stage)| match stage {
+                Stage::Gc => false,
+                Stage::Minor => !(major || minor),
+                Stage::Major => !major,
+                Stage::Never => true,
+            });
+        }
+    }
+}
+
+type Hook = fn(&mut Cluster);
+
+pub(super) struct Cluster {
+    pub(super) bookies: Vec<FakeBookie>,
+    pub(super) under_replicated: bool,
+    pub(super) published: Option<DiskReport>,
+    pub(super) now_ms: i64,
+    /// The operations that fail, such as `b1 status`.
+    pub(super) broken: BTreeMap<&'static str, Class>,
+    /// Runs once when the operation is called.
+    pub(super) hooks: BTreeMap<&'static str, Hook>,
+    /// Every request that changes a bookie, such as `b1 gc`.
+    pub(super) requests: Vec<String>,
+    audit_log: PathBuf,
+}
+
+impl Cluster {
+    pub(super) fn b1(&mut self) -> &mut FakeBookie {
+        &mut self.bookies[0]
+    }
+
+    pub(super) fn b2(&mut self) -> &mut FakeBookie {
+        &mut self.bookies[1]
+    }
+
+    pub(super) fn fail(&mut self, operation: &'static str) {
+        self.broken.insert(operation, Class::Transient);
+    }
+
+    fn begin(&mut self, operation: &str) -> Result<()> {
+        if let Some(hook) = self.hooks.remove(operation) {
+            hook(self);
+        }
+        self.broken.get(operation).map_or(Ok(()), |class| Err(TargetError::new(*class, operation, "injected failure")))
+    }
+}
+
+/// A handle on the cluster, and on one of its bookies.
+#[derive(Clone)]
+pub(super) struct Fake(Arc<Mutex<Cluster>>, usize);
+
+impl Fake {
+    pub(super) fn new(audit_log: PathBuf) -> Fake {
+        let cluster = Cluster {
+            bookies: vec![FakeBookie::new("b1"), FakeBookie::new("b2")],
+            under_replicated: false,
+            published: None,
+            now_ms: NOW_MS,
+            broken: BTreeMap::new(),
+            hooks: BTreeMap::new(),
+            requests: Vec::new(),
+            audit_log,
+        };
+        Fake(Arc::new(Mutex::new(cluster)), 0)
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Cluster> {
+        self.0.lock().unwrap()
+    }
+
+    fn on_cluster<T>(&self, operation: &str, read: impl FnOnce(&Cluster) -> T) -> Result<T> {
+        let mut cluster = self.lock();
+        cluster.begin(operation).map(|()| read(&cluster))
+    }
+
+    fn on_bookie<T>(&self, operation: &str, work: impl FnOnce(&mut FakeBookie) -> T) -> Result<T> {
+        let mut cluster = self.lock();
+        cluster.begin(&format!("b{} {operation}", self.1 + 1)).map(|()| work(&mut cluster.bookies[self.1]))
+    }
+
+    /// Fails the test unless the last record on disk is the intent of this request.
+    fn request(&self, step: &str, work: impl FnOnce(&mut FakeBookie)) -> BoxFuture<'_, Result<()>> {
+        let (id, mut last) = (format!("b{}", self.1 + 1), None);
+        journal::read(&self.lock().audit_log, |record| last = Some(record)).unwrap();
+        let last = last.unwrap();
+        assert_eq!((last.kind, last.subject), (RecordKind::Intent, format!("bookie://{id}")));
+        assert_eq!(last.body["decision"]["verdict"], format!("bookie-{step}"));
+        self.lock().requests.push(format!("{id} {step}"));
+        ready(self.on_bookie(step, work)).boxed()
+    }
+}
+
+impl Bookies for Fake {
+    fn instance_id(&self) -> BoxFuture<'_, Result<Option<String>>> {
+        ready(Ok(Some("instance".to_owned()))).boxed()
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Bookie>>> {
+        ready(self.on_cluster("list", |cluster| cluster.bookies.iter().map(|one| one.entry.clone()).collect())).boxed()
+    }
+
+    fn has_under_replicated_ledgers(&self) -> BoxFuture<'_, Result<bool>> {
+        ready(self.on_cluster("replication", |cluster| cluster.under_replicated)).boxed()
+    }
+
+    fn http(&self, bookie: &Bookie) -> Result<Arc<dyn BookieHttp>> {
+        let handle = Fake(self.0.clone(), usize::from(bookie.id == "b2"));
+        handle.on_bookie("http", |_| ())?;
+        Ok(Arc::new(handle))
+    }
+}
+
+impl BookieHttp for Fake {
+    fn is_running(&self) -> BoxFuture<'_, Result<bool>> {
+        ready(self.on_bookie("running", |bookie| bookie.is_running)).boxed()
+    }
+
+    fn status(&self) -> BoxFuture<'_, Result<BookieStatus>> {
+        ready(self.on_bookie("status", |bookie| bookie.status.clone())).boxed()
+    }
+
+    fn is_compacting(&self) -> BoxFuture<'_, Result<bool>> {
+        ready(self.on_bookie("compacting", |bookie| bookie.is_compacting || bookie.is_forced)).boxed()
+    }
+
+    fn is_in_forced_pass(&self) -> BoxFuture<'_, Result<bool>> {
+        ready(self.on_bookie("forced", |bookie| bookie.is_forced)).boxed()
+    }
+
+    fn started_ms(&self) -> BoxFuture<'_, Result<Option<i64>>> {
+        ready(self.on_bookie("started", |bookie| bookie.started_ms)).boxed()
+    }
+
+    fn settings(&self) -> BoxFuture<'_, Result<BTreeMap<String, String>>> {
+        ready(self.on_bookie("settings", |bookie| bookie.settings.clone())).boxed()
+    }
+
+    fn entry_log_names(&self) -> BoxFuture<'_, Result<Vec<String>>> {
+        let list = |bookie: &mut FakeBookie| {
+            bookie.listed.clone().unwrap_or_else(|| bookie.logs.keys().map(|log| file_name(log)).collect())
+        };
+        ready(self.on_bookie("names", list)).boxed()
+    }
+
+    fn start_pass<'a>(&'a self, pass: Pass, _: &'a Permit) -> BoxFuture<'a, Result<()>> {
+        match pass {
+            Pass::GcOnly => self.request("gc", |bookie| bookie.logs.retain(|_, (_, stage)| *stage != Stage::Gc)),
+            Pass::Compaction => self.request("compact", |bookie| {
+                bookie.is_forced = true;
+                if !bookie.is_slow {
+                    bookie.finish_pass();
+                }
+            }),
+        }
+    }
+
+    fn resume_compaction<'a>(&'a self, _: &'a Permit) -> BoxFuture<'a, Result<()>> {
+        self.request("resume", |bookie| bookie.suspend(false, false))
+    }
+}
+
+impl LedgerFiles for Fake {
+    fn measure<'a>(&'a self, _: &'a BTreeMap<String, String>) -> LocalBoxFuture<'a, Result<DiskReport>> {
+        ready(self.on_bookie("measure", |bookie| report_on(bookie))).boxed_local()
+    }
+
+    fn directories(&self) -> Result<Vec<LedgerDirectory>> {
+        self.on_bookie("directories", |bookie| bookie.directories.clone())
+    }
+
+    fn entry_logs(&self) -> Result<BTreeMap<PathBuf, u64>> {
+        self.on_bookie("logs", |bookie| bookie.logs.iter().map(|(log, (size, _))| (log.clone(), *size)).collect())
+    }
+}
+
+impl PublishedReports for Fake {
+    fn latest<'a>(&'a self, bookie: &'a str) -> LocalBoxFuture<'a, Result<Option<DiskReport>>> {
+        let read = |cluster: &Cluster| cluster.published.clone().filter(|report| report.bookie == bookie);
+        ready(self.on_cluster("published", read)).boxed_local()
+    }
+}
+
+pub(super) fn report_on(bookie: &FakeBookie) -> DiskReport {
+    let stage = |wanted: Stage| {
+        let logs = bookie.logs.iter().filter(|(_, (_, stage))| *stage == wanted);
+        let logs: Vec<String> = logs.map(|(log, _)| log.display().to_string()).collect();
+        ForecastStage { freed_bytes: 600 * logs.len() as u64, logs, rewritten_bytes: 0 }
+    };
+    let (gc, minor, major) = (stage(Stage::Gc), stage(Stage::Minor), stage(Stage::Major));
+    let mut report = DiskReport::default();
+    report.bookie.clone_from(&bookie.entry.id);
+    report.measured_ms = NOW_MS;
+    report.complete = bookie.damaged.is_empty();
+    report.directories.clone_from(&bookie.directories);
+    report.damaged = bookie.damaged.iter().map(|path| DamagedLog { path: path.clone(), ..Default::default() }).collect();
+    report.forecast = Some(DiskForecast { gc, minor, major, ..DiskForecast::default() });
+    report
+}

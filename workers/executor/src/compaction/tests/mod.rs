@@ -1,0 +1,4 @@
+mod fake;
+mod fixture;
+mod guards;
+mod passes;

@@ -1,0 +1,96 @@
+//! Keeps a requested pass and the undo of orphan deletions apart. A pass drops the data of every deleted ledger, and
+//! restoring such a ledger's metadata would create an unreadable ledger.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use trimtab_events::Verdict;
+use trimtab_runtime::journal::{self, Record, RecordKind, Tail};
+use trimtab_runtime::worker::Failure;
+use trimtab_target_api::Class;
+
+use super::records::{AUDIT_LOG, is_compaction_record};
+
+/// Follows the audit logs for orphan deletions. The store has only those of processes that share it.
+#[derive(Default)]
+pub(super) struct Deletions {
+    logs: BTreeMap<PathBuf, Tail>,
+    deadline_ms: Option<i64>,
+}
+
+impl Deletions {
+    /// The time until which a deletion in these audit logs can be undone.
+    pub(super) fn undo_deadline(
+        &mut self,
+        directory: &Path,
+        cluster: Option<&str>,
+        gc_wait: Duration,
+    ) -> Result<Option<i64>, Failure> {
+        for path in list_audit_logs(directory)? {
+            let log = self.logs.entry(path).or_insert_with_key(|path| Tail::new(path));
+            log.read(u64::MAX, |record, _| {
+                self.deadline_ms = self.deadline_ms.max(undo_deadline_of(&record, cluster, gc_wait));
+            })?;
+        }
+        Ok(self.deadline_ms)
+    }
+}
+
+fn list_audit_logs(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let paths = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = match paths {
+        Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
+        paths => paths.map_err(|e| Failure::new(Class::Transient, format!("cannot list {}: {e}", directory.display())))?,
+    };
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+    Ok(paths)
+}
+
+fn undo_deadline_of(record: &Record, cluster: Option<&str>, gc_wait: Duration) -> Option<i64> {
+    let body = &record.body;
+    let decision = match record.kind {
+        RecordKind::Intent if is_of_cluster(record, cluster) => &body["decision"],
+        // The audit worker's log has only outcomes.
+        RecordKind::Outcome if body["status"] != "skipped" => body,
+        _ => return None,
+    };
+    let default_s = i64::try_from(gc_wait.as_secs()).unwrap_or(i64::MAX);
+    let within_s = decision["orphan"]["collected_within_s"].as_i64().unwrap_or(default_s);
+    (decision["verdict"] == Verdict::DeleteOrphan.name())
+        .then(|| record.at_ms.saturating_add(within_s.saturating_mul(1000)))
+}
+
+/// False only if the intent is known to be for another cluster.
+fn is_of_cluster(intent: &Record, cluster: Option<&str>) -> bool {
+    intent.body["cluster"].as_str().zip(cluster).is_none_or(|(recorded, own)| recorded == own)
+}
+
+/// According to the audit logs in `directory`, a requested pass may have dropped the data of any ledger that was
+/// deleted before the returned time.
+///
+/// # Errors
+/// If the audit log of `disk compact` exists and cannot be read.
+pub fn collected_until(directory: &Path, cluster: Option<&str>) -> Result<Option<i64>, Failure> {
+    let path = directory.join(format!("{AUDIT_LOG}.jsonl"));
+    if path.try_exists().is_ok_and(|exists| !exists) {
+        return Ok(None);
+    }
+    let mut ends: BTreeMap<String, i64> = BTreeMap::new();
+    journal::read(&path, |record| {
+        let data = &record.body["compaction"];
+        match record.kind {
+            _ if !is_compaction_record(&record) || data["step"] == "resume" => {}
+            RecordKind::Intent if is_of_cluster(&record, cluster) => {
+                ends.insert(record.id.clone(), data["deadline_ms"].as_i64().unwrap_or(record.at_ms));
+            }
+            RecordKind::Outcome if data["status"] == "refused" => drop(ends.remove(&record.id)),
+            RecordKind::Outcome if data["status"] != "pending" => {
+                ends.entry(record.id.clone()).and_modify(|end| *end = record.at_ms.min(*end));
+            }
+            _ => {}
+        }
+    })?;
+    Ok(ends.into_values().max())
+}
