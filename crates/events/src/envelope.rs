@@ -78,6 +78,14 @@ pub struct Event {
     pub data: Data,
 }
 
+/// What the routing attributes of an event are derived from.
+pub(crate) struct Address<'a> {
+    pub(crate) target: &'a str,
+    /// The resource, without the target.
+    pub(crate) subject: &'a str,
+    pub(crate) action: &'a str,
+}
+
 const SPECVERSION: &str = "1.0";
 const CONTENT_TYPE: &str = "application/json";
 
@@ -131,25 +139,39 @@ impl Event {
                 "{kind} for {subject} has {length} bytes, over the event size limit of {MAX_EVENT_BYTES}"
             )));
         }
-        Ok(Event {
+        let address = Address { target, subject: &subject, action };
+        let event = Event::with_data(id.into(), source, time, [kind.into(), schema.into()], address, data);
+        Ok(Event { traceparent: trace.parent, tracestate: trace.state, ..event })
+    }
+
+    /// An unsigned event without a trace context.
+    pub(crate) fn with_data(
+        id: String,
+        source: &str,
+        time: Timestamp,
+        [kind, dataschema]: [Cow<'static, str>; 2],
+        Address { target, subject, action }: Address<'_>,
+        data: Data,
+    ) -> Event {
+        Event {
             specversion: SPECVERSION.into(),
-            id: id.into(),
+            id,
             source: source.to_owned(),
-            kind: kind.into(),
-            key: key_of(target, &subject),
-            subject: [target, "/", &subject].concat(),
+            kind,
+            key: key_of(target, subject),
+            subject: [target, "/", subject].concat(),
             time,
             datacontenttype: CONTENT_TYPE.into(),
-            dataschema: schema.into(),
+            dataschema,
             target: target.to_owned(),
             action: action.to_owned(),
-            traceparent: trace.parent,
-            tracestate: trace.state,
+            traceparent: None,
+            tracestate: None,
             signer: None,
             signature: None,
             proof: None,
             data,
-        })
+        }
     }
 
     /// Parses the body and checks that the attributes agree with it. Queues route by the attributes, so an event whose
@@ -158,11 +180,22 @@ impl Event {
     /// # Errors
     /// If the type is unknown, the data does not match it, or an attribute contradicts the data.
     pub fn body(&self) -> Result<Body, Invalid> {
+        self.check_version()?;
+        let body = Body::parse(&self.kind, self.data.get())?;
+        let (target, subject, action) = body.address();
+        self.check_address(Address { target, subject: &subject, action })?;
+        Ok(body)
+    }
+
+    pub(crate) fn check_version(&self) -> Result<(), Invalid> {
         if self.specversion != SPECVERSION {
             return Err(Invalid(format!("specversion {:?} is not 1.0", self.specversion)));
         }
-        let body = Body::parse(&self.kind, self.data.get())?;
-        let (target, subject, action) = body.address();
+        Ok(())
+    }
+
+    /// Checks the attributes against the address of the data. An empty target matches any.
+    pub(crate) fn check_address(&self, Address { target, subject, action }: Address<'_>) -> Result<(), Invalid> {
         if !target.is_empty() && target != self.target {
             return Err(Invalid(format!("the attribute target is {:?}, but the data has {target:?}", self.target)));
         }
@@ -170,10 +203,10 @@ impl Event {
             return Err(Invalid(format!("the attribute action is {:?}, but the data has {action:?}", self.action)));
         }
         let named = self.subject.strip_prefix(&self.target).and_then(|rest| rest.strip_prefix('/'));
-        if named != Some(&*subject) || self.key.as_bytes() != key_digits(&self.target, &subject) {
+        if named != Some(subject) || self.key.as_bytes() != key_digits(&self.target, subject) {
             return Err(Invalid(format!("the attributes subject and key do not match the data's subject {subject:?}")));
         }
-        Ok(body)
+        Ok(())
     }
 
     /// The shard of the event's key.

@@ -11,6 +11,7 @@ mod compat;
 mod data;
 mod decision;
 mod disk;
+mod disk_event;
 mod envelope;
 mod evidence;
 mod ids;
@@ -40,6 +41,7 @@ pub use disk::{
     BookieStatus, CauseBytes, CompactionSettings, DamagedLog, DiskCause, DiskForecast, DiskReport, DiskSource,
     EntryLogReads, ForecastStage, HeldBytes, LedgerDirectory, ThresholdForecast, TopicDiskUsage,
 };
+pub use disk_event::PublishedDiskReport;
 pub use envelope::{Event, MAX_EVENT_BYTES, Trace};
 pub use evidence::{CHANGE_EVENTS_OPEN, DELAYED_SUFFIX, Evidence, NOT_READ};
 pub use ids::{SHARDS, decision_id, event_id, key_of, shard_of};

@@ -3,7 +3,7 @@
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-use crate::{Body, Event, PlanDocument};
+use crate::{Body, Event, PlanDocument, PublishedDiskReport};
 
 /// The file name and content of every generated document, in a fixed order.
 pub fn all() -> Vec<(String, Value)> {
@@ -11,13 +11,15 @@ pub fn all() -> Vec<(String, Value)> {
     let mut files: Vec<(String, Value)> =
         Body::schemas(&settings).into_iter().map(|(name, schema)| (name.to_owned(), schema.to_value())).collect();
     let root = |schema: schemars::Schema| schema.to_value();
+    let disk_report = settings.clone().into_generator().into_root_schema_for::<PublishedDiskReport>();
+    files.push((PublishedDiskReport::SCHEMA.into(), root(disk_report)));
     files.push(("event.v1.json".into(), root(settings.clone().into_generator().into_root_schema_for::<Event>())));
     files.push(("plan.v1.json".into(), root(settings.into_generator().into_root_schema_for::<PlanDocument>())));
     files.push(("asyncapi.json".into(), asyncapi()));
     files
 }
 
-/// The queues: name, address, sender, receiver and the schemas of the data.
+/// The queues and the bucket of disk reports: name, address, sender, receiver and the schemas of the data.
 const CHANNELS: &[(&str, &str, &str, &str, &[&str])] = &[
     (
         "candidates",
@@ -38,6 +40,7 @@ const CHANNELS: &[(&str, &str, &str, &str, &[&str])] = &[
     ("segments", "trimtab.job.{lane}.{shard}.{key}", "planner", "recovery", &["recovery.segment.v1.json"]),
     ("reports", "trimtab.rep.{lane}.{state}", "recovery", "finisher", &["recovery.report.v1.json"]),
     ("recoveries", "trimtab.res.{lane}.{state}", "finisher", "audit", &["recovery.outcome.v1.json"]),
+    ("disks", "$KV.tt_disks.report.{action}.{id}", "disk", "console", &[PublishedDiskReport::SCHEMA]),
 ];
 
 fn asyncapi() -> Value {

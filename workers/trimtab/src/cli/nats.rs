@@ -17,9 +17,9 @@ use super::{Context, Exit, Usage, runtime};
 #[cfg(feature = "nats")]
 use crate::config::FullConfig;
 
-/// The key-value buckets that the workers share.
+/// The key-value buckets. The last one, for disk reports, is the only one that the workers do not need.
 #[cfg(feature = "nats")]
-const BUCKETS: [&str; 8] = [
+const BUCKETS: [&str; 9] = [
     trimtab_state::scans::BUCKET,
     trimtab_state::quota::BUCKET,
     trimtab_state::sightings::BUCKET,
@@ -28,6 +28,7 @@ const BUCKETS: [&str; 8] = [
     trimtab_state::activity::OWN,
     trimtab_state::activity::PROTECTED,
     trimtab_recovery_worker::BUCKET,
+    trimtab_state::disks::BUCKET,
 ];
 
 pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Exit> {
@@ -56,8 +57,16 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
             }
             NatsCommand::Check => {
                 nats.verify().await?;
-                nats.store().verify(&BUCKETS).await?;
-                println!("The streams, consumers and buckets are configured correctly.");
+                let [required @ .., disks] = BUCKETS;
+                nats.store().verify(&required).await?;
+                // A bus that release 0.1.0 set up has no such bucket, and must still pass.
+                match nats.store().verify(&[disks]).await {
+                    Ok(()) => println!("The streams, consumers and buckets are configured correctly."),
+                    Err(e) => {
+                        eprintln!("warning: the bus cannot store disk reports: {e}");
+                        println!("The other streams, consumers and buckets are configured correctly.");
+                    }
+                }
             }
             NatsCommand::Bury { every: None } => {
                 println!("{} moved to the dead-letter stream.", count(nats.janitor_pass().await?, "event"));
