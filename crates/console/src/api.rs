@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::audit_index::AuditFile;
 use super::plan_index::{Filter, PageCursor, PagePosition};
 use super::views::{
-    ActionsView, CandidateView, CandidatesView, DeadLetterView, LimitsView, MarksView, Overview, PlanView,
+    ActionsView, CandidateView, CandidatesView, DeadLetterView, DisksView, LimitsView, MarksView, Overview, PlanView,
     RecoveryView, TimelineView,
 };
 use super::{Console, HttpError};
@@ -134,6 +134,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/api/v1/marks", get(marks))
         .route("/api/v1/dead-letters", get(letters))
         .route("/api/v1/recoveries", get(recoveries))
+        .route("/api/v1/disks", get(disks))
         .route("/api/v1/record", get(record))
         .route("/api/v1/openapi.json", get(async || Json(openapi())))
         .route("/api/{*rest}", get(async || HttpError::not_found("unknown API path; see /api/v1/openapi.json")))
@@ -180,6 +181,10 @@ async fn letters(State(console): State<Arc<Console>>) -> ApiResult<Vec<DeadLette
 
 async fn recoveries(State(console): State<Arc<Console>>) -> ApiResult<Vec<RecoveryView>> {
     Ok(Json(console.recoveries().await?))
+}
+
+async fn disks(State(console): State<Arc<Console>>) -> ApiResult<DisksView> {
+    Ok(Json(console.disks().await?))
 }
 
 async fn record(State(console): State<Arc<Console>>) -> ApiResult<Vec<AuditFile>> {
@@ -273,6 +278,12 @@ const PATHS: &[Endpoint] = &[
         path: "/api/v1/recoveries",
         says: "Running and finished recoveries of Kafka log directories",
         schema: schema_of::<Vec<RecoveryView>>,
+        parameters: &[],
+    },
+    Endpoint {
+        path: "/api/v1/disks",
+        says: "The latest disk report of each bookie, and the reclaimed space",
+        schema: schema_of::<DisksView>,
         parameters: &[],
     },
     Endpoint {

@@ -61,6 +61,7 @@ use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::Planner;
 use trimtab_state::activity::Activity;
 use trimtab_state::caps::Caps;
+use trimtab_state::disks::Disks;
 use trimtab_state::scans::Scans;
 
 /// The maximum number of concurrent blocking reads for pages.
@@ -131,6 +132,8 @@ pub struct Console {
     recovery_cache: recovery_progress::ProgressCache,
     /// The latest recovery event for live-update connections.
     recovery_events: tokio::sync::watch::Sender<axum::body::Bytes>,
+    /// The disk reports of bookies; unset if the console has no NATS bus.
+    disks: std::sync::OnceLock<Disks>,
 }
 
 impl Console {
@@ -174,10 +177,16 @@ impl Console {
             dead: tokio::sync::Mutex::default(),
             recovery_cache: recovery_progress::ProgressCache::default(),
             recovery_events: tokio::sync::watch::Sender::default(),
+            disks: std::sync::OnceLock::new(),
         };
         let console = Arc::new(console);
         tokio::spawn(live::follow_recoveries(console.clone(), stop));
         Ok(console)
+    }
+
+    /// Shows these reports on the Disks page. Only the first call has an effect.
+    pub fn show_disks(&self, disks: Disks) {
+        self.disks.get_or_init(|| disks);
     }
 }
 
@@ -191,6 +200,7 @@ pub fn routes(console: Arc<Console>) -> Router {
         .route("/plan/approve", get(pages::approve).post(approve::approve))
         .route("/story", get(pages::timeline))
         .route("/acts", get(pages::acts))
+        .route("/disks", get(pages::disks))
         .route("/limits", get(pages::limits))
         .route("/marks", get(pages::marks))
         .route("/dead", get(pages::dead))

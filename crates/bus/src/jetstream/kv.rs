@@ -168,6 +168,14 @@ impl KvStore {
         KvStore { inner: Arc::new(Inner { link, replicas, bucket_bytes, create, ready, leases }) }
     }
 
+    /// The same store, except that access to a missing bucket fails and does not create it.
+    #[must_use]
+    pub fn without_creating_buckets(&self) -> KvStore {
+        let Inner { ref link, replicas, bucket_bytes, .. } = *self.inner;
+        let (ready, leases) = Default::default();
+        KvStore { inner: Arc::new(Inner { link: link.clone(), replicas, bucket_bytes, create: false, ready, leases }) }
+    }
+
     fn config(&self, bucket: &str) -> Config {
         config(bucket, self.inner.replicas, self.inner.bucket_bytes)
     }

@@ -3,6 +3,7 @@
 mod acts;
 mod approve;
 mod dead;
+mod disks;
 mod item;
 mod limits;
 mod login;
@@ -33,6 +34,7 @@ use trimtab_runtime::values::show_bytes;
 pub(super) use acts::{act_row, acts, approved_card, row_id};
 pub(super) use approve::approve;
 pub(super) use dead::dead;
+pub(super) use disks::disks;
 pub(super) use item::item;
 pub(super) use limits::limits;
 pub(super) use login::{log_in, login};
@@ -73,10 +75,11 @@ pub(super) async fn asset(State(console): ConsoleState, Path(name): Path<String>
 }
 
 /// The navigation bar.
-const PAGES: [(&str, &str); 7] = [
+const PAGES: [(&str, &str); 8] = [
     ("/", "Overview"),
     ("/plan", "Plan"),
     ("/acts", "Actions"),
+    ("/disks", "Disks"),
     ("/limits", "Limits"),
     ("/marks", "Protections"),
     ("/dead", "Dead letters"),

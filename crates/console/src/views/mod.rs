@@ -2,6 +2,7 @@
 
 mod actions;
 mod dead_letters;
+mod disks;
 mod overview;
 mod plan;
 mod protections;
@@ -15,6 +16,7 @@ use crate::Console;
 
 pub(crate) use actions::{ActionView, ActionsView};
 pub(crate) use dead_letters::DeadLetterView;
+pub(crate) use disks::{BookieDiskView, ClusterDisksView, DamageView, DisksView, ReclaimedPoint, ReclaimedView};
 pub(crate) use overview::{OVERVIEW_ACTIONS, Overview, PlanningView, Status, StoreStatus};
 pub(crate) use plan::{CandidateView, CandidatesView, ItemView, PlanView, SumView};
 pub(crate) use protections::{MarkView, MarksView, ProtectionView};

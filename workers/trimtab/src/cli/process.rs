@@ -19,6 +19,7 @@ use trimtab_scanner::plan::Planner;
 use trimtab_scanner::triggers::Triggers;
 use trimtab_state::activity::Activity;
 use trimtab_state::cluster;
+use trimtab_state::disks::Disks;
 use trimtab_state::quota::Quota;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
@@ -97,6 +98,15 @@ impl Process {
 
     pub(crate) fn activity(&self) -> Activity {
         Activity::new(self.backends.store.clone(), self.config.cluster())
+    }
+
+    /// The disk reports of bookies, if the process uses NATS. Reading them reserves no space for a missing bucket.
+    fn disks(&self) -> Option<Disks> {
+        #[cfg(feature = "nats")]
+        if let Some(nats) = &self.backends.nats {
+            return Some(Disks::new(Arc::new(nats.store().without_creating_buckets())));
+        }
+        None
     }
 
     /// Builds a planner for the configured target. With `remember`, its scans are added to the history; set it only if

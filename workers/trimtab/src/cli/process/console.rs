@@ -64,6 +64,10 @@ impl Process {
             stop: self.stop.clone(),
             tasks: self.tasks.clone(),
         };
-        Ok(Some(Console::start_for(self.config.system, parts)?))
+        let console = Console::start_for(self.config.system, parts)?;
+        if let Some(disks) = self.disks() {
+            console.show_disks(disks);
+        }
+        Ok(Some(console))
     }
 }
