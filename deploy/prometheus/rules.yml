@@ -155,6 +155,15 @@ groups:
           description: "Change notifications may have been missed. Each catch-up costs a full scan."
           runbook_url: docs/runbook.md#trimtabfollowcatchesup
 
+      - alert: TrimtabBookieDiskFilling
+        expr: max by (job, instance_id, bookie) (trimtab_bookie_disk_used_ratio) > 0.85
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A ledger disk of bookie {{ $labels.bookie }} is {{ $value | humanizePercentage }} full"
+          description: "By default, a bookie suspends major compaction above 90% and becomes read-only above 95%."
+          runbook_url: docs/runbook.md#trimtabbookiediskfilling
+
       - alert: TrimtabRecoveryStands
         expr: |
           (trimtab_recovery_done_bytes < trimtab_recovery_size_bytes) and (trimtab_recovery_rate_bytes_per_second == 0)

@@ -11,7 +11,8 @@ mod workers;
 
 pub use self::catalog::*;
 pub use self::declaration::{Declaration, Kind, Label, Values};
-pub use self::instruments::{Counter, Gauge, Histogram};
+pub(crate) use self::instruments::raise_series_limit;
+pub use self::instruments::{Counter, Gauge, Histogram, SeriesSet};
 pub use self::recovery::RecoveryMetrics;
 pub use self::workers::{FollowMetrics, Metrics};
 #[allow(deprecated, reason = "released name")]

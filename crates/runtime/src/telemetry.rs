@@ -66,6 +66,7 @@ pub fn start_with_log_filter(role: &str, config: &TelemetryConfig, default: &str
     let exporter = opentelemetry_prometheus::exporter().with_registry(registry.clone()).scope_info_enabled(false);
     let exporter = exporter.build().map_err(TelemetryError::new)?;
     let meters = SdkMeterProvider::builder().with_reader(exporter).with_resource(resource);
+    let meters = meters.with_view(crate::metrics::raise_series_limit);
     let meters = with_metric_export(meters, config)?.build();
     opentelemetry::global::set_meter_provider(meters.clone());
 

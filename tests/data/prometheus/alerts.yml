@@ -142,6 +142,19 @@ tests:
       - { eval_time: 5h, alertname: TrimtabFollowCatchesUp, exp_alerts: [] }
       - { eval_time: 7h, alertname: TrimtabFollowCatchesUp, exp_alerts: [{ exp_labels: { severity: info, job: a } }] }
 
+  - name: one bookie's disk fills, and that of its namesake in another cluster does not
+    interval: 1m
+    input_series:
+      - { series: 'trimtab_bookie_disk_used_ratio{job="a", instance="i", instance_id="x", bookie="b:3181"}', values: '0.8x10 0.88x30 0.6x20' }
+      - { series: 'trimtab_bookie_disk_used_ratio{job="a", instance="j", instance_id="x", bookie="b:3181"}', values: '0.8x10 0.88x30 0.6x20' }
+      - { series: 'trimtab_bookie_disk_used_ratio{job="a", instance="i", instance_id="y", bookie="b:3181"}', values: '0.84x62' }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: TrimtabBookieDiskFilling, exp_alerts: [] }
+      - eval_time: 30m
+        alertname: TrimtabBookieDiskFilling
+        exp_alerts: [{ exp_labels: { severity: warning, job: a, instance_id: x, bookie: 'b:3181' } }]
+      - { eval_time: 45m, alertname: TrimtabBookieDiskFilling, exp_alerts: [] }
+
   - name: one recovery stalls and another has finished
     interval: 1m
     input_series:

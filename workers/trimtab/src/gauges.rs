@@ -1,6 +1,8 @@
 //! Polls the gauges that no event updates: queue depths, readiness checks, and whether a safety limit stopped the last
 //! scan. Needs no permissions beyond those of the readiness checks.
 
+mod disks;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use trimtab_bus::{Bus, Role};
 use trimtab_runtime::metrics;
 use trimtab_state::scans::Scans;
 
+pub(crate) use self::disks::poll_disks;
 use crate::http::{Check, judge};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(15);

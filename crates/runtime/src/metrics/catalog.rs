@@ -26,6 +26,8 @@ macro_rules! declare {
     };
 }
 
+const INSTANCE_ID: Values = Values::Few("the BookKeeper cluster");
+const BOOKIE: Values = Values::Few("the bookie's id");
 const ROLE: Values = Values::OneOf(|| Role::ALL.iter().chain(&Role::LANED).map(|role| role.name()).collect());
 
 const LOG_DIR: Values = Values::Few("the path of a log directory");
@@ -110,6 +112,22 @@ declare! {
         [trigger: Values::These(|| vec!["change", "due", "full"])] "Scans requested by the follower, by trigger.";
     FOLLOW_CATCH_UPS: Counter "trimtab.follow.catch_ups" "{scan}" []
         "Full scans requested because changes may have been missed.";
+
+    BOOKIE_BYTES: Gauge "trimtab.bookie.disk" "By"
+        [instance_id: INSTANCE_ID, bookie: BOOKIE, cause: Values::Few("a cause in the disk report")]
+        "Bytes in a bookie's ledger directories, by cause. A cause without bytes has no series.";
+    BOOKIE_FREE: Gauge "trimtab.bookie.disk.free" "By" [instance_id: INSTANCE_ID, bookie: BOOKIE]
+        "Free space on the file systems of a bookie's ledger directories.";
+    BOOKIE_CAPACITY: Gauge "trimtab.bookie.disk.capacity" "By" [instance_id: INSTANCE_ID, bookie: BOOKIE]
+        "Size of the file systems of a bookie's ledger directories.";
+    BOOKIE_USED: Gauge "trimtab.bookie.disk.used_ratio" "" [instance_id: INSTANCE_ID, bookie: BOOKIE]
+        "Used share of a bookie's fullest file system, from 0 to 1. In an estimate, the share of all together.";
+    BOOKIE_DAMAGED: Gauge "trimtab.bookie.damaged_logs" "{log}" [instance_id: INSTANCE_ID, bookie: BOOKIE]
+        "Damaged or unreadable entry logs in a bookie's latest measured report.";
+    BOOKIE_REPORTED: Gauge "trimtab.bookie.report.timestamp" "s" [instance_id: INSTANCE_ID, bookie: BOOKIE]
+        "Unix time of the report from which a bookie's bytes by cause are taken.";
+    BOOKIE_ESTIMATED: Gauge "trimtab.bookie.report.estimated" "" [instance_id: INSTANCE_ID, bookie: BOOKIE]
+        "1 if a bookie's bytes by cause are estimated from its HTTP API, and 0 if they are measured.";
 
     RECOVERY_DONE: Gauge "trimtab.recovery.done" "By" [log_dir: LOG_DIR] "Bytes verified in a log directory.";
     RECOVERY_SIZE: Gauge "trimtab.recovery.size" "By" [log_dir: LOG_DIR] "Total bytes to verify in a log directory.";

@@ -1,7 +1,10 @@
 //! Counters, gauges and histograms that are created from a declaration and record exemplars.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use opentelemetry::metrics::{self as otel, Meter};
 use opentelemetry::{KeyValue, global};
+use opentelemetry_sdk::metrics::{Instrument, Stream};
 
 use super::Declaration;
 use crate::openmetrics::record_exemplar;
@@ -11,6 +14,15 @@ const BUCKET_BOUNDS: [f64; 12] = [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 
 
 fn meter() -> Meter {
     global::meter("trimtab")
+}
+
+/// The most series of [`super::BOOKIE_BYTES`]. The SDK's default of 2,000 would be reached with about 150 bookies.
+const MAX_CAUSE_SERIES: usize = 30_000;
+
+/// The view that applies [`MAX_CAUSE_SERIES`].
+pub(crate) fn raise_series_limit(instrument: &Instrument) -> Option<Stream> {
+    let applies = instrument.name() == super::BOOKIE_BYTES.name;
+    applies.then(|| Stream::builder().with_cardinality_limit(MAX_CAUSE_SERIES).build().ok())?
 }
 
 impl Declaration {
@@ -26,6 +38,24 @@ impl Declaration {
     pub fn gauge(&'static self) -> Gauge {
         let gauge = meter().f64_gauge(self.name).with_unit(self.unit).with_description(self.says).build();
         Gauge { declaration: self, gauge }
+    }
+
+    /// Creates the gauge as a set of series that are replaced together.
+    pub fn series_set(&'static self) -> SeriesSet {
+        let series = Arc::<Mutex<Vec<Series>>>::default();
+        let observed = Arc::clone(&series);
+        let meter = meter();
+        let gauge = meter.f64_observable_gauge(self.name).with_unit(self.unit).with_description(self.says);
+        let gauge = gauge.with_callback(move |observer| {
+            for (value, labels) in observed.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+                observer.observe(*value, labels);
+            }
+        });
+        SeriesSet { declaration: self, series, _gauge: gauge.build() }
+    }
+
+    fn owned_attributes(&self, values: &[&str]) -> Vec<KeyValue> {
+        self.labels.iter().zip(values).map(|(label, value)| KeyValue::new(label.name, (*value).to_owned())).collect()
     }
 
     /// Creates the histogram.
@@ -65,9 +95,25 @@ pub struct Gauge {
 impl Gauge {
     /// Sets the series with these label values.
     pub fn set(&self, value: f64, values: &[&str]) {
-        let labels = self.declaration.labels.iter().zip(values);
-        let labels: Vec<_> = labels.map(|(label, value)| KeyValue::new(label.name, (*value).to_owned())).collect();
-        self.gauge.record(value, &labels);
+        self.gauge.record(value, &self.declaration.owned_attributes(values));
+    }
+}
+
+/// A value with its labels.
+type Series = (f64, Vec<KeyValue>);
+
+/// A gauge whose series can disappear. A [`Gauge`] would keep exporting the last value of each.
+pub struct SeriesSet {
+    declaration: &'static Declaration,
+    series: Arc<Mutex<Vec<Series>>>,
+    _gauge: otel::ObservableGauge<f64>,
+}
+
+impl SeriesSet {
+    /// Replaces all series. Each is a value with its label values.
+    pub fn replace<'a>(&self, series: impl Iterator<Item = (f64, Vec<&'a str>)>) {
+        let series = series.map(|(value, labels)| (value, self.declaration.owned_attributes(&labels))).collect();
+        *self.series.lock().unwrap_or_else(PoisonError::into_inner) = series;
     }
 }
 

@@ -7,14 +7,15 @@ use std::time::Duration;
 use opentelemetry::global;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use trimtab_bus::{BusOptions, InProcess, Role, SqliteStore};
-use trimtab_events::{ScanRef, ScanReport, Scope};
+use trimtab_events::{BookieStatus, CauseBytes, DiskCause, DiskReport, DiskSource, Event, ScanRef, ScanReport, Scope};
 use trimtab_recovery::DirProgress;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::metrics::*;
+use trimtab_state::disks::Disks;
 use trimtab_state::scans::Scans;
 
-use super::GaugePoller;
+use super::{GaugePoller, poll_disks};
 use crate::http::Check;
 
 /// Creates the instruments through the code that owns them, and gives each a value.
@@ -46,16 +47,23 @@ async fn use_every_instrument() {
 
     let directory = tempfile::tempdir().unwrap();
     Journal::open(&directory.path().join("audit.jsonl"), Clock::fixed(0)).unwrap();
-    let store = SqliteStore::open(directory.path().join("state.db")).unwrap();
+    let store = Arc::new(SqliteStore::open(directory.path().join("state.db")).unwrap());
     let poller = GaugePoller {
         bus: Arc::new(InProcess::new(BusOptions::default())),
         queues: vec![Role::Scanner],
-        scans: Some((Scans::new(Arc::new(store)), "test".to_owned())),
+        scans: Some((Scans::new(store.clone()), "test".to_owned())),
         follows: false,
         checks: vec![Check { name: "bus", find: Arc::new(|| Box::pin(async { Ok(()) })) }],
     };
     // The paused clock advances only after the first round has finished.
     tokio::time::timeout(Duration::from_secs(1), poller.run()).await.unwrap_err();
+
+    let (disks, clock, mut report) = (Disks::new(store), Clock::fixed(0), DiskReport::default());
+    (report.bookie, report.source) = ("bookie:3181".to_owned(), DiskSource::Files);
+    report.causes = vec![CauseBytes { cause: DiskCause::Gc, bytes: 1, next_step: String::new() }];
+    report.status = Some(BookieStatus { free_bytes: Some(1), capacity_bytes: Some(2), ..BookieStatus::default() });
+    disks.publish(&Event::of_disk_report("test", "test", clock.now(), &report).unwrap()).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(1), poll_disks(disks, clock)).await.unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]

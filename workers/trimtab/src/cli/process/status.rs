@@ -15,7 +15,7 @@ use super::Process;
 use crate::cli::credentials_check::CredentialsCheck;
 use crate::cli::runtime::ConnectedTarget;
 use crate::config::RunMode;
-use crate::gauges::GaugePoller;
+use crate::gauges::{GaugePoller, poll_disks};
 use crate::http::{self, Check, Served};
 
 /// Describes a process for its readiness checks, gauges and micro service.
@@ -76,6 +76,10 @@ impl Process {
             self.status_tasks.spawn(systemd);
             return Ok(());
         };
+        if let Some(disks) = self.disks().filter(|_| ["console", "run"].contains(&status.name)) {
+            let (ended, polling) = (self.ended.clone(), poll_disks(disks, self.clock.clone()));
+            self.status_tasks.spawn(async move { ended.run_until_cancelled(polling).await });
+        }
         let (listener, bound) = http::listen(address).await?;
         let token = self.config.http.token()?;
         // If the console requires authentication, loopback is not trusted: a reverse proxy connects from there.
