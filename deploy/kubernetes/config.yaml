@@ -43,6 +43,7 @@ data:
   TRIMTAB_AUDIT_NKEY: REPLACE-with-the-public-key-of-audit.nkey
   TRIMTAB_RECOVER_NKEY: REPLACE-with-the-public-key-of-recover.nkey
   TRIMTAB_RECOVERY_NKEY: REPLACE-with-the-public-key-of-recovery.nkey
+  TRIMTAB_DISK_NKEY: REPLACE-with-the-public-key-of-disk.nkey
   TRIMTAB_CONSOLE_NKEY: REPLACE-with-the-public-key-of-console.nkey
   TRIMTAB_APPROVER_NKEY: REPLACE-with-the-public-key-of-approver.nkey
   TRIMTAB_OPERATOR_NKEY: REPLACE-with-the-public-key-of-operator.nkey

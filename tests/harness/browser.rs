@@ -44,13 +44,14 @@ pub fn axe() -> Result<String> {
 }
 
 /// The console pages that need only a plan.
-pub const PAGES: [&str; 10] = [
+pub const PAGES: [&str; 11] = [
     "/",
     "/plan",
     "/plan?acts=true",
     "/plan/item/1",
     "/plan/approve",
     "/acts",
+    "/disks",
     "/limits",
     "/marks",
     "/dead",

@@ -24,9 +24,9 @@ pub struct Builder {
 }
 
 /// The roles that the shipped configuration has a user for.
-pub const ROLES: [&str; 11] = [
+pub const ROLES: [&str; 12] = [
     "admin", "scanner", "decider", "executor", "audit", "recover", "recovery", "console", "approver", "operator",
-    "observer",
+    "observer", "disk",
 ];
 
 impl Builder {

@@ -7,6 +7,7 @@ mod compose;
 mod connections;
 mod console;
 mod demo;
+mod disks;
 mod faults;
 mod metrics;
 mod nats_cli;

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const UNITS: [&str; 3] = ["trimtab.service", "trimtab@.service", "trimtab-audit.service"];
+/// The unit that a timer of the same name starts.
+const DISK_UNIT: &str = "trimtab-disk.service";
 /// The roles that the template unit supports.
 const ROLES: [&str; 3] = ["scanner", "decider", "executor"];
 
@@ -43,6 +45,20 @@ fn units_run_valid_commands_and_allow_time_to_stop() {
     assert!(states[1].ends_with("%i") && states[0] != states[2], "each unit has its own state directory: {states:?}");
 }
 
+#[test]
+fn disk_unit_runs_a_valid_command_without_write_access() {
+    let (service, text) = (service(DISK_UNIT), std::fs::read_to_string(unit_directory().join(DISK_UNIT)).unwrap());
+    let variables = text.lines().filter_map(|line| line.strip_prefix("Environment=")?.split_once('='));
+    let line = variables
+        .fold(service["ExecStart"].clone(), |line, (name, value)| line.replace(&format!("${{{name}}}"), value));
+    assert!(!line.contains('$'), "{line}");
+    trimtab::cli::command().try_get_matches_from(line.split_whitespace()).unwrap();
+    for (key, value) in [("Type", "oneshot"), ("DynamicUser", "yes"), ("ProtectSystem", "strict")] {
+        assert_eq!(service[key], value);
+    }
+    assert!(!service.contains_key("ReadWritePaths"));
+}
+
 /// If `systemd-analyze` is installed, it must find no unknown key and an exposure of at most 2 out of 10.
 #[test]
 fn systemd_accepts_the_units_with_low_exposure() {
@@ -52,7 +68,7 @@ fn systemd_accepts_the_units_with_low_exposure() {
     }
     let copies = tempfile::tempdir().unwrap();
     let mut files = Vec::new();
-    for unit in UNITS {
+    for unit in UNITS.into_iter().chain([DISK_UNIT]) {
         let text = std::fs::read_to_string(unit_directory().join(unit)).unwrap();
         // The binary is not installed on the test host.
         let text = text.replace("/usr/bin/trimtab", "/bin/true");
@@ -70,7 +86,10 @@ fn systemd_accepts_the_units_with_low_exposure() {
             files.push(file);
         }
     }
-    let verified = Command::new("systemd-analyze").args(["verify", "--man=no"]).args(&files).output().unwrap();
+    let timer = copies.path().join("trimtab-disk.timer");
+    std::fs::copy(unit_directory().join("trimtab-disk.timer"), &timer).unwrap();
+    let verified =
+        Command::new("systemd-analyze").args(["verify", "--man=no"]).args(&files).arg(timer).output().unwrap();
     let stderr = String::from_utf8_lossy(&verified.stderr);
     assert!(verified.status.success() && stderr.is_empty(), "{stderr}");
     for file in &files {

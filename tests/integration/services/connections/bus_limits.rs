@@ -26,8 +26,8 @@ fn streams(url: &str, login: ConnectOptions) -> u64 {
 #[ignore = "needs nats-server"]
 fn setup_names_the_exceeded_limit_and_creates_nothing() {
     let cases = [
-        ("storage", "max_file: 1GB", "max_storage is 1024 MiB with 0 MiB reserved, and 6608 MiB more"),
-        ("streams", "max_streams: 10", "max_streams is 10 with 0 in use, and 17 more"),
+        ("storage", "max_file: 1GB", "max_storage is 1024 MiB with 0 MiB reserved, and 7120 MiB more"),
+        ("streams", "max_streams: 10", "max_streams is 10 with 0 in use, and 18 more"),
         ("stream", "disk_max_stream_bytes: 100MB", "storage_max_stream_bytes is 100 MiB, and 1024 MiB"),
         ("pending", "max_ack_pending: 1000", "max_ack_pending is 1000, and 11000"),
     ];
@@ -48,7 +48,7 @@ fn setup_deletes_its_own_streams_when_the_server_is_full() {
     let existing = streams();
     // The server has 8 GiB, which no account limit shows.
     let error = home.run(1, &format!("nats setup --nats {url}"), &[("TRIMTAB_NATS__SIZES__BUCKET", "1GiB")]);
-    assert_contains(&error, &["insufficient storage", "11216 MiB", "No new stream was left behind"]);
+    assert_contains(&error, &["insufficient storage", "12240 MiB", "No new stream was left behind"]);
     assert_eq!(streams(), existing);
     assert_contains(&home.run(0, &format!("protect --list --nats {url}"), &[]), &["acme/orders"]);
 }
@@ -66,7 +66,7 @@ fn small_profile_runs_the_pipeline_in_256_mib() {
     seed(&nats.url(), login("small"));
     for _ in 0..2 {
         let output = home.run(0, "nats setup --config small.toml", &[]);
-        assert_contains(&output, &["17 streams with 1 replica, 193 MiB"]);
+        assert_contains(&output, &["18 streams with 1 replica, 201 MiB"]);
         assert!(!output.to_lowercase().contains("warn"), "{output}");
     }
     let info = [("$JS.API.STREAM.INFO.ORDERS", json!({}))];

@@ -14,15 +14,15 @@ use uuid::Uuid;
 
 use super::fixture::{Fixture, NOW_MS};
 
-const DESKTOP: SessionOptions = SessionOptions { dark: false, width: 1200, height: 900, no_script: false };
-const PHONE: SessionOptions = SessionOptions { dark: false, width: 390, height: 800, no_script: false };
+pub(crate) const DESKTOP: SessionOptions = SessionOptions { dark: false, width: 1200, height: 900, no_script: false };
+pub(crate) const PHONE: SessionOptions = SessionOptions { dark: false, width: 390, height: 800, no_script: false };
 
 /// The directory for screenshots, if they were requested.
 fn screenshot_directory() -> Option<PathBuf> {
     std::env::var_os("TRIMTAB_PICTURES").map(PathBuf::from)
 }
 
-async fn picture(session: &Session<'_>, name: &str) {
+pub(crate) async fn picture(session: &Session<'_>, name: &str) {
     if let Some(directory) = screenshot_directory() {
         std::fs::create_dir_all(&directory).unwrap();
         std::fs::write(directory.join(format!("{name}.png")), session.screenshot().await.unwrap()).unwrap();
@@ -86,13 +86,14 @@ async fn seeded_console() -> Fixture {
     fixture
 }
 
-const VIEWS: [(&str, &str, &str); 10] = [
+const VIEWS: [(&str, &str, &str); 11] = [
     ("overview", "/", "Reclaimable storage"),
     ("plan", "/plan?acts=true", "persistent://acme/sizetime/old"),
     ("item", "/plan/item/1", "Rules and evidence"),
     ("approve", "/plan/approve", "this console is read-only"),
     ("story", "/story?about=d0", "2.0 KiB of the predicted 2.0 KiB"),
     ("acts", "/acts", "persistent://acme/week/done"),
+    ("disks-empty", "/disks", "trimtab disk --ledger-dir"),
     ("limits", "/limits", "more than max_share"),
     ("marks", "/marks", "persistent://acme/live/kept"),
     ("dead", "/dead", "it is not an event"),

@@ -2,6 +2,6 @@
 
 mod access;
 mod approval;
-mod browser;
+pub(crate) mod browser;
 mod fixture;
 mod responses;

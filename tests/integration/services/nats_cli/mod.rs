@@ -5,7 +5,7 @@ mod forged;
 mod lifecycle;
 mod pages;
 mod rights;
-mod shipped;
+pub(crate) mod shipped;
 mod webhooks;
 
 use std::collections::BTreeMap;

@@ -16,8 +16,8 @@ use trimtab_tests::process::Process;
 use super::forged::{Deployment, decision_of, signed};
 use super::shipped::new_key;
 
-const API_ROUTES: [&str; 9] =
-    ["overview", "plan", "plan/items", "acts", "limits", "marks", "dead-letters", "recoveries", "record"];
+const API_ROUTES: [&str; 10] =
+    ["overview", "plan", "plan/items", "acts", "limits", "marks", "dead-letters", "recoveries", "disks", "record"];
 
 /// A console process and an HTTP client for it.
 struct ConsoleProcess {

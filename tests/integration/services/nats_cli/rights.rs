@@ -36,7 +36,7 @@ const QUEUES: [(&str, &str, &str); 6] = [
 /// The read-only console, and the console that can approve plans.
 const CONSOLES: [&str; 2] = ["console", "approver"];
 
-const STREAMS: [&str; 17] = [
+const STREAMS: [&str; 18] = [
     "TT_REQ",
     "TT_CAND",
     "TT_DEC",
@@ -54,6 +54,7 @@ const STREAMS: [&str; 17] = [
     "KV_tt_protected",
     "KV_tt_recoveries",
     "KV_tt_sightings",
+    "KV_tt_disks",
 ];
 
 /// Every family of subjects, in the order of docs/security.md.
@@ -116,6 +117,8 @@ fn publishes() -> Vec<Operation> {
         ("own.t.x", &["scanner", "executor"]),
         ("protected.t.x", &["executor", "operator", "approver"]),
         ("recoveries.x", &["recover"]),
+        ("disks.report.files.x", &["disk"]),
+        ("disks.history.x", &["disk"]),
         ("other.x", &[]),
     ] {
         op(&mut all, format!("$KV.tt_{key}"), allowed);
@@ -161,6 +164,7 @@ fn publishes() -> Vec<Operation> {
             "KV_tt_own" => (&["scanner", "executor"], &["scanner"]),
             "KV_tt_history" | "KV_tt_sightings" => (&["scanner"], &["scanner"]),
             "KV_tt_limits" => (&["scanner", "executor"], &[]),
+            "KV_tt_disks" => (&["disk", "executor"], &[]),
             "KV_tt_lease" => (&["scanner"], &[]),
             _ => (&[], &[]),
         };
