@@ -1,12 +1,12 @@
 //! The ledger directories of one bookie.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use trimtab_target_api::ledger_table::LedgerTable;
 
-use crate::DiskError;
 use crate::cookie::Cookie;
 use crate::directory::Directory;
+use crate::{BookieListing, DiskError};
 
 /// The files of one bookie.
 pub struct BookieDisk {
@@ -20,30 +20,9 @@ impl BookieDisk {
     /// # Errors
     /// If a directory or its cookie cannot be read, the directories overlap, or they belong to different bookies.
     pub fn read(roots: &[PathBuf]) -> Result<BookieDisk, DiskError> {
-        let mut checked: Vec<(&Path, PathBuf, PathBuf, Cookie)> = Vec::new();
-        for root in roots {
-            let is_current = root.ends_with("current") && !root.join("current").exists();
-            let current = if is_current { root.clone() } else { root.join("current") };
-            let cookie = Cookie::read(&current)?;
-            let real = root.canonicalize().map_err(|e| DiskError::unreadable(root, e))?;
-            for (other, _, other_real, other_cookie) in &checked {
-                let why = if real.starts_with(other_real) || other_real.starts_with(&real) {
-                    format!("overlaps {}; give each ledger directory once", other.display())
-                } else if (&cookie.bookie, &cookie.instance_id) != (&other_cookie.bookie, &other_cookie.instance_id) {
-                    format!("and {} belong to different bookies; report on one bookie at a time", other.display())
-                } else {
-                    continue;
-                };
-                return Err(DiskError::WrongDirectory { path: root.clone(), why });
-            }
-            checked.push((root, current, real, cookie));
-        }
-        let directories = checked.iter().map(|(root, current, ..)| Directory::read(root, current));
+        let BookieListing { cookie, paths } = BookieListing::open(roots)?;
+        let directories = paths.iter().map(|(root, current)| Directory::read(root, current));
         let directories = directories.collect::<Result<_, _>>()?;
-        let (.., cookie) = checked.pop().ok_or_else(|| DiskError::WrongDirectory {
-            path: "--ledger-dir".into(),
-            why: "is missing; give the bookie's ledgerDirectories".to_owned(),
-        })?;
         Ok(BookieDisk { cookie, directories })
     }
 

@@ -39,14 +39,7 @@ impl Directory {
     /// Reads the directory `root`, whose entry logs are in `current`.
     pub(crate) fn read(root: &Path, current: &Path) -> Result<Directory, DiskError> {
         let unreadable = |e| DiskError::unreadable(current, e);
-        let space = statvfs(current).ok();
-        let summary = LedgerDirectory {
-            path: root.display().to_string(),
-            device: fs::metadata(current).map_err(unreadable)?.dev(),
-            free_bytes: space.as_ref().map(|space| space.f_bavail.saturating_mul(space.f_frsize)),
-            capacity_bytes: space.as_ref().map(|space| space.f_blocks.saturating_mul(space.f_frsize)),
-            ..LedgerDirectory::default()
-        };
+        let summary = read_space(root, current)?;
         let mut directory = Directory { summary, logs: Vec::new(), other_bytes: 0, problems: Vec::new() };
         // Subdirectories belong to RocksDB, whose own *.log files are not entry logs.
         for path in list(current).map_err(unreadable)? {
@@ -105,11 +98,23 @@ impl Directory {
     }
 }
 
-fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+/// The directory's file system, without the sizes of its files.
+pub(crate) fn read_space(root: &Path, current: &Path) -> Result<LedgerDirectory, DiskError> {
+    let space = statvfs(current).ok();
+    Ok(LedgerDirectory {
+        path: root.display().to_string(),
+        device: fs::metadata(current).map_err(|e| DiskError::unreadable(current, e))?.dev(),
+        free_bytes: space.as_ref().map(|space| space.f_bavail.saturating_mul(space.f_frsize)),
+        capacity_bytes: space.as_ref().map(|space| space.f_blocks.saturating_mul(space.f_frsize)),
+        ..LedgerDirectory::default()
+    })
+}
+
+pub(crate) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path())).collect()
 }
 
-fn log_id(path: &Path) -> Option<u64> {
+pub(crate) fn log_id(path: &Path) -> Option<u64> {
     let digits = path.file_name()?.to_str()?.strip_suffix(".log")?;
     u64::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
 }

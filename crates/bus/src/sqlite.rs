@@ -74,8 +74,8 @@ impl SqliteStore {
         SqliteStore::connect(path, clock, Some(lock))
     }
 
-    /// Opens the file without the process lock, for commands that only read it or change protections. The caller must
-    /// not use leases.
+    /// Opens the file without the process lock, for commands that only read it or change protections. A process that
+    /// takes the lock later deletes the caller's leases.
     ///
     /// # Errors
     /// As [`SqliteStore::open`], except that another process may have the file open.

@@ -105,7 +105,16 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
         reasons,
         record: format!("{file}, record {seq}"),
     };
+    let compaction = &body["compaction"];
     match kind {
+        RecordKind::Intent if compaction.is_object() => {
+            let says = "the bookie was checked, and the request was written to the audit log before it was sent";
+            vec![step(*at_ms, "intended", says.to_owned(), facts(body, &[("request", "request")]), Vec::new())]
+        }
+        RecordKind::Outcome if compaction.is_object() => {
+            let logs = facts(compaction, &[("removed", "entry logs removed"), ("remaining", "entry logs left")]);
+            vec![step(*at_ms, "verified", text(&body["status"]).to_owned(), logs, reasons(body))]
+        }
         RecordKind::Intent => {
             let decision = &body["decision"];
             let decided_ms = decision["decided_ms"].as_i64().unwrap_or(*at_ms);

@@ -56,6 +56,10 @@ pub trait BookieHttp: Send + Sync {
     fn status(&self) -> BoxFuture<'_, Result<BookieStatus>>;
     /// Whether a forced pass or a compaction is running in any ledger directory.
     fn is_compacting(&self) -> BoxFuture<'_, Result<bool>>;
+    /// Whether a forced pass is running in any ledger directory. A compaction that a timer started is not one.
+    fn is_in_forced_pass(&self) -> BoxFuture<'_, Result<bool>>;
+    /// When the bookie's process started, in milliseconds since 1970 by its clock. `None` if it does not report that.
+    fn started_ms(&self) -> BoxFuture<'_, Result<Option<i64>>>;
     /// The settings that concern storage, as far as the bookie's configuration sets them explicitly.
     fn settings(&self) -> BoxFuture<'_, Result<BTreeMap<String, String>>>;
     /// The file names of the entry logs, sorted. A name repeats if several ledger directories have it.

@@ -39,6 +39,7 @@ use trimtab_bus::Store;
 use trimtab_events::{DiskReport, LedgerDirectory};
 use trimtab_runtime::clock::Clock;
 use trimtab_state::activity::Activity;
+use trimtab_state::disks::Disks;
 use trimtab_target_api::bookie::Bookies;
 use trimtab_target_api::{Mode, Result};
 
@@ -61,8 +62,8 @@ pub struct CompactionParts {
     pub activity: Activity,
     /// The identity of the Pulsar cluster, as in the intents of orphan deletions.
     pub cluster: Option<String>,
-    /// The latest published report of each bookie.
-    pub published: Arc<dyn PublishedReports>,
+    /// The reports that `trimtab disk` has published, if the store has any.
+    pub published: Option<Disks>,
     /// The directory of the audit logs.
     pub audit_directory: PathBuf,
     /// The clock.
@@ -111,10 +112,4 @@ pub trait LedgerFiles {
     fn directories(&self) -> Result<Vec<LedgerDirectory>>;
     /// The size of each entry log, by path.
     fn entry_logs(&self) -> Result<BTreeMap<PathBuf, u64>>;
-}
-
-/// The reports that `trimtab disk` has published.
-pub trait PublishedReports {
-    /// The latest report on the bookie that was measured from its files.
-    fn latest<'a>(&'a self, bookie: &'a str) -> LocalBoxFuture<'a, Result<Option<DiskReport>>>;
 }

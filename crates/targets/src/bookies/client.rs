@@ -7,7 +7,7 @@ use trimtab_events::BookieStatus;
 use trimtab_target_api::bookie::{BookieHttp, Pass};
 use trimtab_target_api::{Permit, Result};
 
-use super::metrics::{EntryLogUsage, parse_entry_log_usage};
+use super::metrics::{EntryLogUsage, parse_entry_log_usage, parse_start_time};
 use super::responses;
 use super::transport::Endpoint;
 
@@ -58,6 +58,14 @@ impl BookieHttp for BookieClient {
 
     fn is_compacting(&self) -> BoxFuture<'_, Result<bool>> {
         self.endpoint.get("/api/v1/bookie/gc_details", responses::parse_compacting).boxed()
+    }
+
+    fn is_in_forced_pass(&self) -> BoxFuture<'_, Result<bool>> {
+        self.endpoint.get("/api/v1/bookie/gc", responses::parse_forced).boxed()
+    }
+
+    fn started_ms(&self) -> BoxFuture<'_, Result<Option<i64>>> {
+        self.endpoint.get("/metrics", |body| Some(parse_start_time(&String::from_utf8_lossy(body)))).boxed()
     }
 
     fn settings(&self) -> BoxFuture<'_, Result<BTreeMap<String, String>>> {

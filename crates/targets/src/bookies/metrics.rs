@@ -26,6 +26,12 @@ pub(super) fn parse_entry_log_usage(text: &str) -> Option<EntryLogUsage> {
     })
 }
 
+/// The start of the bookie's process in milliseconds since 1970, rounded down to a second.
+pub(super) fn parse_start_time(text: &str) -> Option<i64> {
+    let [seconds] = read_samples(text, "process_start_time_seconds")?[..] else { return None };
+    i64::try_from(seconds).ok()?.checked_mul(1000)
+}
+
 /// The values of a gauge, one per ledger directory. `None` if there is none, or one is not a count.
 fn read_samples(text: &str, name: &str) -> Option<Vec<u64>> {
     let samples = text.lines().filter_map(|line| line.strip_prefix(name)).filter(|rest| rest.starts_with(['{', ' ']));
@@ -40,6 +46,14 @@ fn read_samples(text: &str, name: &str) -> Option<Vec<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn start_time_must_be_unambiguous() {
+        let line = "process_start_time_seconds{cluster=\"a\"} 1.700000000123E9\n";
+        assert_eq!(parse_start_time(line), Some(1_700_000_000_000));
+        assert_eq!(parse_start_time(&line.repeat(2)), None);
+        assert_eq!(parse_start_time("jvm_threads_current 3\n"), None);
+    }
 
     #[test]
     fn directories_are_added_up() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// The settings that are kept. The others can contain passwords.
-const STORAGE_SETTINGS: [&str; 27] = [
+const STORAGE_SETTINGS: [&str; 28] = [
     "ledgerStorageClass",
     "ledgerDirectories",
     "indexDirectories",
@@ -20,6 +20,7 @@ const STORAGE_SETTINGS: [&str; 27] = [
     "majorCompactionThreshold",
     "majorCompactionInterval",
     "majorCompactionMaxTimeMillis",
+    "entryLocationCompactionInterval",
     "compactionRate",
     "compactionRateByEntries",
     "compactionRateByBytes",
@@ -67,6 +68,10 @@ pub(super) fn parse_suspensions(body: &[u8]) -> Option<(bool, bool)> {
 pub(super) fn parse_space(body: &[u8]) -> Option<(u64, u64)> {
     let info = parse_json(body)?;
     info["freeSpace"].as_u64().zip(info["totalSpace"].as_u64())
+}
+
+pub(super) fn parse_forced(body: &[u8]) -> Option<bool> {
+    read_flag(&parse_json(body)?, "is_in_force_gc")
 }
 
 pub(super) fn parse_compacting(body: &[u8]) -> Option<bool> {

@@ -100,6 +100,7 @@ fn publishes() -> Vec<Operation> {
     // Documents.
     for (key, allowed) in [
         ("lease.scan=t", &["scanner"][..]),
+        ("lease.compaction.x", &["scanner", "executor"]),
         ("scans.leader.t", &["scanner"]),
         ("scans.progress.x", &["scanner"]),
         ("scans.shards.x.1.0", &["scanner"]),
@@ -165,7 +166,7 @@ fn publishes() -> Vec<Operation> {
             "KV_tt_history" | "KV_tt_sightings" => (&["scanner"], &["scanner"]),
             "KV_tt_limits" => (&["scanner", "executor"], &[]),
             "KV_tt_disks" => (&["disk", "executor"], &[]),
-            "KV_tt_lease" => (&["scanner"], &[]),
+            "KV_tt_lease" => (&["scanner", "executor"], &[]),
             _ => (&[], &[]),
         };
         readers.extend(also.0);

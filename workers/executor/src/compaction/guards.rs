@@ -14,7 +14,8 @@ use super::report::{Expected, Step, StepReport, StepStatus};
 use crate::conclusion::reason;
 
 pub(super) fn locked() -> Reason {
-    let says = "another `trimtab disk compact` is working on this cluster; wait until it ends, or for 30 s if it crashed";
+    let says =
+        "another `trimtab disk compact` is working on this cluster; wait until it ends, or for 30 s if it crashed";
     reason("locked", says)
 }
 
@@ -211,7 +212,8 @@ fn check_suspension(seen: &Observation, resumed: bool, report: &mut StepReport) 
         }
     }
     if seen.settings.has_time_limit {
-        let warning = "the bookie limits the duration of a compaction; a pass that leaves forecast logs counts as failed";
+        let warning =
+            "the bookie limits the duration of a compaction; a pass that leaves forecast logs counts as failed";
         report.warnings.push(warning.to_owned());
     }
 }
@@ -221,7 +223,8 @@ fn expected_of(step: Step, seen: &Observation, local: &LocalState, resumed: bool
     let forecast = local.report.forecast.as_ref()?;
     // The bookie suspends major compaction in a nearly full directory, and does not report that for a single one.
     let is_nearly_full = |log: &Path| {
-        let directory = local.directories.iter().filter(|one| log.starts_with(&one.path)).max_by_key(|one| one.path.len());
+        let directory =
+            local.directories.iter().filter(|one| log.starts_with(&one.path)).max_by_key(|one| one.path.len());
         !seen.settings.compacts_when_full && directory.and_then(usage_of) > Some(seen.settings.usage_warning)
     };
     let major_runs = |log: &Path| {

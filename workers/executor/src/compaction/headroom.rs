@@ -37,7 +37,12 @@ impl FileSystem {
     /// The total that a bookie reports for all its directories.
     pub(super) fn of_status(status: &BookieStatus, directories: usize) -> Option<FileSystem> {
         let (free, capacity) = plausible(status.free_bytes, status.capacity_bytes)?;
-        Some(FileSystem { name: "the bookie's ledger storage".to_owned(), directories: directories as u64, free, capacity })
+        Some(FileSystem {
+            name: "the bookie's ledger storage".to_owned(),
+            directories: directories as u64,
+            free,
+            capacity,
+        })
     }
 
     /// Whether `df` shows 100 %. On a large disk that still leaves room for whole entry logs, which does not count.

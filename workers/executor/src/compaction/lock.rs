@@ -6,7 +6,13 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tracing::warn;
 use trimtab_bus::{BusError, Lease, Store};
+use trimtab_events::key_of;
 use trimtab_runtime::timers;
+
+/// NATS permissions go by the first segment.
+pub(super) fn lease_name(instance_id: &str) -> String {
+    format!("compaction/{}", key_of("bookies", instance_id))
+}
 
 pub(super) struct Lock {
     store: Arc<dyn Store>,
@@ -16,8 +22,8 @@ pub(super) struct Lock {
 }
 
 impl Lock {
-    pub(super) fn new(store: Arc<dyn Store>, name: String, holder: String) -> Lock {
-        Lock { store, name, holder, lease: Mutex::default() }
+    pub(super) fn new(store: Arc<dyn Store>, instance_id: &str, holder: String) -> Lock {
+        Lock { store, name: lease_name(instance_id), holder, lease: Mutex::default() }
     }
 
     /// Acquires or renews the lease. Returns false if another process holds it.

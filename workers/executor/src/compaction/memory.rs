@@ -76,8 +76,7 @@ impl Fault {
 /// The documents of one BookKeeper cluster.
 pub(super) struct Memory {
     store: Arc<dyn Store>,
-    /// Also the name of the lock.
-    pub(super) prefix: String,
+    prefix: String,
 }
 
 impl Memory {
@@ -149,7 +148,10 @@ impl Memory {
     async fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<(T, u64)>, Failure> {
         let Some(document) = self.store.get(OWN, key).await? else { return Ok(None) };
         let value = serde_json::from_slice(&document.value).map_err(|e| {
-            Failure::new(Class::Bug, format!("document {OWN}/{key} is damaged: {e}; restart the bookies, then remove it"))
+            Failure::new(
+                Class::Bug,
+                format!("document {OWN}/{key} is damaged: {e}; restart the bookies, then remove it"),
+            )
         })?;
         Ok(Some((value, document.revision)))
     }

@@ -106,7 +106,7 @@ impl Run<'_> {
         }
         let others = self.query_others(&all, id).await;
         let undo_deadline_ms = self.read_undo_deadline().await.map_err(|e| e.to_string());
-        let published = self.parts.published.latest(id).await.map_err(|e| e.to_string());
+        let published = self.read_published(id).await.map_err(|e| e.to_string());
         let under_replicated = bookies.has_under_replicated_ledgers().await.map_err(|e| e.to_string());
         let earlier_logs = files.map(LedgerFiles::entry_logs).transpose().map_err(unknown)?;
         let listed = http.entry_log_names().await.map_err(unknown)?;
@@ -181,7 +181,16 @@ impl Run<'_> {
         let parts = self.parts;
         let stored = parts.activity.undo_deadline().await?;
         let mut deletions = self.deletions.borrow_mut();
-        Ok(stored.max(deletions.undo_deadline(&parts.audit_directory, parts.cluster.as_deref(), parts.options.gc_wait)?))
+        Ok(stored.max(deletions.undo_deadline(
+            &parts.audit_directory,
+            parts.cluster.as_deref(),
+            parts.options.gc_wait,
+        )?))
+    }
+
+    async fn read_published(&self, id: &str) -> Result<Option<DiskReport>, Failure> {
+        let Some(disks) = &self.parts.published else { return Ok(None) };
+        disks.latest(Some(&self.instance_id), id).await
     }
 
     /// The logs that were measured or published as damaged. A measured one counts as long as the bookie lists it.

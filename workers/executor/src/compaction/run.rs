@@ -49,7 +49,7 @@ pub async fn compact(parts: &CompactionParts, each: &mut dyn FnMut(StepReport)) 
     let path = parts.audit_directory.join(format!("{AUDIT_LOG}.jsonl"));
     let writer = match Permit::for_mode(parts.options.mode) {
         Some(permit) => {
-            let lock = Lock::new(parts.store.clone(), memory.prefix.clone(), parts.instance.clone());
+            let lock = Lock::new(parts.store.clone(), &instance_id, parts.instance.clone());
             // Without a writer thread, the file is unlocked as soon as this function returns.
             let journal = Journal::open_inline(&path, parts.clock.clone(), |file| Box::new(file))?;
             Some(Writer { permit, journal, lock })

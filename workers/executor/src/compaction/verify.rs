@@ -102,7 +102,8 @@ impl Run<'_> {
     async fn verify(&self, call: &Call, http: &dyn BookieHttp) -> StepReport {
         let (bookie, mut report) = (&call.bookie, call.report(StepStatus::Done));
         let Some(before) = &call.listed else {
-            let says = format!("only the audit log of the host that sent the request lists the logs of bookie {bookie}");
+            let says =
+                format!("only the audit log of the host that sent the request lists the logs of bookie {bookie}");
             return fail(report, "unknown", says);
         };
         let removed = match http.entry_log_names().await {

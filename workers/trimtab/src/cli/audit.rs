@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use trimtab_bus::Role;
 use trimtab_events::names::Naming;
+use trimtab_executor::compaction::is_compaction_record;
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::journal::{self, Record, RecordKind};
 
@@ -58,9 +59,11 @@ struct Action {
     verdict: String,
     status: String,
     freed: u64,
-    bytes: i64,
+    /// `None` if it is unknown.
+    bytes: Option<i64>,
     trace_id: String,
     executor: String,
+    is_compaction: bool,
 }
 
 fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
@@ -102,10 +105,12 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
     for ((_, id), action) in &actions {
         let decision = id.split_once(' ').map_or(id.as_str(), |(decision, _)| decision).to_owned();
         let when = timestamp(action.at_ms).strftime("%Y-%m-%d %H:%M:%SZ").to_string();
+        let bytes = action.bytes.map_or_else(|| "unknown".to_owned(), show_bytes);
         let (freed, bytes) = match System::of_subject(&action.subject) {
+            _ if action.is_compaction => ("-".to_owned(), bytes),
             Some(System::Hedwig) => (action.freed.to_string(), "unknown".to_owned()),
-            Some(System::JetStream) => ("-".to_owned(), show_bytes(action.bytes)),
-            _ => (action.freed.to_string(), show_bytes(action.bytes)),
+            Some(System::JetStream) => ("-".to_owned(), bytes),
+            _ => (action.freed.to_string(), bytes),
         };
         let status = if action.status == IN_PROGRESS { "in progress" } else { &action.status }.to_owned();
         rows.add_row([when, status, action.verdict.clone(), freed, bytes, action.subject.clone(), decision]);
@@ -126,16 +131,22 @@ fn merge_record(action: &mut Action, record: &Record) {
         action.status = text(&record.body["status"]);
         action.executor = text(&record.body["executor"]);
         action.freed = trimtab_events::Outcome::freed_count_of(&record.body);
-        action.bytes = record.body["freed_bytes"].as_i64().unwrap_or(0);
+        action.bytes = record.body["freed_bytes"].as_i64().or(Some(0));
     } else if record.kind == RecordKind::Recovery {
         "recover".clone_into(&mut action.verdict);
         action.status = text(&record.body["state"]);
         action.executor = text(&record.body["finisher"]);
         action.freed = record.body["segments"].as_u64().unwrap_or(0);
-        action.bytes = record.body["cut_bytes"].as_i64().unwrap_or(0);
+        action.bytes = record.body["cut_bytes"].as_i64().or(Some(0));
     } else if action.status.is_empty() {
         action.verdict = text(&record.body["decision"]["verdict"]);
         IN_PROGRESS.clone_into(&mut action.status);
+        action.bytes = Some(0);
+    }
+    if is_compaction_record(record) {
+        // Only a verified forecast shows how much a pass freed.
+        let forecast = record.body["compaction"]["expected"]["freed_bytes"].as_i64();
+        (action.is_compaction, action.bytes) = (true, forecast.filter(|_| action.status == "done"));
     }
 }
 
@@ -179,7 +190,20 @@ fn print_record(record: &Record, trace_link: Option<&str>) {
             println!("    {name:<10} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         }
     };
+    let compaction = &body["compaction"];
     match record.kind {
+        RecordKind::Intent if is_compaction_record(record) => {
+            line("verdict", &decision["verdict"]);
+            line("request", &body["request"]);
+            line("expected", &compaction["expected"]["logs"]);
+            line("free_bytes", &compaction["free_bytes"]);
+        }
+        RecordKind::Outcome if is_compaction_record(record) => {
+            ["verdict", "status", "executor"].into_iter().for_each(|name| line(name, &body[name]));
+            ["removed", "remaining"].into_iter().for_each(|name| line(name, &compaction[name]));
+            line("free_bytes", &compaction["free_bytes_after"]);
+        }
+        RecordKind::Note if is_compaction_record(record) => line("details", &body["says"]),
         RecordKind::Intent => {
             line("verdict", &decision["verdict"]);
             line("ledgers", &decision["ledgers"]);

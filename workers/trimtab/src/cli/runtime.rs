@@ -53,9 +53,14 @@ pub(super) fn is_server_too_old(error: &anyhow::Error) -> bool {
     error.downcast_ref::<BusError>().is_some_and(BusError::is_server_too_old)
 }
 
+/// The directory of the audit logs.
+pub(crate) fn audit_directory(config: &FullConfig) -> anyhow::Result<std::path::PathBuf> {
+    Ok(config.state_dir()?.join("audit"))
+}
+
 /// Opens the audit log `name` in the state directory.
 pub(crate) fn open_audit_log(config: &FullConfig, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
-    let path = config.state_dir()?.join("audit").join(format!("{name}.jsonl"));
+    let path = audit_directory(config)?.join(format!("{name}.jsonl"));
     Ok(Arc::new(Journal::open(&path, clock)?))
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Decision, Loaded, Outcome, Status, Verdict};
+use trimtab_executor::compaction;
 use trimtab_policy::{Context as PolicyContext, PROTECTED, Policy, PolicyConfig, decide, forbids_loading};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
@@ -13,7 +14,8 @@ use uuid::Uuid;
 
 use super::args::UndoArgs;
 use super::planning::PlanSession;
-use super::runtime::ConnectedTarget;
+use super::process::Process;
+use super::runtime::{ConnectedTarget, StoreAccess};
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::config::{FullConfig, System};
 
@@ -39,16 +41,19 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     }
     let journal = runtime::open_audit_log(&config, "undo", Clock::system())?;
     let live = runtime::connect_target(&config, Some(journal.clone())).await?;
-    if let Some(cluster) = cluster {
+    if let Some(cluster) = &cluster {
         let identity = live.inventory.identity().await?;
-        if identity != cluster {
+        if identity != *cluster {
             anyhow::bail!(Usage(format!(
                 "action {} ran on cluster {cluster:?}, but this is {identity:?}; check --from",
                 args.decision
             )));
         }
     }
-    let refusal = check_protections(&config, &live, &undo.decision).await?;
+    let refusal = match undo.decision.verdict {
+        Verdict::DeleteOrphan => check_compactions(&config, &live, &outcome, cluster.as_deref()).await?,
+        _ => check_protections(&config, &live, &undo.decision).await?.map(|says| (PROTECTED, says)),
+    };
     // Naming an action enables the undo; there is no --apply.
     let Some(permit) = Permit::for_mode(Mode::Apply) else {
         anyhow::bail!("internal error: cannot get a permit to execute the undo")
@@ -57,9 +62,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     log.write(RecordKind::Undo, serde_json::json!({ "by": args.by, "decision": undo.decision, "before": undo.before }))
         .await?;
     let result = match refusal {
-        Some(says) => {
-            Ok(Effect { skipped: Some(Skipped { rule: PROTECTED, says, alive: false }), ..Effect::default() })
-        }
+        Some((rule, says)) => Ok(Effect { skipped: Some(Skipped { rule, says, alive: false }), ..Effect::default() }),
         None => live.act.undo(&undo, &log, &permit).await,
     };
     let body = match &result {
@@ -87,6 +90,35 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         }
     }
     Ok(if effect.skipped.is_some() { Exit::Partial } else { Exit::Done })
+}
+
+/// Returns the reason to refuse if `disk compact` has made a bookie drop the data of the deleted ledger.
+async fn check_compactions(
+    config: &FullConfig,
+    live: &ConnectedTarget,
+    deletion: &Outcome,
+    cluster: Option<&str>,
+) -> anyhow::Result<Option<(&'static str, String)>> {
+    let logged = compaction::collected_until(&runtime::audit_directory(config)?, cluster).map_err(anyhow::Error::from);
+    // Restoring metadata loses nothing, and there may be no time to repair a store first.
+    let ends = [logged, read_collected_until(config, live).await].map(|end| {
+        end.inspect_err(|e| eprintln!("warning: cannot tell whether `disk compact` ran since the deletion: {e}"))
+    });
+    let is_collected = ends.into_iter().flatten().flatten().any(|end_ms| end_ms >= deletion.started_ms);
+    let says = "`trimtab disk compact` made a bookie collect garbage after the deletion; restoring metadata without \
+                data would create an unreadable ledger";
+    Ok(is_collected.then(|| ("collected", says.to_owned())))
+}
+
+async fn read_collected_until(config: &FullConfig, live: &ConnectedTarget) -> anyhow::Result<Option<i64>> {
+    let mut process = Process::open_store(config.clone(), StoreAccess::ReadOnly).await?;
+    let end_ms = async {
+        process.select_cluster(live.inventory.as_ref(), false).await?;
+        Ok(process.activity().collected_until().await?)
+    }
+    .await;
+    process.shut_down().await;
+    end_ms
 }
 
 /// Undoing a Pulsar move loads the topic. Returns the reason to refuse if the broker could then delete protected data.
@@ -121,12 +153,13 @@ async fn check_protections(
 fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, Outcome, Option<String>)> {
     let id = decision.to_string();
     let (mut undo, mut outcome): (Option<Undo>, Option<Outcome>) = (None, None);
-    let mut cluster = None;
+    let (mut cluster, mut is_compaction) = (None, false);
     for file in files {
         journal::read(file, |record| {
             if record.id != id {
                 return;
             }
+            is_compaction |= compaction::is_compaction_record(&record);
             match record.kind {
                 RecordKind::Intent => {
                     let decision = serde_json::from_value::<Decision>(record.body["decision"].clone());
@@ -145,6 +178,9 @@ fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, 
                 _ => {}
             }
         })?;
+    }
+    if is_compaction {
+        anyhow::bail!(Usage(format!("action {id} is a request to a bookie, which cannot be undone")));
     }
     let Some(mut undo) = undo else {
         anyhow::bail!(Usage(format!("the audit log has no action for decision {id}; see `trimtab audit list`")));

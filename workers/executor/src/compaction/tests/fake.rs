@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::future::{BoxFuture, FutureExt, LocalBoxFuture, ready};
-use trimtab_events::{BookieStatus, DamagedLog, DiskForecast, DiskReport, ForecastStage, LedgerDirectory};
+use trimtab_events::{BookieStatus, DamagedLog, DiskForecast, DiskReport, DiskSource, ForecastStage, LedgerDirectory};
 use trimtab_runtime::journal::{self, RecordKind};
 use trimtab_target_api::bookie::{Bookie, BookieHttp, Bookies, Pass, Registration};
 use trimtab_target_api::{Class, Permit, Result, TargetError};
 
+use crate::compaction::LedgerFiles;
 use crate::compaction::observe::file_name;
-use crate::compaction::{LedgerFiles, PublishedReports};
 
 pub(super) const LOG_SIZE: u64 = 1_000;
 pub(super) const CAPACITY: u64 = 1_000_000;
@@ -129,6 +129,7 @@ type Hook = fn(&mut Cluster);
 pub(super) struct Cluster {
     pub(super) bookies: Vec<FakeBookie>,
     pub(super) under_replicated: bool,
+    /// A report to publish before the next run.
     pub(super) published: Option<DiskReport>,
     pub(super) now_ms: i64,
     /// The operations that fail, such as `b1 status`.
@@ -289,13 +290,6 @@ impl LedgerFiles for Fake {
     }
 }
 
-impl PublishedReports for Fake {
-    fn latest<'a>(&'a self, bookie: &'a str) -> LocalBoxFuture<'a, Result<Option<DiskReport>>> {
-        let read = |cluster: &Cluster| cluster.published.clone().filter(|report| report.bookie == bookie);
-        ready(self.on_cluster("published", read)).boxed_local()
-    }
-}
-
 pub(super) fn report_on(bookie: &FakeBookie) -> DiskReport {
     let stage = |wanted: Stage| {
         let logs = bookie.logs.iter().filter(|(_, (_, stage))| *stage == wanted);
@@ -305,10 +299,13 @@ pub(super) fn report_on(bookie: &FakeBookie) -> DiskReport {
     let (gc, minor, major) = (stage(Stage::Gc), stage(Stage::Minor), stage(Stage::Major));
     let mut report = DiskReport::default();
     report.bookie.clone_from(&bookie.entry.id);
+    report.instance_id = Some("instance".to_owned());
+    report.source = DiskSource::Files;
     report.measured_ms = NOW_MS;
     report.complete = bookie.damaged.is_empty();
     report.directories.clone_from(&bookie.directories);
-    report.damaged = bookie.damaged.iter().map(|path| DamagedLog { path: path.clone(), ..Default::default() }).collect();
+    report.damaged =
+        bookie.damaged.iter().map(|path| DamagedLog { path: path.clone(), ..Default::default() }).collect();
     report.forecast = Some(DiskForecast { gc, minor, major, ..DiskForecast::default() });
     report
 }

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use trimtab_bus::MemoryStore;
-use trimtab_runtime::clock::Clock;
+use trimtab_events::Event;
+use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::journal::{self, Record};
 use trimtab_state::activity::Activity;
+use trimtab_state::disks::Disks;
 use trimtab_target_api::Mode;
 
 use super::fake::{Cluster, Fake};
@@ -69,7 +71,7 @@ impl Fixture {
             store: self.store.clone(),
             activity: self.activity(),
             cluster: Some("east".to_owned()),
-            published: Arc::new(self.fake.clone()),
+            published: Some(Disks::new(self.store.clone())),
             audit_directory: self.path(""),
             clock: Clock::from_fn(move || fake.lock().now_ms),
             instance: "test".to_owned(),
@@ -78,6 +80,11 @@ impl Fixture {
 
     /// Runs once, and checks the requests that were sent and the `BOOKIE STEP STATUS REASON...` of each report.
     pub(super) async fn expect(&mut self, requests: &[&str], results: &[&str]) {
+        let published = self.cluster().published.take();
+        if let Some(report) = published {
+            let event = Event::of_disk_report("/test", "pulsar", timestamp(report.measured_ms), &report).unwrap();
+            Disks::new(self.store.clone()).publish(&event).await.unwrap();
+        }
         self.reports.clear();
         compact(&self.parts(), &mut |report| self.reports.push(report)).await.unwrap();
         let describe = |report: &StepReport| {

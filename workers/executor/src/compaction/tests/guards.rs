@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use serde_json::json;
-use trimtab_bus::Store;
+use trimtab_bus::{Expect, Store};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
+use trimtab_state::disks;
 use trimtab_target_api::Mode;
 use trimtab_target_api::bookie::Registration;
 
 use super::fake::{CAPACITY, Cluster, LOG_SIZE, NOW_MS, Stage, report_on};
 use super::fixture::Fixture;
-use crate::compaction::memory::Memory;
+use crate::compaction::lock::lease_name;
 use crate::compaction::{collected_until, compact};
 
 /// The free space that keeps the fake disk below 95 %, with one byte for rounding.
@@ -87,7 +89,6 @@ const UNSAFE_TO_COMPACT: &[Case] = &[
     (|c| c.under_replicated = true, "under-replicated"),
     (|c| c.fail("replication"), "unknown"),
     (|c| c.b1().damaged.push("/d0/current/3.log".to_owned()), "damaged"),
-    (|c| c.fail("published"), "unknown"),
     (
         |c| {
             c.b1().damaged.push("/d0/current/3.log".to_owned());
@@ -271,9 +272,23 @@ async fn damaged_log_is_remembered_without_the_files() {
 }
 
 #[tokio::test]
+async fn unreadable_published_report_refuses_compaction() {
+    let mut fixture = Fixture::local();
+    let report = report_on(fixture.cluster().b1());
+    fixture.cluster().published = Some(report);
+    fixture.options.mode = Mode::DryRun;
+    fixture.expect(&[], &["b1 gc planned", "b1 compact planned"]).await;
+    for document in fixture.store.list(disks::BUCKET, "", None, 10).await.unwrap() {
+        fixture.store.put(disks::BUCKET, &document.key, b"{", Expect::Anything).await.unwrap();
+    }
+    fixture.options.mode = Mode::Apply;
+    fixture.expect(&["b1 gc"], &["b1 gc done", "b1 compact refused unknown"]).await;
+}
+
+#[tokio::test]
 async fn lease_of_another_process_refuses_everything() {
     let mut fixture = Fixture::remote(&[]);
-    let name = Memory::new(fixture.store.clone(), "instance").prefix;
+    let name = lease_name("instance");
     let lease = fixture.store.acquire(&name, "other", Duration::from_secs(600)).await.unwrap().unwrap();
     fixture.expect(&[], &["b1 gc refused locked", "b2 gc refused locked"]).await;
     fixture.store.release(lease).await.unwrap();
@@ -285,12 +300,12 @@ async fn lease_of_another_process_refuses_everything() {
 async fn lost_lease_stops_the_next_request_only_if_another_process_took_it() {
     for is_taken in [false, true] {
         let fixture = Fixture::local();
-        let name = Memory::new(fixture.store.clone(), "instance").prefix;
+        let name = lease_name("instance");
         let mut lose_lease = |_| {
             fixture.store.lose_lease(&name);
             if is_taken {
                 let taken = fixture.store.acquire(&name, "other", Duration::from_secs(600));
-                futures::executor::block_on(taken).unwrap().unwrap();
+                taken.now_or_never().unwrap().unwrap().unwrap();
             }
         };
         compact(&fixture.parts(), &mut lose_lease).await.unwrap();

@@ -11,7 +11,7 @@ use trimtab_target_api::{Class, Mode};
 
 use super::fake::{CAPACITY, LOG_SIZE, NOW_MS, Stage};
 use super::fixture::Fixture;
-use crate::compaction::memory::Memory;
+use crate::compaction::lock::lease_name;
 use crate::compaction::{collected_until, compact};
 use crate::intents::Intents;
 
@@ -204,7 +204,7 @@ async fn open_intent_is_verified_and_never_sent_again() {
         let executor = Intents::load(&fixture.path("compact.jsonl"), "pulsar", Some("east")).unwrap();
         assert!(executor.open_keys().is_empty());
 
-        fixture.store.lose_lease(&Memory::new(fixture.store.clone(), "instance").prefix);
+        fixture.store.lose_lease(&lease_name("instance"));
         fixture.cluster().requests.clear();
         fixture.cluster().b1().fails_to_compact = !has_run;
         fixture.cluster().b1().finish_pass();

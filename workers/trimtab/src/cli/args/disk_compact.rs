@@ -1,15 +1,39 @@
 //! The arguments of `disk compact`.
 
-use clap::Args;
+use std::time::Duration;
 
-use super::SourceArgs;
+use clap::Args;
+use trimtab_runtime::values::parse_duration;
+
 use super::disk::BookieFiles;
+use super::heading::{LIMITS, NETWORK};
+use super::{BookieHttpArgs, SourceArgs};
 
 /// Arguments of `disk compact`.
 #[derive(Debug, Args)]
 pub(crate) struct CompactArgs {
+    /// Send the requests; without this flag, only run the checks
+    #[arg(long)]
+    pub(crate) apply: bool,
+    /// ID of a bookie to compact; may be repeated [default: the bookie of --ledger-dir, or else all]
+    #[arg(long, value_name = "ID")]
+    pub(crate) bookie: Vec<String>,
     #[command(flatten)]
     pub(crate) files: BookieFiles,
+    /// Lift a suspension of compaction, also one that an operator has set
+    #[arg(long)]
+    pub(crate) resume_compaction: bool,
+    /// Continue although an orphan deletion can still be undone; `undo` then refuses it
+    #[arg(long)]
+    pub(crate) give_up_undo: bool,
     #[command(flatten)]
     pub(crate) source: SourceArgs,
+    /// How long to wait for each pass. A pass cannot be cancelled, and is then reported as pending
+    #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = parse_duration, help_heading = LIMITS)]
+    pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) bookie_http: BookieHttpArgs,
+    /// NATS servers with the shared state, so that the lock and the results of passes apply to all hosts
+    #[arg(long, value_name = "URL", help_heading = NETWORK)]
+    pub(crate) nats: Option<String>,
 }

@@ -40,6 +40,15 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "compact",
+        &[
+            "# On a bookie's host: run every check, and show what would be sent and removed\n\
+             trimtab disk compact --ledger-dir /data/ledgers --from zk://zk1:2181 --bookie-host bookie1",
+            "# Compact all bookies over HTTP, one after another\n\
+             trimtab disk compact --from zk://zk1:2181 --bookie-host '10.0.0.*' --apply",
+        ],
+    ),
+    (
         "disk",
         &[
             "# On a bookie's host: show what uses its disks, and what compaction will free\n\
@@ -137,7 +146,10 @@ const RECOVER_EXIT_CODES: &str = "\
 After 1, 3 and 4, another run or the broker itself can still recover the log directories.";
 
 pub(super) fn add_examples(root: Command) -> Command {
-    add_sections(root).mut_subcommands(add_sections)
+    add_sections(root).mut_subcommands(|command| match command.get_name() {
+        "disk" => add_sections(command).mut_subcommands(add_sections),
+        _ => add_sections(command),
+    })
 }
 
 fn add_sections(command: Command) -> Command {
@@ -169,7 +181,8 @@ mod tests {
                 let words = shlex::split(&example.replace("\\\n", "")).unwrap();
                 assert_eq!(words[0], "trimtab", "{example}");
                 let matches = command().try_get_matches_from(words).unwrap_or_else(|e| panic!("{example}\n{e}"));
-                assert!(*name == "trimtab" || matches.subcommand_name() == Some(name), "{example}");
+                let mut path = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+                assert!(*name == "trimtab" || path.any(|(command, _)| command == *name), "{example}");
                 assert!(example.lines().all(|line| line.len() < 98), "{example}");
             }
         }
