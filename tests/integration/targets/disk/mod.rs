@@ -1,4 +1,6 @@
 //! Tests of `trimtab disk`.
 
+mod bookies;
 mod fixture;
+mod forecast;
 mod report;
