@@ -83,6 +83,8 @@ pub enum Scenario {
     JetStream,
     /// A BookKeeper with orphan ledgers.
     Orphans,
+    /// Bookies with entry logs to compact.
+    Compaction,
     /// The seeded Pulsar cluster.
     Pulsar,
     /// The seeded Pulsar cluster, for commands that each need the state directory to themselves.
@@ -96,6 +98,7 @@ pub const PAGES: &[(&str, Scenario)] = &[
     ("docs/installing.md", Scenario::Installing),
     ("docs/jetstream.md", Scenario::JetStream),
     ("docs/bookkeeper.md", Scenario::Orphans),
+    ("docs/compaction.md", Scenario::Compaction),
     ("docs/operations.md", Scenario::Pulsar),
     ("README.md", Scenario::Pulsar),
     ("docs/subscribers.md", Scenario::Pulsar),

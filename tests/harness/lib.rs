@@ -30,6 +30,7 @@ pub mod pulsar;
 pub mod random;
 pub mod roles;
 pub mod seeded_cluster;
+pub mod small_disk;
 pub mod stock;
 pub mod subtests;
 pub mod trimtab;

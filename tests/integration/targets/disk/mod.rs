@@ -1,6 +1,7 @@
 //! Tests of `trimtab disk`.
 
 mod bookies;
+mod compaction;
 mod fixture;
 mod forecast;
 mod report;

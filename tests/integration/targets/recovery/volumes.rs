@@ -3,52 +3,15 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, copy};
+use trimtab_tests::small_disk::{self, free_kib, leave_kib};
 
 use super::damage::{UNIQUE, cut};
 use super::support::{ACTIVE, FIXTURE_NOW, MARKER, content, fixture, recover_dirs, tear};
 
-const INSIDE: &str = "TRIMTAB_TEST_HAS_OWN_MOUNTS";
-
-/// Runs the calling test again in a mount namespace, with `test` given the mount point of a 16 MiB file system.
 fn on_small_disk(test: impl FnOnce(&Path)) {
-    if let Some(disk) = std::env::var_os(INSIDE) {
-        assert!(
-            Command::new("mount")
-                .args(["-t", "tmpfs", "-o", "size=16m,nr_inodes=2000", "tmpfs"])
-                .arg(&disk)
-                .status()
-                .unwrap()
-                .success()
-        );
-        return test(Path::new(&disk));
-    }
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        command.arg("--mount").args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
-        command
-    };
-    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-        return eprintln!("skipped: this test needs a mount namespace");
-    }
-    let (disk, thread) = (tempfile::tempdir().unwrap(), std::thread::current());
-    let mut command = unshare();
-    command.arg(std::env::current_exe().unwrap()).args(["--exact", thread.name().unwrap(), "--include-ignored"]);
-    let output = command.env(INSIDE, disk.path()).output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("ok. 1 passed"), "{text}{}", String::from_utf8_lossy(&output.stderr));
-}
-
-fn free_kib(disk: &Path) -> u64 {
-    let stat = rustix::fs::statvfs(disk).unwrap();
-    stat.f_bavail * stat.f_frsize / 1024
-}
-
-fn leave_kib(disk: &Path, kib: u64) {
-    fs::remove_file(disk.join("filler")).ok();
-    fs::write(disk.join("filler"), vec![1; (free_kib(disk) - kib) as usize * 1024]).unwrap();
+    small_disk::run_on(16, test);
 }
 
 fn fresh_log_dir(disk: &Path) -> PathBuf {

@@ -38,7 +38,7 @@ impl Run<'_> {
         planned: StepReport,
     ) -> Result<StepReport, Failure> {
         let at_ms = self.now_ms();
-        let timeout_ms = i64::try_from(self.parts.options.timeout.as_millis()).unwrap_or(i64::MAX);
+        let gc_wait_ms = i64::try_from(self.parts.options.gc_wait.as_millis()).unwrap_or(i64::MAX);
         let call = Call {
             id: Uuid::now_v7(),
             run: self.id,
@@ -47,7 +47,7 @@ impl Run<'_> {
             step: planned.step,
             may_compact: guards::may_compact(planned.step, seen),
             at_ms,
-            deadline_ms: at_ms.saturating_add(timeout_ms),
+            collects_until_ms: at_ms.saturating_add(gc_wait_ms),
             started_ms: seen.started_ms,
             log_size_limit: seen.settings.log_size_limit,
             free_bytes: seen.status.free_bytes,
@@ -78,17 +78,21 @@ impl Run<'_> {
         match (call.step, report.status) {
             (Step::Resume, _) | (_, StepStatus::Pending) => {}
             (_, StepStatus::Refused) => activity.set_collected_until(earlier_end_ms).await?,
-            _ => activity.set_collected_until(earlier_end_ms.max(Some(self.now_ms()))).await?,
+            _ => {
+                activity
+                    .set_collected_until(earlier_end_ms.max(Some(self.now_ms().min(call.collects_until_ms))))
+                    .await?
+            }
         }
         Ok(report)
     }
 
-    /// Also makes `undo` refuse for as long as the pass may run. Returns the time up to which it refused before.
+    /// Also makes `undo` refuse for as long as the pass may collect. Returns the time up to which it refused before.
     async fn record_intent(&self, writer: &Writer, seen: &Observation, call: &Call) -> Result<Option<i64>, Failure> {
         let (activity, options) = (&self.parts.activity, &self.parts.options);
         let earlier_end_ms = activity.collected_until().await?;
         if call.step != Step::Resume {
-            activity.set_collected_until(earlier_end_ms.max(Some(call.deadline_ms))).await?;
+            activity.set_collected_until(earlier_end_ms.max(Some(call.collects_until_ms))).await?;
         }
         let evidence = json!({
             "address": seen.bookie.http_address, "status": seen.status,

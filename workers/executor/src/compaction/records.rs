@@ -38,8 +38,8 @@ pub(super) struct Call {
     /// Whether the request can make the bookie compact.
     pub(super) may_compact: bool,
     pub(super) at_ms: i64,
-    /// When the caller stops waiting.
-    pub(super) deadline_ms: i64,
+    /// Until when the pass is assumed to look for deleted ledgers, unless it ends earlier. It does that first.
+    pub(super) collects_until_ms: i64,
     /// When the bookie's process started.
     pub(super) started_ms: Option<i64>,
     pub(super) log_size_limit: u64,

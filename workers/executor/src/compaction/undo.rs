@@ -85,7 +85,7 @@ pub fn collected_until(directory: &Path, cluster: Option<&str>) -> Result<Option
         match record.kind {
             _ if !is_compaction_record(&record) || data["step"] == "resume" => {}
             RecordKind::Intent if is_of_cluster(&record, cluster) => {
-                ends.insert(record.id.clone(), data["deadline_ms"].as_i64().unwrap_or(record.at_ms));
+                ends.insert(record.id.clone(), data["collects_until_ms"].as_i64().unwrap_or(record.at_ms));
             }
             RecordKind::Outcome if data["status"] == "refused" => drop(ends.remove(&record.id)),
             RecordKind::Outcome if data["status"] != "pending" => {

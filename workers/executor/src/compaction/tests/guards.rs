@@ -67,7 +67,7 @@ const UNSAFE_TO_COMPACT: &[Case] = &[
     // The bookie's own figure is lower than that of the files.
     (|c| c.b1().status.free_bytes = Some(RESERVE), "headroom"),
     // A log that was written under a higher limit.
-    (|c| drop(c.b1().logs.insert("/d0/current/9.log".into(), (CAPACITY / 4, Stage::Major))), "headroom"),
+    (|c| c.b1().logs.extend([("/d0/current/9.log".into(), (CAPACITY / 4, Stage::Major))]), "headroom"),
     // One directory is short, although the total is ample.
     (|c| c.b1().add_directory(1, RESERVE), "headroom"),
     // Enough for either directory, but not for both.

@@ -151,8 +151,8 @@ async fn pending_pass_blocks_other_bookies_until_it_is_verified() {
     let losses: [fn(&mut Fixture); 2] = [|f| f.lose_audit_log(), |f| f.store = Default::default()];
     for lose in losses {
         let mut fixture = pending_pass().await;
-        assert_eq!(fixture.activity().collected_until().await.unwrap(), Some(NOW_MS + 5));
-        assert_eq!(collected_until(&fixture.path(""), None).unwrap(), Some(NOW_MS + 5));
+        assert_eq!(fixture.activity().collected_until().await.unwrap(), Some(NOW_MS + 900_000));
+        assert_eq!(collected_until(&fixture.path(""), None).unwrap(), Some(NOW_MS + 900_000));
         lose(&mut fixture);
         fixture.expect(&[], &["b1 compact pending timeout", "b2 gc refused earlier-pass"]).await;
         fixture.cluster().b1().finish_pass();
