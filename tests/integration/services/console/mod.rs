@@ -2,7 +2,7 @@
 
 mod access;
 mod approval;
-mod browser;
+pub(crate) mod browser;
 mod fixture;
 mod responses;
 mod totals;
