@@ -21,7 +21,12 @@ impl BookieFiles {
     pub(super) fn unpack() -> BookieFiles {
         let directory = tempfile::tempdir().unwrap();
         let archive = std::fs::File::open(repository_file("tests/data/bookie/fixture.tar.zst")).unwrap();
-        let mut tar = Command::new("tar").arg("-xC").arg(directory.path()).stdin(Stdio::piped()).spawn().unwrap();
+        let mut tar = Command::new("tar")
+            .args(["--no-same-owner", "-xC"])
+            .arg(directory.path())
+            .stdin(Stdio::piped())
+            .spawn()
+            .unwrap();
         let mut content = ruzstd::decoding::StreamingDecoder::new(archive).unwrap();
         std::io::copy(&mut content, &mut tar.stdin.take().unwrap()).unwrap();
         assert!(tar.wait().unwrap().success());
