@@ -92,9 +92,9 @@ fn cluster_section(cluster: &ClusterDisksView, now_ms: i64) -> Markup {
             p {
                 (count(cluster.bookies.len() as u64, "bookie", "bookies")) ": "
                 @if cluster.causes.is_empty() { "size unknown." } @else {
-                    strong { (format_bytes(sum(|_| true))) } " reported, of which "
+                    strong { (format_bytes(sum(|_| true))) } " reported, "
                     strong { (format_bytes(sum(DiskCause::is_dead))) }
-                    " is known to be dead. Dead bytes belong to deleted ledgers."
+                    " of it as dead. Dead bytes belong to deleted ledgers."
                 }
                 (label_counts(&cluster.bookies))
             }

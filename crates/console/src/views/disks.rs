@@ -156,7 +156,9 @@ impl BookieDiskView {
     /// Orders bookies by how much they need attention.
     fn urgency(&self) -> impl Ord + use<> {
         let used = self.space.map(|space| (space.used_ratio * 1000.0) as u32);
-        (self.damaged_logs() > 0, self.is_read_only(), self.is_suspended(), used, self.report.report.total_bytes)
+        let report = &self.report.report;
+        let is_uncertain = self.stale || !report.complete || report.total_bytes.is_none();
+        (self.damaged_logs() > 0, self.is_read_only(), self.is_suspended(), is_uncertain, used, report.total_bytes)
     }
 }
 
@@ -195,7 +197,9 @@ impl Console {
         for bookie in listing.bookies {
             clusters.entry(bookie.current.report.instance_id.clone()).or_default().push(bookie);
         }
-        let clusters = clusters.into_iter().map(|(id, bookies)| ClusterDisksView::of(id, bookies, now_ms));
-        Ok(DisksView { connected: true, clusters: clusters.collect(), problems: listing.problems })
+        let mut clusters: Vec<_> =
+            clusters.into_iter().map(|(id, bookies)| ClusterDisksView::of(id, bookies, now_ms)).collect();
+        clusters.sort_by_key(|cluster| std::cmp::Reverse(cluster.bookies.len()));
+        Ok(DisksView { connected: true, clusters, problems: listing.problems })
     }
 }

@@ -45,4 +45,10 @@ async fn bus_without_the_bucket_works_and_setup_adds_it() {
     let names = streams["streams"].as_array().unwrap().iter().map(|one| (&one["config"]["name"], &one["state"]));
     let queues: Vec<_> = names.filter(|(name, _)| name.as_str().unwrap().starts_with("TT_")).collect();
     assert!(queues.len() == 8 && queues.iter().all(|(_, state)| state["last_seq"] == 0), "{queues:?}");
+
+    // The documented way to remove a retired bookie.
+    let id = console.disks()["clusters"][0]["bookies"][0]["id"].as_str().unwrap().to_owned();
+    let filter = json!({ "filter": format!("$KV.tt_disks.report.*.{id}") }).to_string();
+    admin.request("$JS.API.STREAM.PURGE.KV_tt_disks", filter.into()).await.unwrap();
+    assert_eq!(console.disks()["clusters"], json!([]));
 }

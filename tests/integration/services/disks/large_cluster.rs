@@ -73,7 +73,7 @@ fn estimated(number: u64, status: BookieStatus) -> DiskReport {
 }
 
 /// Bookie 0 has damaged logs and a newer estimate, 1 is read-only, 2 is stale, 3 has only an estimate, and the size
-/// of 4 is unknown. Bookies 10 to 14 have a history.
+/// and cluster of 4 are unknown. Bookies 10 to 14 have a history.
 pub(super) async fn publish(url: &str) {
     let options = NatsOptions { servers: vec![url.to_owned()], create: true, ..NatsOptions::default() };
     let disks = Disks::new(Arc::new(KvStore::connect(&options).await.unwrap()));
@@ -84,6 +84,7 @@ pub(super) async fn publish(url: &str) {
     let suspended = BookieStatus { major_suspended: Some(true), ..BookieStatus::default() };
     let mut unknown = estimated(4, BookieStatus::default());
     (unknown.bookie, unknown.causes, unknown.total_bytes) = (HOSTILE.to_owned(), Vec::new(), None);
+    unknown.instance_id = None;
     let mut reports = vec![
         damaged,
         estimated(0, BookieStatus::default()),

@@ -17,7 +17,7 @@ pub(super) fn cluster_causes(cluster: &ClusterDisksView) -> Markup {
             .filter_map(|bookie| Some((bookie, bookie.report.report.causes.iter().find(|part| part.cause == cause)?)));
         let next_step = html! {
             @if let Some((bookie, part)) = parts.max_by_key(|(_, part)| part.bytes) {
-                (part.next_step)
+                (with_code(&part.next_step))
                 @if cluster.bookies.len() > 1 {
                     div class="quiet small" { "Most on " (bookie_link(bookie)) ": " (format_bytes(part.bytes)) }
                 }
@@ -28,7 +28,12 @@ pub(super) fn cluster_causes(cluster: &ClusterDisksView) -> Markup {
 }
 
 pub(super) fn bookie_causes(report: &DiskReport) -> Markup {
-    causes(report.causes.iter().map(|part| (part.cause, part.bytes, html! { (part.next_step) })))
+    causes(report.causes.iter().map(|part| (part.cause, part.bytes, with_code(&part.next_step))))
+}
+
+/// Shows the text between backticks as code.
+fn with_code(text: &str) -> Markup {
+    html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 fn causes(rows: impl Iterator<Item = (DiskCause, u64, Markup)>) -> Markup {
