@@ -99,6 +99,7 @@ pub const PAGES: &[(&str, Scenario)] = &[
     ("docs/jetstream.md", Scenario::JetStream),
     ("docs/bookkeeper.md", Scenario::Orphans),
     ("docs/compaction.md", Scenario::Compaction),
+    ("docs/disk.md", Scenario::Compaction),
     ("docs/operations.md", Scenario::Pulsar),
     ("README.md", Scenario::Pulsar),
     ("docs/subscribers.md", Scenario::Pulsar),
@@ -107,19 +108,33 @@ pub const PAGES: &[(&str, Scenario)] = &[
     ("docs/kafka.md", Scenario::Recovery),
 ];
 
+/// The sections that run in another scenario than the rest of their page.
+const SECTIONS: &[(&str, &str, Scenario)] = &[("docs/runbook.md", "Bookie disks are full", Scenario::Compaction)];
+
+/// The text below a second-level heading.
+fn section<'a>(text: &'a str, heading: &str) -> &'a str {
+    let (_, rest) = text.split_once(&format!("\n## {heading}\n")).unwrap_or_else(|| panic!("no section {heading}"));
+    rest.split("\n## ").next().unwrap_or_default()
+}
+
 /// The commands of a scenario's pages, one list per page. Pass each list to `DocCommandRunner::run_all`.
 pub fn commands_for(scenario: Scenario) -> impl Iterator<Item = Vec<Vec<String>>> {
-    PAGES.iter().filter(move |(_, runs_in)| *runs_in == scenario).map(|(page, _)| commands(page))
+    let pages = PAGES.iter().filter(move |(_, runs_in)| *runs_in == scenario).map(|(page, _)| {
+        let elsewhere = SECTIONS.iter().filter(|(of, ..)| of == page);
+        elsewhere.fold(read(page), |text, (_, heading, _)| text.replace(section(&text, heading), ""))
+    });
+    let sections = SECTIONS.iter().filter(move |(.., runs_in)| *runs_in == scenario);
+    pages
+        .chain(sections.map(|(page, heading, _)| section(&read(page), heading).to_owned()))
+        .map(|text| commands_of(&text))
 }
 
 /// The commands of a section of the quick start.
 ///
 /// # Panics
 /// If the section is missing or has no commands.
-pub fn quickstart(section: &str) -> Vec<Vec<String>> {
-    let text = read("docs/quickstart.md");
-    let (_, rest) = text.split_once(&format!("\n## {section}\n")).unwrap_or_else(|| panic!("no section {section}"));
-    let all = commands_of(rest.split("\n## ").next().unwrap_or_default());
-    assert!(!all.is_empty(), "no commands in {section}");
+pub fn quickstart(heading: &str) -> Vec<Vec<String>> {
+    let all = commands_of(section(&read("docs/quickstart.md"), heading));
+    assert!(!all.is_empty(), "no commands in {heading}");
     all
 }

@@ -161,7 +161,9 @@ fn publishes() -> Vec<Operation> {
             "TT_JOB" => (&[], &["recovery"]),
             "KV_tt_scans" => (&["scanner", "executor", "audit", "operator"], &["scanner", "operator"]),
             "KV_tt_marks" => (&["scanner", "executor", "operator"], &["scanner", "operator"]),
-            "KV_tt_protected" => (&["scanner", "executor", "operator"], &["scanner", "executor", "operator"]),
+            "KV_tt_protected" => {
+                (&["scanner", "executor", "operator", "disk"], &["scanner", "executor", "operator", "disk"])
+            }
             "KV_tt_own" => (&["scanner", "executor"], &["scanner"]),
             "KV_tt_history" | "KV_tt_sightings" => (&["scanner"], &["scanner"]),
             "KV_tt_limits" => (&["scanner", "executor"], &[]),

@@ -83,6 +83,7 @@ fn delete_orphan(rig: &BookieRig, state: &Path) -> String {
         [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", "t/n/persistent/x")];
     let orphan = rig.create_ledgers_with(1, 1, &tags).unwrap();
     rig.close(&orphan).unwrap();
+    rig.put_node("/admin/policies/t/n", b"{}").unwrap();
     let [config, plan] = ["orphans.toml", "plan.json"].map(|name| rig.folder().join(name).display().to_string());
     fs::write(&config, ORPHAN_CONFIG).unwrap();
     let source = ["--from", &rig.zk_url(), "--config", &config];
@@ -113,8 +114,9 @@ fn forecast_logs_are_removed_and_live_entries_stay() {
 
     let runner = DocCommandRunner::new(&state).substitute("zk://zk1:2181", &rig.zk_url());
     let runner = runner.substitute("/data/ledgers", &ledger_dirs(rig.bookie(0))).substitute("10.0.0.*", "127.0.0.1");
-    // The deletion of the orphan is in this state directory, and still refuses passes.
-    let mut runner = runner.allow(&[3]);
+    let runner = runner.substitute("bookkeeper.conf", rig.bookie(0).conf().to_str().unwrap());
+    // The deletion of the orphan is in this state directory, and still refuses passes. Doctor misses the brokers.
+    let mut runner = runner.allow(&[3, 4]);
     commands_for(Scenario::Compaction).for_each(|page| runner.run_all(&page));
 
     (0..2).for_each(|index| rig.bookie_mut(index).restart().unwrap());

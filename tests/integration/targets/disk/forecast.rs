@@ -13,8 +13,12 @@ const ENTRY_BYTES: usize = 8192;
 const LOG: usize = LOG_SIZE_LIMIT as usize / ENTRY_BYTES;
 
 fn report(rig: &BookieRig, bookie: &Bookie) -> Value {
-    let (url, conf) = (rig.zk_url(), bookie.conf().to_str().unwrap());
-    let mut arguments = vec!["disk", "--from", &url, "--bookie-conf", conf, "--output", "json", "--ledger-dir"];
+    report_with(rig, bookie, ["--bookie-conf", bookie.conf().to_str().unwrap()])
+}
+
+fn report_with(rig: &BookieRig, bookie: &Bookie, [flag, value]: [&str; 2]) -> Value {
+    let url = rig.zk_url();
+    let mut arguments = vec!["disk", "--from", &url, flag, value, "--output", "json", "--ledger-dir"];
     arguments.extend(bookie.ledger_dirs().iter().map(|directory| directory.to_str().unwrap()));
     run(&rig.folder().join("state"), &arguments).exits(0).json()
 }
@@ -67,7 +71,8 @@ fn each_pass_removes_the_forecast_logs_and_keeps_all_live_entries() {
         // The restart leaves an unsealed log, and activates the threshold.
         rig.bookie_mut(index).set("majorCompactionThreshold", "0.8");
         rig.bookie_mut(index).restart().unwrap();
-        let second = report(&rig, rig.bookie(index));
+        let second = report_with(&rig, rig.bookie(index), ["--bookie-host", "127.0.0.1"]);
+        assert_eq!((&first["status"], &second["status"]["read_only"]), (&Value::Null, &Value::Bool(false)));
         let thresholds = first["forecast"]["thresholds"].as_array().unwrap();
         let at_80 = thresholds.iter().find(|higher| higher["threshold"] == 0.8).unwrap();
         assert_eq!(at_80["freed_bytes"], second["forecast"]["major"]["freed_bytes"]);

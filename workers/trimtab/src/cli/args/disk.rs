@@ -30,7 +30,7 @@ pub(crate) struct DiskArgs {
     #[command(flatten)]
     pub(crate) bookie_http: super::BookieHttpArgs,
     /// Publish the report to these NATS servers, for the console
-    #[arg(long, value_name = "URL", help_heading = NETWORK)]
+    #[arg(long, value_name = "URL", conflicts_with = "plan", help_heading = NETWORK)]
     pub(crate) nats: Option<String>,
 }
 

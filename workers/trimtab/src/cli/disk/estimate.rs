@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::stream::{self, StreamExt};
-use trimtab_events::{BookieStatus, CauseBytes, CompactionSettings, DiskCause, DiskReport, DiskSource};
+use trimtab_events::{BookieStatus, CauseBytes, DiskCause, DiskReport, DiskSource};
 use trimtab_runtime::clock::Clock;
 use trimtab_target_api::bookie::{Bookie, BookieHttp, Bookies, Registration};
 use trimtab_targets::bookies::{BookieCluster, EntryLogUsage};
@@ -34,7 +34,8 @@ pub(super) async fn estimate_all(config: &FullConfig) -> anyhow::Result<Vec<Disk
 ///
 /// `None`, without a request to any bookie, if it is not running, has no HTTP server or its address is not allowed.
 pub(super) async fn status_of(config: &FullConfig, id: &str) -> anyhow::Result<Option<(BookieStatus, Settings)>> {
-    if config.bookie_http.host_patterns()?.is_empty() {
+    // A report from a snapshot has no metadata address.
+    if config.pulsar.metadata.is_none() || config.bookie_http.host_patterns()?.is_empty() {
         return Ok(None);
     }
     let cluster = connect_bookies(config).await?;
@@ -116,7 +117,7 @@ fn add_causes(
         Some(total) => total,
         None => {
             let limit = log_size_limit(settings).map_err(|why| {
-                anyhow::anyhow!("the dead bytes of bookie {id} cannot be estimated, because {why}; {MEASURE}")
+                anyhow::anyhow!("the dead bytes of bookie {id} cannot be estimated: {why}; {MEASURE}")
             })?;
             if settings.is_none() {
                 let assumption = "has no HTTP API, so the estimate assumes Pulsar's logSizeLimit of 1 GiB";
@@ -142,16 +143,10 @@ fn add_causes(
 }
 
 /// The size of a full entry log, or why logs have no typical size.
-fn log_size_limit(settings: Option<&Settings>) -> Result<u64, &'static str> {
-    let setting = |key: &str| settings?.get(key).map(|value| value.trim());
-    // BookKeeper's configuration library also accepts these spellings of true.
-    let is_true = |value: &str| ["true", "yes", "on", "y", "t"].iter().any(|word| value.eq_ignore_ascii_case(word));
-    if setting("entryLogPerLedgerEnabled").is_some_and(is_true) {
-        return Err("it writes one entry log per ledger");
-    }
-    let default = Ok(CompactionSettings::default().log_size_limit);
-    setting("logSizeLimit")
-        .map_or(default, |limit| limit.parse().map_err(|_| "its logSizeLimit is not a decimal number"))
+fn log_size_limit(settings: Option<&Settings>) -> anyhow::Result<u64> {
+    let settings = settings.map(trimtab_disk::settings_from).transpose()?.unwrap_or_default();
+    anyhow::ensure!(!settings.log_per_ledger, "it writes one entry log per ledger");
+    Ok(settings.log_size_limit)
 }
 
 #[cfg(test)]

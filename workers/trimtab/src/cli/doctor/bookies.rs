@@ -85,6 +85,6 @@ async fn check_suspension(id: &str, client: BookieClient) -> Option<Finding> {
         }
     };
     let advice = "a bookie suspends compaction when its disk is nearly full, and may not resume it afterwards; unless \
-                  this is intended, see `trimtab disk compact --help`";
+                  this is intended, run `trimtab disk compact --resume-compaction`";
     warn(says, advice)
 }
