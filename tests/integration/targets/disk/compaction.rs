@@ -83,6 +83,7 @@ fn delete_orphan(rig: &BookieRig, state: &Path) -> String {
         [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", "t/n/persistent/x")];
     let orphan = rig.create_ledgers_with(1, 1, &tags).unwrap();
     rig.close(&orphan).unwrap();
+    rig.put_node("/admin/policies/t/n", b"{}").unwrap();
     let [config, plan] = ["orphans.toml", "plan.json"].map(|name| rig.folder().join(name).display().to_string());
     fs::write(&config, ORPHAN_CONFIG).unwrap();
     let source = ["--from", &rig.zk_url(), "--config", &config];

@@ -322,7 +322,8 @@ async fn unknown_bookie_is_an_error() {
 }
 
 async fn log_deletion(fixture: &Fixture, kind: RecordKind, body: serde_json::Value) {
-    let journal = Journal::open(&fixture.path("executor.jsonl"), Clock::fixed(NOW_MS)).unwrap();
+    let journal =
+        Journal::open_inline(&fixture.path("executor.jsonl"), Clock::fixed(NOW_MS), |file| Box::new(file)).unwrap();
     let entry = Entry { kind, id: "id".to_owned(), subject: String::new(), trace_id: String::new(), body };
     journal.write(entry).await.unwrap();
 }
