@@ -11,14 +11,14 @@ use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::small_disk::{self, leave_kib};
 use trimtab_tests::trimtab::{CommandOutput, run};
-use trimtab_tests::{eventually, http};
+use trimtab_tests::{eventually, formats, http};
 
 const ENTRY_BYTES: usize = 8192;
 const ENTRIES_PER_LOG: usize = LOG_SIZE_LIMIT as usize / ENTRY_BYTES;
 
 /// Lets a plan delete an orphan within seconds.
 const ORPHAN_CONFIG: &str = "system = 'bookkeeper'\n[caps]\nmax_share = 1.0\n\
-                             [bookkeeper]\nmin_age = '1s'\ngrace = '1s'\nabsent_topics = true\nexclusive = true\n";
+                             [bookkeeper]\nmin_age = '1s'\ngrace = '1s'\nexclusive = true\n";
 
 /// Writes entry logs for each stage into each directory. Returns the live ledgers and their number of entries.
 fn seed(rig: &BookieRig, directories: usize) -> Vec<(i64, u64)> {
@@ -81,8 +81,10 @@ fn compact(rig: &BookieRig, state: &Path, flags: &[&str], code: i32, expected: &
 fn delete_orphan(rig: &BookieRig, state: &Path) -> String {
     let tags =
         [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", "t/n/persistent/x")];
-    let orphan = rig.create_ledgers_with(1, 1, &tags).unwrap();
-    rig.close(&orphan).unwrap();
+    // A ledger is an orphan only if a later one is referenced.
+    let ledgers = rig.create_ledgers_with(2, 1, &tags).unwrap();
+    rig.close(&ledgers).unwrap();
+    rig.put_node("/managed-ledgers/t/n/persistent/x", &formats::managed_ledger(&ledgers[1..])).unwrap();
     rig.put_node("/admin/policies/t/n", b"{}").unwrap();
     let [config, plan] = ["orphans.toml", "plan.json"].map(|name| rig.folder().join(name).display().to_string());
     fs::write(&config, ORPHAN_CONFIG).unwrap();
@@ -104,8 +106,9 @@ fn delete_orphan(rig: &BookieRig, state: &Path) -> String {
 #[test]
 #[ignore = "needs BookKeeper"]
 fn forecast_logs_are_removed_and_live_entries_stay() {
-    let options = [BookieOptions::default().ledger_dirs(["first", "second"]), BookieOptions::default()];
-    let mut rig = BookieRig::start(options).unwrap();
+    // The bookies must not suspend compaction because the host's disk is 90 % full.
+    let options = BookieOptions::default().setting("diskUsageWarnThreshold", "0.95");
+    let mut rig = BookieRig::start([options.clone().ledger_dirs(["first", "second"]), options]).unwrap();
     let (live, state) = (seed(&rig, 2), rig.folder().join("state"));
     let forecast = dry_runs_send_nothing(&rig, &state);
     apply_removes_the_forecast_and_ends_the_undo(&rig, &state, &forecast);
