@@ -1,5 +1,6 @@
 //! Reads one ledger directory: its entry logs, the size of its other files, and the free space.
 
+use std::cmp::Reverse;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -41,8 +42,11 @@ impl Directory {
         let unreadable = |e| DiskError::unreadable(current, e);
         let summary = read_space(root, current)?;
         let mut directory = Directory { summary, logs: Vec::new(), other_bytes: 0, problems: Vec::new() };
+        // Newest first: if the bookie rotates its log meanwhile, the old one must not look like a leftover of a restart.
+        let mut paths = list(current).map_err(unreadable)?;
+        paths.sort_by_cached_key(|path| Reverse(log_id(path)));
         // Subdirectories belong to RocksDB, whose own *.log files are not entry logs.
-        for path in list(current).map_err(unreadable)? {
+        for path in paths {
             match log_id(&path).filter(|_| path.is_file()) {
                 Some(id) => directory.add_log(id, path),
                 None => directory.add_other(&path),
@@ -54,7 +58,7 @@ impl Directory {
             let others = others.iter().filter(|path| *path != current && !path.ends_with("lost+found"));
             others.for_each(|path| directory.add_other(path));
         }
-        directory.logs.sort_unstable_by_key(|log| log.id);
+        directory.logs.reverse();
         Ok(directory)
     }
 

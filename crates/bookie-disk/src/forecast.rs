@@ -29,6 +29,10 @@ pub(crate) fn find_active_logs(logs: &[LogFile], settings: &CompactionSettings) 
             break;
         }
     }
+    // The bookie collects the logs of a transactional compaction only after it has sealed a later ordinary log.
+    if let Some(lowest) = active.iter().position(|active| *active).filter(|_| settings.transactional) {
+        active[lowest..].fill(true);
+    }
     active
 }
 
@@ -109,9 +113,9 @@ mod tests {
     }
 
     #[test]
-    fn active_log_is_found_below_transactional_compaction_logs() {
+    fn transactional_compaction_logs_above_the_active_log_are_not_collected() {
         let settings = CompactionSettings { transactional: true, ..CompactionSettings::default() };
-        for (shapes, expected) in [("USUESS", "--AA--"), ("SUSE", "-A-A"), ("UESEE", "---AA")] {
+        for (shapes, expected) in [("USUESS", "--AAAA"), ("SUSE", "-AAA"), ("UESEE", "---AA")] {
             assert_eq!(active(shapes, 0, &settings), expected, "{shapes}");
         }
     }

@@ -54,6 +54,11 @@ impl BookieListing {
         &self.cookie.bookie
     }
 
+    /// The instance id of the cluster that the bookie belongs to.
+    pub fn instance_id(&self) -> Option<&str> {
+        self.cookie.instance_id.as_deref()
+    }
+
     /// The path, device, free space and capacity of each directory. The sizes of its files are not read.
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 //! | `report/files/<id>` | the event of the latest measured report |
 //! | `report/estimate/<id>` | the event of the latest estimate |
 //! | `history/<id>` | the [`History`] |
+//! | `full/<id>` | when a ledger directory was last seen full, by the clock of the bookie's host |
 //!
 //! `<id>` is a hash of the cluster's instance id and the bookie's id. The reports are in a bucket and not in a queue,
 //! so no worker receives them, and a console that starts later finds them.
@@ -29,7 +30,7 @@ pub use self::history::{HISTORY_MS, HOUR_MS, History, Reclaimed};
 pub const BUCKET: &str = "disks";
 
 /// The most documents that a listing reads, enough for 2,000 bookies.
-const MAX_DOCUMENTS: usize = 6_000;
+const MAX_DOCUMENTS: usize = 8_000;
 /// The most attempts for a write that races with other publishers.
 const MAX_ATTEMPTS: usize = 16;
 /// How far a publisher's clock may be ahead of the next one's.
@@ -142,6 +143,27 @@ impl Disks {
             }
         }
         Ok(None)
+    }
+
+    /// Remembers that a ledger directory was full, because later reports no longer show that.
+    ///
+    /// # Errors
+    /// If the store fails or the bucket is missing.
+    pub async fn record_full_disk(&self, instance_id: Option<&str>, bookie: &str, at_ms: i64) -> Result<(), Failure> {
+        let key = format!("full/{}", id_of(instance_id, bookie));
+        self.store.put(BUCKET, &key, at_ms.to_string().as_bytes(), Expect::Anything).await.map(drop).map_err(explain)
+    }
+
+    /// The time of the last [`Disks::record_full_disk`] for this bookie.
+    ///
+    /// # Errors
+    /// If the store fails, the bucket is missing, or the document is unreadable.
+    pub async fn last_full_disk(&self, instance_id: Option<&str>, bookie: &str) -> Result<Option<i64>, Failure> {
+        let key = format!("full/{}", id_of(instance_id, bookie));
+        let document = self.store.get(BUCKET, &key).await.map_err(explain)?;
+        let damaged = |e| format!("document {BUCKET}/{key} is damaged: {e}; restart bookie {bookie}, then remove it");
+        let at_ms = document.map(|document| serde_json::from_slice(&document.value)).transpose();
+        at_ms.map_err(|e| Failure::new(Class::Bug, damaged(e)))
     }
 
     /// Reads the reports and the history of all bookies. `now_ms` determines which reports are stale.

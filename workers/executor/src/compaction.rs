@@ -43,6 +43,7 @@ use trimtab_state::disks::Disks;
 use trimtab_target_api::bookie::Bookies;
 use trimtab_target_api::{Mode, Result};
 
+pub use self::observe::has_full_directory;
 pub use self::records::{AUDIT_LOG, is_compaction_record};
 pub use self::report::{Expected, Step, StepReport, StepStatus};
 pub use self::run::compact;
@@ -62,8 +63,8 @@ pub struct CompactionParts {
     pub activity: Activity,
     /// The identity of the Pulsar cluster, as in the intents of orphan deletions.
     pub cluster: Option<String>,
-    /// The reports that `trimtab disk` has published, if the store has any.
-    pub published: Option<Disks>,
+    /// What `trimtab disk` has stored.
+    pub published: Disks,
     /// The directory of the audit logs.
     pub audit_directory: PathBuf,
     /// The clock.

@@ -243,8 +243,18 @@ fn nearly_full_disk_is_not_compacted_and_a_failed_pass_is_not_retried() {
         wait_for_mode(&rig, true);
         apply(&rig, &[], 3, &["gc unneeded", "compact refused headroom full-disk suspended"]);
         apply(&rig, &["--resume-compaction"], 3, &["gc unneeded", "resume refused headroom full-disk"]);
+        let state = rig.folder().join("state");
+        let report = run(&state, &["disk", "--ledger-dir", &directory, "--from", &rig.zk_url()]).exits(0);
+        assert!(report.err.contains("is full"), "{report:?}");
         fs::remove_file(disk.join("filler")).unwrap();
         wait_for_mode(&rig, false);
+        // Only the report has seen the full disk in this state directory.
+        let dry_run = ["--ledger-dir", &directory, "--resume-compaction"];
+        let refused = run(
+            &state,
+            &[&["disk", "compact", "--from", &rig.zk_url(), "--bookie-host", "127.0.0.1"][..], &dry_run].concat(),
+        );
+        assert!(refused.code == 3 && refused.out.contains("full-disk"), "{refused:?}");
         apply(&rig, &["--resume-compaction"], 3, &["gc unneeded", "resume refused full-disk"]);
         assert_eq!((entry_logs(rig.bookie(0)), count_passes(rig.bookie(0))), (before, (1, 0)));
 

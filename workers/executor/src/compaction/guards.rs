@@ -211,11 +211,28 @@ fn check_suspension(seen: &Observation, resumed: bool, report: &mut StepReport) 
             }
         }
     }
+    let is_held_back = report.expected.as_ref().is_some_and(|expected| expected.logs.is_empty())
+        && seen.local.as_ref().is_some_and(has_logs_to_compact);
+    if is_held_back && report.reasons.iter().all(|reason| reason.rule != "suspended") {
+        let says = format!("a suspension keeps bookie {id} from compacting the forecast entry logs; {next}");
+        report.reasons.push(reason("suspended", says));
+    }
+    if !resumed && seen.bookie.ledger_directories.as_ref().is_some_and(|directories| directories.len() > 1) {
+        let risk =
+            "a bookie does not report the suspension of a single directory, and the pass would then count as failed";
+        report.warnings.push(format!("{risk}; if a disk was over 90 % full, {next}"));
+    }
     if seen.settings.has_time_limit {
         let warning =
             "the bookie limits the duration of a compaction; a pass that leaves forecast logs counts as failed";
         report.warnings.push(warning.to_owned());
     }
+}
+
+fn has_logs_to_compact(local: &LocalState) -> bool {
+    let mut logs =
+        local.report.forecast.iter().flat_map(|forecast| forecast.minor.logs.iter().chain(&forecast.major.logs));
+    logs.any(|log| local.logs.contains_key(Path::new(log)))
 }
 
 /// The forecast logs that still exist, and that no suspension keeps the request from removing.

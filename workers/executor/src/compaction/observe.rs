@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use trimtab_events::{BookieStatus, DiskReport, LedgerDirectory, Reason};
+use trimtab_events::{BookieStatus, CompactionSettings, DiskReport, LedgerDirectory, Reason};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::bookie::{Bookie, BookieHttp, Registration};
 use uuid::Uuid;
@@ -62,6 +62,12 @@ pub(super) fn has_full_disk(status: &BookieStatus, directories: &[LedgerDirector
     each.chain(FileSystem::of_status(status, 1)).any(|system| system.is_full(log_size))
 }
 
+/// Whether one of these directories is so full that its bookie needs a restart before it compacts, if the bookie has
+/// the default `logSizeLimit`.
+pub fn has_full_directory(directories: &[LedgerDirectory]) -> bool {
+    has_full_disk(&BookieStatus::default(), directories, CompactionSettings::default().log_size_limit)
+}
+
 fn unknown(cause: impl Display) -> Reason {
     reason("unknown", cause.to_string())
 }
@@ -76,7 +82,14 @@ impl Run<'_> {
     ) -> Result<Result<Observation, Reason>, Failure> {
         let mut seen = match self.read_state(id, measured).await {
             Ok(seen) => seen,
-            Err(reason) => return Ok(Err(reason)),
+            Err(reason) => {
+                // A full disk can be the very reason why the bookie cannot be read.
+                let directories = self.files_of(id).and_then(|files| files.directories().ok());
+                if has_full_directory(&directories.unwrap_or_default()) {
+                    self.record_fault(self.id, id, FaultKind::FullDisk, Some(self.now_ms())).await?;
+                }
+                return Ok(Err(reason));
+            }
         };
         let directories = seen.local.as_ref().map_or(&[][..], |local| &local.directories);
         seen.faults.extend(self.faults_of(id).await?);
@@ -107,6 +120,8 @@ impl Run<'_> {
         let others = self.query_others(&all, id).await;
         let undo_deadline_ms = self.read_undo_deadline().await.map_err(|e| e.to_string());
         let published = self.read_published(id).await.map_err(|e| e.to_string());
+        let last_full_ms = published.as_ref().ok().and_then(|(_, last_full_ms)| *last_full_ms);
+        let published = published.map(|(report, _)| report);
         let under_replicated = bookies.has_under_replicated_ledgers().await.map_err(|e| e.to_string());
         let earlier_logs = files.map(LedgerFiles::entry_logs).transpose().map_err(unknown)?;
         let listed = http.entry_log_names().await.map_err(unknown)?;
@@ -126,7 +141,10 @@ impl Run<'_> {
         let directories = files.map(LedgerFiles::directories).transpose().map_err(unknown)?;
         let local = measured.clone().zip(logs).zip(directories);
         let published = published.ok().flatten();
-        let faults = published.and_then(|report| self.full_disk_in(&report, &settings)).into_iter().collect();
+        let is_full =
+            |report: &DiskReport| has_full_disk(&BookieStatus::default(), &report.directories, settings.log_size_limit);
+        let full_ms = published.filter(is_full).map(|report| report.measured_ms).max(last_full_ms);
+        let faults = full_ms.map(|at_ms| self.full_disk_at(id, at_ms)).into_iter().collect();
         Ok(Observation {
             bookie: bookie.clone(),
             http,
@@ -188,9 +206,10 @@ impl Run<'_> {
         )?))
     }
 
-    async fn read_published(&self, id: &str) -> Result<Option<DiskReport>, Failure> {
-        let Some(disks) = &self.parts.published else { return Ok(None) };
-        disks.latest(Some(&self.instance_id), id).await
+    /// The latest report of `trimtab disk`, and when that command last saw a full disk.
+    async fn read_published(&self, id: &str) -> Result<(Option<DiskReport>, Option<i64>), Failure> {
+        let (disks, instance_id) = (&self.parts.published, Some(self.instance_id.as_str()));
+        Ok((disks.latest(instance_id, id).await?, disks.last_full_disk(instance_id, id).await?))
     }
 
     /// The logs that were measured or published as damaged. A measured one counts as long as the bookie lists it.
@@ -212,15 +231,9 @@ impl Run<'_> {
     }
 
     /// A report is measured on the bookie's host, so its time can be compared with the bookie's start time.
-    fn full_disk_in(&self, report: &DiskReport, settings: &Settings) -> Option<Fault> {
-        has_full_disk(&BookieStatus::default(), &report.directories, settings.log_size_limit).then(|| Fault {
-            id: self.id,
-            instance_id: self.instance_id.clone(),
-            bookie: report.bookie.clone(),
-            kind: FaultKind::FullDisk,
-            at_ms: report.measured_ms,
-            started_ms: Some(report.measured_ms),
-        })
+    fn full_disk_at(&self, bookie: &str, at_ms: i64) -> Fault {
+        let (instance_id, bookie) = (self.instance_id.clone(), bookie.to_owned());
+        Fault { id: self.id, instance_id, bookie, kind: FaultKind::FullDisk, at_ms, started_ms: Some(at_ms) }
     }
 
     /// The bookie's faults in the store and in the audit log.

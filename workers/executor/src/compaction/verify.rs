@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::bookie::{BookieHttp, Registration};
 
+use super::LedgerFiles;
 use super::memory::{AFTER_FULL_DISK, FaultKind};
 use super::observe::{file_name, has_full_disk};
 use super::records::Call;
@@ -112,15 +113,20 @@ impl Run<'_> {
         };
         report.remaining = match (&call.expected, self.files_of(bookie)) {
             (None, _) => None,
-            // Another invocation may have used other paths for the same directories.
-            (Some(expected), Some(files)) if call.run == self.id => match files.entry_logs() {
+            (Some(expected), Some(files)) if has_same_paths(files, &expected.logs) => match files.entry_logs() {
                 Ok(logs) => Some(expected.logs.iter().filter(|log| logs.contains_key(*log)).cloned().collect()),
                 Err(e) => return pending(call, "unknown", e),
             },
             (Some(expected), _) => Some(subtract(&expected.logs, &removed, |log: &PathBuf| file_name(log))),
         };
+        let has_removed = !removed.is_empty();
         report.removed = Some(removed);
         match &report.remaining {
+            // The request of an earlier invocation may never have arrived.
+            None if call.run != self.id && !has_removed => {
+                let says = format!("bookie {bookie} removed no entry log, so the pass may not have run; check its log");
+                fail(report, "unverified", says)
+            }
             Some(remaining) if remaining.is_empty() => report,
             Some(remaining) => {
                 let says = format!(
@@ -142,6 +148,11 @@ impl Run<'_> {
             },
         }
     }
+}
+
+/// Whether the logs are in these directories. Another invocation may have used other paths for them.
+fn has_same_paths(files: &dyn LedgerFiles, logs: &[PathBuf]) -> bool {
+    files.directories().is_ok_and(|all| logs.iter().all(|log| all.iter().any(|one| log.starts_with(&one.path))))
 }
 
 /// The items whose name is not in `names`. Each name matches one item, because names repeat across directories.

@@ -10,8 +10,12 @@ mod publish;
 
 use trimtab_disk::{BookieListing, settings_from};
 use trimtab_events::DiskReport;
+use trimtab_executor::compaction::has_full_directory;
+use trimtab_state::disks::Disks;
 
 use super::args::{DiskArgs, DiskCommand};
+use super::process::Process;
+use super::runtime::StoreAccess;
 use super::{Context, Exit, Usage};
 use crate::config::FullConfig;
 
@@ -42,6 +46,12 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
 /// Measures the files, with the state and the settings of the running bookie if its HTTP API is allowed.
 async fn report_on_files(config: &FullConfig, args: &DiskArgs) -> anyhow::Result<DiskReport> {
     let listing = BookieListing::open(&args.files.ledger_dir).map_err(|e| Usage(e.to_string()))?;
+    if has_full_directory(&listing.space()?) {
+        eprintln!("warning: a disk of bookie {} is full; stop the bookie, add space, then start it", listing.id());
+        if let Err(e) = remember_full_disk(config, &listing).await {
+            eprintln!("warning: `trimtab disk compact` will not know that the disk was full: {e:#}");
+        }
+    }
     let running = async {
         let running = estimate::status_of(config, listing.id()).await?;
         running.map(|(status, settings)| anyhow::Ok((status, settings_from(&settings)?))).transpose()
@@ -54,10 +64,24 @@ async fn report_on_files(config: &FullConfig, args: &DiskArgs) -> anyhow::Result
         Err(e) => (None, Some(super::text::describe_error(&e))),
     };
     let (status, settings) = running.unzip();
-    let options =
-        measure::Options { snapshot: args.snapshot.as_deref(), plan: args.plan.as_deref(), settings, top: args.top };
+    let options = measure::Options {
+        snapshot: args.snapshot.as_deref(),
+        plan: args.plan.as_deref(),
+        settings,
+        forecast_only: false,
+        top: args.top,
+    };
     let mut report = measure::measure(config, &args.files, options).await?;
     report.status = status;
     report.warnings.extend(warning.map(|why| format!("the state of the running bookie is unknown: {why}")));
     Ok(report)
+}
+
+/// `disk compact` then refuses until the bookie has restarted, even if space has been freed.
+async fn remember_full_disk(config: &FullConfig, listing: &BookieListing) -> anyhow::Result<()> {
+    let process = Process::open_store(config.clone(), StoreAccess::Shared).await?;
+    let disks = Disks::new(process.backends.store.clone());
+    let recorded = disks.record_full_disk(listing.instance_id(), listing.id(), process.clock.now_ms()).await;
+    process.shut_down().await;
+    Ok(recorded?)
 }

@@ -71,7 +71,7 @@ impl Fixture {
             store: self.store.clone(),
             activity: self.activity(),
             cluster: Some("east".to_owned()),
-            published: Some(Disks::new(self.store.clone())),
+            published: Disks::new(self.store.clone()),
             audit_directory: self.path(""),
             clock: Clock::from_fn(move || fake.lock().now_ms),
             instance: "test".to_owned(),

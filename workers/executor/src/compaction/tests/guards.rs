@@ -229,6 +229,7 @@ async fn suspension_is_lifted_only_on_request() {
     fixture.expect(&["b1 compact"], &["b1 gc unneeded", "b1 compact done"]).await;
     let minor = &fixture.reports[1];
     assert_eq!((minor.removed.clone().unwrap(), minor.warnings.len()), (vec!["1.log".to_owned()], 1));
+    fixture.expect(&[], &["b1 gc unneeded", "b1 compact refused suspended"]).await;
 
     fixture.options.resume = true;
     fixture.options.mode = Mode::DryRun;
@@ -366,4 +367,23 @@ async fn giving_up_the_undo_is_recorded_for_undo() {
     assert_eq!(fixture.activity().collected_until().await.unwrap(), Some(NOW_MS + 2));
     assert_eq!(collected_until(&fixture.path(""), Some("east")).unwrap(), Some(NOW_MS + 2));
     assert_eq!(collected_until(&fixture.path(""), Some("west")).unwrap(), None);
+}
+
+#[tokio::test]
+async fn full_disk_that_a_report_or_a_failed_measurement_saw_needs_a_restart() {
+    for is_reported in [true, false] {
+        let mut fixture = Fixture::local();
+        if is_reported {
+            fixture.parts().published.record_full_disk(Some("instance"), "b1", NOW_MS).await.unwrap();
+        } else {
+            fixture.cluster().b1().set_free(0, 0);
+            fixture.cluster().fail("b1 measure");
+            fixture.expect(&[], &["b1 gc refused unknown"]).await;
+            fixture.cluster().broken.clear();
+            fixture.cluster().b1().set_free(0, CAPACITY / 2);
+        }
+        fixture.expect(&["b1 gc"], &["b1 gc done", "b1 compact refused full-disk"]).await;
+        fixture.restart();
+        fixture.expect(&["b1 compact"], &["b1 gc unneeded", "b1 compact done"]).await;
+    }
 }

@@ -245,3 +245,25 @@ async fn no_request_is_sent_if_the_memory_of_earlier_passes_is_unreadable() {
     compact(&fixture.parts(), &mut |_| ()).await.unwrap_err();
     assert!(fixture.cluster().requests.is_empty());
 }
+
+#[tokio::test]
+async fn request_that_may_not_have_arrived_is_not_done() {
+    let mut fixture = Fixture::remote(&["b1"]);
+    fixture.cluster().fail("b1 compact");
+    fixture.expect(BOTH, &["b1 gc done", "b1 compact pending call"]).await;
+    fixture.cluster().broken.clear();
+    fixture.expect(&[], &["b1 compact failed unverified", "b1 gc refused earlier-pass"]).await;
+}
+
+#[tokio::test]
+async fn later_verification_does_not_confuse_logs_of_the_same_name() {
+    let mut fixture = Fixture::local();
+    fixture.cluster().b1().add_directory(1, CAPACITY / 2);
+    let twins = ["/d1/current/1.log", "/d1/current/2.log"].map(|log| (log.into(), (LOG_SIZE, Stage::Never)));
+    fixture.cluster().b1().logs.extend(twins);
+    fixture.cluster().b1().is_slow = true;
+    fixture.expect(BOTH, &["b1 gc done", "b1 compact pending timeout"]).await;
+    fixture.cluster().b1().logs.retain(|log, _| log.starts_with("/d0"));
+    fixture.cluster().b1().is_forced = false;
+    fixture.expect(&[], &["b1 compact failed logs-remain", "b1 gc refused earlier-pass"]).await;
+}

@@ -38,6 +38,12 @@ pub(super) async fn compact(context: &Context, args: CompactArgs) -> anyhow::Res
         gc_wait: config.bookkeeper.gc_wait,
         max_clock_skew: config.caps.max_clock_skew,
     };
+    if config.nats.url.is_none() && !runtime::audit_directory(&config)?.join("executor.jsonl").exists() {
+        eprintln!(
+            "warning: no executor has used this state directory, so recent orphan deletions are unknown, and a pass \
+             ends their undo; if trimtab deletes orphans, give its --nats or wait for bookkeeper.gc_wait"
+        );
+    }
     let selection = select(&config, args.bookie, args.files)?;
     let bookies = runtime::connect_bookies(&config).await?;
     // A dry run writes too: it remembers full disks and damaged entry logs.
@@ -77,7 +83,7 @@ async fn run(
         bookies,
         selection,
         options,
-        published: process.config.nats.url.is_some().then(|| Disks::new(store.clone())),
+        published: Disks::new(store.clone()),
         store,
         activity: process.activity(),
         cluster,

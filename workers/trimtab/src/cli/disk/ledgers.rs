@@ -14,6 +14,7 @@ use trimtab_target_api::{Class, TargetError};
 use trimtab_targets::Inventory;
 use trimtab_targets::bookkeeper::{BookieIdentity, look_up_ledgers, look_up_ledgers_in_snapshot};
 
+use super::measure::Options;
 use crate::cli::process::Process;
 use crate::cli::runtime::{self, StoreAccess};
 use crate::cli::snapshot::open_snapshot;
@@ -24,9 +25,9 @@ use crate::config::FullConfig;
 pub(super) async fn look_up(
     config: &FullConfig,
     disk: &BookieDisk,
-    snapshot: Option<&Path>,
-    plan: Option<&Path>,
+    options: &Options<'_>,
 ) -> anyhow::Result<LedgerTable> {
+    let Options { snapshot, plan, forecast_only, .. } = *options;
     let (mut table, clock) = (disk.ledger_table(), Clock::system());
     let bookie = BookieIdentity { id: disk.id(), instance_id: disk.instance_id() };
     let plan = plan.map(|file| apply::load_plan(file).map(|document| (file, document.plan))).transpose()?;
@@ -48,7 +49,7 @@ pub(super) async fn look_up(
         None => look_up_ledgers(&runtime::ledger_inventory(config).await?.0, bookie, &mut table).await,
     };
     // A BookKeeper cluster without Pulsar has no topics to evaluate.
-    if looked_up.map_err(classify_error)? > 0 {
+    if looked_up.map_err(classify_error)? > 0 && !forecast_only {
         let policy = load_policy(config, &mut table).await?;
         let now_ms = taken_ms.unwrap_or_else(|| clock.now_ms());
         if let Err(e) = record_ledger_causes(topics.as_ref(), &policy, config.target(), now_ms, &mut table).await {

@@ -20,6 +20,8 @@ pub(super) struct Options<'a> {
     pub(super) plan: Option<&'a Path>,
     /// The settings of the running bookie. They take precedence over `--bookie-conf`.
     pub(super) settings: Option<CompactionSettings>,
+    /// Skips the topics, which the forecast does not depend on. Their ledgers all count as retained.
+    pub(super) forecast_only: bool,
     /// The number of topics and cursors to list.
     pub(super) top: usize,
 }
@@ -39,7 +41,7 @@ pub(super) async fn measure(
     let from_file = files.bookie_conf.as_deref().map(|path| read_settings(path, &mut warnings)).transpose()?;
     let disk = tokio::task::block_in_place(|| BookieDisk::read(&files.ledger_dir)).map_err(|e| Usage(e.to_string()))?;
     // The metadata is read after the files. Otherwise a ledger that is created in between would look deleted.
-    let table = ledgers::look_up(&config, &disk, options.snapshot, options.plan).await?;
+    let table = ledgers::look_up(&config, &disk, &options).await?;
     let settings = options.settings.or(from_file).unwrap_or_default();
     if settings.assumed {
         warnings.push(format!(

@@ -40,7 +40,7 @@ impl LedgerFiles for LocalFiles {
     fn measure<'a>(&'a self, settings: &'a BTreeMap<String, String>) -> LocalBoxFuture<'a, Result<DiskReport>> {
         async move {
             let settings = settings_from(settings).map_err(|e| self.error(e))?;
-            let options = Options { settings: Some(settings), ..Options::default() };
+            let options = Options { settings: Some(settings), forecast_only: true, ..Options::default() };
             measure(&self.config, &self.files, options).await.map_err(|e| self.error(describe_error(&e)))
         }
         .boxed_local()
