@@ -5,3 +5,4 @@ mod approval;
 pub(crate) mod browser;
 mod fixture;
 mod responses;
+mod totals;

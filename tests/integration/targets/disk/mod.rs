@@ -5,3 +5,4 @@ mod compaction;
 mod fixture;
 mod forecast;
 mod report;
+mod totals;
