@@ -13,7 +13,9 @@ pub(crate) fn next_step(cause: DiskCause) -> &'static str {
         DiskCause::Gc => "wait for gcWaitTime (default 15 min), or run `trimtab disk compact`",
         DiskCause::Minor => "wait for minorCompactionInterval (default 1 h), or run `trimtab disk compact`",
         DiskCause::Major => "wait for majorCompactionInterval (default 24 h), or run `trimtab disk compact`",
-        DiskCause::AboveThreshold => "raise majorCompactionThreshold and restart, or free the topics that pin it",
+        DiskCause::AboveThreshold => {
+            "raise majorCompactionThreshold and restart, or shorten the retention of the topics that pin it"
+        }
         DiskCause::ActiveLog => "wait until the bookie fills and seals the log",
         DiskCause::Overhead => "none; it is freed with its entry log",
         DiskCause::Index => "none; RocksDB compacts the indexes by itself",

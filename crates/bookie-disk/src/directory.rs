@@ -45,6 +45,12 @@ impl Directory {
         // Newest first: if the bookie rotates its log meanwhile, the old one must not look like a leftover of a restart.
         let mut paths = list(current).map_err(unreadable)?;
         paths.sort_by_cached_key(|path| Reverse(log_id(path)));
+        // A journal directory has the same cookie.
+        let is_journal = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "txn");
+        if paths.iter().any(is_journal) && paths.iter().all(|path| log_id(path).is_none()) {
+            let why = "has journal files and no entry logs; give a directory from ledgerDirectories".to_owned();
+            return Err(DiskError::WrongDirectory { path: root.to_owned(), why });
+        }
         // Subdirectories belong to RocksDB, whose own *.log files are not entry logs.
         for path in paths {
             match log_id(&path).filter(|_| path.is_file()) {

@@ -47,7 +47,7 @@ impl BookieDisk {
         let missing = self.cookie.directory_count.filter(|count| *count > given).map(|count| {
             format!("the bookie has {count} ledger directories, but the report covers {given}; give all of them")
         });
-        // Journal and index directories have the same cookie.
+        // An index directory has the same cookie.
         let without_logs = self.directories.iter().filter(|directory| directory.logs.is_empty()).map(|directory| {
             format!("{} has no entry logs; check that it is in ledgerDirectories", directory.summary.path)
         });

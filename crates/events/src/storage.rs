@@ -109,7 +109,7 @@ impl StorageTotals {
     pub fn figures(&self, show: &dyn Fn(i64) -> String) -> [(&'static str, String); 3] {
         let mut bookie = self.bookie.describe(self.bookie_estimated, show);
         if self.bookie_payload.bytes > Some(0) {
-            bookie += &format!(" (all replicas of {})", self.bookie_payload.describe(false, show));
+            bookie += &format!(" ({} before replication)", self.bookie_payload.describe(false, show));
         }
         let tiered = if self.tiered.bytes == Some(0) { "none".to_owned() } else { self.tiered.describe(false, show) };
         [("logical", self.logical.describe(false, show)), ("bookies", bookie), ("tiered storage", tiered)]

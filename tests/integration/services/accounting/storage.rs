@@ -81,7 +81,7 @@ pub(super) fn apply_reports_what_was_freed_and_not_the_plan(cluster: &mut Cluste
     assert_eq!(figures(&cli.plan(&[])), json!([0, 4 * 2 * REPLICA, 0]));
     cli.protect("persistent://t/n/protected");
     let out = text(&cli, &["apply", &cli.path("plan.json")]).exits(4).out;
-    let freed = "Storage freed: logical 0 B, bookies about 3.0 KiB (all replicas of 1000 B), tiered storage none.";
+    let freed = "Storage freed: logical 0 B, bookies about 3.0 KiB (1000 B before replication), tiered storage none.";
     assert!(out.contains(freed) && out.contains("`trimtab disk`"), "{out}");
     assert_eq!(["t/n/partly", "t/n/protected"].map(|topic| cluster.ledgers(topic)), [10..13, 20..23]);
     let repeated = text(&cli, &["apply", &cli.path("plan.json")]).exits(4).out;

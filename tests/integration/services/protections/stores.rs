@@ -79,7 +79,8 @@ fn nats_check_fails_for_each_missing_bucket() {
         cli.succeed(&["nats", "check"]);
         account.call_api(&format!("STREAM.DELETE.KV_tt_{bucket}"));
         let checked = cli.run(&["nats", "check"]);
-        assert_ne!(checked.code, 0, "{bucket}: {checked:?}");
+        // A bus of release 0.1.0 has no bucket for disk reports, and must still pass.
+        assert_eq!(checked.code == 0, bucket == "disks", "{bucket}: {checked:?}");
         assert!(checked.out.contains(bucket) || checked.err.contains(bucket), "{bucket}: {checked:?}");
         cli.succeed(&["nats", "setup"]);
     }

@@ -207,7 +207,11 @@ fn wrong_directory_or_cluster_is_refused() {
         }
         true
     });
+    fs::create_dir_all(captured.path("journal/current")).unwrap();
+    fs::copy(captured.path("b1/ledgers/current/VERSION"), captured.path("journal/current/VERSION")).unwrap();
+    fs::write(captured.path("journal/current/19b.txn"), "BKLG").unwrap();
     for (arguments, cause) in [
+        ("--ledger-dir journal --snapshot after.jsonl.gz", "journal files"),
         (B1_EDITED, "belongs to another cluster"),
         ("--ledger-dir b1 --snapshot after.jsonl.gz", "ledgerDirectories"),
         ("--ledger-dir b1/ledgers b2/ledgers --snapshot after.jsonl.gz", "different bookies"),

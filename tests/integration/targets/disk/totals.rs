@@ -32,7 +32,7 @@ fn ledgers_with_both_copies_free_bookies_and_tiered_storage() {
     assert_eq!(figures(&plan), [LENGTH, ON_BOOKIES, LENGTH]);
     assert_eq!(plan["storage"]["bookie_estimated"], true);
     assert_eq!(plan["totals"]["proposed"], json!({ "acts": 1, "ledgers": 4, "bytes": LENGTH }));
-    let line = "logical 40.3 KiB, bookies about 41.9 KiB (all replicas of 40.3 KiB), tiered storage 40.3 KiB";
+    let line = "logical 40.3 KiB, bookies about 41.9 KiB (40.3 KiB before replication), tiered storage 40.3 KiB";
     assert!(text.contains(line) && text.contains("write quorum") && text.contains("`trimtab disk`"), "{text}");
 }
 

@@ -107,14 +107,19 @@ impl Run<'_> {
                 format!("only the audit log of the host that sent the request lists the logs of bookie {bookie}");
             return fail(report, "unknown", says);
         };
-        let removed = match http.entry_log_names().await {
-            Ok(after) => subtract(before, &after, String::clone),
+        let after = match http.entry_log_names().await {
+            Ok(after) => after,
             Err(e) => return pending(call, "unknown", e),
         };
+        let removed = subtract(before, &after, String::clone);
+        // A file that the bookie does not list is in a copy of its directory.
+        let is_listed = |log: &PathBuf| after.contains(&file_name(log));
         report.remaining = match (&call.expected, self.files_of(bookie)) {
             (None, _) => None,
             (Some(expected), Some(files)) if has_same_paths(files, &expected.logs) => match files.entry_logs() {
-                Ok(logs) => Some(expected.logs.iter().filter(|log| logs.contains_key(*log)).cloned().collect()),
+                Ok(logs) => Some(
+                    expected.logs.iter().filter(|log| logs.contains_key(*log) && is_listed(log)).cloned().collect(),
+                ),
                 Err(e) => return pending(call, "unknown", e),
             },
             (Some(expected), _) => Some(subtract(&expected.logs, &removed, |log: &PathBuf| file_name(log))),

@@ -267,3 +267,11 @@ async fn later_verification_does_not_confuse_logs_of_the_same_name() {
     fixture.cluster().b1().is_forced = false;
     fixture.expect(&[], &["b1 compact failed logs-remain", "b1 gc refused earlier-pass"]).await;
 }
+
+#[tokio::test]
+async fn logs_that_remain_only_in_a_copy_of_the_directory_are_no_failure() {
+    let mut fixture = Fixture::local();
+    fixture.cluster().b1().fails_to_compact = true;
+    fixture.cluster().hooks.insert("b1 compact", |c| c.b1().listed = Some(vec!["3.log".to_owned()]));
+    fixture.expect_success().await;
+}

@@ -42,6 +42,11 @@ pub(super) async fn measure(
     let disk = tokio::task::block_in_place(|| BookieDisk::read(&files.ledger_dir)).map_err(|e| Usage(e.to_string()))?;
     // The metadata is read after the files. Otherwise a ledger that is created in between would look deleted.
     let table = ledgers::look_up(&config, &disk, &options).await?;
+    if options.settings.as_ref().zip(from_file.as_ref()).is_some_and(|(running, file)| running != file) {
+        let why = "the running bookie has other compaction settings than --bookie-conf, and the forecast uses the running \
+                   ones; restart the bookie to apply the file";
+        warnings.push(why.to_owned());
+    }
     let settings = options.settings.or(from_file).unwrap_or_default();
     if settings.assumed {
         warnings.push(format!(

@@ -10,14 +10,15 @@ pub(super) fn print_measured(context: &Context, report: &DiskReport) -> anyhow::
     if context.json() {
         println!("{}", serde_json::to_string(report)?);
     } else {
-        println!("{}\n", headline(report));
+        println!("{}", headline(report));
+        if let Some(state) = report.status.as_ref().map(describe_state).filter(|state| state != "writable") {
+            println!("The bookie's state: {state}. The forecast assumes that compaction is not suspended.");
+        }
+        println!();
         print_directories(report);
         print_causes(report);
         report.forecast.iter().for_each(print_forecast);
         print_topics(report);
-        if let Some(state) = report.status.as_ref().map(describe_state).filter(|state| state != "writable") {
-            println!("\nThe bookie's state: {state}.");
-        }
     }
     for log in &report.damaged {
         eprintln!("damaged: {}: {}", printable(&log.path), printable(&log.why));
@@ -31,7 +32,10 @@ pub(super) fn print_estimates(context: &Context, reports: &[DiskReport]) -> anyh
     if context.json() {
         println!("{}", serde_json::json!({"bookies": reports}));
     } else {
-        println!("Estimates from the bookies' HTTP API, as of each bookie's last garbage collection.\n");
+        println!(
+            "Estimates from the bookies' HTTP API, as of each bookie's last garbage collection. They still include what\n\
+                  a compaction has freed since.\n"
+        );
         let mut rows = table(&["BOOKIE", "FREE", "CAPACITY", "LIVE (EST.)", "DEAD (EST.)", "STATE"], &[1, 2, 3, 4]);
         for report in reports {
             let status = report.status.clone().unwrap_or_default();
@@ -75,7 +79,7 @@ fn headline(report: &DiskReport) -> String {
     let stays = size(report.bytes_of(DiskCause::AboveThreshold) + report.bytes_of(DiskCause::ActiveLog));
     let (subject, verb) = if report.assumes_plan { ("After the plan, garbage", "would") } else { ("Garbage", "will") };
     format!(
-        "Bookie {} uses {}{}. {subject} collection and compaction {verb} free {freed} and leave {stays} of deleted data.",
+        "Bookie {} has {} in files{}. {subject} collection and compaction {verb} free {freed} and leave {stays} of dead (deleted) data.",
         printable(&report.bookie),
         size_or_unknown(report.total_bytes),
         if report.complete { "" } else { " (incomplete report)" },
@@ -133,13 +137,13 @@ fn print_forecast(forecast: &DiskForecast) {
 }
 
 fn print_topics(report: &DiskReport) {
-    let mut topics = table(&["TOPIC", "LIVE", "PINS", "DELETED"], &[1, 2, 3]);
+    let mut topics = table(&["TOPIC", "LIVE", "PINNED", "DEAD"], &[1, 2, 3]);
     for topic in &report.topics {
         topics.add_row([
             printable(&topic.topic),
             size(topic.live_bytes),
             size(topic.pinned_bytes),
-            size(topic.dead_bytes),
+            if topic.dead_bytes == 0 { "none known".to_owned() } else { size(topic.dead_bytes) },
         ]);
     }
     let mut cursors = table(&["CURSOR", "HOLDS"], &[1]);

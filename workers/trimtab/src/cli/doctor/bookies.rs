@@ -85,6 +85,7 @@ async fn check_suspension(id: &str, client: BookieClient) -> Option<Finding> {
         }
     };
     let advice = "a bookie suspends compaction when its disk is nearly full, and may not resume it afterwards; unless \
-                  this is intended, run `trimtab disk compact --resume-compaction`";
+                  this is intended, run `trimtab disk compact --resume-compaction --apply` with the same --from and \
+                  --bookie-host";
     warn(says, advice)
 }
