@@ -1,10 +1,11 @@
 //! Gives every byte one cause, and ranks the topics and cursors.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use trimtab_events::{
     CauseBytes, CompactionSettings, DamagedLog, DiskCause, DiskReport, DiskSource, HeldBytes, TopicDiskUsage,
+    subscriber_subject,
 };
 use trimtab_target_api::ledger_table::{LedgerTable, NameId};
 
@@ -55,13 +56,15 @@ impl BookieDisk {
     }
 }
 
-/// The bytes of one topic or cursor.
+/// The bytes of one topic.
 #[derive(Clone, Copy, Default)]
 struct Usage {
     live: u64,
     pinned: u64,
     dead: u64,
     held: u64,
+    /// Only the slowest cursor of a topic counts as holding its data.
+    holder: Option<NameId>,
 }
 
 struct Tally<'a> {
@@ -101,9 +104,10 @@ impl Tally<'_> {
             if let Some(topic) = ledger.topic {
                 self.names[topic.index()].live += bytes;
                 live_topics.push((topic, bytes));
-            }
-            if let Some(cursor) = ledger.holder.filter(|_| cause == DiskCause::Held) {
-                self.names[cursor.index()].held += bytes;
+                if cause == DiskCause::Held {
+                    self.names[topic.index()].held += bytes;
+                    self.names[topic.index()].holder = ledger.holder;
+                }
             }
         }
         let cause = if is_active { DiskCause::ActiveLog } else { self.forecaster.add_log(log, live, dead) };
@@ -149,7 +153,12 @@ impl Tally<'_> {
         for (topic, Usage { live, pinned, dead, .. }) in topics {
             report.topics.push(TopicDiskUsage { topic, live_bytes: live, pinned_bytes: pinned, dead_bytes: dead });
         }
-        report.holders = holders.into_iter().map(|(cursor, usage)| HeldBytes { cursor, bytes: usage.held }).collect();
+        let cursors: HashSet<NameId> = holders.iter().filter_map(|(_, usage)| usage.holder).collect();
+        let cursors: HashMap<NameId, &str> = self.ledgers.names().filter(|(id, _)| cursors.contains(id)).collect();
+        for (topic, usage) in holders {
+            let cursor = usage.holder.and_then(|id| cursors.get(&id)).copied().unwrap_or_default();
+            report.holders.push(HeldBytes { cursor: subscriber_subject(&topic, cursor), bytes: usage.held });
+        }
         report
     }
 }

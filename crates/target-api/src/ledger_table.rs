@@ -30,7 +30,7 @@ pub struct LedgerRow {
     pub cause: Option<DiskCause>,
     /// The topic that the ledger belongs or belonged to.
     pub topic: Option<NameId>,
-    /// The cursor that holds the ledger.
+    /// The cursor of that topic that holds the ledger.
     pub holder: Option<NameId>,
 }
 
@@ -43,7 +43,7 @@ impl LedgerRow {
 }
 
 /// The name of a topic or cursor in a [`LedgerTable`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct NameId(NonZeroU32);
 
 impl NameId {

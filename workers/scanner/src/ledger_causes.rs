@@ -1,7 +1,7 @@
 //! Evaluates all topics, to tell why each ledger on a bookie is kept.
 
 use futures::StreamExt;
-use trimtab_events::{Candidate, DiskCause, LedgerCandidate, ScanRef, Scope, subscriber_subject};
+use trimtab_events::{Candidate, DiskCause, LedgerCandidate, ScanRef, Scope};
 use trimtab_policy::{Context, Policy, decide, ledger_causes, next_step, not_evaluated};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::ledger_table::LedgerTable;
@@ -69,7 +69,7 @@ fn record_topic(
         has_unknown |= cause == DiskCause::Unknown && !row.deleted;
         table.set_topic(id, &topic.subject);
         if let Some(holder) = decision.holder.as_ref().filter(|_| cause == DiskCause::Held) {
-            table.set_holder(id, &subscriber_subject(&topic.subject, &holder.cursor));
+            table.set_holder(id, &holder.cursor);
         }
     }
     let (reason, _) = not_evaluated(&decision.reasons).filter(|_| has_unknown)?;

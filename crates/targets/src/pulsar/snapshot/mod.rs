@@ -8,8 +8,8 @@ mod sort;
 mod write;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -37,6 +37,8 @@ pub struct Snapshot {
     header: Header,
     lines: Arc<AtomicU64>,
     last_ledgers: LastLedgers,
+    /// The read that [`Snapshot::start_full_scan`] has started.
+    started: Mutex<Option<BoxStream<'static, Result<Item>>>>,
 }
 
 impl Snapshot {
@@ -51,6 +53,7 @@ impl Snapshot {
             settings: Arc::new(settings),
             header,
             lines: Arc::default(),
+            started: Mutex::default(),
             last_ledgers: LastLedgers::default(),
             matches: FilterMatches::default(),
         })
@@ -59,6 +62,29 @@ impl Snapshot {
     /// The snapshot's header.
     pub fn header(&self) -> &Header {
         &self.header
+    }
+
+    /// Starts the next scan of all topics now, so that a file is sorted while the caller does other work.
+    ///
+    /// # Errors
+    /// As a scan of all topics.
+    pub fn start_full_scan(&self) -> Result<()> {
+        let items = self.start_read(ScopeFilter::new(&Scope::default())?);
+        *self.started.lock().unwrap_or_else(PoisonError::into_inner) = Some(items);
+        Ok(())
+    }
+
+    fn start_read(&self, filter: ScopeFilter) -> BoxStream<'static, Result<Item>> {
+        let this = Snapshot {
+            matches: self.matches.clone(),
+            path: self.path.clone(),
+            settings: self.settings.clone(),
+            header: self.header.clone(),
+            lines: self.lines.clone(),
+            last_ledgers: self.last_ledgers.clone(),
+            started: Mutex::default(),
+        };
+        items(move |sink| this.read(&filter, sink))
     }
 
     /// Reads the file and passes the items in scope to `sink` in batches, in file order (scan order) or name order.
@@ -123,15 +149,8 @@ impl Inventory for Snapshot {
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
         let whole = filter.whole_topics();
-        let this = Snapshot {
-            matches: self.matches.clone(),
-            path: self.path.clone(),
-            settings: self.settings.clone(),
-            header: self.header.clone(),
-            lines: self.lines.clone(),
-            last_ledgers: self.last_ledgers.clone(),
-        };
-        let items = items(move |sink| this.read(&filter, sink));
+        let started = self.started.lock().unwrap_or_else(PoisonError::into_inner).take_if(|_| scope.is_all());
+        let items = started.unwrap_or_else(|| self.start_read(filter));
         super::inventory::with_subscribers(items, whole, reads)
     }
 

@@ -13,11 +13,11 @@ use trimtab_target_api::ledger_table::LedgerTable;
 use trimtab_target_api::{Class, TargetError};
 use trimtab_targets::Inventory;
 use trimtab_targets::bookkeeper::{BookieIdentity, look_up_ledgers, look_up_ledgers_in_snapshot};
+use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::measure::Options;
 use crate::cli::process::Process;
 use crate::cli::runtime::{self, StoreAccess};
-use crate::cli::snapshot::open_snapshot;
 use crate::cli::{Usage, apply};
 use crate::config::FullConfig;
 
@@ -32,7 +32,12 @@ pub(super) async fn look_up(
     let bookie = BookieIdentity { id: disk.id(), instance_id: disk.instance_id() };
     let plan = plan.map(|file| apply::load_plan(file).map(|document| (file, document.plan))).transpose()?;
     let (topics, taken_ms): (Arc<dyn Inventory>, _) = match snapshot {
-        Some(file) => open_snapshot(config, file, None)?,
+        Some(file) => {
+            let snapshot = Snapshot::open(file, runtime::pulsar_settings(config)?)?;
+            snapshot.start_full_scan()?;
+            let taken_ms = snapshot.header().taken_ms;
+            (Arc::new(snapshot), taken_ms)
+        }
         None => {
             let journal = config.pulsar.ask_brokers.then(|| runtime::open_audit_log(config, "disk", clock.clone()));
             (runtime::connect_target(config, journal.transpose()?).await?.inventory, None)
