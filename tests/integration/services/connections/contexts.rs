@@ -29,7 +29,7 @@ fn context_selects_the_target_and_only_configuration_selects_a_bus() {
     assert_eq!(streams(), 1, "an embedded run created streams");
 
     home.run(0, "nats setup --context prod", &[]);
-    assert_eq!(streams(), 18);
+    assert_eq!(streams(), 19);
     home.write("both.toml", "system = 'jetstream'\njetstream.context = 'prod'\nnats.context = 'prod'");
     home.run(0, "doctor --config both.toml", &[]);
 

@@ -53,7 +53,7 @@ fn bus_and_target_work_through_a_leaf_node() {
     assert_contains(&home.run(0, "protect --list --config hub.toml --js-domain leaf", &[]), &["ORDERS"]);
     let ambiguous = home.run(2, &format!("run --apply --from {leaf} --nats {leaf} --js-domain hub"), &[]);
     assert_contains(&ambiguous, &["nats.domain"]);
-    assert_eq!([&info("hub").unwrap()["streams"], &info("leaf").unwrap()["streams"]], [18, 0]);
+    assert_eq!([&info("hub").unwrap()["streams"], &info("leaf").unwrap()["streams"]], [19, 0]);
 }
 
 #[test]

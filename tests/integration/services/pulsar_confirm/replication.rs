@@ -41,6 +41,8 @@ fn topic_is_loaded_only_if_it_belongs_to_this_cluster() {
         assert_eq!((&*outcome(&applied, CONSUMED), cluster.ledger_count(TOPIC)), expected, "{number}: {applied:?}");
         let loads = ["trim", "stats"].map(|call| cluster.requests(&format!("{TOPIC}/{call}"))).concat();
         assert_eq!(!loads.is_empty(), trimmed, "{number}: {loads:?}");
-        assert_eq!(applied.out.contains("replication"), !trimmed, "{number}: {applied:?}");
+        let reasons = applied.json()["reasons"].as_array().unwrap().clone();
+        let explains = |reason: &Value| reason["rule"] != "storage" && reason.to_string().contains("replication");
+        assert_eq!(reasons.iter().any(explains), !trimmed, "{number}: {applied:?}");
     }
 }
