@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use tokio::sync::oneshot;
 
 pub use self::line::hex;
-pub use self::reader::{Chain, RecordPosition, Tail, read, read_at};
+pub use self::reader::{Chain, RecordPosition, Tail, list_files, read, read_at};
 pub use self::record::{Entry, Record, RecordKind, key_of_outcome, key_of_recovery};
 pub use self::verification::verify;
 pub use self::writer::Disk;

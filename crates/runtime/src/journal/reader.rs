@@ -29,6 +29,17 @@ pub fn read(path: &Path, mut each: impl FnMut(Record)) -> Result<Chain, JournalE
     Tail::new(path).read(u64::MAX, |record, _| each(record))
 }
 
+/// The audit log files in a directory, in no particular order.
+///
+/// # Errors
+/// If the directory cannot be listed.
+pub fn list_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let paths = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
+    let mut paths: Vec<PathBuf> = paths.collect::<std::io::Result<_>>()?;
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+    Ok(paths)
+}
+
 /// The position of a record in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordPosition {

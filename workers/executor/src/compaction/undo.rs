@@ -39,15 +39,10 @@ impl Deletions {
 }
 
 fn list_audit_logs(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let paths = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut paths: Vec<PathBuf> = match paths {
-        Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
-        paths => {
-            paths.map_err(|e| Failure::new(Class::Transient, format!("cannot list {}: {e}", directory.display())))?
-        }
-    };
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
-    Ok(paths)
+    match journal::list_files(directory) {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        paths => paths.map_err(|e| Failure::new(Class::Transient, format!("cannot list {}: {e}", directory.display()))),
+    }
 }
 
 fn undo_deadline_of(record: &Record, cluster: Option<&str>, gc_wait: Duration) -> Option<i64> {

@@ -58,7 +58,7 @@ async fn report_on_files(config: &FullConfig, args: &DiskArgs) -> anyhow::Result
     };
     let (running, warning) = match running.await {
         Ok(None) if args.snapshot.is_none() && !config.bookie_http.allowed_hosts.is_empty() => {
-            (None, Some("it is stopped, has no HTTP server, or does not match --bookie-host".to_owned()))
+            (None, Some("the bookie is stopped, has no HTTP server, or does not match --bookie-host".to_owned()))
         }
         Ok(running) => (running, None),
         Err(e) => (None, Some(super::text::describe_error(&e))),

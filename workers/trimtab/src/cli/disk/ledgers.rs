@@ -109,12 +109,8 @@ async fn load_policy(config: &FullConfig, table: &mut LedgerTable) -> anyhow::Re
 
 /// Names the former topics of the ledgers that the audit log records as freed.
 fn name_deleted_ledgers(config: &FullConfig, table: &mut LedgerTable) {
-    let Some(entries) = config.state_dir().ok().and_then(|state| std::fs::read_dir(state.join("audit")).ok()) else {
-        return;
-    };
-    for file in
-        entries.flatten().map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|e| e == "jsonl"))
-    {
+    let files = runtime::audit_directory(config).ok().and_then(|directory| journal::list_files(&directory).ok());
+    for file in files.unwrap_or_default() {
         let read = journal::read(&file, |record| {
             if record.kind == RecordKind::Outcome && record.body["target"] == config.target() {
                 for id in record.body["freed"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_i64) {
