@@ -203,6 +203,11 @@ impl JetStream {
         Err(BusError::Unavailable { what: "flush acknowledgements to NATS".to_owned(), why })
     }
 
+    /// This bus for the workers of one target.
+    pub fn for_target(self: &Arc<Self>, _target: &str) -> Arc<dyn Bus> {
+        self.clone()
+    }
+
     /// The NATS client, for requests that are not events.
     pub fn client(&self) -> async_nats::Client {
         self.link.client.clone()

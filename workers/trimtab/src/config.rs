@@ -25,6 +25,7 @@ mod redaction;
 mod reference;
 mod rules;
 mod schema;
+mod targets;
 mod validate;
 mod zookeeper;
 
@@ -74,8 +75,8 @@ pub struct Config {
     pub every: Option<Duration>,
     /// Incremental scans between full scans. Pulsar only.
     pub follow: FollowConfig,
-    /// The system that this process works on. `bookkeeper` selects the orphan ledgers of the Pulsar cluster. Run a
-    /// separate process for each system.
+    /// The system that this process works on. `bookkeeper` selects the orphan ledgers of the Pulsar cluster. To
+    /// work on several systems or clusters, use `[targets]`.
     #[schemars(with = "schema::Choice<System>")]
     pub system: System,
     /// The Pulsar cluster. The `default_*` keys must equal the brokers' settings; `--broker-conf` reads them from
@@ -128,14 +129,6 @@ impl Config {
     /// If a value is invalid. The error names the key and its source.
     pub fn load(file: Option<&Path>) -> Result<Config, ConfigError> {
         FullConfig::load(file).map(|config| config.released)
-    }
-
-    /// Switches to the system that a resource name shows. Pulsar names also select the ledgers of an orphan scan.
-    pub(crate) fn select_system_of(&mut self, name: &str) {
-        match (System::of_subject(name), self.system) {
-            (None, _) | (Some(System::Pulsar), System::Bookkeeper) => {}
-            (Some(system), _) => self.system = system,
-        }
     }
 
     /// Whether the store is on NATS servers that other processes share.

@@ -17,7 +17,8 @@ use super::bookie_http::BookieHttpConfig;
 use super::bus_sizes::BusLimits;
 use super::nats_access::{NatsFlags, NatsKeys, check_domain};
 use super::redaction::redact_parse_error;
-use super::{Config, ConfigError, OAuth2Config};
+use super::targets::{self, Named};
+use super::{Config, ConfigError, OAuth2Config, System};
 
 /// The top-level keys that have an environment variable, without the `TRIMTAB_` prefix.
 pub(super) const TOP_LEVEL_VARIABLES: [&str; 6] =
@@ -76,6 +77,12 @@ pub(crate) struct FullConfig {
     pub(crate) target_keys: NatsKeys,
     #[schemars(skip)]
     pub(crate) nats_flags: NatsFlags,
+    /// The configuration of each `[targets.NAME]` section. Empty in those configurations themselves.
+    #[schemars(skip)]
+    pub(crate) targets: Vec<FullConfig>,
+    /// Set if this configuration is that of a `[targets.NAME]` section.
+    #[schemars(skip)]
+    pub(crate) named: Option<Named>,
     /// The keys that the file or the environment sets.
     #[schemars(skip)]
     explicit: BTreeSet<String>,
@@ -105,8 +112,18 @@ impl FullConfig {
             .collect();
         let environment = environment.source(Some(variables.into_iter().collect()));
         let built = sources.add_source(environment).build().map_err(|e| explain_syntax_error(&e))?;
-        let mut config =
-            FullConfig::from_sources(built).map_err(|e| ConfigError(redact_parse_error(&e.to_string())))?;
+        let mut root = built.collect().map_err(|e| explain_syntax_error(&e))?;
+        let targets = root.remove("targets");
+        let mut config = FullConfig::from_table(root.clone())?;
+        if let Some(targets) = targets {
+            config.targets = targets::expand(&root, targets)?;
+        }
+        Ok(config)
+    }
+
+    /// Parses and checks the keys of one configuration.
+    pub(super) fn from_table(root: Map<String, Value>) -> Result<FullConfig, ConfigError> {
+        let mut config = FullConfig::parse(root).map_err(|e| ConfigError(redact_parse_error(&e.to_string())))?;
         let Config { keys, pulsar, .. } = &mut config.released;
         // An empty variable means an empty list, not a list with one empty entry.
         for list in [&mut keys.trusted_deciders, &mut keys.trusted_executors, &mut pulsar.admin, &mut pulsar.service] {
@@ -119,8 +136,7 @@ impl FullConfig {
         Ok(config)
     }
 
-    fn from_sources(sources: config::Config) -> Result<FullConfig, config::ConfigError> {
-        let mut root = sources.collect()?;
+    fn parse(mut root: Map<String, Value>) -> Result<FullConfig, config::ConfigError> {
         let mut explicit = BTreeSet::new();
         for (section, value) in &root {
             match &value.kind {
@@ -145,8 +161,25 @@ impl FullConfig {
             target_keys: take_nats_keys(&mut root, "jetstream")?,
             nats_flags: NatsFlags::default(),
             released: Value::from(root).try_deserialize()?,
+            targets: Vec::new(),
+            named: None,
             explicit,
         })
+    }
+
+    /// Whether a resource name can belong to this target. Pulsar names also select the ledgers of an orphan scan.
+    pub(crate) fn accepts_name(&self, name: &str) -> bool {
+        match (System::of_subject(name), self.system) {
+            (None, _) | (Some(System::Pulsar), System::Bookkeeper) => true,
+            (Some(system), own) => system == own,
+        }
+    }
+
+    /// Switches to the system that a resource name shows. A named target keeps its system.
+    pub(crate) fn select_system_of(&mut self, name: &str) {
+        if self.named.is_none() && !self.accepts_name(name) {
+            self.system = System::of_subject(name).unwrap_or(self.system);
+        }
     }
 
     /// Reads the contexts that `nats.context` and `jetstream.context` name.

@@ -7,8 +7,8 @@ use trimtab_events::secret::redact_urls;
 
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
-use crate::cli::broker_conf;
-use crate::config::{FullConfig, client_conf};
+use crate::cli::{Usage, broker_conf};
+use crate::config::{FullConfig, System, client_conf};
 
 /// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -32,6 +32,9 @@ pub struct Global {
     #[arg(long, global = true, value_name = "FILE", help_heading = CONFIGURATION)]
     #[arg(env = "TRIMTAB_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
+    /// Work only on this target of the configuration; may be repeated [default: all targets]
+    #[arg(long, global = true, value_name = "NAME", help_heading = CONFIGURATION)]
+    target: Vec<String>,
     /// Directory for the audit log and the embedded state store
     #[arg(long, global = true, value_name = "DIR", help_heading = CONFIGURATION)]
     pub state_dir: Option<PathBuf>,
@@ -47,13 +50,70 @@ pub struct Global {
 }
 
 impl Global {
-    /// Loads the configuration from the file, the environment, broker.conf, client.conf and these flags.
+    /// The configuration of a command that works on one target.
     pub(crate) fn config(&self) -> anyhow::Result<FullConfig> {
-        let mut config = FullConfig::load(self.config.as_deref())?;
-        if let Some(file) = &self.broker_conf {
+        only_target(self.configs()?)
+    }
+
+    /// The configuration of each selected target, in order of name. There is at least one.
+    pub(crate) fn configs(&self) -> anyhow::Result<Vec<FullConfig>> {
+        let selected = self.select(FullConfig::load(self.config.as_deref())?)?;
+        if selected.len() > 1 && (self.broker_conf.is_some() || self.client_conf.is_some()) {
+            anyhow::bail!(Usage(
+                "--broker-conf and --client-conf describe one cluster; add --target NAME, or set broker_conf and \
+                 client_conf in the target's section"
+                    .to_owned()
+            ));
+        }
+        selected.into_iter().map(|config| self.complete(config)).collect()
+    }
+
+    /// The configuration of a command that uses only the keys of the process, such as the bus or the state directory.
+    pub(crate) fn process_config(&self) -> anyhow::Result<FullConfig> {
+        let mut config = self.select(FullConfig::load(self.config.as_deref())?)?.swap_remove(0);
+        if let Some(named) = &mut config.named {
+            // This host may not have the files of the target.
+            (named.broker_conf, named.client_conf, config.oauth2) = (None, None, None);
+            config.target_keys = Default::default();
+        }
+        self.complete(config)
+    }
+
+    /// Whether `--target` was given.
+    pub(crate) fn selects_targets(&self) -> bool {
+        !self.target.is_empty()
+    }
+
+    fn select(&self, mut config: FullConfig) -> Result<Vec<FullConfig>, Usage> {
+        let mut all = std::mem::take(&mut config.targets);
+        if all.is_empty() && self.target.is_empty() {
+            return Ok(vec![config]);
+        }
+        if all.is_empty() {
+            // Without [targets], each system's section has a name.
+            let mut systems = vec![System::Pulsar, System::Bookkeeper, System::Hedwig, System::JetStream];
+            systems.sort_by_key(|system| *system != config.system);
+            for system in systems {
+                config.system = system;
+                if !all.iter().any(|other| other.target() == config.target()) {
+                    all.push(config.clone());
+                }
+            }
+        }
+        if let Some(name) = self.target.iter().find(|name| !all.iter().any(|one| one.target() == *name)) {
+            return Err(Usage(format!("the configuration has no target {name:?}; its targets are {}", names(&all))));
+        }
+        all.retain(|one| self.target.is_empty() || self.target.iter().any(|name| name == one.target()));
+        Ok(all)
+    }
+
+    /// Applies broker.conf, client.conf and these flags.
+    fn complete(&self, mut config: FullConfig) -> anyhow::Result<FullConfig> {
+        let named = config.named.clone().unwrap_or_default();
+        if let Some(file) = self.broker_conf.as_ref().or(named.broker_conf.as_ref()) {
             broker_conf::apply(&mut config, file)?;
         }
-        if let Some(file) = &self.client_conf {
+        if let Some(file) = self.client_conf.as_ref().or(named.client_conf.as_ref()) {
             client_conf::apply(&mut config, file)?;
         }
         config.check_credentials()?;
@@ -68,4 +128,16 @@ impl Global {
         }
         Ok(config)
     }
+}
+
+/// The only one of `configs`, for a command that cannot work on several targets.
+pub(crate) fn only_target(mut configs: Vec<FullConfig>) -> anyhow::Result<FullConfig> {
+    if configs.len() != 1 {
+        anyhow::bail!(Usage(format!("this command works on one target; add --target with one of {}", names(&configs))));
+    }
+    Ok(configs.swap_remove(0))
+}
+
+fn names(configs: &[FullConfig]) -> String {
+    configs.iter().map(|config| config.target()).collect::<Vec<_>>().join(", ")
 }

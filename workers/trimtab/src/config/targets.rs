@@ -1,0 +1,203 @@
+//! The `[targets.NAME]` sections. Each is merged with the top-level keys into a complete configuration.
+
+use config::{Map, Value, ValueKind};
+use trimtab_policy::PolicyConfig;
+
+use super::{ConfigError, FullConfig, System};
+
+type Table = Map<String, Value>;
+
+/// Keys that only a target may set. Sharing them would send one cluster's credentials to another, or let one list of
+/// rules hide a rule of the other that keeps data.
+const OWN_KEYS: [&str; 6] = ["system", "pulsar", "bookkeeper", "hedwig", "jetstream", "rules"];
+
+/// Top-level keys that are defaults for all targets. All other top-level keys belong to the process.
+const DEFAULT_KEYS: [&str; 7] = ["every", "follow", "limits", "caps", "protect", "age_rule", "decision_valid"];
+
+/// The longest name. It becomes part of the names of NATS consumers and of files.
+const MAX_NAME_BYTES: usize = 64;
+
+/// What a `[targets.NAME]` section adds to a configuration.
+#[derive(Clone, Default)]
+pub(crate) struct Named {
+    /// The target's own `broker.conf`.
+    pub(crate) broker_conf: Option<std::path::PathBuf>,
+    /// The target's own `client.conf`.
+    pub(crate) client_conf: Option<std::path::PathBuf>,
+    /// The other targets of the file, including those that `--target` leaves out.
+    pub(crate) others: Vec<OtherTarget>,
+}
+
+/// Another target on the same bus.
+#[derive(Clone)]
+pub(crate) struct OtherTarget {
+    pub(crate) name: String,
+    pub(crate) max_acts: u64,
+}
+
+/// Builds the configuration of each target, in order of name. `shared` has the top-level keys without `targets`.
+pub(super) fn expand(shared: &Table, targets: Value) -> Result<Vec<FullConfig>, ConfigError> {
+    let sections = sections_of(targets)?;
+    if let Some(key) = OWN_KEYS.iter().find(|key| shared.contains_key(**key)) {
+        return Err(ConfigError(format!(
+            "{key} is set at the top level of a configuration with [targets]; move it to targets.NAME.{key}, also in \
+             TRIMTAB_ variables"
+        )));
+    }
+    let mut configs = Vec::new();
+    for (name, section) in &sections {
+        let config = build(name, section.clone(), shared, &sections);
+        configs.push(config.map_err(|ConfigError(why)| ConfigError(format!("targets.{name}: {why}")))?);
+    }
+    check_together(&configs)?;
+    let all: Vec<_> =
+        configs.iter().map(|one| OtherTarget { name: one.target().to_owned(), max_acts: one.caps.max_acts }).collect();
+    for config in &mut configs {
+        let others = all.iter().filter(|other| other.name != config.target()).cloned().collect();
+        config.named.get_or_insert_default().others = others;
+    }
+    Ok(configs)
+}
+
+fn sections_of(targets: Value) -> Result<Vec<(String, Table)>, ConfigError> {
+    let malformed = || ConfigError("targets must have one section for each target, such as [targets.east]".to_owned());
+    let mut sections = Vec::new();
+    for (name, section) in targets.into_table().map_err(|_| malformed())? {
+        let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+        let section = section.into_table().map_err(|_| malformed())?;
+        if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(is_allowed) {
+            return Err(ConfigError(format!(
+                "{name:?} is not a valid target name; use 1 to {MAX_NAME_BYTES} lower-case letters, digits and -"
+            )));
+        }
+        sections.push((name, section));
+    }
+    sections.sort_by(|one, other| one.0.cmp(&other.0));
+    if sections.is_empty() { Err(malformed()) } else { Ok(sections) }
+}
+
+fn build(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)]) -> Result<FullConfig, ConfigError> {
+    let system = system_of(&own)?;
+    let cluster = take_text(&mut own, "cluster")?;
+    if let Some(cluster) = &cluster {
+        inherit_cluster(&mut own, system, cluster, all)?;
+    }
+    let named = Named {
+        broker_conf: take_text(&mut own, "broker_conf")?.map(Into::into),
+        client_conf: take_text(&mut own, "client_conf")?.map(Into::into),
+        others: Vec::new(),
+    };
+    let mut keys: Vec<_> = own.keys().map(String::as_str).collect();
+    keys.sort_unstable();
+    if let Some(key) = keys.iter().find(|key| !OWN_KEYS.contains(key) && !DEFAULT_KEYS.contains(key)) {
+        let allowed = [&OWN_KEYS[..], &DEFAULT_KEYS, &["cluster", "broker_conf", "client_conf"]].concat().join(", ");
+        return Err(ConfigError(format!("{key} is not a key of a target; a target accepts {allowed}")));
+    }
+    set_name(&mut own, section_of(system), name)?;
+    let mut root = shared.clone();
+    if system != System::Pulsar {
+        root.remove("follow");
+    }
+    root.entry("protect".to_owned()).or_insert_with(|| PolicyConfig::default().protect.into());
+    merge(&mut root, own);
+    let mut config = FullConfig::from_table(root)?;
+    config.named = Some(named);
+    Ok(config)
+}
+
+fn system_of(section: &Table) -> Result<System, ConfigError> {
+    let choices = "pulsar, bookkeeper, hedwig or jetstream";
+    let system = section.get("system").ok_or_else(|| ConfigError(format!("system is not set; set it to {choices}")))?;
+    system.clone().try_deserialize().map_err(|_| ConfigError(format!("system is \"{system}\"; set it to {choices}")))
+}
+
+fn section_of(system: System) -> &'static str {
+    match system {
+        System::Pulsar => "pulsar",
+        System::Bookkeeper => "bookkeeper",
+        System::Hedwig => "hedwig",
+        System::JetStream => "jetstream",
+    }
+}
+
+fn take_text(section: &mut Table, key: &str) -> Result<Option<String>, ConfigError> {
+    section.remove(key).map(Value::into_string).transpose().map_err(|e| ConfigError(format!("{key}: {e}")))
+}
+
+/// Gives an orphan target the addresses, credentials, rules, protections and rate limits of its Pulsar cluster.
+fn inherit_cluster(own: &mut Table, system: System, name: &str, all: &[(String, Table)]) -> Result<(), ConfigError> {
+    if system != System::Bookkeeper {
+        return Err(ConfigError("cluster applies only to system = \"bookkeeper\"; remove it".to_owned()));
+    }
+    let is_cluster =
+        |(other, section): &&(String, Table)| other == name && system_of(section).ok() == Some(System::Pulsar);
+    let (_, cluster) = all.iter().find(is_cluster).ok_or_else(|| {
+        ConfigError(format!("cluster is {name:?}; set it to the name of a target with system = \"pulsar\""))
+    })?;
+    if let Some(key) = ["pulsar", "rules"].iter().find(|key| own.contains_key(**key)) {
+        return Err(ConfigError(format!("{key} is taken from the target's cluster; move it to targets.{name}.{key}")));
+    }
+    let mut merged = cluster.clone();
+    merged.retain(|key, _| {
+        ["pulsar", "bookkeeper", "rules", "protect", "limits", "broker_conf", "client_conf"].contains(&key.as_str())
+    });
+    set_name(&mut merged, "pulsar", name)?;
+    merge(&mut merged, std::mem::take(own));
+    *own = merged;
+    Ok(())
+}
+
+fn set_name(target: &mut Table, section: &str, name: &str) -> Result<(), ConfigError> {
+    let ValueKind::Table(table) = &mut target.entry(section.to_owned()).or_insert_with(|| Table::new().into()).kind
+    else {
+        return Err(ConfigError(format!("{section} must be a section, such as [targets.{name}.{section}]")));
+    };
+    match table.insert("name".to_owned(), name.into()) {
+        Some(other) if other.to_string() != name => {
+            Err(ConfigError(format!("{section}.name is \"{other}\", but the target is named {name:?}; remove the key")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Applies `own` over `base`. Sections are merged key by key. `protect` is extended, so a target cannot lose a shared
+/// protection.
+fn merge(base: &mut Table, own: Table) {
+    for (key, value) in own {
+        match (base.get_mut(&key).map(|old| &mut old.kind), value.kind.clone()) {
+            (Some(ValueKind::Table(old)), ValueKind::Table(new)) => old.extend(new),
+            (Some(ValueKind::Array(old)), ValueKind::Array(new)) if key == "protect" => old.extend(new),
+            _ => drop(base.insert(key, value)),
+        }
+    }
+}
+
+/// Rejects combinations in which a rule or a protection would silently not apply.
+fn check_together(configs: &[FullConfig]) -> Result<(), ConfigError> {
+    for config in configs {
+        let name = config.target();
+        let is_related =
+            |target: &str| configs.iter().any(|one| one.target() == target && one.cluster() == config.cluster());
+        let mut named = config.rules.iter().filter_map(|rule| rule.target.as_deref());
+        if let Some(other) = named.find(|target| !is_related(target) && *target != config.cluster()) {
+            return Err(ConfigError(format!(
+                "targets.{name}: a rule has target = {other:?}, so it would never apply; move it to that target, or \
+                 remove the key"
+            )));
+        }
+        let has_same_metadata = |other: &&FullConfig| {
+            other.system == System::Pulsar
+                && other.cluster() != config.cluster()
+                && other.pulsar.metadata.is_some()
+                && other.pulsar.metadata == config.pulsar.metadata
+        };
+        if let Some(cluster) = configs.iter().find(has_same_metadata).filter(|_| config.system == System::Bookkeeper) {
+            let cluster = cluster.target();
+            return Err(ConfigError(format!(
+                "targets.{name} has the metadata address of targets.{cluster}, but would not use its protections; \
+                 replace its [pulsar] section with cluster = {cluster:?}"
+            )));
+        }
+    }
+    Ok(())
+}
