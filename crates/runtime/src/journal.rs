@@ -1,13 +1,20 @@
-//! The audit log: an append-only file of JSON lines, chained by hashes. Each record is on disk before the caller
+//! The audit log: append-only JSON lines, chained by hashes. Each record is on disk before the caller
 //! continues. The log is kept outside the bus, so it outlives the bus's retention.
 //!
 //! A line is a [`Record`] with a final `hash` field: the SHA-256 of the previous line's hash (32 bytes, all zero for
 //! the first line) followed by the line up to `,"hash"`. A changed, moved, repeated or missing line breaks the chain.
 //! Truncation does not, so [`verify`] returns the head hash for safekeeping elsewhere and can check a saved one.
+//!
+//! The path of a log names its active segment. `segments.rs` describes the other files, `rotation.rs` seals a full
+//! segment, `archive.rs` moves old ones away, and `index.rs` finds single records.
 
+mod archive;
+mod index;
 mod line;
 mod reader;
 mod record;
+mod rotation;
+mod segments;
 #[cfg(test)]
 mod tests;
 mod verification;
@@ -20,16 +27,23 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
 use tokio::sync::oneshot;
 
+pub use self::archive::{ArchiveReport, archive};
+use self::index::Index;
+pub use self::index::OpenIntent;
 pub use self::line::hex;
-pub use self::reader::{Chain, RecordPosition, Tail, list_files, read, read_at};
+pub use self::reader::{Chain, RecordPosition, Tail, list_files, read, read_at, read_unless_archived};
 pub use self::record::{Entry, Record, RecordKind, key_of_outcome, key_of_recovery};
+pub use self::segments::{ArchivedPrefix, archived_prefix};
 pub use self::verification::verify;
 pub use self::writer::Disk;
-use self::writer::{Reply, Writer};
+use self::writer::{Request, Writer};
 use crate::clock::Clock;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::Place;
 use crate::metrics::{Counter, RECORD_FAILURES};
+
+/// The size at which [`Journal::open`] seals the active segment, in bytes.
+pub const DEFAULT_SEGMENT_SIZE: u64 = 64 << 20;
 
 /// An audit log cannot be opened, written, read or verified.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -44,11 +58,17 @@ impl JournalError {
     fn new(path: &Path, problem: &'static str, cause: impl std::fmt::Display) -> JournalError {
         JournalError { path: path.display().to_string(), problem, cause: cause.to_string() }
     }
+
+    fn unreadable(path: &Path, cause: impl std::fmt::Display) -> JournalError {
+        JournalError::new(path, "cannot be read", cause)
+    }
 }
 
 /// An audit log that is open for writing. Concurrent writes are batched and synced together.
 pub struct Journal {
     path: PathBuf,
+    // Dropped before the writer, so that the index file is closed while the log is still locked.
+    index: Arc<Index>,
     mode: WriterMode,
     pending: Arc<AtomicUsize>,
     failures: Counter,
@@ -56,9 +76,9 @@ pub struct Journal {
 
 enum WriterMode {
     /// A dedicated thread writes, so that a slow disk does not block the caller's thread.
-    Thread(mpsc::Sender<(Entry, Reply)>),
+    Thread(mpsc::Sender<Request>),
     /// The calling task writes.
-    Caller(Mutex<Writer>),
+    Caller(Box<Mutex<Writer>>),
 }
 
 impl std::fmt::Debug for Journal {
@@ -71,11 +91,20 @@ impl Journal {
     /// Opens or creates the log at `path` and locks it against other processes.
     ///
     /// A partial record left by a crash was never acknowledged to its writer. It is removed, and a note is written.
+    /// Blocks while it indexes the records that the index lacks, which is the whole log if there is no index.
     ///
     /// # Errors
     /// If the file cannot be opened, is locked, or its last complete record is damaged.
     pub fn open(path: &Path, clock: Clock) -> Result<Journal, JournalError> {
-        Journal::open_with_disk(path, clock, |file| Box::new(file))
+        Journal::open_with_segment_size(path, clock, DEFAULT_SEGMENT_SIZE)
+    }
+
+    /// Like [`Journal::open`], but seals the active segment once it has `segment_size` bytes.
+    ///
+    /// # Errors
+    /// See [`Journal::open`].
+    pub fn open_with_segment_size(path: &Path, clock: Clock, segment_size: u64) -> Result<Journal, JournalError> {
+        Journal::start_thread(path, Writer::open(path, clock, |file| Box::new(file), Some(segment_size))?)
     }
 
     /// Like [`Journal::open_with_disk`], but writes on the calling task. Use this if the disk never blocks or if the
@@ -88,13 +117,14 @@ impl Journal {
         clock: Clock,
         disk: impl FnOnce(File) -> Box<dyn Disk>,
     ) -> Result<Journal, JournalError> {
-        let writer = Mutex::new(Writer::open(path, clock, disk)?);
+        let writer = Writer::open(path, clock, disk, None)?;
+        let (index, mode) = (writer.index(), WriterMode::Caller(Box::new(Mutex::new(writer))));
         let failures = RECORD_FAILURES.counter();
-        Ok(Journal { path: path.to_owned(), mode: WriterMode::Caller(writer), pending: Arc::default(), failures })
+        Ok(Journal { path: path.to_owned(), index, mode, pending: Arc::default(), failures })
     }
 
     /// Like [`Journal::open`], but writes through the [`Disk`] that `disk` returns. That value must keep the file open,
-    /// because closing the file releases the lock.
+    /// because closing the file releases the lock. The active segment is never sealed.
     ///
     /// # Errors
     /// See [`Journal::open`].
@@ -103,7 +133,11 @@ impl Journal {
         clock: Clock,
         disk: impl FnOnce(File) -> Box<dyn Disk>,
     ) -> Result<Journal, JournalError> {
-        let mut writer = Writer::open(path, clock, disk)?;
+        Journal::start_thread(path, Writer::open(path, clock, disk, None)?)
+    }
+
+    fn start_thread(path: &Path, mut writer: Writer) -> Result<Journal, JournalError> {
+        let index = writer.index();
         let (sender, receiver) = mpsc::channel();
         let pending = Arc::new(AtomicUsize::new(0));
         let counter = pending.clone();
@@ -112,7 +146,7 @@ impl Journal {
             .spawn(move || writer.run(&receiver, &counter))
             .map_err(|e| JournalError::new(path, "cannot be opened", e))?;
         let failures = RECORD_FAILURES.counter();
-        Ok(Journal { path: path.to_owned(), mode: WriterMode::Thread(sender), pending, failures })
+        Ok(Journal { path: path.to_owned(), index, mode: WriterMode::Thread(sender), pending, failures })
     }
 
     /// Writes a record and returns its sequence number once it is on disk.
@@ -130,18 +164,35 @@ impl Journal {
         let sender = match &self.mode {
             WriterMode::Thread(sender) => sender,
             WriterMode::Caller(writer) => {
-                let written = writer.lock().unwrap_or_else(PoisonError::into_inner).append(&[entry]);
+                let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+                let written = writer.append(&[entry]);
+                writer.save_index();
                 return written.map_err(|e| JournalError::new(&self.path, "cannot be written", e));
             }
         };
         let (reply, answer) = oneshot::channel();
         let gone = || JournalError::new(&self.path, "cannot be written", "the writer thread has stopped");
         self.pending.fetch_add(1, Ordering::SeqCst);
-        if sender.send((entry, reply)).is_err() {
+        if sender.send(Request::Write(entry, reply)).is_err() {
             self.pending.fetch_sub(1, Ordering::SeqCst);
             return Err(gone());
         }
         answer.await.map_err(|_| gone())?
+    }
+
+    async fn rebuild_index(&self, generation: u64) -> Result<(), JournalError> {
+        match &self.mode {
+            WriterMode::Caller(writer) => {
+                writer.lock().unwrap_or_else(PoisonError::into_inner).rebuild_index(generation);
+                Ok(())
+            }
+            WriterMode::Thread(sender) => {
+                let (reply, answer) = oneshot::channel();
+                // If this fails, the reply is dropped.
+                let _ = sender.send(Request::RebuildIndex(generation, reply));
+                answer.await.map_err(|_| JournalError::unreadable(&self.path, "the writer thread has stopped"))
+            }
+        }
     }
 
     /// The number of records that are queued or being written.
@@ -149,7 +200,7 @@ impl Journal {
         self.pending.load(Ordering::SeqCst)
     }
 
-    /// The path of the file.
+    /// The path of the active segment.
     pub fn path(&self) -> &Path {
         &self.path
     }

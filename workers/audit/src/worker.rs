@@ -1,18 +1,16 @@
 //! Records outcomes, notices, scan reports and recovery outcomes, and counts each scan's outcomes. Accepts an outcome
 //! only if a trusted executor or recovery coordinator signed it.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
-use tokio::sync::Mutex;
 use trimtab_bus::Role;
 use trimtab_events::{Body, Event};
-use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
+use trimtab_runtime::journal::{Entry, Journal, JournalError};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::Trusted;
 use trimtab_runtime::worker::{Failure, Publisher, Worker};
-use trimtab_runtime::{journal, telemetry};
+use trimtab_runtime::telemetry;
 use trimtab_state::scans::Scans;
 use trimtab_target_api::Class;
 
@@ -28,8 +26,6 @@ pub struct Audit {
     scans: Scans,
     metrics: Arc<Metrics>,
     notifier: Option<Notifier>,
-    /// The keys of the entries in the audit log. An event is redelivered after a crash or a lost acknowledgement.
-    recorded: Mutex<HashSet<String>>,
 }
 
 impl Audit {
@@ -46,30 +42,16 @@ impl Audit {
         metrics: Arc<Metrics>,
         notifier: Option<Notifier>,
     ) -> Result<Audit, JournalError> {
-        let mut recorded = HashSet::new();
-        journal::read(journal.path(), |record| match record.kind {
-            RecordKind::Scan | RecordKind::Notice => {
-                recorded.insert(record.id);
-            }
-            RecordKind::Recovery => {
-                recorded.insert(journal::key_of_recovery(&record.body));
-            }
-            RecordKind::Outcome if records_outcomes => {
-                recorded.insert(journal::key_of_outcome(&record.body));
-            }
-            _ => {}
-        })?;
-        Ok(Audit { journal, records_outcomes, trusted, scans, metrics, notifier, recorded: Mutex::new(recorded) })
+        journal.check_index()?;
+        Ok(Audit { journal, records_outcomes, trusted, scans, metrics, notifier })
     }
 
-    /// Writes an entry unless the audit log has it already. The lock is not held during the write, so that concurrent
-    /// writes are batched. That is safe because the bus delivers an event to one handler at a time.
-    async fn write_once(&self, key: String, entry: Entry) -> Result<(), Failure> {
-        if self.recorded.lock().await.contains(&key) {
-            return Ok(());
+    /// Writes an entry unless the audit log has it already: an event is redelivered after a crash or a lost
+    /// acknowledgement. No lock is needed, because the bus delivers an event to one handler at a time.
+    async fn write_once(&self, entry: Entry) -> Result<(), Failure> {
+        if !self.journal.contains(&entry).await? {
+            self.journal.write(entry).await?;
         }
-        self.journal.write(entry).await?;
-        self.recorded.lock().await.insert(key);
         Ok(())
     }
 }
@@ -84,7 +66,7 @@ impl Worker for Audit {
             if matches!(body, Body::Outcome(_) | Body::RecoveryOutcome(_)) {
                 self.trusted.check(event).map_err(|e| Failure::new(Class::Refused, e))?;
             }
-            let Some((key, entry)) = entry_for_event(event, &body, telemetry::trace_id(&tracing::Span::current()))?
+            let Some((_, entry)) = entry_for_event(event, &body, telemetry::trace_id(&tracing::Span::current()))?
             else {
                 return Err(Failure::new(
                     Class::Invalid,
@@ -94,7 +76,7 @@ impl Worker for Audit {
             match body {
                 Body::Outcome(outcome) => {
                     if self.records_outcomes {
-                        self.write_once(key, entry).await?;
+                        self.write_once(entry).await?;
                     }
                     // A redelivered event has the same id, so it is counted once.
                     if self.scans.count(&event.id, &outcome).await? {
@@ -103,13 +85,13 @@ impl Worker for Audit {
                     Ok(())
                 }
                 Body::Notice(notice) => {
-                    self.write_once(key, entry).await?;
+                    self.write_once(entry).await?;
                     match &self.notifier {
                         Some(notifier) => notifier.send(&notice).await,
                         None => Ok(()),
                     }
                 }
-                _ => self.write_once(key, entry).await,
+                _ => self.write_once(entry).await,
             }
         }
         .boxed()

@@ -7,35 +7,22 @@ use serde_json::Value;
 use tracing::{Span, warn};
 use trimtab_events::{Candidate, Decision, Outcome, TopicState};
 use trimtab_runtime::journal::{Entry, Journal, JournalError, RecordKind};
+use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::Failure;
-use trimtab_runtime::{journal, telemetry};
 use trimtab_target_api::{Class, Confirmation, Record, TargetError};
 
 use crate::executor::Executor;
-use crate::intents::IntentState;
-use crate::records::{EvidenceBody, IntentBody, IntentHeader, OutcomeHeader, StoredIntent, action_key, read_outcome};
+use crate::records::{EvidenceBody, IntentBody, StoredIntent, action_key, read_outcome};
 
 impl Executor {
-    /// The latest intent of an action.
-    pub(crate) fn read_last_intent(&self, key: &str) -> Result<Option<StoredIntent>, Failure> {
-        let body = self.read_last_body(RecordKind::Intent, |body| IntentHeader::read(body).key() == key)?;
-        Ok(body.as_ref().map(StoredIntent::read))
+    /// The intent of an action that has no outcome yet.
+    pub(crate) async fn read_open_intent(&self, key: &str) -> Result<Option<StoredIntent>, Failure> {
+        Ok(self.parts.journal.read_open_intent(key).await?.map(|record| StoredIntent::read(&record.body)))
     }
 
     /// The latest outcome of an action. `None` if there is none or it is malformed.
-    pub(crate) fn read_last_outcome(&self, key: &str) -> Result<Option<Outcome>, Failure> {
-        let body = self.read_last_body(RecordKind::Outcome, |body| OutcomeHeader::read(body).key() == key)?;
-        Ok(body.and_then(read_outcome))
-    }
-
-    fn read_last_body(&self, kind: RecordKind, matches: impl Fn(&Value) -> bool) -> Result<Option<Value>, Failure> {
-        let mut found = None;
-        journal::read(self.parts.journal.path(), |record| {
-            if record.kind == kind && matches(&record.body) {
-                found = Some(record.body);
-            }
-        })?;
-        Ok(found)
+    pub(crate) async fn read_last_outcome(&self, key: &str) -> Result<Option<Outcome>, Failure> {
+        Ok(self.parts.journal.read_last_outcome(key).await?.and_then(|record| read_outcome(record.body)))
     }
 
     /// Writes the intent to disk. The action must not start unless this succeeds.
@@ -64,7 +51,7 @@ impl Executor {
             body: serde_json::to_value(body).map_err(|e| Failure::new(Class::Bug, e))?,
         };
         self.check_write(self.parts.journal.write(entry).await)?;
-        self.intents.set(action_key(decision), IntentState::Running);
+        self.intents.start(action_key(decision));
         Ok(())
     }
 
@@ -78,7 +65,7 @@ impl Executor {
             body: serde_json::to_value(outcome).map_err(|e| Failure::new(Class::Bug, e))?,
         };
         self.check_write(self.parts.journal.write(entry).await)?;
-        self.intents.set(action_key(decision), IntentState::Closed);
+        self.intents.close(&action_key(decision));
         Ok(())
     }
 

@@ -27,7 +27,7 @@ impl Executor {
     /// once.
     pub async fn execute(&self, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
         let key = action_key(decision);
-        match self.intents.claim(&key) {
+        match self.intents.claim(&key).await? {
             None => {
                 let _claim = self.intents.guard(&key);
                 let started = self.now_ms();
@@ -45,7 +45,7 @@ impl Executor {
             Some(IntentState::Closed) => {
                 let missing =
                     || Failure::new(Class::Bug, format!("the audit log has no readable outcome for action {key}"));
-                let outcome = self.read_last_outcome(&key)?.ok_or_else(missing)?;
+                let outcome = self.read_last_outcome(&key).await?.ok_or_else(missing)?;
                 self.publish_outcome(&outcome, out).await?;
                 let says = format!(
                     "not repeated: the audit log already has an outcome for this action ({})",

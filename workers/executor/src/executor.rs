@@ -71,7 +71,7 @@ impl Executor {
     /// other clusters.
     pub fn for_cluster(mut parts: ExecutorParts, cluster: Option<String>) -> Result<Executor, JournalError> {
         parts.policy = parts.policy.with_aliases(parts.inventory.aliases());
-        let intents = Intents::load(parts.journal.path(), &parts.target, cluster.as_deref())?;
+        let intents = Intents::load(parts.journal.clone(), &parts.target, cluster.as_deref())?;
         let source = source("executor", &parts.instance);
         Ok(Executor { source, cluster, parts, intents, audit_log_failed: AtomicBool::new(false) })
     }

@@ -1,14 +1,12 @@
-//! Tracks the state of each action in memory, so that a redelivered decision is not executed twice.
+//! Tracks the state of each action, so that a redelivered decision is not executed twice. Only unfinished actions are
+//! in memory. The audit log has the finished ones.
 
-use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use trimtab_policy::mutant;
-use trimtab_runtime::journal::{self, JournalError, RecordKind};
-
-use crate::records::{IntentHeader, OutcomeHeader};
+use trimtab_runtime::journal::{Journal, JournalError};
 
 /// How far an action has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,41 +23,56 @@ pub(crate) enum IntentState {
 
 /// The actions that are in progress or in the audit log, by [`action_key`](crate::records::action_key).
 pub(crate) struct Intents {
+    journal: Arc<Journal>,
+    /// A closed action stays here only until its task ends.
     states: Mutex<HashMap<String, IntentState>>,
+    /// The actions whose last outcome does not prevent another attempt.
+    reopened: Mutex<HashSet<String>>,
     /// This process started an action and could not record its outcome.
     pub(crate) left_open: AtomicBool,
 }
 
 impl Intents {
-    /// Reads the states from the audit log. Ignores the intents of other targets and clusters.
-    pub(crate) fn load(path: &Path, target: &str, cluster: Option<&str>) -> Result<Intents, JournalError> {
-        let mut states = HashMap::new();
-        journal::read(path, |record| match record.kind {
-            // An intent after an outcome is a retry.
-            RecordKind::Intent => {
-                let header = IntentHeader::read(&record.body);
-                if header.belongs_to(target, cluster) {
-                    states.insert(header.key(), IntentState::Open);
-                }
-            }
-            RecordKind::Outcome => {
-                states.insert(OutcomeHeader::read(&record.body).key(), IntentState::Closed);
-            }
-            _ => {}
-        })?;
-        Ok(Intents { states: Mutex::new(states), left_open: AtomicBool::new(false) })
+    /// Takes the open intents from the audit log. Ignores those of other targets and clusters.
+    pub(crate) fn load(journal: Arc<Journal>, target: &str, cluster: Option<&str>) -> Result<Intents, JournalError> {
+        let own = journal.open_intents()?.into_iter().filter(|intent| intent.belongs_to(target, cluster));
+        let states = Mutex::new(own.map(|intent| (intent.key, IntentState::Open)).collect());
+        Ok(Intents { journal, states, reopened: Mutex::default(), left_open: AtomicBool::new(false) })
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<IntentState> {
-        self.lock().get(key).copied()
+    pub(crate) async fn get(&self, key: &str) -> Result<Option<IntentState>, JournalError> {
+        let state = self.lock().get(key).copied();
+        if state.is_some() {
+            return Ok(state);
+        }
+        Ok(self.is_finished(key).await?.then_some(IntentState::Closed))
     }
 
-    pub(crate) fn set(&self, key: String, state: IntentState) {
-        self.lock().insert(key, state);
+    async fn is_finished(&self, key: &str) -> Result<bool, JournalError> {
+        let is_reopened = self.lock_reopened().contains(key);
+        Ok(!is_reopened && self.journal.read_last_outcome(key).await?.is_some())
     }
 
-    pub(crate) fn remove(&self, key: &str) {
-        self.lock().remove(key);
+    /// Notes that the action's intent is in the audit log.
+    pub(crate) fn start(&self, key: String) {
+        self.lock().insert(key, IntentState::Running);
+    }
+
+    /// Notes that the action's outcome is in the audit log.
+    pub(crate) fn close(&self, key: &str) {
+        self.lock_reopened().remove(key);
+        let mut states = self.lock();
+        match states.get_mut(key) {
+            Some(IntentState::Open) => drop(states.remove(key)),
+            // The guard of the task that owns the action removes it.
+            Some(state) => *state = IntentState::Closed,
+            None => {}
+        }
+    }
+
+    /// Allows one more attempt at a closed action.
+    pub(crate) fn reopen(&self, key: String) {
+        self.lock_reopened().insert(key);
     }
 
     pub(crate) fn open_keys(&self) -> BTreeSet<String> {
@@ -68,7 +81,20 @@ impl Intents {
 
     /// Claims a new or open action, and returns its previous state. If that is `None` or `Open`, the caller now owns
     /// the action and must take a [`guard`](Intents::guard).
-    pub(crate) fn claim(&self, key: &str) -> Option<IntentState> {
+    pub(crate) async fn claim(&self, key: &str) -> Result<Option<IntentState>, JournalError> {
+        if let Some(previous) = self.claim_in_memory(key) {
+            return Ok(Some(previous));
+        }
+        // The claim comes before the lookup. Otherwise another task could finish the action between the two.
+        let claim = self.guard(key);
+        if self.is_finished(key).await? && !mutant!(ForgetFinishedAction) {
+            return Ok(Some(IntentState::Closed));
+        }
+        std::mem::forget(claim);
+        Ok(None)
+    }
+
+    fn claim_in_memory(&self, key: &str) -> Option<IntentState> {
         let mut states = self.lock();
         let previous = match states.get(key).copied() {
             Some(IntentState::Closed) if mutant!(ForgetFinishedAction) => None,
@@ -99,6 +125,10 @@ impl Intents {
         // Poisoning is harmless: no update of the map takes more than one step.
         self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    fn lock_reopened(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.reopened.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Releases a claimed action when its task ends, also on an error or a panic, so that another task can take it over.
@@ -115,7 +145,7 @@ impl Drop for ClaimGuard<'_> {
                 *state = IntentState::Open;
                 self.intents.left_open.store(true, Ordering::Relaxed);
             }
-            Some(IntentState::Claimed) => drop(states.remove(self.key)),
+            Some(IntentState::Claimed | IntentState::Closed) => drop(states.remove(self.key)),
             _ => {}
         }
     }

@@ -12,7 +12,8 @@
 //! 8. `outcome.rs` records the outcome and publishes it to the audit worker.
 //!
 //! `resume.rs` verifies interrupted actions, and `retry.rs` lets a plan be applied again. `executor.rs` holds the
-//! state that all steps share. [`compaction`] takes the same steps for requests to bookies.
+//! state that all steps share. [`compaction`] takes the same steps for requests to bookies. [`retention`] determines
+//! which audit records may be archived.
 
 pub mod apply;
 mod audit_log;
@@ -28,6 +29,7 @@ mod mark;
 mod outcome;
 mod records;
 mod resume;
+pub mod retention;
 mod retry;
 mod revalidate;
 mod verify;

@@ -35,51 +35,6 @@ pub(crate) struct EvidenceBody {
     pub(crate) evidence: Value,
 }
 
-/// The fields that identify a recorded intent.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct IntentHeader {
-    #[serde(deserialize_with = "object_or_default")]
-    decision: DecisionHeader,
-    #[serde(deserialize_with = "value_or_default")]
-    cluster: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct DecisionHeader {
-    #[serde(deserialize_with = "value_or_default")]
-    id: String,
-    #[serde(deserialize_with = "object_or_default")]
-    scan: ScanHeader,
-    #[serde(deserialize_with = "value_or_default")]
-    target: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ScanHeader {
-    #[serde(deserialize_with = "value_or_default")]
-    id: String,
-}
-
-impl IntentHeader {
-    pub(crate) fn read(body: &Value) -> IntentHeader {
-        read_object(body)
-    }
-
-    /// The [`action_key`] of the intent.
-    pub(crate) fn key(&self) -> String {
-        format!("{}/{}", self.decision.id, self.decision.scan.id)
-    }
-
-    /// False only if the intent is known to be for another target or cluster. Release 0.1.0 recorded no cluster.
-    pub(crate) fn belongs_to(&self, target: &str, cluster: Option<&str>) -> bool {
-        self.decision.target.as_deref().is_none_or(|recorded| recorded == target)
-            && self.cluster.as_deref().zip(cluster).is_none_or(|(recorded, own)| recorded == own)
-    }
-}
-
 /// The fields of a recorded intent that are needed to verify an interrupted action.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -96,31 +51,6 @@ impl StoredIntent {
     }
 }
 
-/// The fields that identify a recorded outcome.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct OutcomeHeader {
-    #[serde(deserialize_with = "value_or_default")]
-    decision: String,
-    #[serde(deserialize_with = "object_or_default")]
-    scan: ScanHeader,
-}
-
-impl OutcomeHeader {
-    pub(crate) fn read(body: &Value) -> OutcomeHeader {
-        read_object(body)
-    }
-
-    /// The [`action_key`] of the outcome.
-    pub(crate) fn key(&self) -> String {
-        format!("{}/{}", self.decision, self.scan.id)
-    }
-
-    pub(crate) fn scan_id(&self) -> &str {
-        &self.scan.id
-    }
-}
-
 /// Reads a whole outcome. `None` if it is malformed.
 pub(crate) fn read_outcome(body: Value) -> Option<Outcome> {
     serde_json::from_value(body).ok()
@@ -131,10 +61,6 @@ fn read_object<T: DeserializeOwned + Default>(value: &Value) -> T {
     if value.is_object() { T::deserialize(value).unwrap_or_default() } else { T::default() }
 }
 
-fn object_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(field: D) -> Result<T, D::Error> {
-    Ok(read_object(&Value::deserialize(field)?))
-}
-
 fn value_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(field: D) -> Result<T, D::Error> {
     Ok(serde_json::from_value(Value::deserialize(field)?).unwrap_or_default())
 }
@@ -142,6 +68,8 @@ fn value_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(fi
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use trimtab_runtime::clock::Clock;
+    use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 
     use super::*;
 
@@ -185,6 +113,15 @@ mod tests {
         value.as_str().unwrap_or_default()
     }
 
+    /// A new audit log with one record.
+    async fn log_with(kind: RecordKind, body: &Value) -> (Journal, tempfile::TempDir) {
+        let directory = tempfile::tempdir().unwrap();
+        let journal = Journal::open(&directory.path().join("log.jsonl"), Clock::fixed(0)).unwrap();
+        let entry = Entry { kind, id: String::new(), subject: String::new(), trace_id: String::new(), body: body.clone() };
+        journal.write(entry).await.unwrap();
+        (journal, directory)
+    }
+
     /// The audit log hashes the bytes of a body, so the order of the keys matters too.
     fn assert_same_bytes(body: impl Serialize, expected: &Value) {
         assert_eq!(serde_json::to_value(body).unwrap().to_string(), expected.to_string());
@@ -224,11 +161,11 @@ mod tests {
         }
     }
 
-    #[test]
-    fn released_intent_belongs_to_any_cluster_of_its_target() {
+    #[tokio::test]
+    async fn released_intent_belongs_to_any_cluster_of_its_target() {
         let (body, decision) = (released_intent(), decision());
-        let header = IntentHeader::read(&body);
-        assert_eq!(header.key(), action_key(&decision));
+        let header = log_with(RecordKind::Intent, &body).await.0.open_intents().unwrap().remove(0);
+        assert_eq!(header.key, action_key(&decision));
         assert!(header.belongs_to(&decision.target, None) && header.belongs_to(&decision.target, Some("east")));
         assert!(!header.belongs_to("other", None));
         let stored = StoredIntent::read(&body);
@@ -236,8 +173,8 @@ mod tests {
         assert_eq!(stored.decision, Some(decision));
     }
 
-    #[test]
-    fn malformed_intent_field_does_not_hide_the_others() {
+    #[tokio::test]
+    async fn malformed_intent_field_does_not_hide_the_others() {
         let (mut intent, target) = (released_intent(), decision().target);
         intent["cluster"] = json!("east");
         let pointers = [
@@ -253,8 +190,9 @@ mod tests {
             "/cluster",
         ];
         for body in variants(&intent, &pointers) {
-            let (header, stored, decision) = (IntentHeader::read(&body), StoredIntent::read(&body), &body["decision"]);
-            assert_eq!(header.key(), format!("{}/{}", text(&decision["id"]), text(&decision["scan"]["id"])), "{body}");
+            let header = log_with(RecordKind::Intent, &body).await.0.open_intents().unwrap().remove(0);
+            let (stored, decision) = (StoredIntent::read(&body), &body["decision"]);
+            assert_eq!(header.key, format!("{}/{}", text(&decision["id"]), text(&decision["scan"]["id"])), "{body}");
             for cluster in [None, Some("east"), Some("west")] {
                 let is_own = decision["target"].as_str().is_none_or(|recorded| recorded == target)
                     && body["cluster"].as_str().zip(cluster).is_none_or(|(recorded, own)| recorded == own);
@@ -265,19 +203,22 @@ mod tests {
         }
     }
 
-    #[test]
-    fn released_outcome_is_read() {
+    #[tokio::test]
+    async fn released_outcome_is_read() {
         let body = example("outcome.done");
         let outcome = read_outcome(body.clone()).unwrap();
-        assert_eq!(OutcomeHeader::read(&body).key(), format!("{}/{}", outcome.decision, outcome.scan.id));
+        let (journal, _directory) = log_with(RecordKind::Outcome, &body).await;
+        let found = journal.read_last_outcome(&format!("{}/{}", outcome.decision, outcome.scan.id)).await.unwrap();
+        assert_eq!(found.unwrap().body, body);
     }
 
-    #[test]
-    fn malformed_outcome_field_does_not_hide_the_others() {
+    #[tokio::test]
+    async fn malformed_outcome_field_does_not_hide_the_others() {
         for body in variants(&example("outcome.done"), &["", "/decision", "/scan", "/scan/id", "/status"]) {
-            let header = OutcomeHeader::read(&body);
-            assert_eq!(header.key(), format!("{}/{}", text(&body["decision"]), text(&body["scan"]["id"])), "{body}");
-            assert_eq!(header.scan_id(), text(&body["scan"]["id"]), "{body}");
+            let (journal, _directory) = log_with(RecordKind::Outcome, &body).await;
+            let (decision, scan) = (text(&body["decision"]), text(&body["scan"]["id"]));
+            let finished = journal.list_finished_actions(scan).await.unwrap();
+            assert_eq!(finished, [format!("{decision}/{scan}")].into(), "{body}");
         }
         assert_eq!(read_outcome(json!({ "decision": "a", "scan": { "id": "b" } })), None);
     }

@@ -30,7 +30,7 @@ impl Executor {
     /// Derives the outcome of one interrupted action from the target's current metadata.
     pub(crate) async fn close_open_intent(&self, key: &str, out: &Publisher) -> Result<Outcome, Failure> {
         let missing = || Failure::new(Class::Bug, format!("the audit log has no readable intent for action {key}"));
-        let StoredIntent { decision, before } = self.read_last_intent(key)?.ok_or_else(missing)?;
+        let StoredIntent { decision, before } = self.read_open_intent(key).await?.ok_or_else(missing)?;
         let decision = decision.ok_or_else(missing)?;
         let seen = self.parts.inventory.observe(&decision.subject).await?;
         let after = seen.as_ref().map(|seen| state_of(&decision, seen)).or_else(|| state_if_deleted(&decision));

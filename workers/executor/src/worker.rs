@@ -83,7 +83,7 @@ impl Worker for Executor {
                     let why = format!("scan {} has not ended", decision.scan.id);
                     return Err(Failure::Later { after: RETRY_DELAY, why });
                 }
-                match self.intents.get(&action_key(&decision)) {
+                match self.intents.get(&action_key(&decision)).await? {
                     // Skip it here: by the time of revalidation, the clock may have been set back.
                     None => {
                         let conclusion = Conclusion::skipped("expired", EXPIRED);

@@ -71,6 +71,12 @@ pub struct Entry {
     pub body: serde_json::Value,
 }
 
+impl Entry {
+    pub(super) fn note(body: serde_json::Value) -> Entry {
+        Entry { kind: RecordKind::Note, id: String::new(), subject: String::new(), trace_id: String::new(), body }
+    }
+}
+
 /// The key that identifies an outcome across audit logs. The decision id is not enough: several executors, and later
 /// scans, can handle the same decision.
 pub fn key_of_outcome(body: &serde_json::Value) -> String {

@@ -1,7 +1,6 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 
-use super::verification::head_at;
 use super::*;
 
 fn entry(n: usize) -> Entry {
@@ -133,5 +132,5 @@ async fn verification_detects_every_modification() {
     }
     std::fs::write(&path, &good).unwrap();
     assert!(verify(&path, Some((whole.records, &whole.head))).is_ok());
-    assert!(verify(&path, Some((3, &head_at(&path, 3).unwrap().unwrap()))).is_ok());
+    assert!(verify(&path, Some((3, &Tail::new(&path).read(3, |_, _| {}).unwrap().head))).is_ok());
 }

@@ -1,35 +1,36 @@
 //! Verifies a whole audit log against a head hash that was saved earlier.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use super::line::{hex, parse_line};
-use super::{Chain, JournalError, read};
+use super::{Chain, JournalError, Tail};
 
 /// Verifies an audit log. `earlier` is the record count and head hash of a previous verification, which the log must
 /// still contain.
 ///
 /// # Errors
-/// At the first record that breaks the chain, or if the earlier head is missing because the log was truncated or
-/// rewritten.
+/// At the first record that breaks the chain, or if the earlier head is missing because the log was truncated,
+/// rewritten or archived.
 pub fn verify(path: &Path, earlier: Option<(u64, &str)>) -> Result<Chain, JournalError> {
-    let chain = read(path, |_| {})?;
-    let Some((records, head)) = earlier else { return Ok(chain) };
-    if head_at(path, records)?.as_deref() == Some(head) {
-        return Ok(chain);
-    }
-    let cause = format!("the saved head {head} (record count {records}) is no longer in the log");
-    Err(JournalError::new(path, "was truncated or replaced", cause))
+    Tail::new(path).verify(earlier)
 }
 
-pub(super) fn head_at(path: &Path, records: u64) -> Result<Option<String>, JournalError> {
-    let error = |e: std::io::Error| JournalError::new(path, "cannot be read", e);
-    if records == 0 {
-        return Ok(Some(hex(&[0; 32])));
+impl Tail {
+    /// Like [`verify`], for the records that this reader has not read yet.
+    ///
+    /// # Errors
+    /// See [`verify`].
+    pub fn verify(&mut self, earlier: Option<(u64, &str)>) -> Result<Chain, JournalError> {
+        let Some((records, head)) = earlier else { return self.read(u64::MAX, |_, _| {}) };
+        let then = self.read_to(records, |_, _| {})?;
+        let chain = self.read(u64::MAX, |_, _| {})?;
+        if then.records > records {
+            let cause = format!("the saved head (record count {records}) is in an archived segment; add --archive DIR");
+            return Err(JournalError::new(self.path(), "cannot be compared", cause));
+        }
+        if then.records < records || then.head != head {
+            let cause = format!("the saved head {head} (record count {records}) is no longer in the log");
+            return Err(JournalError::new(self.path(), "was truncated or replaced", cause));
+        }
+        Ok(chain)
     }
-    let reader = BufReader::new(File::open(path).map_err(error)?);
-    let index = usize::try_from(records - 1).unwrap_or(usize::MAX);
-    let line = reader.split(b'\n').nth(index).transpose().map_err(error)?;
-    Ok(line.and_then(|line| parse_line(&line).ok().map(|(_, hash, _)| hex(&hash))))
 }

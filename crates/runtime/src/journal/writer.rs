@@ -1,21 +1,29 @@
-//! Appends records to the file, and removes partial records after a crash or a failed write.
+//! Appends records to the active segment, and removes partial records after a crash or a failed write.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use tokio::sync::oneshot;
+use tracing::warn;
 
+use super::index::{Index, Indexer};
 use super::line::{Line, LineError, hash, hex, parse_line};
-use super::{Entry, JournalError, RecordKind};
+use super::segments::{self, ChainPosition};
+use super::{Entry, JournalError, RecordPosition, rotation};
 use crate::clock::Clock;
 
 /// The maximum number of records per write and sync.
 const MAX_BATCH: usize = 512;
 
-pub(super) type Reply = oneshot::Sender<Result<u64, JournalError>>;
+/// Work for the writer thread.
+pub(super) enum Request {
+    Write(Entry, oneshot::Sender<Result<u64, JournalError>>),
+    /// A lookup failed in this generation of the index.
+    RebuildIndex(u64, oneshot::Sender<()>),
+}
 
 /// The file operations of a [`Journal`]. Tests implement this trait to make single calls fail.
 pub trait Disk: Send {
@@ -51,14 +59,29 @@ impl Disk for File {
 }
 
 pub(super) struct Writer {
+    // Dropped first, so that the index file is closed while the log is still locked.
+    indexer: Indexer,
     disk: Box<dyn Disk>,
+    /// `None` if the active segment is never sealed.
+    rotation: Option<Rotation>,
     path: PathBuf,
     clock: Clock,
-    length: u64,
-    seq: u64,
-    head: [u8; 32],
-    /// A partial record follows `length`, and removing it has failed so far.
+    /// The offset of the active segment in the log.
+    start: u64,
+    end: ChainPosition,
+    /// A partial record follows `end`, and removing it has failed so far.
     torn: bool,
+    /// The name of the active segment might not survive a power failure yet.
+    needs_directory_sync: bool,
+}
+
+struct Rotation {
+    segment_size: u64,
+    /// The length of the active segment at which the next attempt is made.
+    due_at: u64,
+    active: File,
+    /// Stays locked. A process of release 0.1.0 that opened it just before the rotation would otherwise append to it.
+    previous: Option<File>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +94,8 @@ pub(super) enum AppendError {
     WriteAndTruncate { source: std::io::Error, truncate: std::io::Error },
     #[error("cannot remove the partial record at the end of the file: {0}")]
     Truncate(#[source] std::io::Error),
+    #[error("cannot sync the directory of the new segment: {0}")]
+    SyncDirectory(#[source] std::io::Error),
 }
 
 impl Writer {
@@ -78,42 +103,68 @@ impl Writer {
         path: &Path,
         clock: Clock,
         disk: impl FnOnce(File) -> Box<dyn Disk>,
+        segment_size: Option<u64>,
     ) -> Result<Writer, JournalError> {
         let cannot_open = |e: std::io::Error| JournalError::new(path, "cannot be opened", e);
-        if let Some(directory) = path.parent() {
-            std::fs::create_dir_all(directory).map_err(cannot_open)?;
-        }
-        let mut file = OpenOptions::new().create(true).read(true).append(true).open(path).map_err(cannot_open)?;
-        file.try_lock().map_err(|e| {
-            let cause = format!("{e}; another trimtab is using it: stop that one, or change --state-dir");
-            JournalError::new(path, "is open elsewhere", cause)
-        })?;
+        let mut file = open_locked(path)?;
+        // Refuses to start a second chain beside existing segments.
+        let (_, start) = segments::list_sealed(path)?;
         let End { length, seq, head, removed } =
             find_end(&mut file).map_err(|e| JournalError::new(path, "cannot be resumed", e))?;
-        let mut writer = Writer { disk: disk(file), path: path.to_owned(), clock, length, seq, head, torn: false };
+        let end = ChainPosition { offset: start + length, records: seq, head };
+        let rotation = segment_size.map(|segment_size| {
+            Ok(Rotation { segment_size, due_at: segment_size.max(1), active: file.try_clone()?, previous: None })
+        });
+        let mut writer = Writer {
+            rotation: rotation.transpose().map_err(cannot_open)?,
+            indexer: Indexer::open(path, end),
+            disk: disk(file),
+            path: path.to_owned(),
+            clock,
+            start,
+            end,
+            torn: false,
+            // The previous writer may have stopped between a rotation and its sync.
+            needs_directory_sync: start > 0,
+        };
         if removed > 0 {
             let message = format!("removed a {removed}-byte partial record that a crash left behind");
-            let note = Entry {
-                kind: RecordKind::Note,
-                id: String::new(),
-                subject: String::new(),
-                trace_id: String::new(),
-                body: serde_json::json!({ "says": message }),
-            };
+            let note = Entry::note(serde_json::json!({ "says": message }));
             writer.append(&[note]).map_err(|e| JournalError::new(path, "cannot be written", e))?;
         }
         Ok(writer)
     }
 
-    pub(super) fn run(&mut self, receiver: &mpsc::Receiver<(Entry, Reply)>, pending: &AtomicUsize) {
+    pub(super) fn index(&self) -> Arc<Index> {
+        self.indexer.index()
+    }
+
+    pub(super) fn save_index(&mut self) {
+        self.indexer.save_if_due(self.end);
+    }
+
+    pub(super) fn rebuild_index(&mut self, generation: u64) {
+        self.indexer.rebuild(generation, self.end);
+    }
+
+    pub(super) fn run(&mut self, receiver: &mpsc::Receiver<Request>, pending: &AtomicUsize) {
         while let Ok(first) = receiver.recv() {
-            let mut batch = vec![first];
-            while batch.len() < MAX_BATCH
-                && let Ok(next) = receiver.try_recv()
-            {
-                batch.push(next);
+            let (mut entries, mut replies) = (Vec::new(), Vec::new());
+            for request in std::iter::once(first).chain(receiver.try_iter()).take(MAX_BATCH) {
+                match request {
+                    Request::Write(entry, reply) => {
+                        entries.push(entry);
+                        replies.push(reply);
+                    }
+                    Request::RebuildIndex(generation, reply) => {
+                        self.rebuild_index(generation);
+                        let _ = reply.send(());
+                    }
+                }
             }
-            let (entries, replies): (Vec<Entry>, Vec<Reply>) = batch.into_iter().unzip();
+            if entries.is_empty() {
+                continue;
+            }
             let written = self.append(&entries);
             for (index, reply) in replies.into_iter().enumerate() {
                 let answer = written.as_ref().map(|first| first + index as u64);
@@ -121,41 +172,97 @@ impl Writer {
                 let _ = reply.send(answer);
                 pending.fetch_sub(1, Ordering::SeqCst);
             }
+            self.save_index();
         }
     }
 
     /// Appends and syncs the entries, and returns the first sequence number. A failed write is rolled back.
     pub(super) fn append(&mut self, entries: &[Entry]) -> Result<u64, AppendError> {
-        let first = self.seq;
-        let (mut head, mut bytes) = (self.head, Vec::new());
-        for (seq, entry) in (first..).zip(entries) {
-            let Entry { kind, id, subject, trace_id, body } = entry;
-            let record = Line { seq, at_ms: self.clock.now_ms(), kind: *kind, id, subject, trace_id, body };
-            let mut line = serde_json::to_vec(&record)?;
-            line.pop();
-            head = hash(&head, &line);
-            bytes.extend_from_slice(&line);
-            bytes.extend_from_slice(format!(",\"hash\":\"{}\"}}\n", hex(&head)).as_bytes());
-        }
         // Otherwise the new records would continue the line of the partial record.
         if self.torn {
-            self.disk.cut(self.length).map_err(AppendError::Truncate)?;
+            self.disk.cut(self.end.offset - self.start).map_err(AppendError::Truncate)?;
             self.torn = false;
         }
+        self.rotate_if_due()?;
+        if self.needs_directory_sync {
+            segments::sync_parent(&self.path).map_err(AppendError::SyncDirectory)?;
+            self.needs_directory_sync = false;
+        }
+        let Encoded { bytes, positions, end } = encode(entries, self.end, &self.clock)?;
         let written = self.disk.append(&bytes).and_then(|()| self.disk.sync());
         if let Err(source) = written {
-            let truncated = self.disk.cut(self.length);
+            let truncated = self.disk.cut(self.end.offset - self.start);
             self.torn = truncated.is_err();
             return Err(match truncated {
                 Ok(()) => AppendError::Write(source),
                 Err(truncate) => AppendError::WriteAndTruncate { source, truncate },
             });
         }
-        self.length += bytes.len() as u64;
-        self.seq = first + entries.len() as u64;
-        self.head = head;
-        Ok(first)
+        for (entry, position) in entries.iter().zip(positions) {
+            self.indexer.add(entry.kind, &entry.id, &entry.body, position);
+        }
+        Ok(std::mem::replace(&mut self.end, end).records)
     }
+
+    /// A failed rotation loses nothing, so it does not fail the write: the active segment grows until the next attempt.
+    fn rotate_if_due(&mut self) -> Result<(), AppendError> {
+        let length = self.end.offset - self.start;
+        let Some(state) = self.rotation.as_mut().filter(|state| length >= state.due_at) else { return Ok(()) };
+        let header = encode(&[segments::header(self.end)], self.end, &self.clock)?;
+        match rotation::rotate(&self.path, &state.active, self.start, &header.bytes) {
+            Ok([active, for_writing]) => {
+                state.previous = Some(std::mem::replace(&mut state.active, active));
+                state.due_at = state.segment_size;
+                self.disk = Box::new(for_writing);
+                (self.start, self.end, self.needs_directory_sync) = (self.end.offset, header.end, true);
+            }
+            Err(e) => {
+                warn!(log = %self.path.display(), error = %e, "cannot start a new audit log segment; retrying later");
+                state.due_at = length + state.segment_size / 16;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn open_locked(path: &Path) -> Result<File, JournalError> {
+    let cannot_open = |e: std::io::Error| JournalError::new(path, "cannot be opened", e);
+    let in_use = |why: &dyn std::fmt::Display| {
+        let cause = format!("{why}; another trimtab is using it: stop that one, or change --state-dir");
+        JournalError::new(path, "is open elsewhere", cause)
+    };
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory).map_err(cannot_open)?;
+    }
+    let file = OpenOptions::new().create(true).read(true).append(true).open(path).map_err(cannot_open)?;
+    file.try_lock().map_err(|e| in_use(&e))?;
+    if !rotation::is_same_file(path, &file).map_err(cannot_open)? {
+        return Err(in_use(&"a new segment was started"));
+    }
+    Ok(file)
+}
+
+struct Encoded {
+    bytes: Vec<u8>,
+    positions: Vec<RecordPosition>,
+    end: ChainPosition,
+}
+
+/// The lines that continue the chain at `end`.
+fn encode(entries: &[Entry], mut end: ChainPosition, clock: &Clock) -> serde_json::Result<Encoded> {
+    let (mut bytes, mut positions) = (Vec::new(), Vec::with_capacity(entries.len()));
+    for Entry { kind, id, subject, trace_id, body } in entries {
+        let start = bytes.len();
+        let record = Line { seq: end.records, at_ms: clock.now_ms(), kind: *kind, id, subject, trace_id, body };
+        serde_json::to_writer(&mut bytes, &record)?;
+        bytes.pop();
+        let head = hash(&end.head, &bytes[start..]);
+        bytes.extend_from_slice(format!(",\"hash\":\"{}\"}}\n", hex(&head)).as_bytes());
+        let length = (bytes.len() - start) as u64;
+        positions.push(RecordPosition { at: end.offset, length: length - 1 });
+        end = ChainPosition { offset: end.offset + length, records: end.records + 1, head };
+    }
+    Ok(Encoded { bytes, positions, end })
 }
 
 /// The end of the last complete record, where writing resumes.
@@ -171,7 +278,10 @@ struct End {
 enum ResumeError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("the last record is damaged: {0}; run `trimtab audit verify`, then move the file away to start a new log")]
+    #[error(
+        "the last record is damaged: {0}; run `trimtab audit verify`, then move the file away, with its .segments \
+         directory, to start a new log"
+    )]
     Damaged(#[from] LineError),
 }
 

@@ -21,18 +21,25 @@ pub(super) struct Deletions {
 }
 
 impl Deletions {
-    /// The time until which a deletion in these audit logs can be undone.
+    /// The time until which a deletion in these audit logs can be undone. Fails if an archived record could extend it.
     pub(super) fn undo_deadline(
         &mut self,
         directory: &Path,
         cluster: Option<&str>,
         gc_wait: Duration,
+        now_ms: i64,
     ) -> Result<Option<i64>, Failure> {
         for path in list_audit_logs(directory)? {
-            let log = self.logs.entry(path).or_insert_with_key(|path| Tail::new(path));
+            let log = self.logs.entry(path.clone()).or_insert_with_key(|path| Tail::new(path));
             log.read(u64::MAX, |record, _| {
                 self.deadline_ms = self.deadline_ms.max(undo_deadline_of(&record, cluster, gc_wait));
             })?;
+            // Archiving keeps each deletion until its deadline, but may have used a shorter `gc_wait`.
+            let wait_ms = i64::try_from(gc_wait.as_millis()).unwrap_or(i64::MAX);
+            if journal::archived_prefix(&path)?.is_some_and(|old| old.newest_ms().saturating_add(wait_ms) > now_ms) {
+                let why = format!("records of {} within bookkeeper.gc_wait have been archived", path.display());
+                return Err(Failure::new(Class::Transient, why));
+            }
         }
         Ok(self.deadline_ms)
     }
@@ -45,7 +52,7 @@ fn list_audit_logs(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     }
 }
 
-fn undo_deadline_of(record: &Record, cluster: Option<&str>, gc_wait: Duration) -> Option<i64> {
+pub(crate) fn undo_deadline_of(record: &Record, cluster: Option<&str>, gc_wait: Duration) -> Option<i64> {
     let body = &record.body;
     let decision = match record.kind {
         RecordKind::Intent if is_of_cluster(record, cluster) => &body["decision"],

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use trimtab_bus::{Expect, Store};
-use trimtab_runtime::journal::RecordKind;
+use trimtab_runtime::journal::{Journal, RecordKind};
 use trimtab_state::activity::OWN;
 use trimtab_target_api::bookie::Registration;
 use trimtab_target_api::{Class, Mode};
@@ -201,7 +201,9 @@ async fn open_intent_is_verified_and_never_sent_again() {
             () = is_sent => {}
         }
         assert_eq!(fixture.records().last().unwrap().kind, RecordKind::Intent);
-        let executor = Intents::load(&fixture.path("compact.jsonl"), "pulsar", Some("east")).unwrap();
+        std::fs::copy(fixture.path("compact.jsonl"), fixture.path("copy")).unwrap();
+        let journal = Journal::open(&fixture.path("copy"), trimtab_runtime::clock::Clock::fixed(0)).unwrap();
+        let executor = Intents::load(journal.into(), "pulsar", Some("east")).unwrap();
         assert!(executor.open_keys().is_empty());
 
         fixture.store.lose_lease(&lease_name("instance"));
