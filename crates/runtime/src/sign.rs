@@ -43,6 +43,7 @@ pub enum SignError {
 }
 
 /// Signs events with a private key.
+#[derive(Clone)]
 pub struct Signer {
     pair: KeyPair,
     public: String,

@@ -110,9 +110,14 @@ struct LeaderState {
 impl Follower {
     /// Creates a follower. Start it with [`Follower::run`].
     pub fn new(parts: FollowerParts) -> Follower {
+        Follower::with_metrics(parts, FollowMetrics::new())
+    }
+
+    /// [`Follower::new`] with these instruments.
+    pub fn with_metrics(parts: FollowerParts, metrics: FollowMetrics) -> Follower {
         let due = DueIndex::new(parts.store.clone(), &parts.target);
         let scans = Scans::new(parts.store.clone());
-        Follower { scans, due, metrics: FollowMetrics::new(), state: FollowState::default(), parts }
+        Follower { scans, due, metrics, state: FollowState::default(), parts }
     }
 
     fn backoff(&self) -> Duration {

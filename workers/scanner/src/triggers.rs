@@ -34,6 +34,35 @@ fn check_lengths(scope: &Scope) -> Result<(), Failure> {
     Err(Failure::new(Class::Invalid, why))
 }
 
+/// Those of `targets` that `scope` is valid for.
+///
+/// # Errors
+/// When it is valid for none.
+pub fn targets_for_scope<'a>(targets: &'a [Triggers], scope: &Scope) -> Result<Vec<&'a Triggers>, Failure> {
+    check_lengths(scope)?;
+    let (mut valid, mut causes) = (Vec::new(), Vec::new());
+    for triggers in targets {
+        match (triggers.check_scope)(scope) {
+            Ok(()) => valid.push(triggers),
+            Err(e) if targets.len() == 1 => return Err(e.into()),
+            Err(e) => causes.push(format!("{}: {e}", triggers.target)),
+        }
+    }
+    if valid.is_empty() {
+        return Err(Failure::new(Class::Invalid, format!("the scope fits no target; {}", causes.join("; "))));
+    }
+    Ok(valid)
+}
+
+/// Requests a scan of each of `targets` that `scope` is valid for, and returns the ids.
+///
+/// # Errors
+/// When the scope is valid for none, or a request could not be stored.
+pub async fn scan_targets(targets: &[Triggers], scope: &Scope, trigger: Trigger) -> Result<Vec<Uuid>, Failure> {
+    let scans = targets_for_scope(targets, scope)?.into_iter().map(|target| target.scan(scope.clone(), trigger));
+    futures::future::try_join_all(scans).await
+}
+
 /// Requests scans of one target.
 #[derive(Clone)]
 pub struct Triggers {
@@ -57,6 +86,11 @@ impl Triggers {
             ids,
             check_scope: Arc::new(trimtab_target_api::pulsar::scope::check_scope),
         }
+    }
+
+    /// The name of the target.
+    pub fn target(&self) -> &str {
+        &self.target
     }
 
     /// Validates scopes with `check_scope` instead of as Pulsar's.
@@ -96,8 +130,7 @@ impl Triggers {
     /// # Errors
     /// When the store or the bus fails.
     pub async fn revisits(&self, scans: &Scans) -> Result<usize, Failure> {
-        let due = scans.due(self.clock.now_ms(), 100).await?;
-        let due: Vec<_> = due.into_iter().filter(|revisit| revisit.target == self.target).collect();
+        let due = scans.due_for_target(&self.target, self.clock.now_ms(), 100).await?;
         for revisit in &due {
             let scope = Scope { topic: Some(revisit.subject.clone()), ..Scope::default() };
             self.scan(scope, Trigger::Revisit).await?;

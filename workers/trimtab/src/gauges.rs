@@ -26,12 +26,20 @@ pub(crate) struct GaugePoller {
     /// Whether `follow.enabled` is in effect.
     pub(crate) follows: bool,
     pub(crate) checks: Vec<Check>,
+    /// The value of the label `target`.
+    pub(crate) label: Option<String>,
 }
 
 impl GaugePoller {
+    /// A poller of only these checks.
+    pub(crate) fn of_checks(bus: Arc<dyn Bus>, checks: Vec<Check>) -> GaugePoller {
+        GaugePoller { bus, queues: Vec::new(), scans: None, follows: false, checks, label: None }
+    }
+
     /// Updates the gauges forever. A gauge that cannot be read keeps its last value; the checks show the failure.
     pub(crate) async fn run(self) {
-        let (depth, check, stopped) = (metrics::QUEUE.gauge(), metrics::CHECK.gauge(), metrics::SCAN_STOPPED.gauge());
+        let [depth, check, stopped] = [&metrics::QUEUE, &metrics::CHECK, &metrics::SCAN_STOPPED]
+            .map(|metric| metric.gauge().for_target(self.label.as_deref()));
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -8,29 +8,30 @@
 //! Requested scans go through the same scanner, decider and executor as all others. Every other path belongs to the
 //! [console](trimtab_console), if it is enabled.
 
+mod webhooks;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Bytes;
-use axum::extract::{Query, Request, State};
+use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::BoxFuture;
-use serde::Deserialize;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
-use trimtab_console::{Console, bearer, constant_time_eq};
-use trimtab_events::{Protection, Scope, Trigger};
+use trimtab_console::Console;
+use trimtab_runtime::config::System;
 use trimtab_runtime::openmetrics;
 use trimtab_runtime::telemetry::Telemetry;
 use trimtab_runtime::worker::Failure;
-use trimtab_scanner::triggers::{Triggers, parse_scopes};
+use trimtab_scanner::triggers::Triggers;
 use trimtab_state::protections::ProtectionService;
 use trimtab_targets::Class;
+
+pub(crate) use self::webhooks::TargetHooks;
 
 /// A readiness check.
 #[derive(Clone)]
@@ -39,6 +40,22 @@ pub struct Check {
     pub name: &'static str,
     /// Runs the check. The error describes why it failed.
     pub find: Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>,
+}
+
+impl Check {
+    /// This check as that of one of several targets, named `CHECK:TARGET`.
+    pub(crate) fn for_target(self, target: &str) -> Check {
+        // Checks are created once for each process.
+        Check { name: format!("{}:{target}", self.name).leak(), ..self }
+    }
+}
+
+/// Whether a process accepts work. With several targets, it does while any one of them passes its checks.
+pub(crate) fn is_ready(results: &[(&'static str, Result<(), String>)]) -> bool {
+    let target_of = |name: &'static str| name.split_once(':').map(|(_, target)| target);
+    let passes = |target| results.iter().all(|(name, result)| target_of(name) != target || result.is_ok());
+    let mut targets = results.iter().filter_map(|(name, _)| target_of(name)).peekable();
+    passes(None) && (targets.peek().is_none() || targets.any(|target| passes(Some(target))))
 }
 
 /// A slower check fails, because the caller of `/readyz` has a short timeout of its own.
@@ -78,22 +95,22 @@ const MAX_ERROR_BYTES: usize = 8192;
 
 /// Builds the router.
 pub fn routes(served: Served) -> Router {
-    let guard = middleware::from_fn_with_state(served.token.clone(), authorize_webhook);
-    let mut router = Router::new()
+    let name = served.triggers.as_ref().map_or("", Triggers::target).to_owned();
+    let (triggers, protections) = (served.triggers.clone(), served.wishes.clone());
+    let target = TargetHooks { cluster: name.clone(), name, system: System::default(), triggers, protections };
+    routes_for_targets(served, vec![target])
+}
+
+/// Builds the router with the webhooks of `targets`, instead of those in `served`.
+pub(crate) fn routes_for_targets(served: Served, targets: Vec<TargetHooks>) -> Router {
+    let (console, webhooks) = (served.console.clone(), webhooks::routes(targets, served.token.clone()));
+    let router = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(get_readiness))
-        .route("/metrics", get(get_metrics));
-    if let Some(triggers) = &served.triggers {
-        router = router
-            .route("/v1/scans", post(post_scan).route_layer(guard.clone()).with_state(triggers.clone()))
-            .route("/v1/trims", post(post_trim).route_layer(guard.clone()).with_state(triggers.clone()));
-    }
-    if let Some(protections) = &served.wishes {
-        router =
-            router.route("/v1/protections", post(post_protection).route_layer(guard).with_state(protections.clone()));
-    }
-    let console = served.console.clone();
-    let router = router.layer(axum::extract::DefaultBodyLimit::max(MAX_BODY)).with_state(served);
+        .route("/metrics", get(get_metrics))
+        .with_state(served)
+        .merge(webhooks)
+        .layer(axum::extract::DefaultBodyLimit::max(MAX_BODY));
     match console {
         Some(console) => router.merge(trimtab_console::routes(console)),
         None => router,
@@ -113,8 +130,13 @@ pub async fn listen(address: SocketAddr) -> Result<(tokio::net::TcpListener, Soc
 
 /// Serves until `stop` is cancelled, then completes the requests in flight.
 pub async fn serve(listener: tokio::net::TcpListener, served: Served, stop: CancellationToken) {
+    serve_router(listener, routes(served), stop).await;
+}
+
+/// [`serve`] for any router.
+pub(crate) async fn serve_router(listener: tokio::net::TcpListener, router: Router, stop: CancellationToken) {
     let stopped = async move { stop.cancelled().await };
-    let service = routes(served).into_make_service_with_connect_info::<SocketAddr>();
+    let service = router.into_make_service_with_connect_info::<SocketAddr>();
     if let Err(e) = axum::serve(listener, service).with_graceful_shutdown(stopped).await {
         tracing::warn!(error = %e, "the HTTP server failed");
     }
@@ -125,16 +147,16 @@ async fn get_readiness(
     Query(query): Query<std::collections::BTreeMap<String, String>>,
 ) -> Response {
     let mut lines = Vec::new();
-    let mut ready = true;
-    for (name, result) in judge(&served.checks).await {
-        ready &= result.is_ok();
+    let results = judge(&served.checks).await;
+    let (ready, all_pass) = (is_ready(&results), results.iter().all(|(_, result)| result.is_ok()));
+    for (name, result) in results {
         lines.push(match result {
             Ok(()) => format!("[+] {name} ok"),
             Err(why) => format!("[-] {name} failed: {why}"),
         });
     }
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let verbose = query.contains_key("verbose") || !ready;
+    let verbose = query.contains_key("verbose") || !all_pass;
     let text = if verbose { lines.join("\n") + "\n" } else { "ok\n".to_owned() };
     (status, text).into_response()
 }
@@ -155,102 +177,4 @@ fn error_response(status: StatusCode, why: &str) -> Response {
     let end = why.floor_char_boundary(MAX_ERROR_BYTES);
     let why = if end < why.len() { format!("{}…", &why[..end]) } else { why.to_owned() };
     (status, Json(json!({ "error": why }))).into_response()
-}
-
-fn failure_response(e: &Failure) -> Response {
-    let status = match e {
-        Failure::Failed { class: Class::Invalid, .. } => StatusCode::BAD_REQUEST,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    error_response(status, &e.to_string())
-}
-
-/// Authorises a webhook call. If a token is configured, it is required. Otherwise any client but a browser is allowed.
-async fn authorize_webhook(State(token): State<Option<String>>, request: Request, next: Next) -> Response {
-    let headers = request.headers();
-    match token {
-        Some(token) if !bearer(headers).is_some_and(|given| constant_time_eq(given.as_bytes(), token.as_bytes())) => {
-            error_response(
-                StatusCode::UNAUTHORIZED,
-                "missing or invalid token; send the content of http.token_file as a bearer token",
-            )
-        }
-        // Any site can make a browser post to loopback, also under the site's own host name. Browsers send `Origin`
-        // with every POST, and the console never calls a webhook.
-        None if headers.contains_key("origin") => error_response(
-            StatusCode::FORBIDDEN,
-            "webhooks do not accept requests from web pages; use the console, or set http.token_file",
-        ),
-        _ => next.run(request).await,
-    }
-}
-
-async fn post_scan(State(triggers): State<Triggers>, body: Bytes) -> Response {
-    let (scopes, trigger) = match parse_scopes(&body) {
-        Ok(result) => result,
-        Err(e) => return failure_response(&e),
-    };
-    let mut ids = Vec::new();
-    for scope in scopes {
-        match triggers.scan(scope, trigger).await {
-            Ok(id) => ids.push(id),
-            Err(e) => return failure_response(&e),
-        }
-    }
-    (StatusCode::ACCEPTED, Json(json!({ "scans": ids }))).into_response()
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TrimRequest {
-    topic: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ProtectionRequest {
-    subject: String,
-    by: String,
-    #[serde(default)]
-    until: Option<String>,
-    #[serde(default)]
-    remove: bool,
-}
-
-async fn post_protection(State(protections): State<ProtectionService>, body: Bytes) -> Response {
-    let request: ProtectionRequest = match serde_json::from_slice(&body) {
-        Ok(request) => request,
-        Err(e) => {
-            let why = format!(
-                "expected {{\"subject\": \"persistent://…\", \"by\": \"who\", \"until\": \"2030-06-30\"}}: {e}"
-            );
-            return error_response(StatusCode::BAD_REQUEST, &why);
-        }
-    };
-    let until_ms = match request.until.as_deref().map(trimtab_runtime::values::parse_until).transpose() {
-        Ok(until_ms) => until_ms,
-        Err(why) => return error_response(StatusCode::BAD_REQUEST, &format!("until: {why}")),
-    };
-    let protection = Protection { subject: request.subject, by: request.by, until_ms };
-    match protections.apply(&protection, request.remove).await {
-        Ok(()) => (StatusCode::OK, Json(json!({ "protected": !request.remove }))).into_response(),
-        Err(e) => failure_response(&e),
-    }
-}
-
-async fn post_trim(State(triggers): State<Triggers>, body: Bytes) -> Response {
-    let trim: TrimRequest = match serde_json::from_slice(&body) {
-        Ok(trim) => trim,
-        Err(e) => {
-            return error_response(
-                StatusCode::BAD_REQUEST,
-                &format!("expected {{\"topic\": \"NAME\"}}, the full name of a topic or stream: {e}"),
-            );
-        }
-    };
-    let scope = Scope { topic: Some(trim.topic), ..Scope::default() };
-    match triggers.scan(scope, Trigger::Http).await {
-        Ok(id) => (StatusCode::ACCEPTED, Json(json!({ "scan": id }))).into_response(),
-        Err(e) => failure_response(&e),
-    }
 }

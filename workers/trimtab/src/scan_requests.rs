@@ -4,14 +4,24 @@ use futures::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use trimtab_events::Trigger;
-use trimtab_scanner::triggers::{Triggers, parse_scopes};
+use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets};
 
 /// The subject for scan requests. The body is a scope as JSON, or empty for a full scan. The reply has the scan's id.
 pub const REQUEST_SUBJECT: &str = "trimtab.scan.request";
 
 /// Answers scan requests until `stop` is cancelled. If several scanners listen, each request goes to one of them.
 pub async fn answer_requests(client: async_nats::Client, triggers: Triggers, stop: CancellationToken) {
-    let mut requests = match client.queue_subscribe(REQUEST_SUBJECT, "trimtab".into()).await {
+    answer_requests_on(client, REQUEST_SUBJECT.to_owned(), vec![triggers], stop).await;
+}
+
+/// Answers the requests on `subject` with a scan of each of `targets` that the scope fits.
+pub(crate) async fn answer_requests_on(
+    client: async_nats::Client,
+    subject: String,
+    targets: Vec<Triggers>,
+    stop: CancellationToken,
+) {
+    let mut requests = match client.queue_subscribe(subject, "trimtab".into()).await {
         Ok(requests) => requests,
         Err(e) => return warn!(error = %e, "cannot subscribe to scan requests on NATS"),
     };
@@ -24,12 +34,13 @@ pub async fn answer_requests(client: async_nats::Client, triggers: Triggers, sto
         let result = match parse_scopes(&request.payload) {
             Ok((scopes, _)) => {
                 let scope = scopes.into_iter().next().unwrap_or_default();
-                triggers.scan(scope, Trigger::Nats).await
+                scan_targets(&targets, &scope, Trigger::Nats).await
             }
             Err(e) => Err(e),
         };
         let answer = match result {
-            Ok(id) => serde_json::json!({ "scan": id }),
+            Ok(ids) if targets.len() > 1 => serde_json::json!({ "scan": ids.first(), "scans": ids }),
+            Ok(ids) => serde_json::json!({ "scan": ids.first() }),
             Err(e) => serde_json::json!({ "error": e.to_string() }),
         };
         if let Some(reply) = request.reply

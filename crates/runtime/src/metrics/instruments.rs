@@ -37,7 +37,7 @@ impl Declaration {
     /// Creates the gauge. It has no value until it is set.
     pub fn gauge(&'static self) -> Gauge {
         let gauge = meter().f64_gauge(self.name).with_unit(self.unit).with_description(self.says).build();
-        Gauge { declaration: self, gauge }
+        Gauge { declaration: self, gauge, target: None }
     }
 
     /// Creates the gauge as a set of series that are replaced together.
@@ -90,12 +90,20 @@ impl Counter {
 pub struct Gauge {
     declaration: &'static Declaration,
     gauge: otel::Gauge<f64>,
+    target: Option<KeyValue>,
 }
 
 impl Gauge {
+    /// Adds the label `target` to every series, so that the targets of one process do not overwrite each other.
+    pub fn for_target(self, target: Option<&str>) -> Gauge {
+        Gauge { target: target.map(|name| KeyValue::new("target", name.to_owned())), ..self }
+    }
+
     /// Sets the series with these label values.
     pub fn set(&self, value: f64, values: &[&str]) {
-        self.gauge.record(value, &self.declaration.owned_attributes(values));
+        let mut attributes = self.declaration.owned_attributes(values);
+        attributes.extend(self.target.clone());
+        self.gauge.record(value, &attributes);
     }
 }
 

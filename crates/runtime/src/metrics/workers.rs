@@ -35,6 +35,7 @@ pub struct Metrics {
     beyond: Counter,
     ledgers: Counter,
     bytes: Counter,
+    interval: Gauge,
     complete: Gauge,
     seen: Gauge,
     proposed: Gauge,
@@ -44,7 +45,13 @@ pub struct Metrics {
 impl Metrics {
     /// Creates the instruments on the global meter.
     pub fn new() -> Metrics {
+        Metrics::for_target(None)
+    }
+
+    /// Creates the instruments, with the label `target` on the gauges if a name is given.
+    pub fn for_target(target: Option<&str>) -> Metrics {
         Metrics {
+            interval: SCAN_INTERVAL.gauge().for_target(target),
             operations: OPERATIONS.counter(),
             topics: SCAN_TOPICS.counter(),
             unknown: SCAN_UNKNOWN.counter(),
@@ -59,10 +66,10 @@ impl Metrics {
             beyond: BEYOND.counter(),
             ledgers: LEDGERS.counter(),
             bytes: FREED.counter(),
-            complete: SCAN_COMPLETE.gauge(),
-            seen: SCAN_SEEN.gauge(),
-            proposed: SCAN_PROPOSED.gauge(),
-            acts: SCAN_ACTS.gauge(),
+            complete: SCAN_COMPLETE.gauge().for_target(target),
+            seen: SCAN_SEEN.gauge().for_target(target),
+            proposed: SCAN_PROPOSED.gauge().for_target(target),
+            acts: SCAN_ACTS.gauge().for_target(target),
         }
     }
 
@@ -74,7 +81,7 @@ impl Metrics {
     /// Sets the interval between full scans, and resets the time of the last complete one to 0. Call this when a
     /// scanner starts.
     pub fn set_scan_interval(&self, every: Option<std::time::Duration>) {
-        SCAN_INTERVAL.gauge().set(every.unwrap_or_default().as_secs_f64(), &[]);
+        self.interval.set(every.unwrap_or_default().as_secs_f64(), &[]);
         self.complete.set(0.0, &[]);
     }
 
@@ -126,7 +133,12 @@ pub struct FollowMetrics {
 impl FollowMetrics {
     /// Creates the instruments on the global meter, with `watching` at 0.
     pub fn new() -> FollowMetrics {
-        let watching = FOLLOW_WATCHING.gauge();
+        FollowMetrics::for_target(None)
+    }
+
+    /// [`FollowMetrics::new`], with the label `target` on the gauges if a name is given.
+    pub fn for_target(target: Option<&str>) -> FollowMetrics {
+        let watching = FOLLOW_WATCHING.gauge().for_target(target);
         watching.set(0.0, &[]);
         FollowMetrics {
             changes: FOLLOW_CHANGES.counter(),
@@ -134,7 +146,7 @@ impl FollowMetrics {
             requests: FOLLOW_REQUESTS.counter(),
             catch_ups: FOLLOW_CATCH_UPS.counter(),
             watching,
-            lag: FOLLOW_LAG.gauge(),
+            lag: FOLLOW_LAG.gauge().for_target(target),
         }
     }
 }

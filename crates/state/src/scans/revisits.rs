@@ -32,6 +32,18 @@ impl Scans {
     /// # Errors
     /// If the store fails.
     pub async fn due(&self, now_ms: i64, limit: usize) -> Result<Vec<Revisit>, Failure> {
+        self.first_revisits(limit, |revisit| revisit.due_ms <= now_ms).await
+    }
+
+    /// [`Scans::due`] for one target. The revisits of a target that is down do not count towards `limit`.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn due_for_target(&self, target: &str, now_ms: i64, limit: usize) -> Result<Vec<Revisit>, Failure> {
+        self.first_revisits(limit, |revisit| revisit.due_ms <= now_ms && revisit.target == target).await
+    }
+
+    async fn first_revisits(&self, limit: usize, wanted: impl Fn(&Revisit) -> bool) -> Result<Vec<Revisit>, Failure> {
         let (mut due, mut after) = (Vec::new(), None::<String>);
         loop {
             let page = self.store.list(BUCKET, "revisit/", after.as_deref(), 256).await?;
@@ -39,7 +51,7 @@ impl Scans {
             after = Some(last.key.clone());
             for document in &page {
                 let revisit: Revisit = decode(document)?;
-                if revisit.due_ms <= now_ms && due.len() < limit {
+                if wanted(&revisit) && due.len() < limit {
                     due.push(revisit);
                 }
             }

@@ -16,6 +16,7 @@ use trimtab_scanner::plan::exceeded_limit;
 
 use super::args::ApplyArgs;
 use super::process::Process;
+use super::selection::target_named;
 use super::text::strip_code;
 use super::{Context, Exit, Usage, runtime, table};
 use crate::config::{FullConfig, RunMode, System, show_bytes};
@@ -34,18 +35,16 @@ pub(super) fn load_plan(file: &Path) -> anyhow::Result<PlanDocument> {
 }
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
+    let configs = context.global.configs()?;
+    let PlanDocument { notes, plan } = load_plan(&args.plan)?;
+    let mut config = target_named(configs, &plan.target)?;
     args.source.apply(&mut config)?;
     args.caps.apply(&mut config)?;
     config.nats.url = args.nats.clone().or(config.nats.url.take());
     // Naming a reviewed plan enables actions.
     config.mode = RunMode::Apply;
     let clock = Clock::system();
-    let PlanDocument { notes, plan } = load_plan(&args.plan)?;
-    // A plan for unreferenced ledgers does not need --kind orphan.
-    if plan.target == config.bookkeeper.name && config.system == System::Pulsar {
-        config.system = System::Bookkeeper;
-    }
+    config.select_orphans_if_named(&plan.target);
     if clock.now_ms() > plan.expires_ms {
         anyhow::bail!(Usage(format!(
             "the plan expired at {}; create a new one with `trimtab plan`",

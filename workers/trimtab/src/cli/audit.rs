@@ -33,7 +33,7 @@ pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<
     if let Some(file) = &file.file {
         return Ok(vec![file.clone()]);
     }
-    let directory = context.global.config()?.state_dir()?.join("audit");
+    let directory = context.global.process_config()?.state_dir()?.join("audit");
     if directory.try_exists().is_ok_and(|exists| !exists) {
         anyhow::bail!("{} does not exist: nothing has been recorded yet, or --state-dir is wrong", directory.display());
     }
@@ -173,7 +173,7 @@ fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
         if context.json() {
             println!("{}", serde_json::to_string(record)?);
         } else {
-            print_record(record, context.global.config()?.telemetry.trace_link.as_deref());
+            print_record(record, context.global.process_config()?.telemetry.trace_link.as_deref());
         }
     }
     Ok(Exit::Done)

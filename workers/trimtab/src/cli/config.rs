@@ -5,20 +5,16 @@ use trimtab_events::names::{Naming, Pattern, partitioned_topic_of};
 use trimtab_runtime::clock::Clock;
 
 use super::args::{ConfigArgs, ConfigCommand};
+use super::selection::{clusters_of_name, only_target};
 use super::{Context, Exit, Usage, init, runtime};
+use crate::config::FullConfig;
 
 pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exit> {
     match &args.command {
         ConfigCommand::Init(args) => return init::init(args, context.global.broker_conf.as_deref()),
-        ConfigCommand::Check => {
-            let config = context.global.config()?;
-            println!("{:#}", config.to_json()?);
-            let targets = [&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name];
-            super::print_warnings(&config.policy()?.lint(&targets.map(String::as_str)));
-        }
+        ConfigCommand::Check => check(&context.global.configs()?)?,
         ConfigCommand::Explain { topic } => {
-            let mut config = context.global.config()?;
-            config.select_system_of(topic);
+            let config = only_target(clusters_of_name(context.global.configs()?, topic)?)?;
             let name = Pattern::parse(topic).map_err(|e| Usage(e.to_string()))?;
             let naming = config.system.naming();
             let subject = format!("{}{}", naming.scheme(), name.path());
@@ -36,4 +32,23 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
         }
     }
     Ok(Exit::Done)
+}
+
+/// Prints the complete configuration, which with `[targets]` is one for each target, and warns about unused rules.
+fn check(configs: &[FullConfig]) -> anyhow::Result<()> {
+    let (mut targets, mut warnings) = (serde_json::Map::new(), Vec::new());
+    for config in configs {
+        targets.insert(config.target().to_owned(), config.to_json()?);
+        let mut names = vec![&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name];
+        names.extend(config.named.iter().flat_map(|named| &named.others).map(|other| &other.name));
+        let prefix = config.section_name().map(|name| format!("targets.{name}: ")).unwrap_or_default();
+        let found = config.policy()?.lint(&names.into_iter().map(String::as_str).collect::<Vec<_>>());
+        warnings.extend(found.iter().map(|warning| format!("{prefix}{warning}")));
+    }
+    match configs {
+        [only] if only.named.is_none() => println!("{:#}", only.to_json()?),
+        _ => println!("{:#}", serde_json::json!({ "targets": targets })),
+    }
+    super::print_warnings(&warnings);
+    Ok(())
 }

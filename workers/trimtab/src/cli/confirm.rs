@@ -8,7 +8,7 @@ use super::text::count;
 use super::{Context, Exit, runtime};
 
 pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
+    let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
     let process = Process::open(config, runtime::instance_name()).await?;
     let journal = runtime::open_audit_log(&process.config, "confirm", process.clock.clone())?;

@@ -10,7 +10,8 @@ use trimtab_events::Scope;
 use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::{ConsoleArgs, ConsoleCommand};
-use super::process::{PlanSource, Process, ProcessStatus, stop_on_signals};
+use super::deployment::{Deployment, ProcessStatus, Started};
+use super::process::{PlanSource, Process, stop_on_signals};
 use super::{Context, Exit, Usage, roles, runtime, snapshot};
 use crate::config::{FullConfig, RunMode};
 
@@ -24,7 +25,7 @@ pub(crate) async fn run(context: &Context, args: ConsoleArgs) -> anyhow::Result<
         );
         return Ok(Exit::Done);
     }
-    let mut config = args.config(&context.global)?;
+    let mut config = super::selection::only_target(args.configs(&context.global)?)?;
     config.http.listen.get_or_insert(DEFAULT_ADDRESS);
     if let Some(file) = &args.snapshot {
         super::detect::detect_snapshot(&mut config, file)?;
@@ -39,7 +40,8 @@ pub(crate) async fn serve(
     scope: Scope,
     snapshot: Option<PathBuf>,
 ) -> anyhow::Result<Exit> {
-    let mut process = Process::open(config, runtime::instance_name()).await?;
+    let deployment = Deployment::open(vec![config], runtime::instance_name()).await?;
+    let mut process = deployment.targets[0].process.clone();
     stop_on_signals(&process.stop);
     let config = process.config.clone();
     let standalone = !config.has_shared_store();
@@ -80,11 +82,22 @@ pub(crate) async fn serve(
     if let (Some(nats), Some(console)) = (&process.backends.nats, &console) {
         subscribe_to_outcomes(&process, nats, console)?;
     }
-    let status = ProcessStatus { name: "console", queue: Role::Audit, store: true, live: live.as_ref(), follow: None };
-    process.start_status_reporting(context.registry.clone(), status, None, None, console).await?;
+    let (connects, signing_keys) = (live.is_some(), Vec::new());
+    let started = Started { process: process.clone(), live, follow: None, executor: None };
+    drop(deployment.targets[0].state.send_replace(Ok(Arc::new(started))));
+    let status = ProcessStatus {
+        name: "console",
+        queue: Role::Audit,
+        store: true,
+        connects,
+        scans: false,
+        journal: None,
+        signing_keys,
+    };
+    deployment.start_status_reporting(context.registry.clone(), status, console).await?;
     tracing::info!(role = "console", instance = process.instance, "running");
     process.stop.cancelled().await;
-    process.shut_down().await;
+    deployment.shut_down().await?;
     Ok(Exit::Done)
 }
 

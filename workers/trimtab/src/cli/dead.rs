@@ -8,7 +8,7 @@ use super::args::{DeadArgs, DeadCommand, use_context_as_bus};
 use super::{Context, Exit, Usage, runtime, table};
 
 pub(crate) async fn run(context: &Context, args: DeadArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
+    let mut config = context.global.process_config()?;
     use_context_as_bus(&mut config);
     args.bus.apply(&mut config);
     if config.nats.url.is_none() {

@@ -23,7 +23,7 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
     if let Some(DiskCommand::Compact(compact)) = args.command {
         return compact::compact(context, *compact).await;
     }
-    let mut config = context.global.config()?;
+    let mut config = crate::cli::selection::pulsar_cluster(context.global.configs()?)?;
     args.source.apply(&mut config)?;
     args.bookie_http.apply(&mut config);
     config.nats.url = args.nats.clone().or(config.nats.url.take());

@@ -31,14 +31,23 @@ struct Section {
 
 /// Runs all checks and prints the findings. Fails if any is [`Grade::Bad`].
 pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
-    args.source.apply(&mut config)?;
-    args.bus.apply(&mut config);
-    args.bookie_http.apply(&mut config);
-    let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(&config) }];
-    for &system in SYSTEMS.iter().filter(|&&system| target_for(system).is_configured(&config)) {
-        let name = Config { system, ..config.released.clone() }.target().to_owned();
-        sections.push(Section { name, found: check_target(&config, system).await });
+    let mut configs = context.global.configs()?;
+    args.source.apply_all(&mut configs)?;
+    for config in &mut configs {
+        args.bus.apply(config);
+        args.bookie_http.apply(config);
+    }
+    let config = &configs[0];
+    let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(config) }];
+    for config in &configs {
+        let is_checked = |&&system: &&System| match config.named.is_some() || config.is_selected {
+            true => system == config.system,
+            false => target_for(system).is_configured(config),
+        };
+        for &system in SYSTEMS.iter().filter(is_checked) {
+            let name = Config { system, ..config.released.clone() }.target().to_owned();
+            sections.push(Section { name, found: check_target(config, system).await });
+        }
     }
     if sections.len() == 1 {
         let found = Finding::bad(
@@ -50,7 +59,7 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
         sections.push(Section { name: "targets".to_owned(), found: vec![found] });
     }
     if let Some(url) = config.nats.url.as_deref().filter(|url| *url != "spawn") {
-        sections.push(Section { name: format!("bus at {}", SecretUrl::new(url)), found: check_bus(&config).await });
+        sections.push(Section { name: format!("bus at {}", SecretUrl::new(url)), found: check_bus(config).await });
     }
     let worst = sections.iter().flat_map(|section| &section.found).map(|found| found.grade).max();
     let mut report = String::new();

@@ -10,6 +10,7 @@ mod console;
 mod credentials_check;
 mod dead;
 mod demo;
+mod deployment;
 mod detect;
 mod disk;
 mod doctor;
@@ -30,6 +31,7 @@ mod roles;
 mod run;
 mod runtime;
 mod scan;
+mod selection;
 mod snapshot;
 #[cfg(feature = "nats")]
 mod spawn;
@@ -90,7 +92,7 @@ fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
         return telemetry::start_with_log_filter(role, &TelemetryConfig::default(), "error");
     }
     // The command itself reports an invalid configuration.
-    telemetry::start(role, &args.global.config().map(|config| config.released.telemetry).unwrap_or_default())
+    telemetry::start(role, &args.global.process_config().map(|config| config.released.telemetry).unwrap_or_default())
 }
 
 /// Runs the command line.

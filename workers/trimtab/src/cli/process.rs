@@ -3,15 +3,16 @@
 mod console;
 mod quota;
 mod shutdown;
-mod status;
 mod workers;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
+use trimtab_bus::Bus;
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::Journal;
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::worker::Publisher;
 use trimtab_scanner::once::SingleRun;
@@ -26,11 +27,11 @@ use trimtab_targets::Inventory;
 
 pub(crate) use self::console::PlanSource;
 pub(crate) use self::shutdown::stop_on_signals;
-pub(crate) use self::status::ProcessStatus;
-use super::runtime::{self, Backends, StoreAccess};
+use super::runtime::{self, Backends, ConnectedTarget, StoreAccess};
 use crate::config::{FullConfig, System};
 
-/// The resources and tasks of one process.
+/// The resources and tasks of one process, as one target uses them. Copies share the tasks and are stopped together.
+#[derive(Clone)]
 pub(crate) struct Process {
     pub(crate) config: FullConfig,
     pub(crate) instance: String,
@@ -44,6 +45,8 @@ pub(crate) struct Process {
     pub(crate) ended: CancellationToken,
     /// The status tasks, which run until `ended`.
     pub(crate) status_tasks: TaskTracker,
+    /// The bus of each target, to be closed at shutdown.
+    target_buses: Arc<Mutex<Vec<Arc<dyn Bus>>>>,
     quotas: Vec<Arc<Quota>>,
     /// The tasks that renew `quotas`, and the token that stops them.
     quota_tasks: TaskTracker,
@@ -82,6 +85,7 @@ impl Process {
             tasks: TaskTracker::new(),
             ended: CancellationToken::new(),
             status_tasks: TaskTracker::new(),
+            target_buses: Arc::default(),
             quotas: Vec::new(),
             quota_tasks: TaskTracker::new(),
             stop_quotas: CancellationToken::new(),
@@ -89,6 +93,19 @@ impl Process {
             exclusions: Vec::new(),
             fingerprint: Vec::new(),
         }
+    }
+
+    /// This process for one target: the same store and tasks, with the target's own queues and gauges.
+    pub(crate) fn for_target(&self, config: FullConfig) -> Process {
+        let backends = self.backends.for_target(&config);
+        self.target_buses.lock().unwrap_or_else(PoisonError::into_inner).push(backends.bus.clone());
+        Process { metrics: Arc::new(Metrics::for_target(config.section_name())), config, backends, ..self.clone() }
+    }
+
+    /// A copy whose quotas are released when the guard is dropped.
+    pub(crate) fn with_own_quotas(&self) -> (Process, DropGuard) {
+        let stop_quotas = self.stop_quotas.child_token();
+        (Process { stop_quotas: stop_quotas.clone(), ..self.clone() }, stop_quotas.drop_guard())
     }
 
     pub(crate) fn triggers(&self) -> Triggers {
@@ -101,7 +118,7 @@ impl Process {
     }
 
     /// The disk reports of bookies, if the process uses NATS. Reading them reserves no space for a missing bucket.
-    fn disks(&self) -> Option<Disks> {
+    pub(crate) fn disks(&self) -> Option<Disks> {
         #[cfg(feature = "nats")]
         if let Some(nats) = &self.backends.nats {
             return Some(Disks::new(Arc::new(nats.store().without_creating_buckets())));
@@ -137,6 +154,17 @@ impl Process {
 
     pub(crate) fn publisher(&self) -> Publisher {
         Publisher::new(self.backends.bus.clone())
+    }
+
+    /// Connects to the target and selects its history. `journal` is as for [`runtime::connect_target`].
+    pub(crate) async fn connect(
+        &mut self,
+        journal: Option<Arc<Journal>>,
+        register: bool,
+    ) -> anyhow::Result<ConnectedTarget> {
+        let live = runtime::connect_target(&self.config, journal).await?;
+        self.select_cluster(live.inventory.as_ref(), register).await?;
+        Ok(live)
     }
 
     /// Selects the history of the cluster behind `inventory`. Call it once, before any worker starts. A process that

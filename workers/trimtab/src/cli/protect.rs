@@ -6,34 +6,42 @@ use trimtab_runtime::clock::timestamp;
 use trimtab_state::protections::ProtectionService;
 
 use super::args::ProtectArgs;
+use super::deployment::Deployment;
 use super::process::Process;
 use super::runtime::{self, StoreAccess};
+use super::selection::{clusters_of_name, only_target};
 use super::table::{print, printable, table};
 use super::{Context, Exit};
 
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
-    args.bus.apply(&mut config);
-    config.select_system_of(args.subject.as_deref().unwrap_or_default());
-    let process = Process::open_store(config, StoreAccess::Shared).await?;
+    let mut configs = clusters_of_name(context.global.configs()?, args.subject.as_deref().unwrap_or_default())?;
+    configs.iter_mut().for_each(|config| args.bus.apply(config));
+    // Adding a protection to every cluster that may have the name is safe. Removing it from all is not.
+    if args.remove {
+        configs = vec![only_target(configs)?];
+    }
+    let deployment = Deployment::open_store(configs, StoreAccess::Shared).await?;
+    let root = &deployment.root;
     match (args.subject, args.by) {
         (Some(subject), Some(by)) => {
-            change_protection(
-                &process,
-                &Protection { subject, by, until_ms: args.until.map(|until| until.0) },
-                args.remove,
-            )
-            .await?;
+            let protection = Protection { subject, by, until_ms: args.until.map(|until| until.0) };
+            let journal = runtime::open_audit_log(&root.config, "protect", root.clock.clone())?;
+            for target in &deployment.targets {
+                ProtectionService::new(target.process.activity(), journal.clone())
+                    .apply(&protection, args.remove)
+                    .await?;
+            }
+            print_change(&deployment, &protection, args.remove)?;
         }
-        _ => list_protections(context, &process).await?,
+        _ => list_protections(context, root).await?,
     }
-    process.shut_down().await;
+    deployment.shut_down().await?;
     Ok(Exit::Done)
 }
 
-async fn change_protection(process: &Process, protection: &Protection, remove: bool) -> anyhow::Result<()> {
-    let journal = runtime::open_audit_log(&process.config, "protect", process.clock.clone())?;
-    ProtectionService::new(process.activity(), journal).apply(protection, remove).await?;
+fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) -> anyhow::Result<()> {
+    let process = &deployment.root;
+    let clusters: Vec<_> = deployment.targets.iter().map(|target| target.process.config.cluster()).collect();
     let (subject, now_ms) = (printable(&protection.subject), process.clock.now_ms());
     match protection.until_ms {
         _ if remove => println!("Removed the protection of {subject}."),
@@ -47,7 +55,7 @@ async fn change_protection(process: &Process, protection: &Protection, remove: b
         None => println!("Protected {subject} and everything below it."),
     }
     let all = if protection.subject.contains("://") { "" } else { " (a name without a scheme applies to all targets)" };
-    println!("Target: {}{all}\nStore:  {}", process.config.cluster(), runtime::describe_store(&process.config)?);
+    println!("Target: {}{all}\nStore:  {}", clusters.join(", "), runtime::describe_store(&process.config)?);
     if !remove {
         println!("The name was not checked against the cluster; `trimtab plan` warns if it matches nothing.");
     }

@@ -129,7 +129,7 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
 /// Where progress is stored without NATS: the state directory, if it exists or is configured. An init container has
 /// none and needs none.
 fn progress_directory(context: &Context) -> Option<ProgressStore> {
-    let config = context.global.config().ok()?;
+    let config = context.global.process_config().ok()?;
     let (named, state) = (config.state_dir.is_some(), config.state_dir().ok()?);
     (named || state.is_dir()).then(|| ProgressStore::Folder(state.join(FOLDER)))
 }

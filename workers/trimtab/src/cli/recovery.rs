@@ -10,13 +10,14 @@ use trimtab_recovery_worker::{RecoveryParts, RecoveryWorker};
 use trimtab_runtime::metrics::RecoveryMetrics;
 
 use super::args::RecoveryArgs;
-use super::process::{Process, ProcessStatus, stop_on_signals};
+use super::deployment::{Deployment, ProcessStatus};
+use super::process::stop_on_signals;
 use super::text::describe_error;
 use super::{Context, Exit, Usage, roles, runtime};
 
 /// Runs the worker until the process is stopped.
 pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
+    let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
     config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
     if !config.has_shared_store() {
@@ -45,7 +46,9 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
     let threads = args.threads.map_or(cores, usize::from);
     let signer = roles::signer(&config, "recovery worker")?;
     let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
-    let process = Process::open(config, instance).await?;
+    let signing_keys = vec![signer.public_key()];
+    let deployment = Deployment::open(vec![config], instance).await?;
+    let process = &deployment.root;
     stop_on_signals(&process.stop);
     let parts = Arc::new(RecoveryParts {
         signer,
@@ -58,10 +61,18 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
         tracing::info!(dir = %lane.dir.display(), lane = lane.lane, "verifying segments of this log directory");
         process.start(Arc::new(RecoveryWorker::new(lane, parts.clone())), threads);
     }
-    let status = ProcessStatus { name: "recovery", queue: Role::Recovery, store: false, live: None, follow: None };
-    process.start_status_reporting(context.registry.clone(), status, None, None, None).await?;
+    let status = ProcessStatus {
+        name: "recovery",
+        queue: Role::Recovery,
+        store: false,
+        connects: false,
+        scans: false,
+        journal: None,
+        signing_keys,
+    };
+    deployment.start_status_reporting(context.registry.clone(), status, None).await?;
     tracing::info!(role = "recovery", instance = process.instance, threads, "running");
     process.stop.cancelled().await;
-    process.shut_down().await;
+    deployment.shut_down().await?;
     Ok(Exit::Done)
 }

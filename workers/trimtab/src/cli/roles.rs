@@ -1,12 +1,17 @@
 //! Runs one worker role as a separate process on the NATS bus.
 
+use std::sync::Arc;
+
 use trimtab_bus::Role;
+use trimtab_events::Scope;
+use trimtab_runtime::journal::Journal;
+use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::RoleArgs;
-use super::process::{Process, ProcessStatus, stop_on_signals};
+use super::deployment::{Deployment, ProcessStatus, Started};
+use super::process::{Process, stop_on_signals};
 use super::{Context, Exit, Usage, runtime};
 use crate::config::{FullConfig, RunMode};
-use trimtab_runtime::sign::{Signer, Trusted};
 
 /// Loads the signing key of a process whose events are verified by other processes.
 pub(super) fn signer(config: &FullConfig, role: &str) -> anyhow::Result<Signer> {
@@ -30,72 +35,48 @@ fn trusted_keys(keys: &[String], role: &str, signers: &str) -> anyhow::Result<Tr
 
 /// Runs a role until it receives a stop signal.
 pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow::Result<Exit> {
-    let config = args.config(&context.global)?;
-    if !config.has_shared_store() {
-        let why = format!(
-            "`{}` needs a NATS bus to reach the other workers; give --nats URL, or use `run` for a single process",
-            role.name()
-        );
-        anyhow::bail!(Usage(why));
-    }
-    if role == Role::Executor && config.mode != RunMode::Apply {
-        let why = "an executor requires --apply, because in a dry run it would consume the decisions of other \
-                   executors; use `plan` for a dry run";
-        anyhow::bail!(Usage(why.to_owned()));
-    }
-    if role == Role::Scanner && config.follow.enabled && args.exit_when_idle.is_some() {
-        let why = "--exit-when-idle cannot be combined with --follow, because a scanner that follows changes is never \
-             idle";
-        anyhow::bail!(Usage(why.to_owned()));
-    }
+    let configs = args.configs(&context.global)?;
+    check_arguments(&configs, &args, role)?;
     let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
-    let mut process = Process::open(config, instance).await?;
-    process.exit_when_idle = args.exit_when_idle;
-    stop_on_signals(&process.stop);
-    let config = &process.config.clone();
-    // With `nats.create`, connecting has already verified the streams.
-    #[cfg(feature = "nats")]
-    if let Some(nats) = process.backends.nats.as_ref().filter(|_| !config.nats.create) {
-        nats.verify_role(role).await?;
-    }
-    let clock = process.clock.clone();
+    let mut deployment = Deployment::open(configs, instance).await?;
+    deployment.targets.iter_mut().for_each(|target| target.process.exit_when_idle = args.exit_when_idle);
+    deployment.root.exit_when_idle = args.exit_when_idle;
+    stop_on_signals(&deployment.root.stop);
+    deployment.join_bus(role).await?;
     let file = format!("{}-{}", role.name(), args.name.as_deref().unwrap_or("main"));
-    let (mut triggers, mut audit_log, mut target, mut follow) = (None, None, None, None);
+    let mut status = ProcessStatus {
+        name: role.name(),
+        queue: role,
+        store: role != Role::Decider,
+        connects: matches!(role, Role::Scanner | Role::Executor),
+        scans: role == Role::Scanner,
+        journal: None,
+        signing_keys: Vec::new(),
+    };
+    let root = &deployment.root;
+    let open_audit_log = || runtime::open_audit_log(&root.config, &file, root.clock.clone());
     match role {
         Role::Scanner => {
-            let journal =
-                config.pulsar.ask_brokers.then(|| runtime::open_audit_log(config, &file, clock)).transpose()?;
-            let live = runtime::connect_target(config, journal).await?;
-            process.select_cluster(live.inventory.as_ref(), true).await?;
-            // With `ask_brokers`, the scanner also needs a quota for broker calls.
-            process.lease_quotas(&live, role.name(), config.pulsar.ask_brokers).await?;
-            process.start_scanner(&live)?;
-            follow = process.start_follower(&live);
-            target = Some(live);
-            triggers = Some(process.triggers());
-            let timer = process.triggers();
-            let (every, scans, stop) = (process.timer_every(), process.scans.clone(), process.stop.clone());
-            process.tasks.spawn(async move { timer.timer(every, Default::default(), scans, stop).await });
-            #[cfg(feature = "nats")]
-            if let Some(nats) = &process.backends.nats {
-                process.tasks.spawn(crate::scan_requests::answer_requests(
-                    nats.client(),
-                    process.triggers(),
-                    process.stop.clone(),
-                ));
+            let asks_brokers = deployment.targets.iter().any(|target| target.process.config.pulsar.ask_brokers);
+            let journal = asks_brokers.then(open_audit_log).transpose()?;
+            deployment.start_targets(move |process| start_scanner(process, journal.clone())).await?;
+            deployment.start_triggers(&Scope::default());
+        }
+        Role::Decider => {
+            let signer = signer(&root.config, "decider")?;
+            status.signing_keys.push(signer.public_key());
+            for target in &deployment.targets {
+                target.process.start_decider(signer.clone())?;
             }
         }
-        Role::Decider => process.start_decider(signer(config, "decider")?)?,
         Role::Executor => {
-            let signer = signer(config, "executor")?;
-            let trusted = trusted_keys(&config.keys.trusted_deciders, "executor", "deciders")?;
-            let journal = runtime::open_audit_log(config, &file, clock)?;
-            audit_log = Some(journal.clone());
-            let live = runtime::connect_target(config, Some(journal.clone())).await?;
-            process.select_cluster(live.inventory.as_ref(), true).await?;
-            process.lease_quotas(&live, role.name(), true).await?;
-            process.start_executor(&live, journal, trusted, signer).await?;
-            target = Some(live);
+            let signer = signer(&root.config, "executor")?;
+            let trusted = trusted_keys(&root.config.keys.trusted_deciders, "executor", "deciders")?;
+            let journal = open_audit_log()?;
+            status.signing_keys.push(signer.public_key());
+            status.journal = Some(journal.clone());
+            let start = move |process| start_executor(process, journal.clone(), trusted.clone(), signer.clone());
+            deployment.start_targets(start).await?;
         }
         Role::Recovery | Role::Finisher => {
             anyhow::bail!(Usage(
@@ -103,17 +84,58 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
             ));
         }
         Role::Audit => {
-            let trusted = trusted_keys(&config.keys.trusted_executors, "audit", "executors")?;
-            let journal = runtime::open_audit_log(config, &file, clock)?;
-            audit_log = Some(journal.clone());
-            process.start_audit(journal, true, trusted)?;
+            let trusted = trusted_keys(&root.config.keys.trusted_executors, "audit", "executors")?;
+            let journal = open_audit_log()?;
+            status.journal = Some(journal.clone());
+            root.start_audit(journal, true, trusted)?;
         }
     }
-    let status =
-        ProcessStatus { name: role.name(), queue: role, store: role != Role::Decider, live: target.as_ref(), follow };
-    process.start_status_reporting(context.registry.clone(), status, triggers, audit_log, None).await?;
-    tracing::info!(role = role.name(), instance = process.instance, "running");
-    process.stop.cancelled().await;
-    process.shut_down().await;
+    deployment.start_status_reporting(context.registry.clone(), status, None).await?;
+    tracing::info!(role = role.name(), instance = root.instance, "running");
+    root.stop.cancelled().await;
+    deployment.shut_down().await?;
     Ok(Exit::Done)
+}
+
+fn check_arguments(configs: &[FullConfig], args: &RoleArgs, role: Role) -> Result<(), Usage> {
+    let why = if !configs.iter().all(|config| config.has_shared_store()) {
+        &format!(
+            "`{}` needs a NATS bus to reach the other workers; give --nats URL, or use `run` for a single process",
+            role.name()
+        )
+    } else if role == Role::Executor && configs.iter().any(|config| config.mode != RunMode::Apply) {
+        "an executor requires --apply, because in a dry run it would consume the decisions of other executors; use \
+         `plan` for a dry run"
+    } else if args.exit_when_idle.is_none() {
+        return Ok(());
+    } else if role == Role::Scanner && configs.iter().any(|config| config.follow.enabled) {
+        "--exit-when-idle cannot be combined with --follow, because a scanner that follows changes is never idle"
+    } else if role != Role::Audit && configs.len() > 1 {
+        "--exit-when-idle watches one queue, and each target has its own; add --target NAME"
+    } else {
+        return Ok(());
+    };
+    Err(Usage(why.to_owned()))
+}
+
+async fn start_scanner(mut process: Process, journal: Option<Arc<Journal>>) -> anyhow::Result<Started> {
+    let asks_brokers = process.config.pulsar.ask_brokers;
+    let live = process.connect(journal.filter(|_| asks_brokers), true).await?;
+    // With `ask_brokers`, the scanner also needs a quota for broker calls.
+    process.lease_quotas(&live, Role::Scanner.name(), asks_brokers).await?;
+    process.start_scanner(&live)?;
+    let follow = process.start_follower(&live);
+    Ok(Started { process, live: Some(live), follow, executor: None })
+}
+
+async fn start_executor(
+    mut process: Process,
+    journal: Arc<Journal>,
+    trusted: Trusted,
+    signer: Signer,
+) -> anyhow::Result<Started> {
+    let live = process.connect(Some(journal.clone()), true).await?;
+    process.lease_quotas(&live, Role::Executor.name(), true).await?;
+    let executor = Some(process.start_executor(&live, journal, trusted, signer).await?);
+    Ok(Started { process, live: Some(live), follow: None, executor })
 }

@@ -76,19 +76,33 @@ pub(crate) fn host_name() -> String {
 }
 
 /// A bus and a store, with the spawned server if they depend on one.
+#[derive(Clone)]
 pub(crate) struct Backends {
     pub(crate) bus: Arc<dyn Bus>,
     pub(crate) store: Arc<dyn Store>,
     #[cfg(feature = "nats")]
     pub(crate) nats: Option<Arc<trimtab_bus::JetStream>>,
     #[cfg(feature = "nats")]
-    _server: Option<super::spawn::SpawnedServer>,
+    _server: Option<Arc<super::spawn::SpawnedServer>>,
+}
+
+impl Backends {
+    /// The same store, with the queues of one target.
+    pub(crate) fn for_target(&self, config: &FullConfig) -> Backends {
+        #[cfg(feature = "nats")]
+        if let Some(nats) = &self.nats {
+            return Backends { bus: nats.for_target(config.target()), ..self.clone() };
+        }
+        Backends { bus: Arc::new(InProcess::new(bus_options(config))), ..self.clone() }
+    }
 }
 
 /// The queue limits. A delivery is not a failed attempt: an event that waits for the end of a scan is redelivered
 /// without an error. `max_deliver` is therefore high, and only dead-letters events that keep crashing a worker.
 fn bus_options(config: &FullConfig) -> BusOptions {
-    let queue_events = config.caps.max_acts.saturating_add(10_000);
+    // The targets on a NATS bus share its streams, and each must be able to queue a whole scan.
+    let others = config.named.iter().flat_map(|named| &named.others).map(|other| other.max_acts);
+    let queue_events = others.fold(config.caps.max_acts, u64::saturating_add).saturating_add(10_000);
     let ack_wait = timers::scaled(BusOptions::default().ack_wait);
     BusOptions { ack_wait, max_deliver: 1_000, queue_events, ..BusOptions::default() }
 }

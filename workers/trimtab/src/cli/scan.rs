@@ -4,38 +4,70 @@
 mod policy_check;
 mod wait;
 
-use trimtab_events::Trigger;
+use trimtab_events::{Scope, Trigger};
 
 use super::args::ScanArgs;
-use super::process::{Process, stop_on_signals};
+use super::deployment::{Deployment, Target};
+use super::process::stop_on_signals;
+use super::selection::{combined_exit, targets_in_scope};
+use super::text::describe_error;
 use super::{Context, Exit, Usage, runtime};
+use crate::config::{FullConfig, System};
 
 pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
-    args.bus.apply(&mut config);
     let scope = args.scope.scope();
-    if let Some(system) = args.system {
-        config.system = serde_json::from_value(system.into())?;
-    } else if let Some(name) = [&scope.topic, &scope.namespace, &scope.tenant].into_iter().flatten().next() {
-        config.select_system_of(name);
-    }
-    if !config.has_shared_store() {
+    let configs = select_targets(context.global.configs()?, &args, &scope)?;
+    if !configs[0].has_shared_store() {
         anyhow::bail!(Usage(
             "`scan` needs running scanners: give --nats URL, or use `run` to scan in this process".to_owned()
         ));
     }
-    let process = Process::open(config, runtime::instance_name()).await?;
-    stop_on_signals(&process.stop);
-    let exit = if args.wait {
-        wait::scan_and_wait(context, &process, scope).await?
-    } else {
-        let scan = process.triggers().scan(scope, Trigger::Cli).await?;
-        println!(
-            "{}",
-            if context.json() { serde_json::json!({ "scan": scan }).to_string() } else { format!("scan {scan}") }
-        );
-        Exit::Done
+    let deployment = Deployment::open(configs, runtime::instance_name()).await?;
+    stop_on_signals(&deployment.root.stop);
+    let exit = match deployment.targets.as_slice() {
+        [only] => scan_target(context, only, &scope, args.wait).await?,
+        several => {
+            let exits = several.iter().map(async |target| {
+                scan_target(context, target, &scope, args.wait).await.unwrap_or_else(|e| {
+                    eprintln!("trimtab: target {}: {}", target.name(), describe_error(&e));
+                    Exit::Failed
+                })
+            });
+            combined_exit(&futures::future::join_all(exits).await)
+        }
     };
-    process.shut_down().await;
+    deployment.shut_down().await?;
     Ok(exit)
+}
+
+/// With `[targets]`, `--system` and the scope narrow the targets. Otherwise they choose the system.
+fn select_targets(mut configs: Vec<FullConfig>, args: &ScanArgs, scope: &Scope) -> anyhow::Result<Vec<FullConfig>> {
+    let system: Option<System> = args.system.clone().map(|name| serde_json::from_value(name.into())).transpose()?;
+    for config in &mut configs {
+        args.bus.apply(config);
+        match (system, [&scope.topic, &scope.namespace, &scope.tenant].into_iter().flatten().next()) {
+            (Some(system), _) if config.named.is_none() && !config.is_selected => config.system = system,
+            (None, Some(name)) => config.select_system_of(name),
+            _ => {}
+        }
+    }
+    configs.retain(|config| system.is_none_or(|system| system == config.system));
+    if configs.is_empty() {
+        anyhow::bail!(Usage("no selected target has the system that --system names; remove the flag".to_owned()));
+    }
+    Ok(targets_in_scope(configs, scope)?)
+}
+
+async fn scan_target(context: &Context, target: &Target, scope: &Scope, wait: bool) -> anyhow::Result<Exit> {
+    if wait {
+        return wait::scan_and_wait(context, &target.process, scope.clone()).await;
+    }
+    let scan = target.process.triggers().scan(scope.clone(), Trigger::Cli).await?;
+    match (context.json(), target.process.config.section_name()) {
+        (true, None) => println!("{}", serde_json::json!({ "scan": scan })),
+        (true, Some(name)) => println!("{}", serde_json::json!({ "scan": scan, "target": name })),
+        (false, None) => println!("scan {scan}"),
+        (false, Some(name)) => println!("scan {scan} of target {name}"),
+    }
+    Ok(Exit::Done)
 }

@@ -16,17 +16,16 @@ use super::args::UndoArgs;
 use super::planning::PlanSession;
 use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
+use super::selection::target_named;
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::config::{FullConfig, System};
 
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
-    args.source.apply(&mut config)?;
+    let configs = context.global.configs()?;
     let (undo, outcome, cluster) = read_last_action(&audit::find_files(context, &args.file)?, args.decision)?;
-    // Undoing the deletion of an unreferenced ledger does not need --kind orphan.
-    if undo.decision.target == config.bookkeeper.name && config.system == System::Pulsar {
-        config.system = System::Bookkeeper;
-    }
+    let mut config = target_named(configs, &undo.decision.target)?;
+    args.source.apply(&mut config)?;
+    config.select_orphans_if_named(&undo.decision.target);
     if undo.decision.target != config.target() {
         let why = format!(
             "the action ran on target {:?}, but this command uses {:?}; give that target's --from or --config",

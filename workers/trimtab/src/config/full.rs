@@ -83,6 +83,9 @@ pub(crate) struct FullConfig {
     /// Set if this configuration is that of a `[targets.NAME]` section.
     #[schemars(skip)]
     pub(crate) named: Option<Named>,
+    /// Whether `--target` named this target.
+    #[schemars(skip)]
+    pub(crate) is_selected: bool,
     /// The keys that the file or the environment sets.
     #[schemars(skip)]
     explicit: BTreeSet<String>,
@@ -163,21 +166,38 @@ impl FullConfig {
             released: Value::from(root).try_deserialize()?,
             targets: Vec::new(),
             named: None,
+            is_selected: false,
             explicit,
         })
     }
 
-    /// Whether a resource name can belong to this target. Pulsar names also select the ledgers of an orphan scan.
+    /// Whether a resource name can belong to this target.
     pub(crate) fn accepts_name(&self, name: &str) -> bool {
-        match (System::of_subject(name), self.system) {
-            (None, _) | (Some(System::Pulsar), System::Bookkeeper) => true,
-            (Some(system), own) => system == own,
+        is_name_of(self.system, name)
+    }
+
+    /// Whether the file has more targets than this one, even if `--target` leaves them out.
+    pub(crate) fn has_other_targets(&self) -> bool {
+        self.named.as_ref().is_some_and(|named| !named.others.is_empty())
+    }
+
+    /// The name of the `[targets.NAME]` section. Output and gauges name the target only if there is one.
+    pub(crate) fn section_name(&self) -> Option<&str> {
+        self.named.as_ref().map(|_| self.target())
+    }
+
+    /// Switches from Pulsar to its orphan ledgers if `target` is their name, so that a plan or an undo does not need
+    /// `--kind orphan`.
+    pub(crate) fn select_orphans_if_named(&mut self, target: &str) {
+        let is_free = self.named.is_none() && !self.is_selected;
+        if is_free && self.system == System::Pulsar && target == self.bookkeeper.name {
+            self.system = System::Bookkeeper;
         }
     }
 
     /// Switches to the system that a resource name shows. A named target keeps its system.
     pub(crate) fn select_system_of(&mut self, name: &str) {
-        if self.named.is_none() && !self.accepts_name(name) {
+        if self.named.is_none() && !self.is_selected && !self.accepts_name(name) {
             self.system = System::of_subject(name).unwrap_or(self.system);
         }
     }
@@ -236,6 +256,11 @@ impl std::fmt::Debug for FullConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "FullConfig {}", self.to_json().unwrap_or_default())
     }
+}
+
+/// Whether a resource name can belong to `system`. Pulsar names also select the ledgers of an orphan scan.
+pub(crate) fn is_name_of(system: System, name: &str) -> bool {
+    System::of_subject(name).is_none_or(|own| own == system || (own, system) == (System::Pulsar, System::Bookkeeper))
 }
 
 /// The TOML parser quotes the offending line, where a no-break space pasted from a web page is invisible.

@@ -53,6 +53,7 @@ async fn use_every_instrument() {
         queues: vec![Role::Scanner],
         scans: Some((Scans::new(store.clone()), "test".to_owned())),
         follows: false,
+        label: None,
         checks: vec![Check { name: "bus", find: Arc::new(|| Box::pin(async { Ok(()) })) }],
     };
     // The paused clock advances only after the first round has finished.

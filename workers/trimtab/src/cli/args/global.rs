@@ -7,6 +7,7 @@ use trimtab_events::secret::redact_urls;
 
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
+use crate::cli::selection::{names, only_target};
 use crate::cli::{Usage, broker_conf};
 use crate::config::{FullConfig, System, client_conf};
 
@@ -52,7 +53,7 @@ pub struct Global {
 impl Global {
     /// The configuration of a command that works on one target.
     pub(crate) fn config(&self) -> anyhow::Result<FullConfig> {
-        only_target(self.configs()?)
+        Ok(only_target(self.configs()?)?)
     }
 
     /// The configuration of each selected target, in order of name. There is at least one.
@@ -79,11 +80,6 @@ impl Global {
         self.complete(config)
     }
 
-    /// Whether `--target` was given.
-    pub(crate) fn selects_targets(&self) -> bool {
-        !self.target.is_empty()
-    }
-
     fn select(&self, mut config: FullConfig) -> Result<Vec<FullConfig>, Usage> {
         let mut all = std::mem::take(&mut config.targets);
         if all.is_empty() && self.target.is_empty() {
@@ -104,6 +100,7 @@ impl Global {
             return Err(Usage(format!("the configuration has no target {name:?}; its targets are {}", names(&all))));
         }
         all.retain(|one| self.target.is_empty() || self.target.iter().any(|name| name == one.target()));
+        all.iter_mut().for_each(|one| one.is_selected = !self.target.is_empty());
         Ok(all)
     }
 
@@ -128,16 +125,4 @@ impl Global {
         }
         Ok(config)
     }
-}
-
-/// The only one of `configs`, for a command that cannot work on several targets.
-pub(crate) fn only_target(mut configs: Vec<FullConfig>) -> anyhow::Result<FullConfig> {
-    if configs.len() != 1 {
-        anyhow::bail!(Usage(format!("this command works on one target; add --target with one of {}", names(&configs))));
-    }
-    Ok(configs.swap_remove(0))
-}
-
-fn names(configs: &[FullConfig]) -> String {
-    configs.iter().map(|config| config.target()).collect::<Vec<_>>().join(", ")
 }

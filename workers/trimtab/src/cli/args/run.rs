@@ -8,7 +8,7 @@ use trimtab_runtime::values::parse_duration;
 
 use super::heading::{SIGNING, SOURCE};
 use super::{BusArgs, CapArgs, Global, ScopeArgs, SourceArgs, override_with};
-use crate::config::{FullConfig, RunMode};
+use crate::config::{FullConfig, RunMode, System};
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
@@ -37,10 +37,12 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<FullConfig> {
-        let mut config = load_config(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
-        self.caps.apply(&mut config)?;
-        Ok(config)
+    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
+        let mut configs = load_configs(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
+        for config in &mut configs {
+            self.caps.apply(config)?;
+        }
+        Ok(configs)
     }
 }
 
@@ -94,12 +96,14 @@ pub enum ConsoleCommand {
 }
 
 impl ConsoleArgs {
-    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<FullConfig> {
-        let mut config = load_config(global, &self.source, &self.bus, self.apply, self.every, false)?;
-        override_with(&mut config.keys.seed_file, &self.seed_file);
-        config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
-        self.caps.apply(&mut config)?;
-        Ok(config)
+    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
+        let mut configs = load_configs(global, &self.source, &self.bus, self.apply, self.every, false)?;
+        for config in &mut configs {
+            override_with(&mut config.keys.seed_file, &self.seed_file);
+            config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
+            self.caps.apply(config)?;
+        }
+        Ok(configs)
     }
 }
 
@@ -142,32 +146,38 @@ pub struct RoleArgs {
 }
 
 impl RoleArgs {
-    pub(crate) fn config(&self, global: &Global) -> anyhow::Result<FullConfig> {
-        let mut config = load_config(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
-        override_with(&mut config.keys.seed_file, &self.seed_file);
-        config.keys.trusted_deciders.extend(self.trust_decider.iter().cloned());
-        config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
-        self.caps.apply(&mut config)?;
-        Ok(config)
+    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
+        let mut configs = load_configs(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
+        for config in &mut configs {
+            override_with(&mut config.keys.seed_file, &self.seed_file);
+            config.keys.trusted_deciders.extend(self.trust_decider.iter().cloned());
+            config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
+            self.caps.apply(config)?;
+        }
+        Ok(configs)
     }
 }
 
-/// Loads the configuration and applies the flags that the long-running commands share.
-fn load_config(
+/// Loads the configuration of each target and applies the flags that the long-running commands share.
+fn load_configs(
     global: &Global,
     source: &SourceArgs,
     bus: &BusArgs,
     apply: bool,
     every: Option<Duration>,
     follow: bool,
-) -> anyhow::Result<FullConfig> {
-    let mut config = global.config()?;
-    source.apply(&mut config)?;
-    bus.apply(&mut config);
-    if apply {
-        config.mode = RunMode::Apply;
+) -> anyhow::Result<Vec<FullConfig>> {
+    let mut configs = global.configs()?;
+    source.apply_all(&mut configs)?;
+    // Without a Pulsar target, the configuration's check explains why --follow is refused.
+    let has_pulsar = configs.iter().any(|config| config.system == System::Pulsar);
+    for config in &mut configs {
+        bus.apply(config);
+        if apply {
+            config.mode = RunMode::Apply;
+        }
+        config.every = every.or(config.every);
+        config.follow.enabled |= follow && (config.system == System::Pulsar || !has_pulsar);
     }
-    config.every = every.or(config.every);
-    config.follow.enabled |= follow;
-    Ok(config)
+    Ok(configs)
 }

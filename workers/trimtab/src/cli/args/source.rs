@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use super::heading::{AUTHENTICATION, LIMITS, SOURCE};
 use super::{nats_connection, override_with};
 use crate::cli::Usage;
+use crate::cli::selection::names;
 use crate::config::{FullConfig, System};
 
 /// The kind of resource that a scan evaluates.
@@ -63,7 +64,38 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
+    /// Applies the flags to every target. Flags with an address or a credential need a single target.
+    pub(crate) fn apply_all(&self, configs: &mut [FullConfig]) -> Result<(), Usage> {
+        let given = [
+            ("--from", self.from.is_some()),
+            ("--configuration-metadata", self.configuration_metadata.is_some()),
+            ("--bookkeeper-metadata", self.bookkeeper_metadata.is_some()),
+            ("--kind", self.kind.is_some()),
+            ("--topic-policies", self.topic_policies.is_some()),
+            ("--admin", !self.admin.is_empty()),
+            ("--token-file", self.token_file.is_some()),
+            ("--ca-file", self.ca_file.is_some()),
+            ("--allowed-host", !self.allowed_host.is_empty()),
+        ];
+        if let Some((flag, _)) = given.iter().find(|(_, is_given)| *is_given && configs.len() > 1) {
+            return Err(Usage(format!("{flag} applies to one target; add --target with one of {}", names(configs))));
+        }
+        configs.iter_mut().try_for_each(|config| self.apply(config))
+    }
+
     pub(crate) fn apply(&self, config: &mut FullConfig) -> Result<(), Usage> {
+        let (name, system) = (config.target().to_owned(), config.system);
+        self.apply_flags(config)?;
+        if (config.named.is_some() || config.is_selected) && config.system != system {
+            return Err(Usage(format!(
+                "--from or --kind selects another system than that of target {name}; remove the flag, or choose \
+                 another --target"
+            )));
+        }
+        Ok(())
+    }
+
+    fn apply_flags(&self, config: &mut FullConfig) -> Result<(), Usage> {
         match self.from.as_deref().map(|from| (from, from.strip_prefix("hedwig+"))) {
             Some((_, Some(region))) => {
                 config.system = System::Hedwig;
@@ -79,10 +111,14 @@ impl SourceArgs {
                 }
                 config.pulsar.metadata = Some(from.to_owned());
             }
+            None if config.has_other_targets() => {}
             None => nats_connection::use_context_as_target(config),
         }
         config.nats_flags.has_target = true;
-        if config.system == System::JetStream {
+        if config.system == System::JetStream && config.has_other_targets() {
+            override_with(&mut config.target_keys.token_file, &self.token_file);
+            override_with(&mut config.jetstream.ca_file, &self.ca_file);
+        } else if config.system == System::JetStream {
             let flags = &mut config.nats_flags.access;
             override_with(&mut flags.login.token_file, &self.token_file);
             override_with(&mut flags.ca_file, &self.ca_file);

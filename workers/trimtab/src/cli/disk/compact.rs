@@ -23,7 +23,7 @@ use crate::config::FullConfig;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn compact(context: &Context, args: CompactArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
+    let mut config = crate::cli::selection::pulsar_cluster(context.global.configs()?)?;
     args.source.apply(&mut config)?;
     args.bookie_http.apply(&mut config);
     config.nats.url = args.nats.or(config.nats.url.take());

@@ -1,5 +1,6 @@
 //! Stops a process gracefully.
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -24,7 +25,8 @@ impl Process {
             self.quota_tasks.close();
             self.quota_tasks.wait().await;
             // Makes the fetched but unstarted events available to other processes immediately.
-            self.backends.bus.close().await;
+            let buses = self.target_buses.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            futures::future::join_all(buses.iter().chain([&self.backends.bus]).map(|bus| bus.close())).await;
             #[cfg(feature = "nats")]
             if let Some(nats) = &self.backends.nats
                 && let Err(e) = nats.flush().await

@@ -14,6 +14,7 @@ use trimtab_decider::Decider;
 use trimtab_events::Protection;
 use trimtab_executor::{Executor, ExecutorParts};
 use trimtab_runtime::journal::Journal;
+use trimtab_runtime::metrics::FollowMetrics;
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{self, LoopOptions, Publisher};
 use trimtab_scanner::follow::{FollowState, Follower, FollowerParts};
@@ -67,7 +68,7 @@ impl Process {
         if !self.config.follow.enabled {
             return None;
         }
-        let follower = Follower::new(FollowerParts {
+        let parts = FollowerParts {
             target: self.config.target().to_owned(),
             inventory: live.inventory.clone(),
             triggers: self.triggers(),
@@ -76,7 +77,8 @@ impl Process {
             instance: self.instance.clone(),
             interval: self.config.follow.interval,
             every: self.config.follow_every(),
-        });
+        };
+        let follower = Follower::with_metrics(parts, FollowMetrics::for_target(self.config.section_name()));
         let state = follower.state();
         self.tasks.spawn(follower.run(self.stop.clone()));
         Some(state)

@@ -53,7 +53,7 @@ impl Workers {
         options: &Options,
         url: &str,
     ) -> Result<Option<Workers>> {
-        let mut config = context.global.config()?;
+        let mut config = context.global.process_config()?;
         config.nats.url = Some(url.to_owned());
         config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
         let signer = roles::signer(&config, "finisher")?;

@@ -35,13 +35,18 @@ pub(super) async fn store_only(
 ) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, access).await?;
     let store = Arc::new(KvStore::connect_with(&settings(config, &url, instance)?).await?);
-    Ok(Backends { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
+    Ok(Backends {
+        bus: Arc::new(InProcess::new(bus_options(config))),
+        store,
+        nats: None,
+        _server: server.map(Arc::new),
+    })
 }
 
 pub(super) async fn backends(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, StoreAccess::Exclusive).await?;
     let nats = Arc::new(JetStream::connect_with(settings(config, &url, instance)?).await?);
-    Ok(Backends { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
+    Ok(Backends { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server.map(Arc::new) })
 }
 
 /// The settings that define the streams, without those of a connection.

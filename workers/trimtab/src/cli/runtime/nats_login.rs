@@ -32,6 +32,10 @@ pub(super) fn target(config: &FullConfig, url: &str, account: &JetStreamAccount)
         domain: section.domain.clone(),
         inbox_prefix: account.inbox_prefix.clone(),
     };
+    if config.has_other_targets() {
+        // Flags, contexts and variables are the bus's, so that one server's login is not sent to all others.
+        return combine(url, stored(configured, url, keys));
+    }
     let (flags, mut environment) = (command_line(config, url), Access::from_environment());
     if section.accounts.len() > 1 {
         if flags.iter().any(has_login) {
@@ -60,7 +64,7 @@ pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings
     let context = given.context.iter().filter(|context| context.address().is_none_or(|address| is_bus(&address)));
     let flags: Vec<Access> = [&given.access].into_iter().chain(context).cloned().collect();
     let has_domain = |sources: &[Access]| sources.iter().any(|source| source.domain.is_some());
-    let jetstream = config.system == System::JetStream;
+    let jetstream = config.system == System::JetStream && !config.has_other_targets();
     if jetstream && has_domain(&flags) && !has_domain(&stored) {
         let why = "the JetStream domain of --js-domain or --context could be the target's or the bus's, and the bus \
              stores the protections; set nats.domain to the bus's domain, or use jetstream.domain instead of the \

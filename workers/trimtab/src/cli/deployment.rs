@@ -1,0 +1,164 @@
+//! The targets of one operating system process. Each has its own [`Process`], and connects independently of the others.
+
+mod bus;
+mod checks;
+mod status;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tracing::{Instrument, info, info_span, warn};
+use trimtab_executor::Executor;
+use trimtab_runtime::retry::Delays;
+use trimtab_scanner::follow::FollowState;
+
+pub(crate) use self::status::ProcessStatus;
+use super::Usage;
+use super::process::Process;
+use super::runtime::{ConnectedTarget, StoreAccess};
+use super::text::describe_error;
+use crate::config::{ConfigError, FullConfig};
+
+/// The delays between attempts to start a target that is down.
+const RECONNECT: Delays = Delays { first: Duration::from_secs(1), most: Duration::from_secs(30), vary: 0.25 };
+
+/// The targets of a command, and the resources that they share.
+pub(crate) struct Deployment {
+    /// Owns the bus, the store and the tasks. Its configuration is that of the first target.
+    pub(crate) root: Process,
+    pub(crate) targets: Vec<Target>,
+    /// The configuration error that stopped the process.
+    failure: Arc<Mutex<Option<anyhow::Error>>>,
+}
+
+/// One target of a deployment.
+#[derive(Clone)]
+pub(crate) struct Target {
+    /// The target's configuration and queues. It has not selected a cluster; [`Started::process`] has.
+    pub(crate) process: Process,
+    pub(crate) state: watch::Sender<TargetState>,
+}
+
+/// The started target, or the reason why it is not running.
+pub(crate) type TargetState = Result<Arc<Started>, String>;
+
+/// A target that is connected and whose workers run.
+pub(crate) struct Started {
+    pub(crate) process: Process,
+    /// `None` for a snapshot.
+    pub(crate) live: Option<ConnectedTarget>,
+    pub(crate) follow: Option<FollowState>,
+    /// The executor in this process, which can also execute approved plans.
+    pub(crate) executor: Option<Arc<Executor>>,
+}
+
+impl Deployment {
+    /// Opens the bus and the store. `configs` is not empty.
+    pub(crate) async fn open(configs: Vec<FullConfig>, instance: String) -> anyhow::Result<Deployment> {
+        Ok(Deployment::new(Process::open(configs[0].clone(), instance).await?, configs))
+    }
+
+    /// Opens the store, for a command that publishes no events. `configs` is not empty.
+    pub(crate) async fn open_store(configs: Vec<FullConfig>, access: StoreAccess) -> anyhow::Result<Deployment> {
+        Ok(Deployment::new(Process::open_store(configs[0].clone(), access).await?, configs))
+    }
+
+    fn new(root: Process, configs: Vec<FullConfig>) -> Deployment {
+        let target = |config| Target {
+            process: root.for_target(config),
+            state: watch::Sender::new(Err("not connected yet".to_owned())),
+        };
+        Deployment { targets: configs.into_iter().map(target).collect(), root, failure: Arc::default() }
+    }
+
+    /// Whether the command works on more than one target.
+    pub(crate) fn has_several(&self) -> bool {
+        self.targets.len() > 1
+    }
+
+    /// Starts every target with `start`, which must not start a worker before its last step that can fail.
+    ///
+    /// A single target is started before this returns, and its failure is the command's. Several are started in the
+    /// background, and each is retried while it is down.
+    pub(crate) async fn start_targets<F, Fut>(&self, start: F) -> anyhow::Result<()>
+    where
+        F: Fn(Process) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = anyhow::Result<Started>> + Send,
+    {
+        if let [only] = self.targets.as_slice() {
+            return only.start(&start).await.map(drop);
+        }
+        for target in self.targets.clone() {
+            let (start, failure, stop) = (start.clone(), self.failure.clone(), self.root.stop.clone());
+            let span = info_span!("target", name = target.name());
+            let starting = async move {
+                if let Some(Err(e)) = stop.run_until_cancelled(target.start_with_retries(start)).await {
+                    let e = e.context(format!("target {}", target.name()));
+                    failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(e);
+                    stop.cancel();
+                }
+            };
+            self.root.tasks.spawn(starting.instrument(span));
+        }
+        Ok(())
+    }
+
+    /// Stops all workers, and waits for the work in flight.
+    ///
+    /// # Errors
+    /// If the configuration of a target stopped the process.
+    pub(crate) async fn shut_down(self) -> anyhow::Result<()> {
+        self.root.shut_down().await;
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
+    }
+}
+
+impl Target {
+    pub(crate) fn name(&self) -> &str {
+        self.process.config.target()
+    }
+
+    /// Makes one attempt to start the target.
+    pub(crate) async fn start<Fut>(&self, start: impl Fn(Process) -> Fut) -> anyhow::Result<Arc<Started>>
+    where
+        Fut: Future<Output = anyhow::Result<Started>>,
+    {
+        let (process, quotas) = self.process.with_own_quotas();
+        let result = start(process).await.map(Arc::new);
+        if result.is_ok() {
+            quotas.disarm();
+        }
+        drop(self.state.send_replace(result.as_ref().cloned().map_err(describe_error)));
+        result
+    }
+
+    /// Fails only on a configuration error in the first attempt. Later, other targets are already at work.
+    async fn start_with_retries<Fut>(&self, start: impl Fn(Process) -> Fut) -> anyhow::Result<()>
+    where
+        Fut: Future<Output = anyhow::Result<Started>>,
+    {
+        for attempt in 1.. {
+            match self.start(&start).await {
+                Ok(_) => break,
+                Err(e) if attempt == 1 && (e.is::<Usage>() || e.is::<ConfigError>()) => return Err(e),
+                Err(e) => warn!(error = describe_error(&e), "cannot start the target; retrying"),
+            }
+            tokio::time::sleep(RECONNECT.after(attempt)).await;
+        }
+        info!("connected");
+        Ok(())
+    }
+
+    /// Waits until the target has started.
+    pub(crate) async fn started(&self) -> Arc<Started> {
+        let mut states = self.state.subscribe();
+        loop {
+            if let Ok(started) = states.borrow_and_update().clone() {
+                return started;
+            }
+            // `self` holds a sender, so the channel stays open.
+            let _ = states.changed().await;
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Connects the targets of a process to their queues, and to the sources of scan requests.
+
+use trimtab_bus::Role;
+use trimtab_events::Scope;
+
+use super::Deployment;
+
+impl Deployment {
+    /// Prepares and verifies the queues that `role` takes events from. Does nothing without NATS.
+    pub(crate) async fn join_bus(&self, role: Role) -> anyhow::Result<()> {
+        #[cfg(feature = "nats")]
+        if let Some(nats) = self.root.backends.nats.as_ref().filter(|_| !self.root.config.nats.create) {
+            nats.verify_role(role).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts each target's timer once the target runs, and answers scan requests on NATS.
+    pub(crate) fn start_triggers(&self, scope: &Scope) {
+        for target in self.targets.clone() {
+            let (scope, stop) = (scope.clone(), self.root.stop.clone());
+            self.root.tasks.spawn(async move {
+                let Some(started) = stop.run_until_cancelled(target.started()).await else { return };
+                let process = &started.process;
+                process.triggers().timer(process.timer_every(), scope, process.scans.clone(), stop).await;
+            });
+        }
+        #[cfg(feature = "nats")]
+        self.answer_scan_requests();
+    }
+
+    #[cfg(feature = "nats")]
+    fn answer_scan_requests(&self) {
+        use crate::scan_requests::{REQUEST_SUBJECT, answer_requests_on};
+
+        let Some(nats) = &self.root.backends.nats else { return };
+        let answer = |subject: String, triggers| {
+            self.root.tasks.spawn(answer_requests_on(nats.client(), subject, triggers, self.root.stop.clone()));
+        };
+        answer(REQUEST_SUBJECT.to_owned(), self.targets.iter().map(|target| target.process.triggers()).collect());
+        for target in self.targets.iter().filter(|target| target.process.config.named.is_some()) {
+            answer(format!("{REQUEST_SUBJECT}.{}", target.name()), vec![target.process.triggers()]);
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Reports the status of a process: gauges, HTTP, the NATS micro service and systemd.
+
+use std::sync::Arc;
+
+use tracing::info;
+use trimtab_bus::Role;
+use trimtab_console::Console;
+use trimtab_runtime::journal::Journal;
+use trimtab_state::protections::ProtectionService;
+
+use super::{Deployment, Target};
+use crate::gauges::{GaugePoller, poll_disks};
+use crate::http::{self, Check, Served, TargetHooks};
+
+/// Describes a process for its readiness checks, gauges, webhooks and micro service.
+#[derive(Clone)]
+pub(crate) struct ProcessStatus {
+    /// The role or command.
+    pub(crate) name: &'static str,
+    /// A queue that the process is permitted to inspect, used to check the bus.
+    pub(crate) queue: Role,
+    /// Whether the process needs the store.
+    pub(crate) store: bool,
+    /// Whether the process connects to its targets.
+    pub(crate) connects: bool,
+    /// Whether the process runs scanners, and so accepts scan requests.
+    pub(crate) scans: bool,
+    /// The audit log for the protection webhook. `None` disables that webhook.
+    pub(crate) journal: Option<Arc<Journal>>,
+    /// The public keys that the process signs with.
+    pub(crate) signing_keys: Vec<String>,
+}
+
+impl Deployment {
+    /// Starts the gauges, the NATS micro service, the systemd notifications and, if it is configured, the HTTP server.
+    pub(crate) async fn start_status_reporting(
+        &self,
+        registry: prometheus::Registry,
+        status: ProcessStatus,
+        console: Option<Arc<Console>>,
+    ) -> anyhow::Result<()> {
+        let root = &self.root;
+        trimtab_runtime::metrics::BUILD.gauge().set(1.0, &[env!("CARGO_PKG_VERSION"), status.name]);
+        let mut checks = self.shared_checks(&status);
+        self.spawn_until_ended(GaugePoller::of_checks(root.backends.bus.clone(), checks.clone()).run());
+        for target in &self.targets {
+            let own = target.checks(&status);
+            self.poll_gauges(target, &status, own.clone());
+            checks.extend(own.into_iter().map(|check| match self.has_several() {
+                true => check.for_target(target.name()),
+                false => check,
+            }));
+        }
+        #[cfg(feature = "nats")]
+        self.start_micro_service(&status, checks.clone());
+        // Spawned only after the server listens, because a client may connect as soon as systemd reports readiness.
+        let systemd = crate::systemd::report_status(root.stop.clone(), root.ended.clone());
+        if let Some(address) = root.config.http.listen {
+            let served = Served { registry, checks, triggers: None, wishes: None, token: None, console };
+            self.start_http_server(address, &status, served).await?;
+        }
+        root.status_tasks.spawn(systemd);
+        Ok(())
+    }
+
+    fn spawn_until_ended(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let ended = self.root.ended.clone();
+        self.root.status_tasks.spawn(async move { ended.run_until_cancelled(task).await });
+    }
+
+    fn poll_gauges(&self, target: &Target, status: &ProcessStatus, checks: Vec<Check>) {
+        let (bus, label) = (target.process.backends.bus.clone(), target.process.config.section_name().map(Into::into));
+        // `run` contains all workers and consumes every queue.
+        let queues = if status.name == "run" { Role::ALL.to_vec() } else { vec![status.queue] };
+        let poller = GaugePoller { queues, label: label.clone(), ..GaugePoller::of_checks(bus.clone(), checks) };
+        self.spawn_until_ended(poller.run());
+        if !status.store {
+            return;
+        }
+        let (target, connects, scans) = (target.clone(), status.connects, status.scans);
+        self.spawn_until_ended(async move {
+            // The scans of a cluster can be read only once the cluster is known.
+            let process = if connects { target.started().await.process.clone() } else { target.process.clone() };
+            let follows = scans && process.config.follow.enabled;
+            let scans = Some((process.scans, target.name().to_owned()));
+            GaugePoller { scans, follows, label, ..GaugePoller::of_checks(bus, Vec::new()) }.run().await;
+        });
+    }
+
+    #[cfg(feature = "nats")]
+    fn start_micro_service(&self, status: &ProcessStatus, checks: Vec<Check>) {
+        let root = &self.root;
+        let Some(nats) = &root.backends.nats else { return };
+        let target = self.targets.iter().map(Target::name).collect::<Vec<_>>().join(",");
+        let service = crate::micro::Status { role: status.name, instance: root.instance.clone(), target, checks };
+        let policy = root.config.policy().ok().map(|policy| policy.hash().to_owned());
+        root.status_tasks.spawn(crate::micro::serve_with_policy(nats.client(), service, policy, root.ended.clone()));
+    }
+
+    async fn start_http_server(
+        &self,
+        address: std::net::SocketAddr,
+        status: &ProcessStatus,
+        served: Served,
+    ) -> anyhow::Result<()> {
+        let root = &self.root;
+        if let Some(disks) = root.disks().filter(|_| ["console", "run"].contains(&status.name)) {
+            self.spawn_until_ended(poll_disks(disks, root.clock.clone()));
+        }
+        let (listener, bound) = http::listen(address).await?;
+        let token = root.config.http.token()?;
+        // If the console requires authentication, loopback is not trusted: a reverse proxy connects from there.
+        let open = token.is_some() || (bound.ip().is_loopback() && !root.config.console.requires_authentication());
+        let endpoints = match (status.scans || status.journal.is_some(), open) {
+            (true, true) => "health, metrics and webhooks",
+            (true, false) => "health and metrics (no webhooks without http.token_file)",
+            (false, _) => "health and metrics",
+        };
+        match &served.console {
+            Some(_) => info!(address = %bound, "the console is at http://{bound}/, which also serves {endpoints}"),
+            None => info!(address = %bound, "serving {endpoints}"),
+        }
+        let hooks = self.targets.iter().filter(|_| open).map(|Target { process, .. }| TargetHooks {
+            name: process.config.target().to_owned(),
+            cluster: process.config.cluster().to_owned(),
+            system: process.config.system,
+            triggers: status.scans.then(|| process.triggers()),
+            protections: status.journal.clone().map(|journal| ProtectionService::new(process.activity(), journal)),
+        });
+        let router = http::routes_for_targets(Served { token, ..served }, hooks.collect());
+        root.status_tasks.spawn(http::serve_router(listener, router, root.ended.clone()));
+        Ok(())
+    }
+}

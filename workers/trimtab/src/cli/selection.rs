@@ -1,0 +1,79 @@
+//! Chooses, among the selected targets, those that a scope, a resource name or a stored record belongs to.
+
+use trimtab_events::Scope;
+
+use super::{Exit, Usage, runtime};
+use crate::config::{FullConfig, System};
+
+/// The targets that `scope` can belong to. A single target is kept, so that its own check explains an invalid scope.
+pub(crate) fn targets_in_scope(mut configs: Vec<FullConfig>, scope: &Scope) -> Result<Vec<FullConfig>, Usage> {
+    if configs.len() == 1 {
+        return Ok(configs);
+    }
+    let mut causes = Vec::new();
+    configs.retain(|config| {
+        let checked = runtime::scope_check(config)(scope);
+        checked.inspect_err(|e| causes.push(format!("{}: {e}", config.target()))).is_ok()
+    });
+    if configs.is_empty() {
+        Err(Usage(format!("the scope fits no target; {}", causes.join("; "))))
+    } else {
+        Ok(configs)
+    }
+}
+
+/// One target of each cluster that a resource name can belong to.
+pub(crate) fn clusters_of_name(mut configs: Vec<FullConfig>, name: &str) -> Result<Vec<FullConfig>, Usage> {
+    configs.iter_mut().for_each(|config| config.select_system_of(name));
+    let selected = names(&configs);
+    configs.retain(|config| config.accepts_name(name));
+    if configs.is_empty() {
+        return Err(Usage(format!("{name:?} belongs to another system than {selected}; check the name and --target")));
+    }
+    Ok(one_per_cluster(configs))
+}
+
+/// The only Pulsar cluster among the targets, for a command that works on bookies.
+pub(crate) fn pulsar_cluster(mut configs: Vec<FullConfig>) -> Result<FullConfig, Usage> {
+    let has_bookies = |config: &FullConfig| matches!(config.system, System::Pulsar | System::Bookkeeper);
+    if configs.iter().any(has_bookies) {
+        configs.retain(has_bookies);
+    }
+    only_target(one_per_cluster(configs))
+}
+
+/// Leaves out the orphan target of a cluster whose Pulsar target is also there.
+fn one_per_cluster(mut configs: Vec<FullConfig>) -> Vec<FullConfig> {
+    configs.sort_by_key(|config| (config.cluster().to_owned(), config.target() != config.cluster()));
+    configs.dedup_by(|one, other| one.cluster() == other.cluster());
+    configs
+}
+
+/// The target that a plan or an audit record names. A single target is kept, because flags may still change it.
+pub(crate) fn target_named(mut configs: Vec<FullConfig>, name: &str) -> Result<FullConfig, Usage> {
+    let position = configs.iter().position(|config| config.target() == name || configs.len() == 1);
+    let missing = || Usage(format!("target {name:?} is not among {}; check --config and --target", names(&configs)));
+    let position = position.ok_or_else(missing)?;
+    Ok(configs.swap_remove(position))
+}
+
+/// The only one of `configs`, for a command that cannot work on several targets.
+pub(crate) fn only_target(mut configs: Vec<FullConfig>) -> Result<FullConfig, Usage> {
+    if configs.len() != 1 {
+        return Err(Usage(format!("this command works on one target; add --target with one of {}", names(&configs))));
+    }
+    Ok(configs.swap_remove(0))
+}
+
+/// The names of the targets, for a message.
+pub(crate) fn names(configs: &[FullConfig]) -> String {
+    configs.iter().map(|config| config.target()).collect::<Vec<_>>().join(", ")
+}
+
+/// The exit code of a command that ran on several targets: theirs if they agree, and otherwise partial success.
+pub(crate) fn combined_exit(exits: &[Exit]) -> Exit {
+    match exits {
+        [first, rest @ ..] if rest.iter().all(|exit| exit == first) => *first,
+        _ => Exit::Partial,
+    }
+}

@@ -1,0 +1,205 @@
+//! The webhooks. `?target=NAME` selects one target; otherwise a request goes to every target that it fits.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::{Query, Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use axum::{Json, Router};
+use serde::Deserialize;
+use serde_json::json;
+use trimtab_console::{bearer, constant_time_eq};
+use trimtab_events::{Protection, Scope, Trigger};
+use trimtab_runtime::config::System;
+use trimtab_runtime::worker::Failure;
+use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets, targets_for_scope};
+use trimtab_state::protections::ProtectionService;
+use trimtab_targets::Class;
+
+use super::error_response;
+use crate::config::is_name_of;
+
+/// What the webhooks can do for one target.
+#[derive(Clone)]
+pub(crate) struct TargetHooks {
+    pub(crate) name: String,
+    pub(crate) cluster: String,
+    pub(crate) system: System,
+    pub(crate) triggers: Option<Triggers>,
+    pub(crate) protections: Option<ProtectionService>,
+}
+
+type Targets = State<Arc<Vec<TargetHooks>>>;
+
+#[derive(Deserialize)]
+struct Selection {
+    target: Option<String>,
+}
+
+impl Selection {
+    fn of<'a>(&self, all: &'a [TargetHooks]) -> Result<Vec<&'a TargetHooks>, Failure> {
+        let Some(name) = &self.target else { return Ok(all.iter().collect()) };
+        let names = || all.iter().map(|one| one.name.as_str()).collect::<Vec<_>>().join(", ");
+        let unknown = || invalid(format!("this process has no target {name:?}; its targets are {}", names()));
+        Ok(vec![all.iter().find(|one| one.name == *name).ok_or_else(unknown)?])
+    }
+
+    fn triggers(&self, all: &[TargetHooks]) -> Result<Vec<Triggers>, Failure> {
+        Ok(self.of(all)?.into_iter().filter_map(|one| one.triggers.clone()).collect())
+    }
+}
+
+/// The routes of the webhooks that `targets` support.
+pub(super) fn routes(targets: Vec<TargetHooks>, token: Option<String>) -> Router {
+    let guard = middleware::from_fn_with_state(token, authorize_webhook);
+    let mut router = Router::new();
+    if targets.iter().any(|target| target.triggers.is_some()) {
+        router = router
+            .route("/v1/scans", post(post_scan).route_layer(guard.clone()))
+            .route("/v1/trims", post(post_trim).route_layer(guard.clone()));
+    }
+    if targets.iter().any(|target| target.protections.is_some()) {
+        router = router.route("/v1/protections", post(post_protection).route_layer(guard));
+    }
+    router.with_state(Arc::new(targets))
+}
+
+fn invalid(why: String) -> Failure {
+    Failure::new(Class::Invalid, why)
+}
+
+fn ambiguous<'a>(name: &str, targets: impl Iterator<Item = &'a str>) -> Failure {
+    let targets = targets.collect::<Vec<_>>().join(", ");
+    invalid(format!("{name:?} can belong to several targets; add ?target= with one of {targets}"))
+}
+
+fn respond(status: StatusCode, result: Result<serde_json::Value, Failure>) -> Response {
+    match result {
+        Ok(body) => (status, Json(body)).into_response(),
+        Err(e @ Failure::Failed { class: Class::Invalid, .. }) => {
+            error_response(StatusCode::BAD_REQUEST, &e.to_string())
+        }
+        Err(e) => error_response(StatusCode::SERVICE_UNAVAILABLE, &e.to_string()),
+    }
+}
+
+/// Authorises a webhook call. If a token is configured, it is required. Otherwise any client but a browser is allowed.
+async fn authorize_webhook(State(token): State<Option<String>>, request: Request, next: Next) -> Response {
+    let headers = request.headers();
+    match token {
+        Some(token) if !bearer(headers).is_some_and(|given| constant_time_eq(given.as_bytes(), token.as_bytes())) => {
+            error_response(
+                StatusCode::UNAUTHORIZED,
+                "missing or invalid token; send the content of http.token_file as a bearer token",
+            )
+        }
+        // Any site can make a browser post to loopback, also under the site's own host name. Browsers send `Origin`
+        // with every POST, and the console never calls a webhook.
+        None if headers.contains_key("origin") => error_response(
+            StatusCode::FORBIDDEN,
+            "webhooks do not accept requests from web pages; use the console, or set http.token_file",
+        ),
+        _ => next.run(request).await,
+    }
+}
+
+async fn post_scan(State(all): Targets, Query(selection): Query<Selection>, body: Bytes) -> Response {
+    let scan = async {
+        let ((scopes, trigger), triggers) = (parse_scopes(&body)?, selection.triggers(&all)?);
+        let mut ids = Vec::new();
+        for scope in scopes {
+            ids.extend(scan_targets(&triggers, &scope, trigger).await?);
+        }
+        Ok(json!({ "scans": ids }))
+    };
+    respond(StatusCode::ACCEPTED, scan.await)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TrimRequest {
+    topic: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ProtectionRequest {
+    subject: String,
+    by: String,
+    #[serde(default)]
+    until: Option<String>,
+    #[serde(default)]
+    remove: bool,
+}
+
+async fn post_protection(State(all): Targets, Query(selection): Query<Selection>, body: Bytes) -> Response {
+    let request: ProtectionRequest = match serde_json::from_slice(&body) {
+        Ok(request) => request,
+        Err(e) => {
+            let why = format!(
+                "expected {{\"subject\": \"persistent://…\", \"by\": \"who\", \"until\": \"2030-06-30\"}}: {e}"
+            );
+            return error_response(StatusCode::BAD_REQUEST, &why);
+        }
+    };
+    let until_ms = match request.until.as_deref().map(trimtab_runtime::values::parse_until).transpose() {
+        Ok(until_ms) => until_ms,
+        Err(why) => return error_response(StatusCode::BAD_REQUEST, &format!("until: {why}")),
+    };
+    let protection = Protection { subject: request.subject, by: request.by, until_ms };
+    let change = async {
+        let clusters = clusters_of(selection.of(&all)?, &protection.subject, all.len() > 1)?;
+        if request.remove && clusters.len() > 1 {
+            return Err(ambiguous(&protection.subject, clusters.iter().map(|one| one.name.as_str())));
+        }
+        for protections in clusters.iter().filter_map(|one| one.protections.as_ref()) {
+            protections.apply(&protection, request.remove).await?;
+        }
+        Ok(json!({ "protected": !request.remove }))
+    };
+    respond(StatusCode::OK, change.await)
+}
+
+/// One target of each cluster. With `by_system`, only those that `subject` can belong to.
+fn clusters_of<'a>(
+    mut targets: Vec<&'a TargetHooks>,
+    subject: &str,
+    by_system: bool,
+) -> Result<Vec<&'a TargetHooks>, Failure> {
+    targets.retain(|one| !by_system || is_name_of(one.system, subject));
+    targets.sort_by_key(|one| &one.cluster);
+    targets.dedup_by_key(|one| &one.cluster);
+    if targets.is_empty() {
+        return Err(invalid(format!("{subject:?} belongs to the system of no selected target; check the name")));
+    }
+    Ok(targets)
+}
+
+async fn post_trim(State(all): Targets, Query(selection): Query<Selection>, body: Bytes) -> Response {
+    let trim: TrimRequest = match serde_json::from_slice(&body) {
+        Ok(trim) => trim,
+        Err(e) => {
+            return error_response(
+                StatusCode::BAD_REQUEST,
+                &format!("expected {{\"topic\": \"NAME\"}}, the full name of a topic or stream: {e}"),
+            );
+        }
+    };
+    let scan = async {
+        let mut selected = selection.of(&all)?;
+        // A cluster's topics are trimmed by its Pulsar target, not by its orphan target.
+        if selected.iter().any(|one| one.system != System::Bookkeeper) {
+            selected.retain(|one| one.system != System::Bookkeeper);
+        }
+        let triggers: Vec<_> = selected.into_iter().filter_map(|one| one.triggers.clone()).collect();
+        let scope = Scope { topic: Some(trim.topic.clone()), ..Scope::default() };
+        match targets_for_scope(&triggers, &scope)?.as_slice() {
+            [only] => Ok(json!({ "scan": only.scan(scope, Trigger::Http).await? })),
+            several => Err(ambiguous(&trim.topic, several.iter().map(|one| one.target()))),
+        }
+    };
+    respond(StatusCode::ACCEPTED, scan.await)
+}
