@@ -32,6 +32,7 @@ pub mod roles;
 pub mod seeded_cluster;
 pub mod small_disk;
 pub mod stock;
+pub mod streams;
 pub mod subtests;
 pub mod trimtab;
 pub mod webhook;

@@ -42,7 +42,7 @@ impl Role {
 pub struct Settings {
     /// The NATS servers.
     pub nats: String,
-    /// The metadata store, `zk://…`.
+    /// The metadata store, `zk://…`. Empty if the configuration names the targets.
     pub from: String,
     /// The brokers' admin URL, if the metadata does not specify it.
     pub admin: Option<String>,
@@ -128,7 +128,7 @@ impl WorkerSet {
         };
         args = self.with_nats(&args);
         args.extend(["--name", name]);
-        if matches!(role, Role::Executor | Role::Scanner) {
+        if matches!(role, Role::Executor | Role::Scanner) && !settings.from.is_empty() {
             args.extend(["--from", &settings.from]);
             args.extend(settings.policies.iter().flat_map(|file| ["--topic-policies", file.as_str()]));
         }
@@ -166,13 +166,14 @@ impl WorkerSet {
         eventually!(format!("{worker:?} runs"), self.log(worker), |log| log.matches("running").count() >= starts);
     }
 
-    /// Requests a full scan and returns its id.
+    /// Requests a full scan of each target, and returns the id of the first.
     ///
     /// # Panics
     /// If the request fails.
     pub fn scan(&self) -> String {
         let output = self.run(&["scan", "--output", "json"]).exits(0);
-        output.json()["scan"].as_str().unwrap().to_owned()
+        let first: Value = serde_json::from_str(output.out.lines().next().unwrap()).unwrap();
+        first["scan"].as_str().unwrap().to_owned()
     }
 
     /// Requests a full scan, waits for it to finish and returns its gate.

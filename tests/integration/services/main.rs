@@ -16,4 +16,5 @@ mod pulsar_auth;
 mod pulsar_confirm;
 mod pulsar_metadata;
 mod reports;
+mod targets;
 mod workers;

@@ -1,5 +1,5 @@
-//! Runs 3 scanners, 2 deciders and 3 executors over NATS. Half of them are killed during the work and stay down until
-//! it is done. The same ledgers are freed as by a single process.
+//! Runs 3 scanners, 2 deciders and 3 executors over NATS for four targets. Half of them are killed during the work and
+//! stay down until it is done. The same ledgers are freed as by a single process.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ use trimtab_tests::roles::{Role, Settings, WorkerId, WorkerSet};
 use trimtab_tests::seeded_cluster::{Fate, SeededCluster};
 use trimtab_tests::trimtab::{SHORT_TIMERS, run};
 
+use super::other_targets::OtherTargets;
 use super::{Lists, lists, lost, topic_policies};
 
 /// The topics that lost more ledgers than expected, and those that lost fewer.
@@ -49,11 +50,12 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     let state = folder.path();
     let mut client = cluster.rig.client().unwrap();
     let before = lists(&mut client);
-    let policies = topic_policies(state);
+    let mut others = OtherTargets::start(&cluster, &mut client);
+    let config = state.join("trimtab.toml");
+    std::fs::write(&config, others.config(&topic_policies(state))).unwrap();
     let url = nats.url();
-    let from = format!("zk://{}", cluster.rig.zk());
-    let settings =
-        Settings { nats: url.clone(), from, policies: Some(policies), env: SHORT_TIMERS, ..Settings::default() };
+    let config = Some(config.display().to_string());
+    let settings = Settings { nats: url.clone(), config, env: SHORT_TIMERS, ..Settings::default() };
     let mut workers = WorkerSet::new(state, settings);
     for worker in [&[AUDIT], &DECIDERS[..], &EXECUTORS, &SCANNERS].concat() {
         workers.start(worker);
@@ -65,7 +67,7 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     let ask = |body: &'static str| -> Value {
         let answer = runtime.block_on(async {
             let client = async_nats::connect(&url).await.unwrap();
-            client.request("trimtab.scan.request", body.into()).await
+            client.request("trimtab.scan.request.prod", body.into()).await
         });
         answer.map_or(Value::Null, |answer| serde_json::from_slice(&answer.payload).unwrap())
     };
@@ -74,6 +76,8 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     let id = reply["scan"].as_str().unwrap().to_owned();
     assert!(ask("{\"namspace\":1}")["error"].as_str().is_some_and(|why| why.contains("namspace")));
     assert!(ask("{\"namespace\":\"attic\"}")["error"].as_str().is_some_and(|why| why.contains("tenant/namespace")));
+
+    workers.scan();
 
     // A scanner and a decider are killed during the scan and never restarted.
     dice.sleep_from(100, 1500);
@@ -123,6 +127,7 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     }
 
     // Another scanner is killed during a scan, and the remaining one finishes it.
+    others.advance_metadata_time(&mut client);
     let second = workers.scan();
     dice.sleep_from(300, 900);
     workers.worker(SCANNERS[1]).kill9().unwrap();
@@ -131,10 +136,12 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     // A later scan finds the interrupted work again. In the end exactly the due ledgers are freed.
     let mut asked = Instant::now();
     let mut still_due = || {
-        let (too_much, too_little) = find_mismatches(&before, &lists(&mut client));
+        let (too_much, mut too_little) = find_mismatches(&before, &lists(&mut client));
+        too_little.extend(others.still_due(&mut client));
         assert!(too_much.is_empty(), "{}", too_much.join("\n"));
         if !too_little.is_empty() && asked.elapsed() > Duration::from_secs(20) {
             asked = Instant::now();
+            others.advance_metadata_time(&mut client);
             workers.scan();
         }
         (too_little, workers.worker(EXECUTORS[2]).tail())
@@ -164,12 +171,12 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     };
     eventually!("complete audit logs", missing(), |missing| missing.is_empty(), within = RECOVERY_TIMEOUT);
     workers.assert_freed_once(&EXECUTORS);
+    others.assert_nothing_else_changed(&mut client, &workers.action_records("intent", &EXECUTORS));
     for worker in [&[AUDIT], &EXECUTORS[..]].concat() {
         assert!(workers.worker(worker).stop().unwrap().success());
         let _ = run(&workers.folder(worker), &["audit", "verify"]).exits(0);
     }
-    // No decision was dead-lettered.
     let dead = run(state, &["dead", "--nats", &url, "list", "--output", "json"]).exits(0);
-    assert!(!dead.out.contains("decision"), "{dead:?}");
+    assert_eq!(dead.out.trim().trim_matches(['[', ']']), "", "there are dead letters");
     eprintln!("{} s in total", begun.elapsed().as_secs());
 }

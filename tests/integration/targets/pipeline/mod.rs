@@ -5,6 +5,7 @@ mod console;
 mod kills;
 mod live;
 mod offload;
+mod other_targets;
 mod protections;
 
 use std::collections::{BTreeMap, BTreeSet};

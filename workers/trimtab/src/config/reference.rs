@@ -25,6 +25,8 @@ file, and flags override both. Unknown keys are errors. `trimtab config init FIL
 
 The variable for a key in a section joins both names with two underscores: `TRIMTAB_LIMITS__METADATA_RATE` sets
 `limits.metadata_rate`.
+
+To work on several clusters, put the keys of each into a `[targets.NAME]` section; see [targets.md](targets.md).
 ";
 
 /// Stands in for the default of a key that must be set.
