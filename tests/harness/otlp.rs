@@ -27,6 +27,8 @@ pub struct Span {
     pub role: String,
     /// How many links it has.
     pub links: usize,
+    /// The trace id of each link.
+    pub linked_traces: Vec<String>,
 }
 
 /// The running receiver.
@@ -171,6 +173,7 @@ fn extract_spans(request: &ExportTraceServiceRequest) -> Vec<Span> {
                 name: span.name.clone(),
                 role: role.clone().unwrap_or_default(),
                 links: span.links.len(),
+                linked_traces: span.links.iter().map(|link| hex(&link.trace_id)).collect(),
             });
         }
     }

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, response::IntoResponse};
 use futures::StreamExt;
-use tracing::{Instrument, Span, info, info_span, warn};
+use tracing::{Instrument, info, warn};
 use trimtab_bus::Published;
 use trimtab_events::{Event, Proposed};
 use trimtab_target_api::Class;
@@ -22,7 +22,7 @@ use super::plan_index::{PlanIndex, Selection};
 use super::views::ApprovedView;
 use super::{Console, HttpError};
 use trimtab_executor::Executor;
-use trimtab_executor::apply::execute;
+use trimtab_executor::apply::{action_span, execute, plan_span};
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::journal::{Entry, Record, RecordKind};
 use trimtab_runtime::sign::Signer;
@@ -266,11 +266,13 @@ pub(super) async fn approve(
              executed"
         )));
     }
+    let span = plan_span(index.scan.id);
+    span.record("trimtab.by", &user.name);
     let entry = Entry {
         kind: RecordKind::Approve,
         id: plan,
         subject: String::new(),
-        trace_id: telemetry::trace_id(&Span::current()),
+        trace_id: telemetry::trace_id(&span),
         body: serde_json::json!({
             "by": user.name, "target": console.parts.target, "cluster": index.head.cluster, "policy": index.head.policy,
             "digest": digest, "acts": selection.proposed.acts, "ledgers": selection.proposed.ledgers,
@@ -300,8 +302,6 @@ pub(super) async fn approve(
     };
     *console.last_approval.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(approved);
     info!(plan = %index.scan.id, by = user.name, acts = selection.proposed.acts, "a plan was approved");
-    let span =
-        info_span!("approved", otel.name = "approved plan", trimtab.scan = %index.scan.id, trimtab.by = user.name);
     let work = console.clone();
     console.parts.tasks.spawn(
         async move {
@@ -361,8 +361,7 @@ impl Console {
                 _ => return Ok(false),
             }
             let decision = self.decision(index, id).await?;
-            let span = info_span!("decision", otel.name = "approved decision", trimtab.subject = decision.subject);
-            execute(executor, &decision, out).instrument(span).await.map(|_| true)
+            execute(executor, &decision, out).await.map(|_| true)
         };
         match carried.await {
             Ok(true) => {}
@@ -386,7 +385,7 @@ impl Console {
         let mut events = Vec::with_capacity(ids.len());
         for id in ids {
             let decision = self.decision(index, *id).await?;
-            let (trace, now) = (telemetry::trace_of(&Span::current()), timestamp(self.parts.clock.now_ms()));
+            let (trace, now) = (telemetry::trace_of(&action_span(&decision)), timestamp(self.parts.clock.now_ms()));
             events.push(Event::new(decision.id.to_string(), source, &self.parts.target, now, trace, decision)?);
         }
         signer.sign_all(&mut events).map_err(|e| Failure::new(Class::Bug, e))?;

@@ -1,6 +1,7 @@
 //! Tests of the workers, the bus, the console and the deployment files.
 
 mod accounting;
+mod audit_log;
 mod bus;
 mod call_order;
 mod compose;

@@ -9,8 +9,8 @@ use trimtab_events::{Body, Event};
 use trimtab_runtime::journal::{Entry, Journal, JournalError};
 use trimtab_runtime::metrics::Metrics;
 use trimtab_runtime::sign::Trusted;
-use trimtab_runtime::worker::{Failure, Publisher, Worker};
 use trimtab_runtime::telemetry;
+use trimtab_runtime::worker::{Failure, Publisher, Worker};
 use trimtab_state::scans::Scans;
 use trimtab_target_api::Class;
 

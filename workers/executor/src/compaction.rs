@@ -48,6 +48,7 @@ pub use self::records::{AUDIT_LOG, is_compaction_record};
 pub use self::report::{Expected, Step, StepReport, StepStatus};
 pub use self::run::compact;
 pub use self::undo::collected_until;
+pub(crate) use self::undo::undo_deadline_of;
 
 /// What [`compact`] works with.
 pub struct CompactionParts {

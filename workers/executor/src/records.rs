@@ -117,7 +117,8 @@ mod tests {
     async fn log_with(kind: RecordKind, body: &Value) -> (Journal, tempfile::TempDir) {
         let directory = tempfile::tempdir().unwrap();
         let journal = Journal::open(&directory.path().join("log.jsonl"), Clock::fixed(0)).unwrap();
-        let entry = Entry { kind, id: String::new(), subject: String::new(), trace_id: String::new(), body: body.clone() };
+        let entry =
+            Entry { kind, id: String::new(), subject: String::new(), trace_id: String::new(), body: body.clone() };
         journal.write(entry).await.unwrap();
         (journal, directory)
     }

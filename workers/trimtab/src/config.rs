@@ -3,6 +3,7 @@
 //! Each section has its own module. The doc comments on keys are written for operators, because `docs/configuration.md`
 //! is generated from them.
 
+mod audit;
 mod auth_params;
 mod bookie_http;
 mod bookkeeper;

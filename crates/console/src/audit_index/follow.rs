@@ -1,12 +1,13 @@
 //! Follows the files of the audit log and verifies their hash chains.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use trimtab_runtime::journal::Tail;
+use trimtab_runtime::journal::{self, Tail};
 use trimtab_runtime::worker::Failure;
 
 use super::ingest::index_record;
@@ -78,15 +79,13 @@ impl AuditIndex {
     /// # Errors
     /// When the directory cannot be read or the index cannot be written.
     pub(crate) fn catch_up(&self) -> Result<bool, Failure> {
-        let entries = match std::fs::read_dir(&self.folder) {
-            Ok(entries) => entries,
+        let paths = match journal::list_files(&self.folder) {
+            Ok(paths) => paths,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(false),
             Err(e) => return Err(index_failure(format!("{}: {e}", self.folder.display()))),
         };
         let mut more = false;
-        for path in
-            entries.flatten().map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|e| e == "jsonl"))
-        {
+        for path in paths {
             let mut inner = self.inner();
             if !inner.files.contains_key(&path) {
                 let name = path.file_name().map_or_else(String::new, |name| name.to_string_lossy().into_owned());
@@ -96,7 +95,7 @@ impl AuditIndex {
                     .map_err(index_failure)?;
                 let id = inner.db.last_insert_rowid();
                 self.states().insert(path.clone(), AuditFile { name, ..AuditFile::default() });
-                inner.files.insert(path.clone(), FollowedFile { id, tail: Tail::new(&path), length: 0 });
+                inner.files.insert(path.clone(), FollowedFile { id, tail: Tail::new(&path), read_to_end: None });
             }
             more |= self.read_batch(&mut inner, &path)?;
         }
@@ -108,9 +107,9 @@ impl AuditIndex {
         let (Some(file), Some(state)) = (files.get_mut(path), self.states().get(path).cloned()) else {
             return Ok(false);
         };
-        let length = std::fs::metadata(path).map_or(0, |meta| meta.len());
+        let version = std::fs::metadata(path).ok().map(|meta| (meta.ino(), meta.len()));
         // Stop reading a damaged file: records after the damage cannot be trusted.
-        if state.damaged.is_some() || (length == file.length && state.records > 0) {
+        if state.damaged.is_some() || (version.is_some() && version == file.read_to_end && state.records > 0) {
             return Ok(false);
         }
         let all = db.transaction().map_err(index_failure)?;
@@ -126,8 +125,8 @@ impl AuditIndex {
         }
         let (state, more) = match read {
             Ok(chain) => {
-                let more = chain.records - state.records == BATCH_SIZE;
-                file.length = if more { 0 } else { length };
+                let more = chain.records.saturating_sub(state.records) >= BATCH_SIZE;
+                file.read_to_end = version.filter(|_| !more);
                 let checked_ms = state.checked_ms.or_else(|| (!more).then(|| self.clock.now_ms()));
                 (AuditFile { records: chain.records, head: chain.head, checked_ms, ..state }, more)
             }
@@ -149,21 +148,15 @@ impl AuditIndex {
     }
 }
 
-/// Verifies that a file still begins with the records that were indexed.
+/// Verifies that a log still begins with the records that were indexed, as far as they have not been archived since.
 fn verify_file(path: &Path, known: &AuditFile) -> Result<(), String> {
-    let mut tail = Tail::new(path);
-    let mut read = 0;
-    while read < known.records {
-        let most = BATCH_SIZE.min(known.records - read);
-        let chain = tail.read(most, |_, _| {}).map_err(|e| e.to_string())?;
-        if chain.records == read {
-            return Err(format!("{}: the record count fell from {} to {read}", path.display(), known.records));
-        }
-        read = chain.records;
-        if read == known.records && chain.head != known.head {
-            let why = "the hash chain is valid, but the records differ from those read earlier";
-            return Err(format!("{}: {why}", path.display()));
-        }
+    let chain = Tail::new(path).read_to(known.records, |_, _| {}).map_err(|e| e.to_string())?;
+    if chain.records < known.records {
+        return Err(format!("{}: the record count fell from {} to {}", path.display(), known.records, chain.records));
+    }
+    if chain.records == known.records && chain.head != known.head {
+        let why = "the hash chain is valid, but the records differ from those read earlier";
+        return Err(format!("{}: {why}", path.display()));
     }
     Ok(())
 }

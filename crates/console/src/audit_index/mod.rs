@@ -107,7 +107,8 @@ pub(crate) struct Recovery {
 struct FollowedFile {
     id: i64,
     tail: Tail,
-    length: u64,
+    /// The inode and length of the active segment when it was last read to its end.
+    read_to_end: Option<(u64, u64)>,
 }
 
 /// The changes since the previous poll of the audit log.

@@ -104,7 +104,9 @@ impl AuditIndex {
                 (_, Some(body)) => serde_json::from_str(&body).map_err(index_failure)?,
                 (Some(path), None) => {
                     let number = |n: i64| u64::try_from(n).unwrap_or(0);
-                    journal::read_at(Path::new(path), RecordPosition { at: number(at), length: number(length) })?
+                    let position = RecordPosition { at: number(at), length: number(length) };
+                    let Some(record) = journal::read_unless_archived(Path::new(path), position)? else { continue };
+                    record
                 }
                 (None, None) => continue,
             };

@@ -205,7 +205,10 @@ pub fn read_at(path: &Path, position: RecordPosition) -> Result<Record, JournalE
 /// See [`read_at`].
 pub fn read_unless_archived(path: &Path, position: RecordPosition) -> Result<Option<Record>, JournalError> {
     let parse = |line: Vec<u8>| parse_line(&line).map(|(record, ..)| record);
-    read_bytes(path, position.at, position.length)?.map(parse).transpose().map_err(|e| JournalError::unreadable(path, e))
+    read_bytes(path, position.at, position.length)?
+        .map(parse)
+        .transpose()
+        .map_err(|e| JournalError::unreadable(path, e))
 }
 
 /// Like [`read_unless_archived`], and checks the record's hash against that of the record before it.

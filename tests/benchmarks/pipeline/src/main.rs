@@ -2,6 +2,7 @@
 //! describes each one and lists its results. They are not tests: no figure makes a run fail.
 
 mod attach;
+mod audit_log;
 mod console;
 mod consumers;
 mod disk;
@@ -29,6 +30,8 @@ const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
   history   rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan that records subscriber activity against one that does not
             live=20000 limit=0      the same on a real ZooKeeper with `live` topics, at `limit` operations/s
+  audit-log rounds=7 small=100000 large=1000000 folder=DIR
+                                    an executor's start time and memory with a large audit log against a small one
   attach    topics=60 rate=20       actions on the subscribers of one Hedwig hub against two
   orphans   rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan of unreferenced ledgers from a generated snapshot against gzip -dc
@@ -79,6 +82,7 @@ fn main() -> Result<()> {
         "scan" => scan::run(&options),
         "limiter" => limiter::run(&options),
         "snapshot" => snapshot::run(&options),
+        "audit-log" => audit_log::run(&options),
         "attach" => attach::run(&options),
         "history" => history::run(&options),
         "orphans" => orphans::run(&options),

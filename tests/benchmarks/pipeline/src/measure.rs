@@ -50,7 +50,7 @@ pub(crate) fn run(command: &mut Command, codes: &[i32]) -> Result<Usage> {
     Ok(usage)
 }
 
-fn sample_usage(child: &Child) -> Option<Usage> {
+pub(crate) fn sample_usage(child: &Child) -> Option<Usage> {
     let dir = PathBuf::from(format!("/proc/{}", child.id()));
     let status = std::fs::read_to_string(dir.join("status")).ok()?;
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;

@@ -203,6 +203,7 @@ impl Run<'_> {
             &parts.audit_directory,
             parts.cluster.as_deref(),
             parts.options.gc_wait,
+            parts.clock.now_ms(),
         )?))
     }
 

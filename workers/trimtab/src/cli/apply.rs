@@ -6,9 +6,10 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::parser::ValueSource;
 use futures::StreamExt;
+use tracing::Instrument;
 use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, StorageTotals, show_ledgers};
 use trimtab_executor::Executor;
-use trimtab_executor::apply::execute;
+use trimtab_executor::apply::{execute, plan_span};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::Publisher;
@@ -109,7 +110,8 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         )?));
         let executor = process.build_executor(&live, journal, Trusted::default(), Signer::ephemeral(), &out).await?;
         executor.reopen_unfinished(scan.id).await?;
-        process.while_store_answers(execute_plan(context, &process.config, &executor, &out, &decisions)).await?
+        let actions = execute_plan(context, &process.config, &executor, &out, &decisions);
+        process.while_store_answers(actions.instrument(plan_span(scan.id))).await?
     }
     .await;
     process.shut_down().await;

@@ -26,10 +26,12 @@ mod examples;
 mod heading;
 mod hidden;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use trimtab_runtime::values::parse_moment;
 
-pub(crate) use audit::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
+pub(crate) use audit::{
+    ArchiveCommand, AuditArchiveArgs, AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs,
+};
 pub(crate) use bookie_http::BookieHttpArgs;
 pub(crate) use bus::BusArgs;
 pub(crate) use config::{ConfigArgs, ConfigCommand, InitArgs};
@@ -71,11 +73,21 @@ pub(crate) struct FullArgs {
     pub(crate) command: FullCommand,
 }
 
+impl FullArgs {
+    /// Reads what [`command`] has matched.
+    pub(crate) fn read(matches: &ArgMatches) -> Result<FullArgs, clap::Error> {
+        let Some(command) = ArchiveCommand::read(matches)? else { return FullArgs::from_arg_matches(matches) };
+        Ok(FullArgs { global: Global::from_arg_matches(matches)?, command: FullCommand::AuditArchive(command) })
+    }
+}
+
 // New commands go here: `Command` is released, and another variant would break programs that match on it.
 #[derive(Debug, Subcommand)]
 pub(crate) enum FullCommand {
     #[command(flatten)]
     Released(Box<Command>),
+    #[command(skip)]
+    AuditArchive(ArchiveCommand),
     /// Show what uses the disk space of bookies and what compaction will free, or start a compaction
     Disk(Box<DiskArgs>),
 }
@@ -85,6 +97,7 @@ impl FullCommand {
     pub(crate) fn role(&self) -> &'static str {
         match self {
             FullCommand::Released(command) => command.role(),
+            FullCommand::AuditArchive(_) => "audit",
             FullCommand::Disk(_) => "cli",
         }
     }
@@ -92,7 +105,7 @@ impl FullCommand {
 
 /// The complete command definition, for parsing, completions and man pages.
 pub fn command() -> clap::Command {
-    let root = FullArgs::command();
+    let root = FullArgs::command().mut_subcommand("audit", ArchiveCommand::extend);
     // The help lists `disk` among the commands for a cluster, instead of last.
     let position = root.find_subcommand("snapshot").map_or(0, clap::Command::get_display_order);
     let root = root.mut_subcommand("disk", |disk| disk.display_order(position));
@@ -132,7 +145,7 @@ pub enum Command {
     Recovery(RecoveryArgs),
     /// Serve the web console for reviewing, approving and monitoring plans
     Console(Box<ConsoleArgs>),
-    /// Read or verify the audit log, or run the audit worker
+    /// Read, verify or archive the audit log, or run the audit worker
     Audit(AuditArgs),
     /// Query the health endpoint of a running trimtab, such as from a container probe
     Health(HealthArgs),

@@ -1,4 +1,6 @@
-//! `audit`: lists, shows and verifies the audit log.
+//! `audit`: lists, shows, verifies and archives the audit log.
+
+mod archive;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,9 +10,9 @@ use trimtab_bus::Role;
 use trimtab_events::names::Naming;
 use trimtab_executor::compaction::is_compaction_record;
 use trimtab_runtime::clock::timestamp;
-use trimtab_runtime::journal::{self, Record, RecordKind};
+use trimtab_runtime::journal::{self, Record, RecordKind, Tail};
 
-use super::args::{AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
+use super::args::{ArchiveCommand, AuditArgs, AuditCommand, AuditFile, AuditListArgs, AuditShowArgs, AuditVerifyArgs};
 use super::table::{print, table};
 use super::text::{count, strip_code};
 use super::{Context, Exit, Usage, roles};
@@ -24,7 +26,30 @@ pub(crate) async fn audit(context: &Context, args: AuditArgs) -> anyhow::Result<
         AuditCommand::Run(role) => roles::run(context, *role, Role::Audit).await,
         AuditCommand::List(list) => self::list(context, &list),
         AuditCommand::Show(show) => self::show(context, &show),
-        AuditCommand::Verify(verify) => self::verify(context, &verify),
+        AuditCommand::Verify(verify) => self::verify(context, &verify, &[]),
+    }
+}
+
+pub(crate) fn run_archive_command(context: &Context, command: &ArchiveCommand) -> anyhow::Result<Exit> {
+    match command {
+        ArchiveCommand::Archive(args) => archive::archive(context, args),
+        ArchiveCommand::Verify(args, archives) => verify(context, args, &archives.archive),
+    }
+}
+
+/// Tells the user which records a search of these logs has left out.
+pub(crate) fn report_archived(files: &[PathBuf]) {
+    for file in files {
+        // The search itself reports a log that cannot be read.
+        if let Ok(Some(archived)) = journal::archived_prefix(file) {
+            let segments = file.with_extension("segments");
+            eprintln!(
+                "note: the records of {} up to {} are archived; to read them, give --file ARCHIVE/{}",
+                file.display(),
+                timestamp(archived.newest_ms()),
+                segments.file_name().unwrap_or_default().display()
+            );
+        }
     }
 }
 
@@ -37,14 +62,8 @@ pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<
     if directory.try_exists().is_ok_and(|exists| !exists) {
         anyhow::bail!("{} does not exist: nothing has been recorded yet, or --state-dir is wrong", directory.display());
     }
-    let entries = std::fs::read_dir(&directory)
+    let files = journal::list_files(&directory)
         .with_context(|| format!("cannot read the audit log directory {}", directory.display()))?;
-    let mut files: Vec<PathBuf> = entries
-        .flatten()
-        .map(|entry| entry.path())
-        .filter(|path| path.extension().is_some_and(|e| e == "jsonl"))
-        .collect();
-    files.sort();
     if files.is_empty() {
         anyhow::bail!(Usage(format!("no audit log was found in {}; check --state-dir", directory.display())));
     }
@@ -69,7 +88,9 @@ struct Action {
 fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
     let mut actions: BTreeMap<(i64, String), Action> = BTreeMap::new();
     let mut started_ms: BTreeMap<String, i64> = BTreeMap::new();
-    for file in find_files(context, &args.file)? {
+    let files = find_files(context, &args.file)?;
+    report_archived(&files);
+    for file in files {
         journal::read(&file, |record| {
             let scan = match record.kind {
                 RecordKind::Intent => &record.body["decision"]["scan"]["id"],
@@ -152,7 +173,9 @@ fn merge_record(action: &mut Action, record: &Record) {
 
 fn show(context: &Context, args: &AuditShowArgs) -> anyhow::Result<Exit> {
     let mut found = Vec::new();
-    for file in find_files(context, &args.file)? {
+    let files = find_files(context, &args.file)?;
+    report_archived(&files);
+    for file in files {
         journal::read(&file, |record| {
             let what = &args.what;
             let is_subject = record.subject == *what || Naming::split(&record.subject).1 == what;
@@ -253,26 +276,35 @@ fn print_record(record: &Record, trace_link: Option<&str>) {
     }
 }
 
-fn verify(context: &Context, args: &AuditVerifyArgs) -> anyhow::Result<Exit> {
+fn verify(context: &Context, args: &AuditVerifyArgs, archives: &[PathBuf]) -> anyhow::Result<Exit> {
     let since = args.since.as_deref().map(|text| {
         let pair = text.split_once(':').and_then(|(records, head)| Some((records.parse::<u64>().ok()?, head)));
         pair.ok_or_else(|| Usage("--since must be RECORDS:HEAD, as printed by `audit verify`".to_owned()))
     });
     let since = since.transpose()?;
+    if let Some(missing) = archives.iter().find(|archive| !archive.is_dir()) {
+        anyhow::bail!(Usage(format!("{} is not a directory; give the --to of `audit archive`", missing.display())));
+    }
     let mut exit = Exit::Done;
     for file in find_files(context, &args.file)? {
-        match journal::verify(&file, since) {
+        let mut log = Tail::with_archives(&file, archives);
+        match log.verify(since) {
             Ok(chain) if context.json() => {
                 let line = serde_json::json!({
                     "file": file, "ok": true, "records": chain.records, "head": chain.head, "torn": chain.torn,
+                    "archived": log.skipped(),
                 });
                 println!("{line}");
             }
             Ok(chain) => {
                 let torn = if chain.torn { " (a crash left a partial record at the end)" } else { "" };
-                let (file, records) = (file.display(), count(chain.records, "record"));
+                let (file, records) = (file.display(), count(chain.records - log.skipped(), "record"));
+                let archived = match log.skipped() {
+                    0 => String::new(),
+                    skipped => format!(", after {} archived and not checked", count(skipped, "record")),
+                };
                 println!(
-                    "{file}: {records} verified{torn}; save this checkpoint for --since: {}:{}",
+                    "{file}: {records} verified{archived}{torn}; save this checkpoint for --since: {}:{}",
                     chain.records, chain.head
                 );
             }

@@ -241,10 +241,7 @@ fn check_state_directory(directory: &Path) -> Vec<Finding> {
         }
         Err(e) => Finding::doubtful(name, e.to_string(), "check the free disk space manually"),
     }];
-    let records = std::fs::read_dir(directory.join("audit")).into_iter().flatten().flatten().map(|entry| entry.path());
-    let mut records: Vec<_> = records.filter(|path| path.extension().is_some_and(|e| e == "jsonl")).collect();
-    records.sort();
-    for path in records {
+    for path in journal::list_files(&directory.join("audit")).unwrap_or_default() {
         let name = format!("record {}", path.display());
         found.push(match journal::verify(&path, None) {
             Ok(chain) => {

@@ -150,6 +150,7 @@ impl Context {
 async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exit> {
     let command = match command {
         FullCommand::Disk(disk) => return disk::disk(context, *disk).await,
+        FullCommand::AuditArchive(command) => return audit::run_archive_command(context, &command),
         FullCommand::Released(command) => *command,
     };
     match command {

@@ -1,6 +1,5 @@
 //! Parses the command line without echoing secrets or control characters in usage errors.
 
-use clap::FromArgMatches;
 use trimtab_events::secret::SecretUrl;
 use trimtab_runtime::terminal;
 
@@ -9,7 +8,7 @@ use super::{Exit, command};
 
 /// Parses the arguments. Prints help or an error and exits if there is no command to run.
 pub(super) fn parse() -> FullArgs {
-    command().try_get_matches().and_then(|matches| FullArgs::from_arg_matches(&matches)).unwrap_or_else(|error| {
+    command().try_get_matches().and_then(|matches| FullArgs::read(&matches)).unwrap_or_else(|error| {
         let words: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
         let message = error.to_string();
         let values = words.iter().map(|word| match word.split_once('=') {

@@ -61,7 +61,7 @@ pub(crate) fn audit_directory(config: &FullConfig) -> anyhow::Result<std::path::
 /// Opens the audit log `name` in the state directory.
 pub(crate) fn open_audit_log(config: &FullConfig, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
     let path = audit_directory(config)?.join(format!("{name}.jsonl"));
-    Ok(Arc::new(Journal::open(&path, clock)?))
+    Ok(Arc::new(Journal::open_with_segment_size(&path, clock, config.audit.segment_size)?))
 }
 
 /// The name of this process in the audit log: its host and process id.

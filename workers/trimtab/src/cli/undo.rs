@@ -182,6 +182,7 @@ fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, 
         anyhow::bail!(Usage(format!("action {id} is a request to a bookie, which cannot be undone")));
     }
     let Some(mut undo) = undo else {
+        audit::report_archived(files);
         anyhow::bail!(Usage(format!("the audit log has no action for decision {id}; see `trimtab audit list`")));
     };
     let Some(outcome) = outcome else {

@@ -13,6 +13,7 @@ use trimtab_recovery::Properties;
 use trimtab_runtime::config::redact;
 use trimtab_targets::pulsar::auth::Secret;
 
+use super::audit::AuditConfig;
 use super::bookie_http::BookieHttpConfig;
 use super::bus_sizes::BusLimits;
 use super::nats_access::{NatsFlags, NatsKeys, check_domain};
@@ -63,6 +64,8 @@ pub(crate) struct FullConfig {
     /// OAuth2 client credentials for brokers. `--token-file` overrides this section.
     #[schemars(rename = "pulsar.oauth2")]
     pub(crate) oauth2: Option<OAuth2Config>,
+    /// The files of the [audit log](audit-log.md).
+    pub(crate) audit: AuditConfig,
     /// A token written into `client.conf`.
     #[schemars(skip)]
     pub(crate) inline_token: Option<Secret>,
@@ -133,6 +136,7 @@ impl FullConfig {
             list.retain(|entry| !entry.is_empty());
         }
         config.check()?;
+        config.audit.check()?;
         config.bus_limits.check()?;
         config.bookie_http.check()?;
         config.bus_domain.as_deref().map(check_domain).transpose()?;
@@ -147,7 +151,9 @@ impl FullConfig {
                 _ => explicit.extend([section.clone()]),
             }
         }
+        let audit = root.remove("audit").map(Value::try_deserialize).transpose();
         Ok(FullConfig {
+            audit: audit.map_err(|e| config::ConfigError::Message(format!("audit: {e}")))?.unwrap_or_default(),
             configuration_metadata: take_key(&mut root, "pulsar", "configuration_metadata")?,
             bookkeeper_metadata: take_key(&mut root, "pulsar", "bookkeeper_metadata")?,
             exclusive_bookkeeper: take_key(&mut root, "bookkeeper", "exclusive")?.unwrap_or(false),
@@ -232,6 +238,7 @@ impl FullConfig {
         let mut json = serde_json::to_value(&self.released)?;
         json["pulsar"]["configuration_metadata"] = self.configuration_metadata.clone().into();
         json["pulsar"]["bookkeeper_metadata"] = self.bookkeeper_metadata.clone().into();
+        json["audit"] = serde_json::to_value(self.audit)?;
         json["bookkeeper"]["exclusive"] = self.exclusive_bookkeeper.into();
         json["bookkeeper"]["http"] = serde_json::to_value(&self.bookie_http)?;
         json["pulsar"]["oauth2"] = serde_json::to_value(&self.oauth2)?;

@@ -83,7 +83,8 @@ impl OpenIntents {
         match kind {
             RecordKind::Intent => {
                 let key = format!("{}/{}", text(&decision["id"]), text(&decision["scan"]["id"]));
-                let [target, cluster] = [&decision["target"], &body["cluster"]].map(|name| name.as_str().map(Into::into));
+                let [target, cluster] =
+                    [&decision["target"], &body["cluster"]].map(|name| name.as_str().map(Into::into));
                 self.0.insert(key.clone(), OpenIntent { key, target, cluster, at, length });
                 None
             }

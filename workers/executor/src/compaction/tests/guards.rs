@@ -355,6 +355,24 @@ async fn undo_window_refuses_until_it_ends() {
 }
 
 #[tokio::test]
+async fn undo_window_covers_sealed_segments_and_is_unknown_for_archived_ones() {
+    for is_archived in [false, true] {
+        let mut fixture = Fixture::local();
+        log_deletion(&fixture, RecordKind::Outcome, json!({ "verdict": "delete-orphan", "status": "done" })).await;
+        let (path, id) = (fixture.path("executor.jsonl"), String::new);
+        let journal = Journal::open_with_segment_size(&path, Clock::fixed(NOW_MS), 1).unwrap();
+        let note = Entry { kind: RecordKind::Note, id: id(), subject: id(), trace_id: id(), body: json!({}) };
+        journal.write(note).await.unwrap();
+        let report = trimtab_runtime::journal::archive(&path, &fixture.path("old"), |_| (!is_archived).then(id));
+        assert_eq!(report.unwrap().segments, usize::from(is_archived));
+        fixture.cluster().now_ms += 900_000 - 1;
+        fixture.expect(&[], &["b1 gc refused undo"]).await;
+        fixture.cluster().now_ms += 1;
+        fixture.expect_success().await;
+    }
+}
+
+#[tokio::test]
 async fn giving_up_the_undo_is_recorded_for_undo() {
     let mut fixture = Fixture::local();
     std::fs::write(fixture.path("executor.jsonl"), "damaged\n").unwrap();

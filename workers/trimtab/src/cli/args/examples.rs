@@ -98,6 +98,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "# List the actions on one namespace\ntrimtab audit list --subject acme/orders",
             "# Show the history of one topic\ntrimtab audit show persistent://acme/orders/paid",
             "# Check that no record was modified\ntrimtab audit verify",
+            "# Move old segments to another disk\ntrimtab audit archive --older-than 90d --to /backup/trimtab",
         ],
     ),
     ("health", &["trimtab health --http 127.0.0.1:8222 --ready"]),

@@ -31,7 +31,7 @@ fn ignored_flags(path: &str) -> Vec<&'static str> {
         "decider" => &[CLUSTER_ACCESS, SCHEDULE, &["client_conf", "apply", "trust_decider", "trust_executor"]],
         "executor" => &[SCHEDULE, &["trust_executor"]],
         "audit run" => &[CLUSTER_ACCESS, SCHEDULE, &["apply", "seed_file", "trust_decider"]],
-        "audit list" | "audit show" | "audit verify" => &[NATS_CONNECTION],
+        "audit list" | "audit show" | "audit verify" | "audit archive" => &[NATS_CONNECTION],
         "disk compact" => &[&["kind"]],
         "console token" => &[PULSAR_FILES, NATS_CONNECTION, CONFIG_AND_OUTPUT],
         "demo" | "health" | "keys" | "schemas" | "completions" | "man" => {

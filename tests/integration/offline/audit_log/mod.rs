@@ -1,0 +1,6 @@
+//! The audit log's segments, index and archive.
+
+mod archive;
+mod fixture;
+mod index;
+mod segments;
