@@ -4,6 +4,9 @@
 # Keep maxReplicaCount times the events per process within the consumer's max_ack_pending, or the extra processes stay
 # idle. docs/operations.md has the numbers.
 #
+# A bus with several targets has the consumers scanner-NAME, decider-NAME and executor-NAME instead. Repeat each of those
+# triggers for every target; KEDA scales on the highest. `trimtab status` lists the consumers.
+#
 # Scanners share the shards of one scan. Keep at least one, because they run the scan timer. A request that waits for
 # its scan to end also counts as lag.
 apiVersion: keda.sh/v1alpha1

@@ -11,13 +11,17 @@
 //! | `TT_DLQ` | `trimtab.dlq.<role>.<target>` | none |
 //! | `TT_ADV` | the server's advisories about those consumers | `janitor` |
 //!
-//! `streams` defines them. An event goes out through `publish` and `publish_acks` and comes in through `pull`. `kv` is
-//! the store on the same connection.
+//! A bus with several targets is split: `scanner`, `decider` and `executor` are replaced by a filtered consumer
+//! `<role>-<target>` for each target. `split` does this, and `target_bus` receives from them.
+//!
+//! `streams` defines the streams and consumers. An event goes out through `publish` and `publish_acks` and comes in
+//! through `pull`. `kv` is the store on the same connection.
 
 mod capacity;
 mod compression;
 mod connect;
 mod dead_letters;
+mod join;
 mod kv;
 mod link;
 mod options;
@@ -25,17 +29,21 @@ mod provision;
 mod publish;
 mod publish_acks;
 mod pull;
+mod queues;
+mod registry;
 mod results;
 mod servers;
+mod split;
 mod stored_message;
 mod streams;
+mod target_bus;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_nats::header::HeaderName;
-use async_nats::jetstream::{AckKind, consumer, stream};
+use async_nats::jetstream::{AckKind, stream};
 use async_nats::{HeaderMap, HeaderValue};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -51,11 +59,13 @@ use options::max_bytes;
 use publish::{PublishWindow, headers_of, publish_with_retry, subject_of};
 use pull::{PulledMessage, Puller};
 use streams::stream_of;
+use target_bus::PullerPool;
 
 pub use capacity::Requirements;
 pub use connect::Connection;
 pub use kv::KvStore;
 pub use options::{BusSizes, Credentials, NatsOptions, NatsSettings, Tls};
+pub use queues::QueueStatus;
 pub use results::{Results, ResultsCursor};
 pub use streams::Definition;
 
@@ -67,6 +77,7 @@ pub struct JetStream {
     pullers: [OnceLock<Puller>; 4],
     /// The pullers of lanes, created on first use.
     laned: Mutex<HashMap<(Role, String), Arc<Puller>>>,
+    pool: PullerPool,
     dead_letters: Arc<DeadLetters>,
     closed: std::sync::atomic::AtomicBool,
 }
@@ -110,6 +121,7 @@ impl JetStream {
             windows: std::array::from_fn(|_| PublishWindow::new(settings.options.window)),
             pullers: std::array::from_fn(|_| OnceLock::new()),
             laned: Mutex::default(),
+            pool: PullerPool::default(),
             dead_letters: Arc::new(DeadLetters::new(&link)),
             closed: false.into(),
             link,
@@ -121,7 +133,8 @@ impl JetStream {
         Ok(bus)
     }
 
-    /// Creates the missing streams and consumers. Existing ones are never changed.
+    /// Creates the missing streams and consumers. Existing ones are changed only for several targets: their queues are
+    /// split, and a capacity that is too low is raised.
     ///
     /// # Errors
     /// [`BusError::Refused`], with a list of differences, if an existing one does not match the options.
@@ -201,11 +214,6 @@ impl JetStream {
             Err(_) => "timed out after 5 s".to_owned(),
         };
         Err(BusError::Unavailable { what: "flush acknowledgements to NATS".to_owned(), why })
-    }
-
-    /// This bus for the workers of one target.
-    pub fn for_target(self: &Arc<Self>, _target: &str) -> Arc<dyn Bus> {
-        self.clone()
     }
 
     /// The NATS client, for requests that are not events.
@@ -314,10 +322,10 @@ impl JetStream {
             let info = self.link.api::<stream::Info>(&what, &subject, &Empty {}).await?;
             return info.map(|info| info.state.messages).map_err(|e| BusError::Refused { what, why: e.to_string() });
         }
-        let subject = format!("CONSUMER.INFO.{}.{}", stream_of(role), role.name());
-        let info = self.link.api::<consumer::Info>(&what, &subject, &Empty {}).await?;
-        let info = info.map_err(|e| BusError::Refused { what, why: e.to_string() })?;
-        Ok(info.num_pending + info.num_ack_pending as u64)
+        match queues::all(&self.link, role).await?.as_slice() {
+            [] => Err(BusError::Refused { what, why: "consumer not found; run `trimtab nats setup`".to_owned() }),
+            consumers => Ok(consumers.iter().map(queues::Consumer::depth).sum()),
+        }
     }
 }
 
@@ -370,8 +378,9 @@ impl Bus for JetStream {
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.closed.store(true, std::sync::atomic::Ordering::Release);
-            let laned: Vec<_> = self.laned.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
-            let pullers = self.pullers.iter().filter_map(OnceLock::get).chain(laned.iter().map(AsRef::as_ref));
+            let mut others = self.pool.pullers();
+            others.extend(self.laned.lock().unwrap_or_else(PoisonError::into_inner).values().cloned());
+            let pullers = self.pullers.iter().filter_map(OnceLock::get).chain(others.iter().map(AsRef::as_ref));
             join_all(pullers.map(Puller::close)).await;
         })
     }

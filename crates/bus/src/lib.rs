@@ -38,7 +38,7 @@ pub use in_process::InProcess;
 #[cfg(feature = "nats")]
 pub use jetstream::{
     BusSizes, Connection, Credentials, DeadLetterStats, Definition, JetStream, KvStore, NatsOptions, NatsSettings,
-    Requirements, Results, ResultsCursor, Tls,
+    QueueStatus, Requirements, Results, ResultsCursor, Tls,
 };
 #[cfg(any(test, feature = "conformance"))]
 pub use memory::MemoryStore;

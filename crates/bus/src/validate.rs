@@ -78,6 +78,16 @@ pub(crate) fn lease(name: &str, holder: &str) -> Result<()> {
     Ok(())
 }
 
+/// Checks a target's name, which becomes part of subjects and of consumer names.
+#[cfg(feature = "nats")]
+pub(crate) fn target(name: &str) -> Result<()> {
+    if !is_token(name) {
+        let why = "a target name must have 1 to 512 characters from A-Z a-z 0-9 _ -";
+        return Err(refused(format!("use target {name:?}"), why));
+    }
+    Ok(())
+}
+
 /// Checks that `role` has a single queue.
 pub(crate) fn single_queue_role(role: Role) -> Result<()> {
     if Role::LANED.contains(&role) {

@@ -2,17 +2,22 @@
 //! endpoint reports the process's status.
 //!
 //! The service has no pause endpoint. Pause the role's consumer instead, which the servers record and which also
-//! applies to processes that start later: `nats consumer pause TT_DEC executor 1h`.
+//! applies to processes that start later: `nats consumer pause TT_DEC executor 1h`, or `executor-<target>` on a bus
+//! with several targets.
 
 use std::collections::HashMap;
 
 use async_nats::service::ServiceExt;
 use futures::StreamExt;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::http::{Check, judge};
+
+/// The key of [`Advertised`] in the service metadata.
+pub(crate) const ADVERTISED: &str = "configuration";
 
 /// The data for the status endpoint.
 pub struct Status {
@@ -26,6 +31,23 @@ pub struct Status {
     pub checks: Vec<Check>,
 }
 
+/// What a process publishes about its configuration, so that `trimtab status` can find workers that do not fit
+/// together. It contains no secret.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Advertised {
+    /// The targets of the process, each with the hash of its policy.
+    pub(crate) targets: Vec<(String, Option<String>)>,
+    /// The public keys with which the process signs decisions or outcomes.
+    pub(crate) signing_keys: Vec<String>,
+    /// The public keys whose decisions its executors accept.
+    pub(crate) trusted_deciders: Vec<String>,
+    /// The public keys whose outcomes its audit workers accept.
+    pub(crate) trusted_executors: Vec<String>,
+    /// The process is a decider without `[targets]`, which serves every target of a bus that is not split.
+    pub(crate) any_target: bool,
+}
+
 /// The status subject of a role. Every process of the role replies.
 pub fn subject(role: &str) -> String {
     format!("trimtab.status.{role}")
@@ -34,17 +56,26 @@ pub fn subject(role: &str) -> String {
 /// Serves status requests until `ended` is cancelled. A failure is only logged, because the process works without the
 /// service.
 pub async fn serve(client: async_nats::Client, status: Status, ended: CancellationToken) {
-    serve_with_policy(client, status, None, ended).await;
+    serve_until(client, status, None, ended).await;
 }
 
-/// [`serve`], with the hash of the process's policy in the service metadata.
-pub(crate) async fn serve_with_policy(
+/// [`serve`], with `advertised` in the service metadata.
+pub(crate) async fn serve_advertised(
     client: async_nats::Client,
     status: Status,
-    policy: Option<String>,
+    advertised: Advertised,
     ended: CancellationToken,
 ) {
-    let result = ended.run_until_cancelled(run_service(client, &status, policy)).await;
+    serve_until(client, status, Some(advertised), ended).await;
+}
+
+async fn serve_until(
+    client: async_nats::Client,
+    status: Status,
+    advertised: Option<Advertised>,
+    ended: CancellationToken,
+) {
+    let result = ended.run_until_cancelled(run_service(client, &status, advertised)).await;
     if let Some(Err(e)) = result {
         warn!(role = status.role, error = %e, "the NATS micro service failed; the process continues without it");
     }
@@ -53,12 +84,17 @@ pub(crate) async fn serve_with_policy(
 async fn run_service(
     client: async_nats::Client,
     status: &Status,
-    policy: Option<String>,
+    advertised: Option<Advertised>,
 ) -> Result<(), async_nats::Error> {
     let metadata = [("role", status.role), ("instance", &status.instance), ("target", &status.target)];
     let mut metadata: HashMap<String, String> =
         metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    metadata.extend(policy.map(|hash| ("policy".to_owned(), hash)));
+    if let Some(advertised) = advertised {
+        if let [(_, Some(policy))] = advertised.targets.as_slice() {
+            metadata.insert("policy".to_owned(), policy.clone());
+        }
+        metadata.insert(ADVERTISED.to_owned(), serde_json::to_string(&advertised)?);
+    }
     let service = client
         .service_builder()
         .description(format!("trimtab {}", status.role))

@@ -28,6 +28,8 @@ pub struct Requirements {
     pub replicas: u64,
     /// The highest `max_ack_pending` of a consumer.
     pub max_ack_pending: u64,
+    /// Consumers of each work queue: one for each target.
+    pub consumers: u64,
 }
 
 impl Requirements {
@@ -40,6 +42,7 @@ impl Requirements {
             largest_stream: sizes().max().unwrap_or(0),
             replicas: settings.options.replicas as u64,
             max_ack_pending: pending.max().unwrap_or(0).unsigned_abs(),
+            consumers: settings.targets.len().max(1) as u64,
         }
     }
 }
@@ -54,7 +57,11 @@ impl fmt::Display for Requirements {
             if *replicas == 1 { "" } else { "s" },
             format_mib(self.bytes),
             format_mib(self.largest_stream),
-        )
+        )?;
+        if self.consumers > 1 {
+            write!(f, ", with {} consumers per stream", self.consumers)?;
+        }
+        Ok(())
     }
 }
 
@@ -84,6 +91,7 @@ struct Tier {
 struct Limits {
     max_storage: Option<i64>,
     max_streams: i64,
+    max_consumers: i64,
     max_ack_pending: i64,
     storage_max_stream_bytes: i64,
 }
@@ -107,7 +115,7 @@ impl Account {
             let (limit, reserved, bytes) = (format_mib(limit), format_mib(reserved), format_mib(bytes));
             found.push(format!("max_storage is {limit} with {reserved} reserved, and {bytes} more are needed"));
         }
-        if let Some(limit) = below(limits.max_streams, tier.streams + needed.streams) {
+        if let Some(limit) = below(limits.max_streams, tier.streams + needed.streams).filter(|_| needed.streams > 0) {
             let (used, more) = (tier.streams, needed.streams);
             found.push(format!("max_streams is {limit} with {used} in use, and {more} more are needed at any size"));
         }
@@ -117,6 +125,9 @@ impl Account {
         }
         if let Some(limit) = below(limits.max_ack_pending, needed.max_ack_pending) {
             found.push(format!("max_ack_pending is {limit}, and {} is needed", needed.max_ack_pending));
+        }
+        if let Some(limit) = below(limits.max_consumers, needed.consumers) {
+            found.push(format!("max_consumers is {limit}, and {} are needed per stream", needed.consumers));
         }
         found
     }
@@ -149,6 +160,19 @@ pub(super) async fn check(link: &Link, settings: &NatsSettings, wanted: &[Config
     Err(BusError::Refused { what: "set up the bus".to_owned(), why })
 }
 
+/// Fails if the account's limits do not allow this many consumers of a work queue.
+pub(super) async fn check_consumers(link: &Link, settings: &NatsSettings, consumers: u64) -> Result<()> {
+    let what = "give each target its own queue";
+    let account = link.api::<Account>(what, "INFO", &Empty {}).await?;
+    let account = account.map_err(|error| streams::refused(what.to_owned(), &error))?;
+    let shortfalls = account.shortfalls(&Requirements { consumers, ..Requirements::of(settings, &[]) });
+    if shortfalls.is_empty() {
+        return Ok(());
+    }
+    let why = format!("the account is too small: {}. Nothing was changed; raise the limits", shortfalls.join("; "));
+    Err(BusError::Refused { what: what.to_owned(), why })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -157,7 +181,8 @@ mod tests {
 
     #[test]
     fn replicas_multiply_storage_only_without_tiers() {
-        let needed = Requirements { streams: 1, bytes: 100, largest_stream: 100, replicas: 3, max_ack_pending: 1 };
+        let needed =
+            Requirements { streams: 1, bytes: 100, largest_stream: 100, replicas: 3, max_ack_pending: 1, consumers: 1 };
         let shortfalls = |account| serde_json::from_value::<Account>(account).unwrap().shortfalls(&needed);
         let tier = |bytes: i64| json!({ "streams": 0, "reserved_storage": 10, "limits": { "max_storage": bytes } });
         let tiered = |name: &str, bytes| json!({ "streams": 0, "limits": {}, "tiers": { name: tier(bytes) } });

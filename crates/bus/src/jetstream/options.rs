@@ -149,6 +149,11 @@ pub struct NatsSettings {
     pub domain: Option<String>,
     /// The limits of the streams that are not queues. A queue holds [`crate::BusOptions::queue_bytes`].
     pub sizes: BusSizes,
+    /// The configured targets. If there are several, each gets its own work queues.
+    pub targets: Vec<String>,
+    /// The target that a process without `targets` may register. If the bus belongs to another target, connecting
+    /// accepts that target's queue capacity.
+    pub default_target: Option<String>,
 }
 
 impl From<NatsOptions> for NatsSettings {

@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 
 use super::capacity::{self, ADVICE, Requirements};
 use super::link::{Empty, Link};
-use super::{JetStream, streams};
+use super::{JetStream, registry, streams};
 use crate::{BusError, Result};
 
 impl JetStream {
@@ -14,18 +14,23 @@ impl JetStream {
         Requirements::of(&self.settings, &streams::with_buckets(&self.settings, buckets))
     }
 
-    /// Creates the missing streams, consumers and buckets after checking the account's limits.
+    /// Creates the missing streams, consumers and buckets after checking the account's limits. If several
+    /// targets are configured or registered, each gets its own work queues.
     ///
     /// The servers' own limits are not visible to an account. If they refuse, the new streams are deleted again.
     ///
     /// # Errors
     /// [`BusError::Refused`] if the bus does not fit, or if an existing stream differs from the settings.
     pub async fn provision(&self, buckets: &[&str]) -> Result<()> {
-        let (link, settings) = (&self.link, &self.settings);
+        let (link, mut settings) = (&self.link, self.settings.clone());
         streams::check(&settings.options)?;
+        settings.targets.extend(registry::read(link, &self.settings).await?);
+        settings.targets.sort();
+        settings.targets.dedup();
+        let settings = &settings;
         let missing = capacity::check(link, settings, &streams::with_buckets(settings, buckets)).await?;
         let created = async {
-            streams::create(link, settings).await?;
+            streams::create(link, settings, true).await?;
             self.store().setup(buckets).await
         };
         match created.await {

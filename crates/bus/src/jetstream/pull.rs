@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_nats::jetstream::AckKind;
 use async_nats::{Client, Message, StatusCode, Subscriber};
 use futures::{FutureExt, StreamExt};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -98,6 +98,8 @@ struct Shared {
     wanted: Notify,
     /// Wakes [`Puller::close`] when the pull task has ended.
     ended: Notify,
+    /// Counts the pull requests that were rejected or lost. The consumer may have been deleted.
+    failures: watch::Sender<u64>,
 }
 
 impl Shared {
@@ -107,7 +109,7 @@ impl Shared {
     }
 }
 
-/// The source of messages for one role or lane.
+/// The source of messages for one role, lane or target.
 pub(super) struct Puller {
     shared: Arc<Shared>,
     ack_wait: Duration,
@@ -166,11 +168,12 @@ impl Puller {
             arrived: Notify::new(),
             wanted: Notify::new(),
             ended: Notify::new(),
+            failures: watch::Sender::new(0),
         });
         let pull_task = PullTask {
             link: link.clone(),
             role,
-            lane: lane.map(str::to_owned),
+            lane: lane.filter(|_| Role::LANED.contains(&role)).map(str::to_owned),
             consumer: lane.map_or_else(|| role.name().to_owned(), |lane| lane_consumer(role, lane)),
             options: options.clone(),
             ack_wait: options.ack_wait,
@@ -224,6 +227,17 @@ impl Puller {
         }
     }
 
+    /// The number of pull requests that were rejected or lost.
+    pub(super) fn failures(&self) -> u64 {
+        *self.shared.failures.borrow()
+    }
+
+    /// Waits until there are more than `known` failures.
+    pub(super) async fn failed_after(&self, known: u64) {
+        // The sender lives as long as `self`, so this cannot fail.
+        let _ = self.shared.failures.subscribe().wait_for(|failures| *failures > known).await;
+    }
+
     /// Stops pulling and returns the buffered messages. The task unsubscribes first. Otherwise the server would
     /// redeliver them to this process, and each redelivery counts towards `max_deliver`.
     pub(super) async fn close(&self) {
@@ -239,6 +253,7 @@ impl Puller {
 struct PullTask {
     link: Link,
     role: Role,
+    /// Set if this task may recreate the consumer.
     lane: Option<String>,
     consumer: String,
     options: BusOptions,
@@ -320,8 +335,9 @@ impl PullTask {
     /// Sends a pull request if there is demand. Returns the latest time to call this again.
     async fn request_messages(&mut self, inbox: &str) -> Instant {
         let now = Instant::now();
-        if now >= self.requests_expire {
+        if now >= self.requests_expire && self.requested > 0 {
             self.requested = 0;
+            self.shared.failures.send_modify(|failures| *failures += 1);
         }
         let (wanted, buffered) = {
             let state = self.shared.state();
@@ -409,6 +425,7 @@ impl PullTask {
                 let (role, text) = (self.role.name(), message.description.as_deref().unwrap_or_default());
                 self.refusals = self.refusals.saturating_add(1);
                 self.refused = true;
+                self.shared.failures.send_modify(|failures| *failures += 1);
                 // A missing consumer fails every request, so log with exponential backoff.
                 if self.refusals.is_power_of_two() {
                     let refusals = self.refusals;

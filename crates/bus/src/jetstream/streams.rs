@@ -1,7 +1,8 @@
 //! Defines, creates and verifies the streams and consumers.
 //!
-//! Existing ones are never changed: the operator may manage them, and lowering a limit can drop messages.
+//! Only `split` changes existing ones: the operator may manage them, and lowering a limit can drop messages.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use async_nats::jetstream::stream::{Compression, Config, DiscardPolicy, Info, Re
 use trimtab_events::MAX_EVENT_BYTES;
 
 use super::link::{ApiError, Empty, Link};
-use super::{NatsOptions, NatsSettings, capacity, kv, max_bytes};
+use super::queues::{self, WORK_ROLES};
+use super::{NatsOptions, NatsSettings, capacity, kv, max_bytes, registry, split};
 use crate::{BusError, BusOptions, Result, Role};
 
 /// Deliveries that the server allows beyond `max_deliver`. A worker that receives one of them dead-letters the event.
@@ -28,7 +30,7 @@ const MAX_MESSAGE_BYTES: i32 = (MAX_EVENT_BYTES + 64 * 1024) as i32;
 const MIB: i64 = 1024 * 1024;
 /// JetStream API error codes.
 const STREAM_NOT_FOUND: u64 = 10_059;
-const CONSUMER_NOT_FOUND: u64 = 10_014;
+pub(super) const CONSUMER_NOT_FOUND: u64 = 10_014;
 
 /// The stream that holds a role's events.
 pub(super) fn stream_of(role: Role) -> &'static str {
@@ -47,7 +49,7 @@ const LANE_MAX_AGE: Duration = Duration::from_secs(3600);
 /// A lane's consumer is deleted after this much inactivity, because log dirs come and go.
 const LANE_IDLE: Duration = Duration::from_secs(3600);
 
-/// The name of a lane's consumer.
+/// The name of the consumer of a lane or a target.
 pub(super) fn lane_consumer(role: Role, lane: &str) -> String {
     format!("{}-{lane}", role.name())
 }
@@ -95,9 +97,7 @@ pub(super) fn streams(settings: &NatsSettings) -> Vec<Config> {
         compression: Some(Compression::S2),
         ..Config::default()
     };
-    let advisories = Role::ALL
-        .map(|role| format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{}.{}", stream_of(role), role.name()))
-        .to_vec();
+    let advisories = advisory_subjects(settings.targets.len() > 1);
     vec![
         Config {
             // Every queued request must be deliverable: those that wait for a scan must not block its shards.
@@ -132,6 +132,14 @@ pub(super) fn streams(settings: &NatsSettings) -> Vec<Config> {
     ]
 }
 
+/// The subjects of the max-deliveries advisories, sorted.
+pub(super) fn advisory_subjects(is_split: bool) -> Vec<String> {
+    sorted(&Role::ALL.map(|role| {
+        let consumer = if is_split && WORK_ROLES.contains(&role) { "*" } else { role.name() };
+        format!("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.{}.{consumer}", stream_of(role))
+    }))
+}
+
 fn limit_scan_requests(settings: &NatsSettings, requests: i64) -> i64 {
     let most = settings.sizes.max_scan_requests.and_then(|most| i64::try_from(most.max(1)).ok());
     most.map_or(requests, |most| most.min(requests))
@@ -146,16 +154,26 @@ pub(super) fn with_buckets(settings: &NatsSettings, buckets: &[&str]) -> Vec<Con
 
 /// The required configuration of every consumer, with the name of its stream.
 pub(super) fn consumers(settings: &NatsSettings) -> Vec<(&'static str, pull::Config)> {
-    let of_role = |role: Role| {
-        let mut consumer = durable_of_role(role, role.name().to_owned(), &settings.options.bus);
-        if role == Role::Scanner {
-            consumer.max_ack_pending = limit_scan_requests(settings, consumer.max_ack_pending);
-        }
-        (stream_of(role), consumer)
-    };
-    let mut all = Vec::from(Role::ALL.map(of_role));
+    let mut all = Vec::new();
+    for role in Role::ALL {
+        let is_split = settings.targets.len() > 1 && WORK_ROLES.contains(&role);
+        let targets =
+            if is_split { settings.targets.iter().map(|name| Some(name.as_str())).collect() } else { vec![None] };
+        all.extend(targets.into_iter().map(|target| (stream_of(role), consumer_of(settings, role, target))));
+    }
     all.push((ADVISORIES, durable(JANITOR.to_owned(), Duration::from_secs(60), -1, 100)));
     all
+}
+
+/// The required configuration of a role's consumer for one target, or of its shared consumer.
+pub(super) fn consumer_of(settings: &NatsSettings, role: Role, target: Option<&str>) -> pull::Config {
+    let name = target.map_or_else(|| role.name().to_owned(), |target| lane_consumer(role, target));
+    let mut consumer = durable_of_role(role, name, &settings.options.bus);
+    consumer.filter_subject = target.map(|target| queues::filter_of(role, target)).unwrap_or_default();
+    if role == Role::Scanner {
+        consumer.max_ack_pending = limit_scan_requests(settings, consumer.max_ack_pending);
+    }
+    consumer
 }
 
 /// A stream or a consumer, as `nats stream add --config` and `nats consumer add --config` read it.
@@ -323,18 +341,23 @@ impl Differences {
     }
 }
 
+/// Whether the limit `actual` allows less than `wanted`.
+pub(super) fn is_lower(actual: i64, wanted: i64) -> bool {
+    (1..wanted).contains(&actual)
+}
+
 /// The server reports "unlimited" as 0 or -1.
 fn normalize_limit(number: i64) -> i64 {
     if number <= 0 { -1 } else { number }
 }
 
-fn sorted(subjects: &[String]) -> Vec<String> {
+pub(super) fn sorted(subjects: &[String]) -> Vec<String> {
     let mut subjects = subjects.to_vec();
     subjects.sort();
     subjects
 }
 
-fn refused(what: String, error: &ApiError) -> BusError {
+pub(super) fn refused(what: String, error: &ApiError) -> BusError {
     BusError::Refused { what, why: error.to_string() }
 }
 
@@ -360,6 +383,10 @@ pub(super) async fn missing(link: &Link, wanted: &[Config]) -> Result<Vec<Config
 
 /// Checks a stream's configuration, after creating the stream if it is missing and `create` is set.
 pub(crate) async fn ensure_stream(link: &Link, wanted: &Config, create: bool, strict: bool) -> Result<()> {
+    compare_stream(&find_stream(link, wanted, create).await?, wanted, strict)
+}
+
+async fn find_stream(link: &Link, wanted: &Config, create: bool) -> Result<Config> {
     let name = &wanted.name;
     let info = match stream_info(link, name).await? {
         Ok(info) => info,
@@ -378,8 +405,13 @@ pub(crate) async fn ensure_stream(link: &Link, wanted: &Config, create: bool, st
         }
         Err(error) => return Err(refused(format!("read the configuration of stream {name}"), &error)),
     };
+    Ok(info.config)
+}
+
+fn compare_stream(actual: &Config, wanted: &Config, strict: bool) -> Result<()> {
+    let name = &wanted.name;
     let remedy = format!("nothing was changed; adjust trimtab's configuration, or run `nats stream edit {name}`");
-    Differences::of_stream(&info.config, wanted).enforce(&format!("stream {name}"), strict, &remedy)
+    Differences::of_stream(actual, wanted).enforce(&format!("stream {name}"), strict, &remedy)
 }
 
 async fn ensure_consumer(link: &Link, stream: &str, wanted: &pull::Config, create: bool, strict: bool) -> Result<()> {
@@ -409,48 +441,114 @@ async fn ensure_consumer(link: &Link, stream: &str, wanted: &pull::Config, creat
             return Err(BusError::Refused { what: format!("use {description}"), why });
         }
     };
+    compare_consumer(stream, &info.config, wanted, strict)
+}
+
+/// Fails on breaking differences of a consumer, and on any difference if `strict`.
+pub(super) fn compare_consumer(
+    stream: &str,
+    actual: &consumer::Config,
+    wanted: &pull::Config,
+    strict: bool,
+) -> Result<()> {
+    let name = wanted.durable_name.as_deref().unwrap_or_default();
     let remedy =
         format!("nothing was changed; adjust trimtab's configuration, or run `nats consumer edit {stream} {name}`");
-    Differences::of_consumer(&info.config, wanted).enforce(&description, strict, &remedy)
+    Differences::of_consumer(actual, wanted).enforce(&format!("consumer {name} of stream {stream}"), strict, &remedy)
 }
 
 /// Creates the missing streams and consumers. Any difference in an existing one is an error.
 pub(super) async fn setup(link: &Link, settings: &NatsSettings) -> Result<()> {
     check(&settings.options)?;
     capacity::check(link, settings, &streams(settings)).await?;
-    create(link, settings).await
+    create(link, settings, false).await
 }
 
-/// [`setup`] without its checks of the options and the account.
-pub(super) async fn create(link: &Link, settings: &NatsSettings) -> Result<()> {
-    ensure_all(link, settings, true, true).await
+/// [`setup`] without its checks of the options and the account. `adopt_queued` is that of [`split::split`].
+pub(super) async fn create(link: &Link, settings: &NatsSettings, adopt_queued: bool) -> Result<()> {
+    if settings.targets.len() <= 1 && !split::has_begun(link).await? {
+        match ensure_unsplit(link, settings, true).await {
+            // Another process began a split meanwhile.
+            Err(BusError::Refused { .. }) if split::has_begun(link).await? => {}
+            // The queues are split when the worker joins.
+            Err(BusError::Refused { .. }) if is_further_target(link, settings).await => {
+                return ensure_common(link, settings, true).await;
+            }
+            result => return result,
+        }
+    }
+    ensure_common(link, settings, true).await?;
+    split::split(link, settings, adopt_queued).await
+}
+
+/// Whether the bus is known to belong to another target than this process's.
+async fn is_further_target(link: &Link, settings: &NatsSettings) -> bool {
+    let Some(own) = settings.targets.first().or(settings.default_target.as_ref()) else { return false };
+    let registered = registry::read(link, settings).await;
+    settings.options.create && registered.is_ok_and(|registered| registered.iter().any(|other| other != own))
 }
 
 /// Checks without creating anything. Breaking differences are an error, and others are logged.
 pub(super) async fn verify(link: &Link, settings: &NatsSettings) -> Result<()> {
     check(&settings.options)?;
-    ensure_all(link, settings, false, false).await
+    let mut targets: BTreeSet<String> = settings.targets.iter().cloned().collect();
+    // A user that may only inspect streams can still check everything else.
+    match registry::read(link, settings).await {
+        Ok(registered) => targets.extend(registered),
+        Err(error) => tracing::warn!(%error, "the registered targets are unknown, so their queues are not checked"),
+    }
+    if targets.len() <= 1 && !split::has_begun(link).await? {
+        return ensure_unsplit(link, settings, false).await;
+    }
+    ensure_common(link, settings, false).await?;
+    split::verify(link, settings, targets).await
 }
 
-async fn ensure_all(link: &Link, settings: &NatsSettings, create: bool, strict: bool) -> Result<()> {
+/// Checks a bus with one target. With `create`, creates what is missing and accepts no difference.
+async fn ensure_unsplit(link: &Link, settings: &NatsSettings, create: bool) -> Result<()> {
     for stream in streams(settings) {
-        ensure_stream(link, &stream, create, strict).await?;
+        ensure_stream(link, &stream, create, create).await?;
     }
     for (stream, consumer) in consumers(settings) {
-        ensure_consumer(link, stream, &consumer, create, strict).await?;
+        ensure_consumer(link, stream, &consumer, create, create).await?;
     }
     Ok(())
 }
 
-/// Checks only the consumer of one role, which needs no more than that role's permissions.
-pub(super) async fn verify_role(link: &Link, settings: &NatsSettings, role: Role) -> Result<()> {
-    check(&settings.options)?;
+/// [`ensure_unsplit`] without what a split changes: the consumers and capacity of the work queues, and the subjects of
+/// the advisories.
+async fn ensure_common(link: &Link, settings: &NatsSettings, create: bool) -> Result<()> {
+    for wanted in streams(settings) {
+        let mut actual = find_stream(link, &wanted, create).await?;
+        if wanted.retention == RetentionPolicy::WorkQueue
+            && (create || !is_lower(actual.max_messages, wanted.max_messages))
+        {
+            actual.max_messages = wanted.max_messages;
+        }
+        if wanted.name == ADVISORIES && [true, false].map(advisory_subjects).contains(&sorted(&actual.subjects)) {
+            actual.subjects.clone_from(&wanted.subjects);
+        }
+        compare_stream(&actual, &wanted, create)?;
+    }
     for (stream, consumer) in consumers(settings) {
-        if stream == stream_of(role) {
-            ensure_consumer(link, stream, &consumer, false, false).await?;
+        if !WORK_ROLES.map(stream_of).contains(&stream) {
+            ensure_consumer(link, stream, &consumer, create, create).await?;
         }
     }
     Ok(())
+}
+
+/// Checks only the consumers of one role, which needs no more than that role's permissions.
+pub(super) async fn verify_role(link: &Link, settings: &NatsSettings, role: Role) -> Result<()> {
+    check(&settings.options)?;
+    if Role::LANED.contains(&role) {
+        return Ok(());
+    }
+    let found = queues::all(link, role).await?;
+    if found.iter().any(|consumer| consumer.is_retired(role) || consumer.target(role).is_some()) {
+        return found.iter().try_for_each(|consumer| split::verify_consumer(settings, role, consumer));
+    }
+    ensure_consumer(link, stream_of(role), &consumer_of(settings, role, None), false, false).await
 }
 
 /// Rejects options that the server would refuse or read as unlimited.

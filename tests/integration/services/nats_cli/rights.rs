@@ -24,10 +24,13 @@ fn op(all: &mut Vec<Operation>, subject: impl Into<String>, allowed: &[&'static 
 }
 
 /// The role, stream and consumer of each queue.
-const QUEUES: [(&str, &str, &str); 6] = [
+const QUEUES: [(&str, &str, &str); 9] = [
     ("scanner", "TT_REQ", "scanner"),
     ("decider", "TT_CAND", "decider"),
     ("executor", "TT_DEC", "executor"),
+    ("scanner", "TT_REQ", "scanner-east"),
+    ("decider", "TT_CAND", "decider-east"),
+    ("executor", "TT_DEC", "executor-east"),
     ("audit", "TT_RES", "audit"),
     ("recover", "TT_REP", "finisher-lane"),
     ("recovery", "TT_JOB", "recovery-lane"),
@@ -77,6 +80,7 @@ fn publishes() -> Vec<Operation> {
     op(&mut all, "trimtab.job.lane.0.k", &["recover", "operator", "approver"]);
     op(&mut all, "trimtab.rep.lane.verified", &["recovery", "operator", "approver"]);
     op(&mut all, "trimtab.scan.request", &["operator"]);
+    op(&mut all, "trimtab.scan.request.east", &["operator"]);
     for (role, stage) in [
         ("scanner", "scanner"),
         ("decider", "decider"),
@@ -132,6 +136,9 @@ fn publishes() -> Vec<Operation> {
         let mut info_users = vec![role, "admin", "operator", "observer"];
         info_users.extend(CONSOLES.iter().filter(|_| consumer == "audit"));
         op(&mut all, format!("$JS.API.CONSUMER.INFO.{stream}.{consumer}"), &info_users);
+        let mut listers = vec!["admin", "operator", "observer"];
+        listers.extend([role].iter().filter(|role| ["scanner", "decider", "executor"].contains(role)));
+        op(&mut all, format!("$JS.API.CONSUMER.NAMES.{stream}"), &listers);
         let lane = consumer.ends_with("-lane");
         let subject = format!("trimtab.{}.lane.>", stream.trim_start_matches("TT_").to_lowercase());
         let creators: &[&str] = if lane { &[role, "admin"] } else { &["admin"] };
@@ -181,7 +188,7 @@ fn publishes() -> Vec<Operation> {
         op(&mut all, format!("$JS.API.STREAM.MSG.GET.{stream}"), &readers);
         op(&mut all, format!("$JS.API.STREAM.INFO.{stream}"), &info_users);
     }
-    for call in ["INFO", "STREAM.NAMES", "STREAM.LIST", "CONSUMER.NAMES.TT_DEC", "CONSUMER.LIST.TT_DEC"] {
+    for call in ["INFO", "STREAM.NAMES", "STREAM.LIST", "CONSUMER.LIST.TT_DEC"] {
         op(&mut all, format!("$JS.API.{call}"), &["admin", "observer"]);
     }
     for call in [
@@ -211,6 +218,7 @@ fn subscriptions() -> Vec<Operation> {
     // Both kinds of console use the same status subject.
     op(&mut all, "trimtab.status.console", &CONSOLES);
     op(&mut all, "trimtab.scan.request", &["scanner"]);
+    op(&mut all, "trimtab.scan.request.east", &["scanner"]);
     op(&mut all, "$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.>", &["observer"]);
     for subject in [
         ">",

@@ -32,7 +32,7 @@ const BUCKETS: [&str; 9] = [
 ];
 
 pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Exit> {
-    let mut config = context.global.config()?;
+    let mut config = context.global.process_config()?;
     use_context_as_bus(&mut config);
     args.bus.apply(&mut config);
     #[cfg(feature = "nats")]
@@ -106,7 +106,8 @@ fn warn_of_single_replica(config: &FullConfig, nats: &trimtab_bus::JetStream) {
 #[cfg(feature = "nats")]
 fn write_definitions(config: &FullConfig, directory: &Path) -> anyhow::Result<Exit> {
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
-    for definition in trimtab_bus::JetStream::definitions_with(&runtime::definition_settings(config), &BUCKETS)? {
+    let settings = runtime::definition_settings(config);
+    for definition in trimtab_bus::JetStream::definitions_with(&settings, &BUCKETS)? {
         let trimtab_bus::Definition { stream, consumer, config } = definition;
         let (file, command) = match &consumer {
             None => (format!("{stream}.json"), format!("nats stream add {stream}")),
@@ -116,6 +117,12 @@ fn write_definitions(config: &FullConfig, directory: &Path) -> anyhow::Result<Ex
         let text = serde_json::to_string_pretty(&config)? + "\n";
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         println!("{command} --config {}", path.display());
+    }
+    if settings.targets.len() > 1 {
+        eprintln!(
+            "note: these definitions have a queue for each target. To convert a bus that has the consumers scanner, \
+             decider and executor, see \"Several targets on one bus\" in docs/operations.md"
+        );
     }
     Ok(Exit::Done)
 }

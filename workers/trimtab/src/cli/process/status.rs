@@ -63,10 +63,12 @@ impl Process {
                 checks: checks.clone(),
             };
             let policy = self.config.policy().ok().map(|policy| policy.hash().to_owned());
-            self.status_tasks.spawn(crate::micro::serve_with_policy(
+            let advertised =
+                crate::micro::Advertised { targets: vec![(service.target.clone(), policy)], ..Default::default() };
+            self.status_tasks.spawn(crate::micro::serve_advertised(
                 nats.client(),
                 service,
-                policy,
+                advertised,
                 self.ended.clone(),
             ));
         }

@@ -57,6 +57,14 @@ fn settings(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Na
 }
 
 fn with_streams(mut settings: NatsSettings, config: &FullConfig) -> NatsSettings {
+    match &config.named {
+        Some(named) => {
+            settings.targets = named.others.iter().map(|other| other.name.clone()).collect();
+            settings.targets.push(config.target().to_owned());
+            settings.targets.sort();
+        }
+        None => settings.default_target = Some(config.target().to_owned()),
+    }
     let (limits, NatsSettings { options, sizes, .. }) = (&config.bus_limits, &mut settings);
     options.replicas = config.nats.replicas;
     options.create = config.nats.create;
