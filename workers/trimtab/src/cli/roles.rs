@@ -43,6 +43,9 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
     deployment.root.exit_when_idle = args.exit_when_idle;
     stop_on_signals(&deployment.root.stop);
     deployment.join_bus(role).await?;
+    if role == Role::Decider {
+        deployment.serve_any_target();
+    }
     let file = format!("{}-{}", role.name(), args.name.as_deref().unwrap_or("main"));
     let mut status = ProcessStatus {
         name: role.name(),

@@ -59,6 +59,10 @@ fn select_targets(mut configs: Vec<FullConfig>, args: &ScanArgs, scope: &Scope) 
 }
 
 async fn scan_target(context: &Context, target: &Target, scope: &Scope, wait: bool) -> anyhow::Result<Exit> {
+    #[cfg(feature = "nats")]
+    if let Some(nats) = &target.process.backends.nats {
+        nats.require_queue(target.name()).await?;
+    }
     if wait {
         return wait::scan_and_wait(context, &target.process, scope.clone()).await;
     }
