@@ -91,10 +91,26 @@ impl Deployment {
     fn start_micro_service(&self, status: &ProcessStatus, checks: Vec<Check>) {
         let root = &self.root;
         let Some(nats) = &root.backends.nats else { return };
-        let target = self.targets.iter().map(Target::name).collect::<Vec<_>>().join(",");
-        let service = crate::micro::Status { role: status.name, instance: root.instance.clone(), target, checks };
-        let policy = root.config.policy().ok().map(|policy| policy.hash().to_owned());
-        root.status_tasks.spawn(crate::micro::serve_with_policy(nats.client(), service, policy, root.ended.clone()));
+        let policy_of =
+            |config: &crate::config::FullConfig| config.policy().ok().map(|policy| policy.hash().to_owned());
+        let any_target = self.any_target_names().filter(|_| status.name == Role::Decider.name());
+        let targets = match &any_target {
+            Some(names) => names.iter().map(|name| (name.clone(), policy_of(&root.config))).collect(),
+            None => self.targets.iter().map(|one| (one.name().to_owned(), policy_of(&one.process.config))).collect(),
+        };
+        // `run` trusts the keys that it has created.
+        let own_keys = if status.name == "run" { status.signing_keys.as_slice() } else { &[] };
+        let trusted = |keys: &[String]| [keys, own_keys].concat();
+        let advertised = crate::micro::Advertised {
+            targets,
+            signing_keys: status.signing_keys.clone(),
+            trusted_deciders: trusted(&root.config.keys.trusted_deciders),
+            trusted_executors: trusted(&root.config.keys.trusted_executors),
+            any_target: any_target.is_some(),
+        };
+        let (instance, target) = (root.instance.clone(), self.names().join(","));
+        let service = crate::micro::Status { role: status.name, instance, target, checks };
+        root.status_tasks.spawn(crate::micro::serve_advertised(nats.client(), service, advertised, root.ended.clone()));
     }
 
     async fn start_http_server(
