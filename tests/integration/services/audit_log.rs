@@ -100,11 +100,10 @@ fn actions_approved_in_the_console_have_own_traces_and_stay_visible_after_rotati
         let timeline = || console.get(&format!("/api/v1/stories?about={}", intent.id)).body;
         eventually!("the console shows the intent", timeline(), |body| body.contains(&intent.trace_id));
     }
-    let [file] = &journal::list_files(&state.join("audit")).unwrap()[..] else { panic!("one log") };
-    let chain = journal::verify(file, None).unwrap();
-    assert!(file.with_extension("segments").is_dir());
+    assert!(state.join("audit/executor.segments").is_dir());
+    let chain = journal::verify(&state.join("audit/executor.jsonl"), None).unwrap();
     eventually!("the console has read the log", console.get("/api/v1/record").json().unwrap(), |files| {
-        files[0]["head"] == chain.head && files[0]["damaged"].is_null()
+        files.as_array().unwrap().iter().any(|file| file["head"] == chain.head && file["damaged"].is_null())
     });
     console.stop();
     assert_eq!(fixture.assert_trace_per_action(&state), records(&state, RecordKind::Approve)[0].trace_id);

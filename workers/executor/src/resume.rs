@@ -30,7 +30,13 @@ impl Executor {
     /// Derives the outcome of one interrupted action from the target's current metadata.
     pub(crate) async fn close_open_intent(&self, key: &str, out: &Publisher) -> Result<Outcome, Failure> {
         let missing = || Failure::new(Class::Bug, format!("the audit log has no readable intent for action {key}"));
-        let StoredIntent { decision, before } = self.read_open_intent(key).await?.ok_or_else(missing)?;
+        let Some(StoredIntent { decision, before }) = self.read_open_intent(key).await? else {
+            // The action's task was cancelled while its outcome was being written.
+            let outcome = self.read_last_outcome(key).await?.ok_or_else(missing)?;
+            self.publish_outcome(&outcome, out).await?;
+            self.intents.close(key);
+            return Ok(outcome);
+        };
         let decision = decision.ok_or_else(missing)?;
         let seen = self.parts.inventory.observe(&decision.subject).await?;
         let after = seen.as_ref().map(|seen| state_of(&decision, seen)).or_else(|| state_if_deleted(&decision));
