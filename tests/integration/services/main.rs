@@ -2,6 +2,7 @@
 
 mod accounting;
 mod bus;
+mod bus_split;
 mod call_order;
 mod compose;
 mod connections;
