@@ -21,7 +21,7 @@ groups:
           runbook_url: docs/runbook.md#trimtababsent
 
       - alert: TrimtabNotReady
-        expr: min by (job, instance, check) (trimtab_check) == 0
+        expr: min by (job, instance, target, check) (trimtab_check) == 0
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -65,7 +65,7 @@ groups:
           runbook_url: docs/runbook.md#trimtabactsfail
 
       - alert: TrimtabScanStopped
-        expr: max by (job) (trimtab_scan_stopped) == 1
+        expr: max by (job, target) (trimtab_scan_stopped) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -85,9 +85,9 @@ groups:
 
       - alert: TrimtabNoCompleteScan
         expr: |
-          (time() - max by (job) (max_over_time(trimtab_scan_last_complete_timestamp_seconds[15d]))
-            > 2 * max by (job) (trimtab_scan_interval_seconds) + 3600)
-            and on (job) max by (job) (trimtab_scan_interval_seconds) > 0
+          (time() - max by (job, target) (max_over_time(trimtab_scan_last_complete_timestamp_seconds[15d]))
+            > 2 * max by (job, target) (trimtab_scan_interval_seconds) + 3600)
+            and on (job, target) max by (job, target) (trimtab_scan_interval_seconds) > 0
         for: 6h
         labels: { severity: warning }
         annotations:
@@ -130,7 +130,7 @@ groups:
           runbook_url: docs/runbook.md#trimtabnothingfreed
 
       - alert: TrimtabNotFollowing
-        expr: max by (job) (trimtab_follow_watching) == 0
+        expr: max by (job, target) (trimtab_follow_watching) == 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -139,7 +139,7 @@ groups:
           runbook_url: docs/runbook.md#trimtabnotfollowing
 
       - alert: TrimtabFollowLag
-        expr: max by (job) (trimtab_follow_lag_seconds) > 1800
+        expr: max by (job, target) (trimtab_follow_lag_seconds) > 1800
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -24,6 +24,7 @@ mod dead_letters;
 mod join;
 mod kv;
 mod link;
+mod merged_bus;
 mod options;
 mod provision;
 mod publish;

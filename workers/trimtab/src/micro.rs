@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::http::{Check, judge};
+use crate::http::{Check, is_ready, judge};
 
 /// The key of [`Advertised`] in the service metadata.
 pub(crate) const ADVERTISED: &str = "configuration";
@@ -90,7 +90,9 @@ async fn run_service(
     let mut metadata: HashMap<String, String> =
         metadata.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     if let Some(advertised) = advertised {
-        if let [(_, Some(policy))] = advertised.targets.as_slice() {
+        if let [(_, Some(policy)), rest @ ..] = advertised.targets.as_slice()
+            && (rest.is_empty() || advertised.any_target)
+        {
             metadata.insert("policy".to_owned(), policy.clone());
         }
         metadata.insert(ADVERTISED.to_owned(), serde_json::to_string(&advertised)?);
@@ -106,7 +108,7 @@ async fn run_service(
     let mut endpoint = service.endpoint_builder().name("status").add(subject(status.role)).await?;
     while let Some(request) = endpoint.next().await {
         let checks = judge(&status.checks).await;
-        let ready = checks.iter().all(|(_, result)| result.is_ok());
+        let ready = is_ready(&checks);
         let checks: serde_json::Map<_, _> = checks
             .into_iter()
             .map(|(name, result)| (name.to_owned(), result.err().map_or_else(|| json!("ok"), |why| json!(why))))
