@@ -91,6 +91,8 @@ pub enum Scenario {
     Console,
     /// A Kafka log directory and a nats-server.
     Recovery,
+    /// Separate workers, with one nats-server as the bus and one as the target.
+    Workers,
 }
 
 /// The scenario that runs each page with commands. The quick start runs by section: see [`quickstart`].
@@ -109,7 +111,10 @@ pub const PAGES: &[(&str, Scenario)] = &[
 ];
 
 /// The sections that run in another scenario than the rest of their page.
-const SECTIONS: &[(&str, &str, Scenario)] = &[("docs/runbook.md", "Bookie disks are full", Scenario::Compaction)];
+const SECTIONS: &[(&str, &str, Scenario)] = &[
+    ("docs/runbook.md", "Bookie disks are full", Scenario::Compaction),
+    ("docs/operations.md", "Running separate workers", Scenario::Workers),
+];
 
 /// The text below a second-level heading.
 fn section<'a>(text: &'a str, heading: &str) -> &'a str {

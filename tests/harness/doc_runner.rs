@@ -83,14 +83,21 @@ impl DocCommandRunner {
     /// # Panics
     /// If there are no commands, or one exits with an unexpected code or is not ready in time.
     pub fn run_all(&mut self, commands: &[Vec<String>]) {
-        assert!(!commands.is_empty(), "no commands to run");
-        for command in commands {
-            self.run_one(command);
-        }
+        self.run_without_stopping(commands);
         self.stop();
     }
 
-    fn run_one(&mut self, command: &[String]) {
+    /// [`DocCommandRunner::run_all`], except that the long-running commands run until the runner is dropped. Returns
+    /// the output of the others.
+    ///
+    /// # Panics
+    /// As [`DocCommandRunner::run_all`].
+    pub fn run_without_stopping(&mut self, commands: &[Vec<String>]) -> Vec<CommandOutput> {
+        assert!(!commands.is_empty(), "no commands to run");
+        commands.iter().filter_map(|command| self.run_one(command)).collect()
+    }
+
+    fn run_one(&mut self, command: &[String]) -> Option<CommandOutput> {
         let args = self.substitute_args(command);
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         if is_long_running(&args) {
@@ -98,7 +105,7 @@ impl DocCommandRunner {
             if self.one_at_a_time {
                 self.stop();
             }
-            return;
+            return None;
         }
         let mut command = Command::new(binary());
         command.args(&args).current_dir(&self.state).envs(self.env.iter().cloned());
@@ -112,6 +119,7 @@ impl DocCommandRunner {
         let output = spawn_command(command).wait();
         assert!(self.allowed_codes.contains(&output.code), "{args:?}: {output:?}");
         self.remember_key(&args, &output);
+        Some(output)
     }
 
     fn substitute_args(&self, command: &[String]) -> Vec<String> {

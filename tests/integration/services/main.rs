@@ -17,5 +17,6 @@ mod pulsar_auth;
 mod pulsar_confirm;
 mod pulsar_metadata;
 mod reports;
+mod status;
 mod targets;
 mod workers;

@@ -166,8 +166,15 @@ impl JetStream {
     /// Checks that a scan request for `target` can reach a scanner. Does not register the target.
     ///
     /// # Errors
-    /// [`BusError::Refused`] if no consumer would receive the request.
+    /// [`BusError::Refused`] if the server reports that no consumer would receive the request.
     pub async fn require_queue(&self, target: &str) -> Result<()> {
-        of_target(&self.link, Role::Scanner, target).await?.map(drop).ok_or_else(|| missing(Role::Scanner, target))
+        match of_target(&self.link, Role::Scanner, target).await {
+            Ok(found) => found.map(drop).ok_or_else(|| missing(Role::Scanner, target)),
+            // A user may be permitted to request scans, but not to inspect consumers.
+            Err(error) => {
+                tracing::warn!(%error, target, "cannot check that the target has a queue");
+                Ok(())
+            }
+        }
     }
 }

@@ -37,6 +37,22 @@ impl Scans {
         Ok(self.get(&leader_key(target)).await?.map(|(leader, _)| leader))
     }
 
+    /// The targets that have had a scan, in order of name.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn scanned_targets(&self) -> Result<Vec<String>, Failure> {
+        let (prefix, mut targets) = (leader_key(""), Vec::<String>::new());
+        loop {
+            let after = targets.last().map(|target| leader_key(target));
+            let page = self.store.list(BUCKET, &prefix, after.as_deref(), 256).await?;
+            if page.is_empty() {
+                return Ok(targets);
+            }
+            targets.extend(page.into_iter().map(|document| document.key[prefix.len()..].to_owned()));
+        }
+    }
+
     /// Stores `leader` as the leader of a target.
     ///
     /// # Errors

@@ -19,6 +19,7 @@ mod nats;
 mod plan;
 mod recover;
 mod run;
+mod status;
 mod tools;
 
 // The layout of the help.
@@ -47,6 +48,7 @@ pub(crate) use recover::{RecoverArgs, RecoveryArgs, SharedArgs};
 pub(crate) use run::{ConsoleArgs, ConsoleCommand, RoleArgs, RunArgs};
 pub(crate) use scope::ScopeArgs;
 pub(crate) use source::SourceArgs;
+pub(crate) use status::StatusArgs;
 pub(crate) use tools::{CompletionsArgs, DoctorArgs, HealthArgs, KeysArgs, KeysCommand, ManArgs, SchemasArgs};
 
 /// Reclaim unused storage in Pulsar, BookKeeper, Hedwig and NATS JetStream, and recover Kafka log directories
@@ -78,6 +80,8 @@ pub(crate) enum FullCommand {
     Released(Box<Command>),
     /// Show what uses the disk space of bookies and what compaction will free, or start a compaction
     Disk(Box<DiskArgs>),
+    /// Show the workers, queues and last scans, and name anything that is blocked or misconfigured
+    Status(StatusArgs),
 }
 
 impl FullCommand {
@@ -85,7 +89,7 @@ impl FullCommand {
     pub(crate) fn role(&self) -> &'static str {
         match self {
             FullCommand::Released(command) => command.role(),
-            FullCommand::Disk(_) => "cli",
+            FullCommand::Disk(_) | FullCommand::Status(_) => "cli",
         }
     }
 }
@@ -93,9 +97,11 @@ impl FullCommand {
 /// The complete command definition, for parsing, completions and man pages.
 pub fn command() -> clap::Command {
     let root = FullArgs::command();
-    // The help lists `disk` among the commands for a cluster, instead of last.
+    // The help lists `disk` and `status` among related commands, instead of last.
     let position = root.find_subcommand("snapshot").map_or(0, clap::Command::get_display_order);
     let root = root.mut_subcommand("disk", |disk| disk.display_order(position));
+    let position = root.find_subcommand("scan").map_or(0, clap::Command::get_display_order);
+    let root = root.mut_subcommand("status", |status| status.display_order(position));
     hidden::hide_ignored_flags(examples::add_examples(root))
 }
 

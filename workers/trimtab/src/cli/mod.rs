@@ -35,6 +35,7 @@ mod selection;
 mod snapshot;
 #[cfg(feature = "nats")]
 mod spawn;
+mod status;
 mod table;
 mod text;
 mod undo;
@@ -150,6 +151,7 @@ impl Context {
 async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exit> {
     let command = match command {
         FullCommand::Disk(disk) => return disk::disk(context, *disk).await,
+        FullCommand::Status(args) => return status::status(context, args).await,
         FullCommand::Released(command) => *command,
     };
     match command {

@@ -150,9 +150,20 @@ pub(crate) fn without_credentials(urls: &str) -> String {
 pub(crate) async fn open_backends(config: &FullConfig, instance: &str) -> anyhow::Result<Backends> {
     #[cfg(feature = "nats")]
     if let Some(url) = &config.nats.url {
-        return nats::backends(config, url, instance).await;
+        return nats::backends(config, url, instance, StoreAccess::Exclusive).await;
     }
     open_store_only(config, instance, StoreAccess::Exclusive).await
+}
+
+/// Opens the configured bus and store without creating or locking anything.
+pub(crate) async fn open_for_reading(config: &FullConfig) -> anyhow::Result<Backends> {
+    let (mut config, instance) = (config.clone(), instance_name());
+    config.nats.create = false;
+    #[cfg(feature = "nats")]
+    if let Some(url) = &config.nats.url {
+        return nats::backends(&config, url, &instance, StoreAccess::ReadOnly).await;
+    }
+    open_store_only(&config, &instance, StoreAccess::ReadOnly).await
 }
 
 /// Opens the configured store with an in-process bus. The streams on NATS, whose sizes depend on `max_acts`, are not

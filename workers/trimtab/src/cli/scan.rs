@@ -1,7 +1,5 @@
 //! `scan`: requests a scan from the running scanners.
 
-#[cfg(feature = "nats")]
-mod policy_check;
 mod wait;
 
 use trimtab_events::{Scope, Trigger};

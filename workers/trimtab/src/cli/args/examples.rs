@@ -67,6 +67,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("scan", &["trimtab scan --nats nats://nats1:4222 --namespace acme/orders --wait"]),
+    (
+        "status",
+        &[
+            "trimtab status --nats nats://nats1:4222",
+            "# Show one target, as JSON\ntrimtab status --config trimtab.toml --target east --output json",
+        ],
+    ),
     ("confirm", &["trimtab confirm 0197a1b2-0000-7000-8000-000000000000 --by alice --nats nats://nats1:4222"]),
     (
         "protect",
@@ -136,6 +143,13 @@ On SIGTERM or SIGINT, a worker stops taking events, finishes those in flight (fo
 a scanner for 1 s), returns the rest for redelivery, and exits with 0 within 30 s. A second
 signal ends the process immediately with exit code 130.";
 
+const STATUS_EXIT_CODES: &str = "\
+0  No problem was found
+1  The bus or the store cannot be opened
+2  Invalid arguments or configuration
+3  A scan is stopped by a safety limit
+4  Another problem was found, or something could not be read";
+
 const RECOVER_EXIT_CODES: &str = "\
 0  Recovered, or nothing to do
 1  Failure
@@ -158,6 +172,7 @@ fn add_sections(command: Command) -> Command {
     match *name {
         "trimtab" => sections.extend([format_section("Exit codes", EXIT_CODES), format_section("Signals", SIGNALS)]),
         "recover" => sections.push(format_section("Exit codes", RECOVER_EXIT_CODES)),
+        "status" => sections.push(format_section("Exit codes", STATUS_EXIT_CODES)),
         _ => {}
     }
     command.after_help(sections.join("\n\n"))

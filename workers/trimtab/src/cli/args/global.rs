@@ -80,6 +80,13 @@ impl Global {
         self.complete(config)
     }
 
+    /// [`Global::process_config`] and the names of `--target`, for a command that finds the targets on the bus. Without
+    /// `[targets]`, any name is accepted.
+    pub(crate) fn bus_config(&self) -> anyhow::Result<(FullConfig, &[String])> {
+        let config = FullConfig::load(self.config.as_deref())?;
+        Ok((if config.targets.is_empty() { self.complete(config) } else { self.process_config() }?, &self.target))
+    }
+
     fn select(&self, mut config: FullConfig) -> Result<Vec<FullConfig>, Usage> {
         let mut all = std::mem::take(&mut config.targets);
         if all.is_empty() && self.target.is_empty() {

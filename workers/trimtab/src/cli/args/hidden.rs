@@ -25,7 +25,7 @@ const SCHEDULE: &[&str] = &["every", "follow"];
 fn ignored_flags(path: &str) -> Vec<&'static str> {
     let groups: &[&[&str]] = match path {
         "recover" | "recovery" | "audit" => &[PULSAR_FILES],
-        "nats" | "dead" => &[PULSAR_FILES, &["http"]],
+        "nats" | "dead" | "status" => &[PULSAR_FILES, &["http"]],
         "scan" | "confirm" | "protect" => &[&["client_conf", "http"]],
         "scanner" => &[&["apply", "seed_file", "trust_decider", "trust_executor"]],
         "decider" => &[CLUSTER_ACCESS, SCHEDULE, &["client_conf", "apply", "trust_decider", "trust_executor"]],

@@ -43,8 +43,13 @@ pub(super) async fn store_only(
     })
 }
 
-pub(super) async fn backends(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Backends> {
-    let (url, server) = resolve_server(config, url, StoreAccess::Exclusive).await?;
+pub(super) async fn backends(
+    config: &FullConfig,
+    url: &str,
+    instance: &str,
+    access: StoreAccess,
+) -> anyhow::Result<Backends> {
+    let (url, server) = resolve_server(config, url, access).await?;
     let nats = Arc::new(JetStream::connect_with(settings(config, &url, instance)?).await?);
     Ok(Backends { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server.map(Arc::new) })
 }

@@ -1,34 +1,46 @@
 //! `scan --wait`: requests a scan, waits for its end and prints the result.
 
 use std::io::IsTerminal;
+use std::pin::pin;
 
+use futures::future::{Either, select};
 use trimtab_events::{Scope, Trigger};
 use trimtab_state::scans::Gate;
 
 use crate::cli::process::Process;
 use crate::cli::progress::show_stored_during;
 use crate::cli::run::with_notes;
+use crate::cli::status::{Kind, Pipeline, problems_of_target};
 use crate::cli::{Context, Exit, print_warnings, table};
 use crate::config::System;
 
 pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
     let target = process.config.target();
-    #[cfg(feature = "nats")]
-    let check = match &process.backends.nats {
-        Some(nats) => super::policy_check::PolicyCheck::start(&nats.client()).await,
-        None => None,
-    };
     let scan = process.triggers().scan(scope, Trigger::Cli).await?;
     let once = process.single_scan();
-    let gate = show_stored_during(once.wait_for_end(scan), &process.scans, &process.config, Some(scan)).await?;
-    let Some(gate) = gate else { return Ok(Exit::Partial) };
-    let warnings = process.scans.warnings(target, scan).await?;
-    #[cfg(feature = "nats")]
-    let warnings = match check {
-        Some(check) => [warnings, check.warnings(target).await].concat(),
-        None => warnings,
+    let mut scanning = pin!(show_stored_during(once.wait_for_end(scan), &process.scans, &process.config, Some(scan)));
+    let mut checking = pin!(async { problems_of_target(&Pipeline::read(&process.backends).await, target) });
+    let (gate, problems) = match select(&mut scanning, &mut checking).await {
+        Either::Left((gate, _)) => (gate?, None),
+        Either::Right((problems, _)) => {
+            // These can keep the scan from starting, so they cannot wait for its end.
+            let (urgent, later): (Vec<_>, _) = problems.into_iter().partition(|one| one.role == Some("scanner"));
+            urgent.iter().for_each(|problem| eprintln!("warning: {}", problem.message));
+            (scanning.await?, Some(later))
+        }
     };
+    let Some(gate) = gate else { return Ok(Exit::Partial) };
+    let problems = match problems {
+        Some(problems) => problems,
+        None => checking.await,
+    };
+    // The result lists misconfigurations. A role that is down or paused only delays the actions.
+    let (misconfigured, delays): (Vec<_>, Vec<_>) =
+        problems.into_iter().partition(|problem| matches!(problem.kind, Kind::DifferentRules | Kind::UntrustedKey));
+    let mut warnings = process.scans.warnings(target, scan).await?;
+    warnings.extend(misconfigured.into_iter().map(|problem| problem.message));
     print_warnings(&warnings);
+    print_warnings(&Vec::from_iter(delays.into_iter().map(|problem| problem.message)));
     let summary = process.scans.summary(target, scan).await?;
     let json = with_notes(&gate, &warnings, summary.as_ref().map(|summary| &summary.accounting))?;
     let text = describe(&gate, process.config.system);

@@ -1,0 +1,85 @@
+//! `status`: shows the workers, the queues and the last scans, and names what keeps work from advancing.
+
+#[cfg(feature = "nats")]
+mod discovery;
+mod last_scan;
+mod pipeline;
+mod print;
+mod problems;
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use trimtab_state::scans::Scans;
+
+use self::last_scan::TargetStatus;
+pub(super) use self::pipeline::Pipeline;
+pub(super) use self::problems::{Kind, Problem};
+use super::args::{StatusArgs, use_context_as_bus};
+use super::{Context, Exit, runtime};
+use crate::config::FullConfig;
+
+/// The output of `status`. A part that could not be read is `None`, and `problems` has the cause.
+#[derive(Serialize)]
+struct Report {
+    /// Where the state is stored.
+    store: String,
+    #[serde(flatten)]
+    pipeline: Pipeline,
+    targets: Vec<TargetStatus>,
+    dead_letters: Option<u64>,
+    problems: Vec<Problem>,
+    /// Findings that need no action.
+    notes: Vec<Problem>,
+}
+
+pub(crate) async fn status(context: &Context, args: StatusArgs) -> anyhow::Result<Exit> {
+    let (mut config, selected) = context.global.bus_config()?;
+    use_context_as_bus(&mut config);
+    args.bus.apply(&mut config);
+    let report = read_report(&config, selected).await?;
+    if context.json() {
+        println!("{}", serde_json::to_string(&report)?);
+    } else {
+        print::print_report(&report, config.nats.url.is_some());
+    }
+    Ok(match report.problems.as_slice() {
+        [] => Exit::Done,
+        problems if problems.iter().any(|problem| problem.kind == Kind::ScanStopped) => Exit::Stopped,
+        _ => Exit::Partial,
+    })
+}
+
+async fn read_report(config: &FullConfig, selected: &[String]) -> anyhow::Result<Report> {
+    let backends = runtime::open_for_reading(config).await?;
+    let scans = Scans::new(backends.store.clone());
+    let (mut pipeline, scanned) = tokio::join!(Pipeline::read(&backends), scans.scanned_targets());
+    let mut active: BTreeSet<String> = selected.iter().cloned().collect();
+    let mut shown = active.clone();
+    let mut found = Vec::new();
+    if selected.is_empty() {
+        active.extend(pipeline.targets());
+        active.extend(config.section_name().map(str::to_owned));
+        active.extend(config.named.iter().flat_map(|named| &named.others).map(|other| other.name.clone()));
+        shown.clone_from(&active);
+        match scanned {
+            Ok(scanned) => shown.extend(scanned),
+            Err(error) => found.push(Problem::unknown("the list of scanned targets", error)),
+        }
+    }
+    found.extend(problems::of_pipeline(&pipeline, &active));
+    let mut targets = Vec::new();
+    for name in shown {
+        let follows = config.follow.enabled || pipeline.follows(&name);
+        targets.push(last_scan::read(&scans, name, follows, config.nats.url.is_some(), &mut found).await);
+    }
+    let dead_letters = pipeline::count_dead_letters(&backends, &mut found).await;
+    pipeline.retain_targets(selected);
+    let (notes, problems) = found.into_iter().partition(|problem| problem.kind == Kind::IdleRole);
+    Ok(Report { store: runtime::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
+}
+
+/// The problems of one target's workers and queues.
+pub(super) fn problems_of_target(pipeline: &Pipeline, target: &str) -> Vec<Problem> {
+    problems::of_pipeline(pipeline, &[target.to_owned()].into())
+}

@@ -1,0 +1,90 @@
+//! The current or last scan of a target.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use trimtab_events::Proposed;
+use trimtab_runtime::clock::{Clock, ago, timestamp};
+use trimtab_runtime::worker::Failure;
+use trimtab_state::scans::{Gate, LEADER_SILENCE_MS, Scans};
+use uuid::Uuid;
+
+use super::problems::{Kind, Problem};
+
+#[derive(Serialize)]
+pub(super) struct TargetStatus {
+    pub(super) name: String,
+    /// `none`, `running`, `stalled`, `finished`, `incomplete`, `stopped`, `confirmed` or `unknown`.
+    pub(super) state: &'static str,
+    pub(super) last_scan: Option<LastScan>,
+}
+
+#[derive(Serialize)]
+pub(super) struct LastScan {
+    pub(super) id: Uuid,
+    /// The end of the scan, or its last heartbeat.
+    pub(super) updated: jiff::Timestamp,
+    /// Known once the scan has ended.
+    pub(super) proposed: Option<Proposed>,
+    /// The number of outcomes by status, as far as an audit worker has counted them.
+    pub(super) outcomes: BTreeMap<String, u64>,
+}
+
+/// Reads the scan of a target, and adds its problems. With `follows`, a stopped full scan also blocks later ones.
+pub(super) async fn read(
+    scans: &Scans,
+    name: String,
+    follows: bool,
+    has_bus: bool,
+    problems: &mut Vec<Problem>,
+) -> TargetStatus {
+    let (state, last_scan) = read_scan(scans, &name, follows, has_bus, problems).await.unwrap_or_else(|error| {
+        problems.push(Problem::unknown(&format!("the last scan of target {name}"), error));
+        ("unknown", None)
+    });
+    TargetStatus { name, state, last_scan }
+}
+
+async fn read_scan(
+    scans: &Scans,
+    target: &str,
+    follows: bool,
+    has_bus: bool,
+    problems: &mut Vec<Problem>,
+) -> Result<(&'static str, Option<LastScan>), Failure> {
+    let Some(leader) = scans.leader(target).await? else { return Ok(("none", None)) };
+    let (id, silent_ms) = (leader.scan.id, Clock::system().now_ms().saturating_sub(leader.at_ms));
+    let gate = scans.gate(id).await?;
+    let baseline = if follows { scans.baseline(target).await? } else { None };
+    let full_scan = match baseline.filter(|baseline| baseline.scan != id) {
+        Some(baseline) => scans.gate(baseline.scan).await?,
+        None => None,
+    };
+    problems.extend(gate.iter().chain(&full_scan).filter_map(|gate| closed_gate(gate, target, has_bus)));
+    let state = match &gate {
+        Some(gate) if gate.closed().is_some() => "stopped",
+        Some(gate) if gate.confirmed_by.is_some() => "confirmed",
+        Some(gate) if gate.incomplete => "incomplete",
+        Some(_) => "finished",
+        // The gate of an incremental scan that proposed nothing is deleted.
+        None if leader.ended => "finished",
+        None if silent_ms > LEADER_SILENCE_MS => {
+            let message = format!(
+                "scan {id} of target {target} has had no heartbeat for {}; check the scanners, or start a new scan",
+                ago(silent_ms)
+            );
+            problems.push(Problem::new(Kind::ScanStalled, Some(target), &message));
+            "stalled"
+        }
+        None => "running",
+    };
+    let (proposed, outcomes) = (gate.map(|gate| gate.proposed), scans.tally(id).await?.statuses);
+    Ok((state, Some(LastScan { id, updated: timestamp(leader.at_ms), proposed, outcomes })))
+}
+
+fn closed_gate(gate: &Gate, target: &str, has_bus: bool) -> Option<Problem> {
+    let (id, why, bus) = (gate.scan.id, gate.closed()?, if has_bus { " --nats URL" } else { "" });
+    let message =
+        format!("scan {id} of target {target} is stopped: {why}. To approve it: trimtab confirm {id} --by NAME{bus}");
+    Some(Problem::new(Kind::ScanStopped, Some(target), &message))
+}

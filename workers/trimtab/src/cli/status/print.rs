@@ -1,0 +1,89 @@
+//! Prints the status as text.
+
+use trimtab_bus::Role;
+
+use super::Report;
+use super::last_scan::TargetStatus;
+use super::pipeline::{Pipeline, Queue, Worker};
+use crate::cli::table::{self, printable};
+
+pub(super) fn print_report(report: &Report, has_bus: bool) {
+    println!("Store: {}", report.store);
+    if has_bus {
+        let pipeline = &report.pipeline;
+        let workers = pipeline.workers.as_ref().map(|all| all.iter().map(|one| worker_row(pipeline, one)).collect());
+        print_section("Workers", &["ROLE", "INSTANCE", "VERSION", "TARGETS", "READY"], &[], workers);
+        let queues = pipeline.queues.as_ref().map(|queues| queues.iter().map(queue_row).collect());
+        print_section("Queues", &["STREAM", "CONSUMER", "DEPTH", "STATE"], &[2], queues);
+    } else {
+        println!("No NATS bus is configured, so there are no separate workers or queues.");
+    }
+    let scans = Some(report.targets.iter().map(scan_row).collect());
+    print_section("Last scans", &["TARGET", "STATE", "UPDATED", "PROPOSED", "OUTCOMES", "SCAN"], &[3], scans);
+    println!();
+    if has_bus {
+        println!("Dead letters: {}", report.dead_letters.map_or_else(|| "unknown".to_owned(), |dead| dead.to_string()));
+    }
+    for (title, findings) in [("Notes", &report.notes), ("Problems", &report.problems)] {
+        if !findings.is_empty() {
+            println!("{title}:");
+            findings.iter().for_each(|finding| println!("  - {}", finding.message));
+        }
+    }
+    if report.problems.is_empty() {
+        println!("No problems found.");
+    }
+}
+
+fn print_section(title: &str, header: &[&str], right: &[usize], rows: Option<Vec<Vec<String>>>) {
+    match rows {
+        None => println!("\n{title}: unknown"),
+        Some(rows) if rows.is_empty() => println!("\n{title}: none"),
+        Some(rows) => {
+            println!("\n{title}:");
+            let mut section = table::table(header, right);
+            section.add_rows(rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect::<Vec<_>>()));
+            table::print(&section);
+        }
+    }
+}
+
+fn worker_row(pipeline: &Pipeline, worker: &Worker) -> Vec<String> {
+    let targets = match worker.role.as_str() {
+        "audit" => "all".to_owned(),
+        "decider" if !pipeline.is_split(Role::Decider) => "all".to_owned(),
+        "recovery" => "-".to_owned(),
+        _ => worker.targets.keys().map(String::as_str).collect::<Vec<_>>().join(", "),
+    };
+    let failed: Vec<&str> = worker.failed_checks().map(|(name, _)| name.as_str()).collect();
+    let ready = match (&worker.checks, failed.as_slice()) {
+        (None, _) => "unknown".to_owned(),
+        (_, []) => "yes".to_owned(),
+        (_, failed) => format!("failing: {}", failed.join(", ")),
+    };
+    let version = if worker.keys.is_some() { "" } else { " (rules and keys unknown)" };
+    vec![worker.role.clone(), worker.instance.clone(), format!("{}{version}", worker.version), targets, ready]
+}
+
+fn queue_row(queue: &Queue) -> Vec<String> {
+    let state = match queue.paused_until {
+        _ if queue.retired => "being replaced".to_owned(),
+        Some(until) => format!("paused until {until:.0}"),
+        None => "active".to_owned(),
+    };
+    vec![queue.stream.to_owned(), queue.consumer.clone(), queue.depth.to_string(), state]
+}
+
+fn scan_row(target: &TargetStatus) -> Vec<String> {
+    let mut row = vec![target.name.clone(), target.state.to_owned()];
+    if let Some(scan) = &target.last_scan {
+        let outcomes: Vec<_> = scan.outcomes.iter().map(|(status, number)| format!("{number} {status}")).collect();
+        row.extend([
+            format!("{:.0}", scan.updated),
+            scan.proposed.map_or_else(|| "-".to_owned(), |proposed| proposed.acts.to_string()),
+            if outcomes.is_empty() { "-".to_owned() } else { outcomes.join(", ") },
+            scan.id.to_string(),
+        ]);
+    }
+    row
+}
