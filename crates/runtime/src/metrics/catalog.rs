@@ -153,6 +153,25 @@ declare! {
         "Finished recovery runs, by outcome.";
 }
 
+impl Declaration {
+    /// Whether the metric also has the label `target` if the configuration has `[targets]`.
+    pub fn is_per_target(&self) -> bool {
+        let per_target = [
+            &CHECK,
+            &QUEUE,
+            &SCAN_COMPLETE,
+            &SCAN_INTERVAL,
+            &SCAN_STOPPED,
+            &SCAN_SEEN,
+            &SCAN_PROPOSED,
+            &SCAN_ACTS,
+            &FOLLOW_WATCHING,
+            &FOLLOW_LAG,
+        ];
+        per_target.iter().any(|metric| metric.name == self.name)
+    }
+}
+
 /// Renders all metrics as a Markdown table, for the documentation.
 pub fn table() -> String {
     let mut text = String::from("| metric | kind | labels | meaning |\n|---|---|---|---|\n");
@@ -166,7 +185,8 @@ pub fn table() -> String {
             };
             format!("`{}`: {values}", label.name)
         });
-        let labels = labels.collect::<Vec<_>>().join("; ");
+        let target = metric.is_per_target().then(|| "`target`".to_owned());
+        let labels = labels.chain(target).collect::<Vec<_>>().join("; ");
         let _ =
             writeln!(text, "| `{}` | {} | {labels} | {} |", metric.prometheus_name(), metric.kind.name(), metric.says);
     }

@@ -103,6 +103,7 @@ fn find_undeclared(expression: &str) -> Vec<String> {
             continue;
         };
         labels.extend(metric.labels.iter().map(|label| label.name));
+        labels.extend(metric.is_per_target().then_some("target"));
         let Some(selector) = after.strip_prefix('{').and_then(|text| text.split_once('}')) else { continue };
         for one in selector.0.split(',') {
             let (label, value) = one.split_once('=').unwrap_or_else(|| panic!("{one:?} in {expression}"));
