@@ -42,8 +42,10 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
     print_warnings(&warnings);
     print_warnings(&Vec::from_iter(delays.into_iter().map(|problem| problem.message)));
     let summary = process.scans.summary(target, scan).await?;
-    let json = with_notes(&gate, &warnings, summary.as_ref().map(|summary| &summary.accounting))?;
-    let text = describe(&gate, process.config.system);
+    let name = process.config.section_name();
+    let result = TargetGate { target: name, gate: &gate };
+    let json = with_notes(&result, &warnings, summary.as_ref().map(|summary| &summary.accounting))?;
+    let text = describe(&gate, name, process.config.system);
     if context.json() {
         println!("{json}");
     } else if std::io::stdout().is_terminal() {
@@ -56,9 +58,17 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
     Ok(if gate.closed().is_some() { Exit::Stopped } else { Exit::Done })
 }
 
-fn describe(gate: &Gate, system: System) -> String {
-    let id = gate.scan.id;
-    let mut text = format!("Scan {id} finished: {}.", table::proposed(gate.proposed, system));
+#[derive(serde::Serialize)]
+struct TargetGate<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target: Option<&'a str>,
+    #[serde(flatten)]
+    gate: &'a Gate,
+}
+
+fn describe(gate: &Gate, target: Option<&str>, system: System) -> String {
+    let (id, of_target) = (gate.scan.id, target.map(|name| format!(" of target {name}")).unwrap_or_default());
+    let mut text = format!("Scan {id}{of_target} finished: {}.", table::proposed(gate.proposed, system));
     if gate.incomplete {
         text += "\nThe scan is incomplete; the scanner's log names what could not be read.";
     }
