@@ -3,6 +3,7 @@
 mod accounting;
 mod audit_log;
 mod bus;
+mod bus_split;
 mod call_order;
 mod compose;
 mod connections;
@@ -17,5 +18,6 @@ mod pulsar_auth;
 mod pulsar_confirm;
 mod pulsar_metadata;
 mod reports;
+mod status;
 mod targets;
 mod workers;

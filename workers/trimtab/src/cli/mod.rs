@@ -35,6 +35,7 @@ mod selection;
 mod snapshot;
 #[cfg(feature = "nats")]
 mod spawn;
+mod status;
 mod table;
 mod text;
 mod undo;
@@ -151,6 +152,7 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
     let command = match command {
         FullCommand::Disk(disk) => return disk::disk(context, *disk).await,
         FullCommand::AuditArchive(command) => return audit::run_archive_command(context, &command),
+        FullCommand::Status(args) => return status::status(context, args).await,
         FullCommand::Released(command) => *command,
     };
     match command {
