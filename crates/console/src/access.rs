@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
@@ -58,6 +58,7 @@ pub(super) struct User {
 }
 
 /// An entry of the tokens file. Only the token's hash is kept.
+#[derive(Clone)]
 struct TokenOwner {
     name: String,
     grade: Grade,
@@ -65,6 +66,7 @@ struct TokenOwner {
 }
 
 /// The reverse proxies that are trusted to identify users.
+#[derive(Clone)]
 struct Proxy {
     header: HeaderName,
     networks: Vec<IpNet>,
@@ -77,7 +79,8 @@ struct Session {
     until_ms: i64,
 }
 
-/// Authenticates console requests and determines their role.
+/// Authenticates console requests and determines their role. Clones share their sessions.
+#[derive(Clone)]
 pub struct Access {
     /// The user name for all requests when authentication is not configured.
     local: Option<String>,
@@ -88,7 +91,7 @@ pub struct Access {
     /// A random per-process key from which CSRF tokens are derived.
     key: [u8; 32],
     clock: Clock,
-    sessions: Mutex<HashMap<String, Session>>,
+    sessions: Arc<Mutex<HashMap<String, Session>>>,
 }
 
 /// The name of the session cookie.
@@ -148,7 +151,7 @@ impl Access {
             ));
         }
         let local = (!config.requires_authentication()).then(|| format!("{} (on this machine)", process_user_name()));
-        let (key, sessions) = (random_bytes()?, Mutex::default());
+        let (key, sessions) = (random_bytes()?, Arc::default());
         let hosts = config.hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
         Ok(Access { local, tokens, proxy, hosts, behind_tls: config.behind_tls, key, clock, sessions })
     }

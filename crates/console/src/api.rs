@@ -17,9 +17,9 @@ use super::audit_index::AuditFile;
 use super::plan_index::{Filter, PageCursor, PagePosition};
 use super::views::{
     ActionsView, CandidateView, CandidatesView, DeadLetterView, DisksView, LimitsView, MarksView, Overview, PlanView,
-    RecoveryView, TimelineView,
+    RecoveryView, TargetsView, TimelineView,
 };
-use super::{Console, HttpError};
+use super::{Console, ConsoleGroup, HttpError};
 
 type ApiResult<T> = Result<Json<T>, HttpError>;
 
@@ -136,8 +136,22 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/api/v1/recoveries", get(recoveries))
         .route("/api/v1/disks", get(disks))
         .route("/api/v1/record", get(record))
+        .merge(document_routes())
+}
+
+/// The API of a console with several targets, without that of each target.
+pub(super) fn group_routes() -> Router<Arc<ConsoleGroup>> {
+    Router::new().route(TARGETS_PATH, get(targets)).merge(document_routes())
+}
+
+fn document_routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    Router::new()
         .route("/api/v1/openapi.json", get(async || Json(openapi())))
         .route("/api/{*rest}", get(async || HttpError::not_found("unknown API path; see /api/v1/openapi.json")))
+}
+
+async fn targets(State(group): State<Arc<ConsoleGroup>>) -> Json<TargetsView> {
+    Json(group.targets().await)
 }
 
 async fn overview(State(console): State<Arc<Console>>) -> ApiResult<Overview> {
@@ -224,7 +238,15 @@ const LIST_PARAMETERS: &[(&str, &str, bool, &str)] = &[
     ("last", "query", false, "The last page"),
 ];
 
+const TARGETS_PATH: &str = "/api/v1/targets";
+
 const PATHS: &[Endpoint] = &[
+    Endpoint {
+        path: TARGETS_PATH,
+        says: "The state of each target, and the totals. Only on a console with several targets",
+        schema: schema_of::<TargetsView>,
+        parameters: &[],
+    },
     Endpoint { path: "/api/v1/overview", says: "Status overview", schema: schema_of::<Overview>, parameters: &[] },
     Endpoint {
         path: "/api/v1/plan",
@@ -321,6 +343,9 @@ pub fn openapi() -> Value {
         if !parameters.is_empty() {
             described["get"]["parameters"] = json!(parameters);
         }
+        if *path == TARGETS_PATH {
+            described["servers"] = json!([{"url": "/"}]);
+        }
         paths.insert(*path, described);
     }
     json!({
@@ -331,6 +356,14 @@ pub fn openapi() -> Value {
             "description": "Read-only access to the data that the console shows.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
+        "servers": [
+            {"url": "/", "description": "A console with one target"},
+            {
+                "url": "/targets/{target}",
+                "description": "One target of a console with several targets",
+                "variables": {"target": {"default": "NAME", "description": "The name of the target"}},
+            },
+        ],
         "security": [{"token": []}, {}],
         "paths": paths,
         "components": {

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::access::User;
 use super::audit_index::{IN_PROGRESS, ScanOutcomes};
-use super::commands::{Fields, redirect_to};
+use super::commands::Fields;
 use super::plan_index::{PlanIndex, Selection};
 use super::views::ApprovedView;
 use super::{Console, HttpError};
@@ -154,8 +154,8 @@ pub(super) struct Obstacles {
 impl Console {
     /// Approved plans with their outcomes, newest first.
     pub(super) async fn approved(&self, most: usize) -> Result<Vec<ApprovedView>, Failure> {
-        let records = self.audit_index.clone();
-        let found = self.blocking(move || records.last(RecordKind::Approve, most)).await?;
+        let (records, filter) = (self.audit_index.clone(), self.filter.clone());
+        let found = self.blocking(move || records.last(filter.as_ref(), RecordKind::Approve, most)).await?;
         let mut known: Vec<_> = found.iter().rev().filter_map(|(record, _)| Approved::from_record(record)).collect();
         // After a restart only the audit log knows the last approval. A very recent approval is not indexed yet.
         let last = self.last_approval.last_or(known.first());
@@ -315,7 +315,7 @@ pub(super) async fn approve(
         }
         .instrument(span),
     );
-    Ok(redirect_to("/acts?done=approved").into_response())
+    Ok(console.redirect_to("/acts?done=approved").into_response())
 }
 
 impl Console {

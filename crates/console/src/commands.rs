@@ -12,6 +12,8 @@ use trimtab_events::Protection;
 use uuid::Uuid;
 
 use super::access::User;
+use super::audit_index::TargetFilter;
+use super::site::Site;
 use super::{Console, HttpError, pages};
 use trimtab_runtime::journal::{Entry, RecordKind};
 use trimtab_runtime::worker::Failure;
@@ -19,25 +21,28 @@ use trimtab_state::protections::ProtectionService;
 
 type FormResult = Result<Redirect, HttpError>;
 
-/// Redirects to a page with 303 See Other.
-pub(super) fn redirect_to(page: &str) -> Redirect {
-    Redirect::to(page)
+impl Console {
+    /// Redirects to a page of this target with 303 See Other.
+    pub(super) fn redirect_to(&self, page: &str) -> Redirect {
+        Redirect::to(&format!("{}{page}", self.base()))
+    }
 }
 
 /// The fields of a submitted form.
 pub(super) struct Fields(Vec<(String, String)>);
 
 /// Rejects a form that lacks this user's CSRF token.
-impl FromRequest<Arc<Console>> for Fields {
+impl<S: Send + Sync> FromRequest<S> for Fields {
     type Rejection = HttpError;
 
-    async fn from_request(request: Request, console: &Arc<Console>) -> Result<Fields, HttpError> {
+    async fn from_request(request: Request, state: &S) -> Result<Fields, HttpError> {
         let user = request.extensions().get::<User>().cloned();
+        let site = request.extensions().get::<Arc<Site>>().cloned();
         let Form(pairs) =
-            Pairs::from_request(request, console).await.map_err(|e| HttpError::new(e.status(), e.body_text()))?;
+            Pairs::from_request(request, state).await.map_err(|e| HttpError::new(e.status(), e.body_text()))?;
         let fields = Fields(pairs);
-        match user.is_some_and(|user| {
-            console.parts.access.is_valid_form_token(&user, fields.optional("form").unwrap_or_default())
+        match user.zip(site).is_some_and(|(user, site)| {
+            site.access.is_valid_form_token(&user, fields.optional("form").unwrap_or_default())
         }) {
             true => Ok(fields),
             false => {
@@ -67,13 +72,13 @@ impl Fields {
             .map_err(|_| HttpError::new(StatusCode::BAD_REQUEST, "the form field id is not a UUID"))
     }
 
-    /// The local page to redirect to, or `or` if the form names none.
-    fn back<'a>(&'a self, or: &'a str) -> &'a str {
+    /// Redirects to the local page that the form names, or else to the target's page `or`.
+    fn redirect_back(&self, console: &Console, or: &str) -> Redirect {
         // Browsers strip tabs and line breaks from a URL and treat a backslash as a slash.
         let plain = |byte: u8| byte.is_ascii_graphic() && byte != b'\\';
         self.optional("back")
             .filter(|back| back.starts_with('/') && !back.starts_with("//") && back.bytes().all(plain))
-            .unwrap_or(or)
+            .map_or_else(|| console.redirect_to(or), Redirect::to)
     }
 }
 
@@ -99,13 +104,13 @@ pub(super) async fn refresh_plan(State(console): State<Arc<Console>>, _checked_f
         ));
     }
     console.plan_runner.request_plan();
-    Ok(redirect_to("/?done=looking"))
+    Ok(console.redirect_to("/?done=looking"))
 }
 
 /// Verifies the whole audit log. This is read-only, so it is not audited.
 pub(super) async fn verify_log(State(console): State<Arc<Console>>, fields: Fields) -> FormResult {
     console.verify_audit_log().await?;
-    Ok(redirect_to(fields.back("/acts?done=checked")))
+    Ok(fields.redirect_back(&console, "/acts?done=checked"))
 }
 
 /// Excludes items of one page from the plan, or includes them again.
@@ -123,7 +128,7 @@ pub(super) async fn choose(
     };
     let (shown, ticked, name) = (fields.numbers("shown"), fields.numbers("ticked"), user.name.clone());
     console.blocking(move || index.choose(&shown, &ticked, &name)).await?;
-    Ok(redirect_to(fields.back("/plan")))
+    Ok(fields.redirect_back(&console, "/plan"))
 }
 
 /// Confirms a scan that a safety limit or a user stopped.
@@ -133,10 +138,10 @@ pub(super) async fn confirm(
     fields: Fields,
 ) -> FormResult {
     let scan = fields.id()?;
-    let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
+    let gate = console.own_gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
     // Confirm only the stop reason that the user saw. Confirming twice has no effect.
     if gate.closed().is_none() {
-        return Ok(redirect_to("/limits?done=confirmed"));
+        return Ok(console.redirect_to("/limits?done=confirmed"));
     }
     if gate.stopped.as_deref() != fields.optional("why") {
         return Err(HttpError::new(
@@ -147,7 +152,7 @@ pub(super) async fn confirm(
     let body = serde_json::json!({ "scan": scan, "by": user.name, "why": gate.stopped });
     write_audit_record(&console, RecordKind::Confirm, scan.to_string(), body).await?;
     console.parts.scans.confirm(&gate, &user.name).await?;
-    Ok(redirect_to("/limits?done=confirmed"))
+    Ok(console.redirect_to("/limits?done=confirmed"))
 }
 
 /// Stops a scan or an approved plan.
@@ -157,7 +162,7 @@ pub(super) async fn stop(
     fields: Fields,
 ) -> FormResult {
     let scan = fields.id()?;
-    let gate = console.parts.scans.gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
+    let gate = console.own_gate(scan).await?.ok_or_else(|| HttpError::no_scan(scan))?;
     if gate.closed().is_none() {
         let approved = console.approved(super::views::MAX_SCANS).await?;
         if console.scan(&gate, &approved).await?.state == "finished" {
@@ -175,7 +180,7 @@ pub(super) async fn stop(
         .await?;
         console.parts.scans.stop(scan, &format!("stopped by {}", user.name)).await?;
     }
-    Ok(redirect_to("/limits?done=stopped"))
+    Ok(console.redirect_to("/limits?done=stopped"))
 }
 
 /// Adds or removes a protection.
@@ -198,12 +203,46 @@ pub(super) async fn protect(
     let protection = Protection { subject, by: user.name.clone(), until_ms };
     // Removing a protection twice is not an error.
     if !remove || exists {
+        check_protection_target(&console, &protection.subject, remove).await?;
         ProtectionService::new(console.parts.activity.clone(), console.parts.journal.clone())
             .apply(&protection, remove)
             .await?;
     }
     let done = if remove { "unprotected" } else { "protected" };
-    Ok(redirect_to(&format!("/marks?done={done}")))
+    Ok(console.redirect_to(&format!("/marks?done={done}")))
+}
+
+/// With several targets, refuses a change to a protection that also applies to another target.
+async fn check_protection_target(console: &Console, subject: &str, remove: bool) -> Result<(), HttpError> {
+    let Some(TargetFilter { target, cluster }) = &console.filter else { return Ok(()) };
+    let is_shared = !subject.contains("://")
+        || (remove && {
+            let stored = console.parts.activity.all_protections().await?;
+            !stored.iter().any(|one| one.target == *cluster && one.protection.subject.trim() == subject)
+        });
+    let says = match (is_shared, remove) {
+        (false, _) => return Ok(()),
+        (true, false) => format!(
+            "{subject:?} was not protected: a name without a scheme applies to all targets. To protect it in target \
+             {target}, write it like {}",
+            console.terms.example_name()
+        ),
+        (true, true) => format!(
+            "the protection of {subject:?} also applies to other targets; remove it with `trimtab protect --remove`"
+        ),
+    };
+    Err(HttpError::new(StatusCode::BAD_REQUEST, says))
+}
+
+/// With several targets, refuses a change to the dead letter of another target.
+async fn check_dead_letter_target(console: &Console, id: &str) -> Result<(), HttpError> {
+    if console.filter.is_some()
+        && let Some(letter) = console.parts.bus.letter(id).await.map_err(Failure::from)?
+        && !console.shows_dead_letter(&letter)
+    {
+        return Err(HttpError::not_found(&format!("target {} has no dead letter {id}", console.parts.target)));
+    }
+    Ok(())
 }
 
 /// Returns a dead letter to its queue.
@@ -213,6 +252,7 @@ pub(super) async fn retry(
     fields: Fields,
 ) -> FormResult {
     let id = fields.required("id")?;
+    check_dead_letter_target(&console, id).await?;
     write_audit_record(
         &console,
         RecordKind::Letter,
@@ -226,7 +266,7 @@ pub(super) async fn retry(
             "another decision for this resource is pending; the dead letter was kept",
         )),
         // `None`: another request has already retried it.
-        Some(_) | None => Ok(redirect_to("/dead?done=retried")),
+        Some(_) | None => Ok(console.redirect_to("/dead?done=retried")),
     }
 }
 
@@ -237,6 +277,7 @@ pub(super) async fn discard(
     fields: Fields,
 ) -> FormResult {
     let id = fields.required("id")?;
+    check_dead_letter_target(&console, id).await?;
     write_audit_record(
         &console,
         RecordKind::Letter,
@@ -245,34 +286,34 @@ pub(super) async fn discard(
     )
     .await?;
     console.parts.bus.forget(id).await.map_err(Failure::from)?;
-    Ok(redirect_to("/dead?done=dropped"))
+    Ok(console.redirect_to("/dead?done=dropped"))
 }
 
 /// Starts a session.
-pub(super) async fn log_in(State(console): State<Arc<Console>>, Form(fields): Pairs) -> Result<Response, HttpError> {
+pub(super) async fn log_in(Extension(site): Extension<Arc<Site>>, Form(fields): Pairs) -> Result<Response, HttpError> {
     let token = Fields(fields);
     let failed = |why: String| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, why);
-    match console.parts.access.log_in(token.required("token")?).map_err(failed)? {
+    match site.access.log_in(token.required("token")?).map_err(failed)? {
         Some(cookie) => with_cookie(&cookie, "/"),
         None => {
             // Tokens are too long to guess, but slow down attempts anyway.
             tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-            Ok((StatusCode::UNAUTHORIZED, pages::log_in(&console, true)).into_response())
+            Ok((StatusCode::UNAUTHORIZED, pages::log_in(&site, true)).into_response())
         }
     }
 }
 
 /// Ends a session.
 pub(super) async fn log_out(
-    State(console): State<Arc<Console>>,
+    Extension(site): Extension<Arc<Site>>,
     Extension(user): Extension<User>,
     _checked_form: Fields,
 ) -> Result<Response, HttpError> {
-    with_cookie(&console.parts.access.log_out(&user), "/login")
+    with_cookie(&site.access.log_out(&user), "/login")
 }
 
 fn with_cookie(cookie: &str, page: &str) -> Result<Response, HttpError> {
     let value =
         HeaderValue::from_str(cookie).map_err(|e| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
-    Ok(([(header::SET_COOKIE, value)], redirect_to(page)).into_response())
+    Ok(([(header::SET_COOKIE, value)], Redirect::to(page)).into_response())
 }

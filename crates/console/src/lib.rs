@@ -4,7 +4,7 @@
 //! dialogs. The data comes from four sources: plans that the console creates (`planner`, indexed by `plan_index`), the
 //! audit log in the state directory (`audit_index`), the state store, and the dead letters of the bus. `views` collects
 //! it for both the `pages` and the read-only `api`. Requests that change state are handled in `commands` and `approve`,
-//! which call the same code as the command line.
+//! which call the same code as the command line. A [`ConsoleGroup`] serves the consoles of several targets together.
 
 mod access;
 mod api;
@@ -13,25 +13,26 @@ mod audit_index;
 mod commands;
 mod compat;
 pub mod config;
+mod group;
 mod live;
 mod outcome_feed;
 mod pages;
 mod plan_index;
 mod planner;
 mod recovery_progress;
+mod site;
 mod terms;
 mod timeline;
 mod treemap;
 mod views;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -48,11 +49,11 @@ pub use access::{Access, Grade, new_token};
 pub use access::{bearer, constant_time_eq};
 pub use api::openapi;
 pub use approve::PlanDispatcher;
+pub use group::{ConsoleGroup, GroupParts, GroupTarget};
 
-use access::{User, same_origin};
-use audit_index::AuditIndex;
-use pages::Assets;
+use audit_index::{AuditIndex, TargetFilter};
 use planner::PlanRunner;
+use site::Site;
 use terms::Terms;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::config::System;
@@ -68,8 +69,6 @@ use trimtab_state::scans::Scans;
 const MAX_BLOCKING_READS: usize = 4;
 /// The maximum number of concurrent live-update connections.
 const MAX_WATCHERS: usize = 256;
-/// The maximum size of a request body, in bytes.
-const MAX_BODY: usize = 256 * 1024;
 
 /// The settings and dependencies of a [`Console`].
 pub struct ConsoleParts {
@@ -119,8 +118,10 @@ pub struct Console {
     terms: Terms,
     plan_runner: Arc<PlanRunner>,
     audit_index: Arc<AuditIndex>,
+    /// Set if the target is one of several, which share the audit index, the store and the bus.
+    filter: Option<TargetFilter>,
     last_approval: approve::State,
-    assets: Assets,
+    site: Arc<Site>,
     blocking_permits: Semaphore,
     watchers: Arc<Semaphore>,
     /// The status of the feed of remote outcomes; `None` if the console does not read that feed.
@@ -149,27 +150,36 @@ impl Console {
     ///
     /// # Errors
     /// When the console's directory cannot be used.
-    pub fn start_for(system: System, mut parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
-        let plan_runner = PlanRunner::new(
+    pub fn start_for(system: System, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
+        let index = AuditIndex::start(&parts.folder, parts.audit.clone(), parts.clock.clone(), &parts.stop)?;
+        let site = Site::new(parts.access.clone(), Some(&parts.target), Vec::new());
+        Console::start_with(system, parts, site, index, None)
+    }
+
+    fn start_with(
+        system: System,
+        mut parts: ConsoleParts,
+        site: Arc<Site>,
+        audit_index: Arc<AuditIndex>,
+        filter: Option<TargetFilter>,
+    ) -> Result<Arc<Console>, Failure> {
+        let plan_runner = Arc::new(PlanRunner::new(
             parts.planner.take(),
             parts.scope.clone(),
             parts.now_ms,
             parts.folder.clone(),
             parts.clock.clone(),
-        )?;
-        let records = AuditIndex::open(&parts.folder.join("record.index"), parts.audit.clone(), parts.clock.clone())?;
-        let (plan_runner, records) = (Arc::new(plan_runner), Arc::new(records));
-        let (every, stop) = (parts.every, parts.stop.clone());
-        tokio::spawn(plan_runner.clone().run(every, stop.clone()));
-        tokio::spawn(records.clone().follow(stop.clone()));
-        tokio::spawn(records.clone().verify_periodically(stop.clone()));
+        )?);
+        let stop = parts.stop.clone();
+        tokio::spawn(plan_runner.clone().run(parts.every, stop.clone()));
         let console = Console {
             parts,
             terms: Terms::of(system),
             plan_runner,
-            audit_index: records,
+            audit_index,
+            filter,
             last_approval: approve::State::default(),
-            assets: Assets::new(),
+            site,
             blocking_permits: Semaphore::new(MAX_BLOCKING_READS),
             watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
             hearing: std::sync::Mutex::default(),
@@ -184,6 +194,11 @@ impl Console {
         Ok(console)
     }
 
+    /// The prefix of this target's URLs.
+    fn base(&self) -> &str {
+        &self.site.base
+    }
+
     /// Shows these reports on the Disks page. Only the first call has an effect.
     pub fn show_disks(&self, disks: Disks) {
         self.disks.get_or_init(|| disks);
@@ -192,6 +207,11 @@ impl Console {
 
 /// The console's routes. Health checks, metrics and webhooks are served separately.
 pub fn routes(console: Arc<Console>) -> Router {
+    console.site.clone().guard(target_routes(console).merge(site::shared_routes()))
+}
+
+/// The pages and the API of one target, without access control.
+fn target_routes(console: Arc<Console>) -> Router {
     let pages = Router::new()
         .route("/", get(pages::overview))
         .route("/plan", get(pages::plan))
@@ -213,20 +233,21 @@ pub fn routes(console: Arc<Console>) -> Router {
         .route("/scans/stop", post(commands::stop))
         .route("/protect", post(commands::protect))
         .route("/dead/retry", post(commands::retry))
-        .route("/dead/drop", post(commands::discard))
-        .route("/login", get(pages::login).post(commands::log_in))
-        .route("/logout", post(commands::log_out))
-        .route("/static/{name}", get(pages::asset));
+        .route("/dead/drop", post(commands::discard));
     pages
         .merge(api::routes())
-        .layer(axum::extract::DefaultBodyLimit::max(MAX_BODY))
-        .layer(middleware::from_fn_with_state(console.clone(), guard))
+        .layer(middleware::from_fn_with_state(console.clone(), clear_caches_after_change))
         .with_state(console)
 }
 
-/// The content security policy: same-origin resources only, and no inline scripts or styles.
-const CONTENT_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
-    connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+async fn clear_caches_after_change(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+    let mutating = site::is_mutating(&request);
+    let response = next.run(request).await;
+    if mutating {
+        console.clear_caches().await;
+    }
+    response
+}
 
 /// An error response: an HTTP status and a message for the user.
 #[derive(Debug, Clone)]
@@ -276,91 +297,5 @@ impl IntoResponse for HttpError {
         let mut response = self.status.into_response();
         response.extensions_mut().insert(self);
         response
-    }
-}
-
-/// Middleware for every request: checks the host, origin and role, renders errors, and sets the security headers.
-async fn guard(
-    State(console): State<Arc<Console>>,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    let path = request.uri().path().to_owned();
-    let api = path.starts_with("/api/");
-    let user = console.parts.access.authenticate(peer, request.headers());
-    let error = console.check_request(&request, user.as_ref());
-    let response = match error {
-        Some(error) => error.into_response(),
-        None => {
-            if let Some(user) = user.clone() {
-                request.extensions_mut().insert(user);
-            }
-            let mutating = is_mutating(&request);
-            let response = next.run(request).await;
-            if mutating {
-                console.clear_caches().await;
-            }
-            response
-        }
-    };
-    let mut response = match response.extensions().get::<HttpError>() {
-        Some(error) if api => api::error_response(error),
-        Some(error) if error.status == StatusCode::UNAUTHORIZED && console.parts.access.has_login() => {
-            (StatusCode::SEE_OTHER, [(header::LOCATION, "/login")]).into_response()
-        }
-        Some(error) => pages::error_page(&console, user.as_ref(), error),
-        None => response,
-    };
-    let headers = response.headers_mut();
-    let set = [
-        (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::X_FRAME_OPTIONS, "DENY"),
-        (header::REFERRER_POLICY, "same-origin"),
-    ];
-    for (name, value) in set {
-        headers.insert(name, HeaderValue::from_static(value));
-    }
-    headers.insert("cross-origin-opener-policy", HeaderValue::from_static("same-origin"));
-    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
-    if !headers.contains_key(header::CACHE_CONTROL) {
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    }
-    response
-}
-
-fn is_mutating(request: &Request) -> bool {
-    ![Method::GET, Method::HEAD].contains(request.method())
-}
-
-impl Console {
-    /// The reason to reject a request, if there is one.
-    fn check_request(&self, request: &Request, user: Option<&User>) -> Option<HttpError> {
-        let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        if !self.parts.access.is_allowed_host(host) {
-            let says = format!("the host name {host:?} is not allowed; add it to console.hosts");
-            return Some(HttpError::new(StatusCode::MISDIRECTED_REQUEST, says));
-        }
-        let path = request.uri().path();
-        let mutating = is_mutating(request);
-        if mutating && !same_origin(request.headers()) {
-            return Some(HttpError::new(StatusCode::FORBIDDEN, "cross-origin requests are not allowed"));
-        }
-        if path == "/login" || path.starts_with("/static/") {
-            return None;
-        }
-        let Some(user) = user else {
-            let says = match self.parts.access.has_login() {
-                true => "authentication required; log in or send a bearer token",
-                false => "authentication required; connect through a trusted proxy that sets the identity header",
-            };
-            return Some(HttpError::new(StatusCode::UNAUTHORIZED, says));
-        };
-        if mutating && path != "/logout" && user.grade < Grade::Operator {
-            let says = format!("{} has the viewer role; this request requires the operator role", user.name);
-            return Some(HttpError::new(StatusCode::FORBIDDEN, says));
-        }
-        None
     }
 }

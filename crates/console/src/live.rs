@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::audit_index::AuditUpdate;
+use super::audit_index::{Action, AuditUpdate};
 use super::{Console, HttpError, pages};
 
 /// The interval of keep-alive comments, which stop proxies from closing an idle connection.
@@ -28,7 +28,7 @@ pub(super) async fn live(State(console): State<Arc<Console>>) -> Result<Response
     let of = (console.audit_index.watch(), console.clone());
     let acts = futures::stream::unfold(of, |(mut acts, console)| async move {
         let rendered = match acts.recv().await {
-            Ok(update) => update.rendered.get_or_init(|| render_update(&console, &update)).clone(),
+            Ok(update) => update.render_once(&console.parts.target, || render_update(&console, &update)),
             Err(RecvError::Lagged(skipped)) => missed(skipped).into(),
             Err(RecvError::Closed) => return None,
         };
@@ -83,7 +83,7 @@ pub(super) async fn follow_recoveries(console: Arc<Console>, stop: CancellationT
         }
         // Ignore read errors here; reloading the page shows them.
         if let Ok(dirs) = console.recoveries().await {
-            let event: Bytes = render_event("recovery", "", pages::recovery_cards(&dirs)).into();
+            let event: Bytes = render_event("recovery", "", pages::recovery_cards(console.base(), &dirs)).into();
             rendered.send_if_modified(|known| {
                 let other = *known != event;
                 *known = event;
@@ -96,13 +96,18 @@ pub(super) async fn follow_recoveries(console: Arc<Console>, stop: CancellationT
 /// Renders the events for one audit log update.
 fn render_update(console: &Console, update: &AuditUpdate) -> Bytes {
     let mut text = if update.missed > 0 { missed(update.missed) } else { String::new() };
-    for act in &update.acts {
+    let is_shown = |act: &&Action| console.filter.as_ref().is_none_or(|filter| filter.target == act.target);
+    for act in update.acts.iter().filter(is_shown) {
         let act = console.act_view(act.clone());
         // A later row with the same ID replaces this one.
-        text.push_str(&render_event("act", &format!("id: {}\n", pages::row_id(&act)), pages::act_row(&act)));
+        text.push_str(&render_event(
+            "act",
+            &format!("id: {}\n", pages::row_id(&act)),
+            pages::act_row(console.base(), &act),
+        ));
     }
     if let Some(approved) = console.approved_now(&update.came) {
-        text.push_str(&render_event("approved", "", pages::approved_card(&approved, console.terms)));
+        text.push_str(&render_event("approved", "", pages::approved_card(console.base(), &approved, console.terms)));
     }
     text.push_str(&render_event("record", "", pages::audit_log_status(console)));
     text.into()

@@ -111,7 +111,9 @@ mod over_nats {
         /// required. Blocks.
         fn index_event(&self, event: &Event, trusted: &Trusted) -> Result<(), Failure> {
             let recovery = &*event.kind == "dev.trimtab.recovery.outcome.v1";
-            if event.target != self.parts.target && !recovery {
+            let target = &self.parts.target;
+            let is_own = if recovery { self.audit_index.claim_recoveries(target) } else { event.target == *target };
+            if !is_own {
                 return Ok(());
             }
             // Notices and scan reports are unsigned and affect no decision here.

@@ -14,7 +14,8 @@ pub(super) const TABLES: &str = "
     CREATE TABLE files (id INTEGER PRIMARY KEY, path TEXT NOT NULL UNIQUE);
     CREATE TABLE records (
         id INTEGER PRIMARY KEY, at_ms INTEGER NOT NULL, kind TEXT NOT NULL, ref TEXT NOT NULL, scan TEXT NOT NULL, subject TEXT NOT NULL,
-        trace TEXT NOT NULL, file INTEGER NOT NULL, seq INTEGER NOT NULL, at INTEGER NOT NULL, length INTEGER NOT NULL, body TEXT
+        trace TEXT NOT NULL, file INTEGER NOT NULL, seq INTEGER NOT NULL, at INTEGER NOT NULL, length INTEGER NOT NULL, body TEXT,
+        target TEXT NOT NULL
     );
     CREATE INDEX by_subject ON records (subject, at_ms, id);
     CREATE INDEX by_ref ON records (ref, at_ms, id);
@@ -23,9 +24,12 @@ pub(super) const TABLES: &str = "
     CREATE TABLE acts (
         id INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, begun_ms INTEGER NOT NULL, at_ms INTEGER NOT NULL, subject TEXT NOT NULL,
         decision TEXT NOT NULL, scan TEXT NOT NULL, verdict TEXT NOT NULL, status TEXT NOT NULL, ledgers INTEGER NOT NULL,
-        bytes INTEGER NOT NULL, predicted INTEGER NOT NULL, trace TEXT NOT NULL, executor TEXT NOT NULL, why TEXT NOT NULL
+        bytes INTEGER NOT NULL, predicted INTEGER NOT NULL, trace TEXT NOT NULL, executor TEXT NOT NULL, why TEXT NOT NULL,
+        target TEXT NOT NULL
     );
     CREATE INDEX newest ON acts (at_ms, id);
+    CREATE INDEX newest_of_target ON acts (target, at_ms, id);
+    CREATE TABLE scan_targets (target TEXT NOT NULL, scan TEXT NOT NULL, PRIMARY KEY (target, scan)) WITHOUT ROWID;
     -- The outcomes of each scan, by status.
     CREATE TABLE came (
         scan TEXT NOT NULL, status TEXT NOT NULL, acts INTEGER NOT NULL, bytes INTEGER NOT NULL, PRIMARY KEY (scan, status)
@@ -92,6 +96,12 @@ pub(super) fn index_record(
             return Ok(None);
         }
     }
+    let target = body["target"].as_str().unwrap_or_else(|| text(&body["decision"]["target"]));
+    let own_scan = if matches!(record.kind, RecordKind::Scan | RecordKind::Approve) { &record.id } else { scan };
+    if !target.is_empty() && !own_scan.is_empty() {
+        let insert = db.prepare_cached("INSERT OR IGNORE INTO scan_targets VALUES (?1, ?2)");
+        insert.and_then(|mut insert| insert.execute([target, own_scan])).map_err(index_failure)?;
+    }
     let kept = match place {
         Some(_) => None,
         None => Some(serde_json::to_string(record).map_err(index_failure)?),
@@ -108,10 +118,11 @@ pub(super) fn index_record(
         record.seq as i64,
         at,
         length,
-        kept
+        kept,
+        target
     ];
-    let sql = "INSERT INTO records (at_ms, kind, ref, scan, subject, trace, file, seq, at, length, body) \
-               VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11)";
+    let sql = "INSERT INTO records (at_ms, kind, ref, scan, subject, trace, file, seq, at, length, body, target) \
+               VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12)";
     db.prepare_cached(sql).and_then(|mut insert| insert.execute(row)).map_err(index_failure)?;
     match record.kind {
         RecordKind::Intent => {
@@ -125,9 +136,10 @@ pub(super) fn index_record(
                 text(&decision["verdict"]),
                 decision["bytes"].as_i64().unwrap_or(0),
                 record.trace_id,
+                target,
             ];
-            let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why) \
-                       VALUES (?1, ?2, ?2, ?3, ?4, ?5, ?6, 'under way', 0, 0, ?7, ?8, '', '') ON CONFLICT (key) DO NOTHING";
+            let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, target) \
+                       VALUES (?1, ?2, ?2, ?3, ?4, ?5, ?6, 'under way', 0, 0, ?7, ?8, '', '', ?9) ON CONFLICT (key) DO NOTHING";
             db.prepare_cached(sql).and_then(|mut insert| insert.execute(row)).map_err(index_failure)?;
         }
         RecordKind::Outcome => {
@@ -146,9 +158,10 @@ pub(super) fn index_record(
                 text(&body["executor"]),
                 if body["reasons"][0]["rule"] == STORAGE { "" } else { text(&body["reasons"][0]["says"]) },
                 body["started_ms"].as_i64().unwrap_or(record.at_ms),
+                target,
             ];
-            let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why) \
-                       VALUES (?1, ?14, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13) ON CONFLICT (key) DO UPDATE SET \
+            let sql = "INSERT INTO acts (key, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, target) \
+                       VALUES (?1, ?14, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?15) ON CONFLICT (key) DO UPDATE SET \
                        at_ms = excluded.at_ms, status = excluded.status, ledgers = excluded.ledgers, bytes = excluded.bytes, \
                        executor = excluded.executor, why = excluded.why, trace = max(trace, excluded.trace)";
             db.prepare_cached(sql).and_then(|mut insert| insert.execute(row)).map_err(index_failure)?;

@@ -5,17 +5,19 @@
 mod follow;
 mod ingest;
 mod queries;
+mod targets;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Bytes;
 use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::broadcast;
+use tokio_util::sync::CancellationToken;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Tail;
 use trimtab_runtime::worker::Failure;
@@ -23,6 +25,7 @@ use trimtab_target_api::Class;
 
 use ingest::TABLES;
 use queries::read_outcomes;
+pub(crate) use targets::TargetFilter;
 
 /// The number of updates by which a subscriber may lag before it misses some.
 const MAX_LAG: usize = 16;
@@ -57,6 +60,7 @@ pub(crate) struct Action {
     pub(crate) executor: String,
     /// The first reason of the outcome.
     pub(crate) why: String,
+    pub(crate) target: String,
 }
 
 /// A file of the audit log.
@@ -119,9 +123,20 @@ pub(crate) struct AuditUpdate {
     pub(crate) missed: u64,
     /// The current outcomes of the affected scans.
     pub(crate) came: BTreeMap<String, ScanOutcomes>,
-    /// The server-sent events, rendered on first use.
-    pub(crate) rendered: OnceLock<Bytes>,
+    /// The server-sent events for each target.
+    rendered: Mutex<BTreeMap<String, Bytes>>,
 }
+
+impl AuditUpdate {
+    /// The server-sent events for the pages of `target`, rendered on first use.
+    pub(crate) fn render_once(&self, target: &str, render: impl FnOnce() -> Bytes) -> Bytes {
+        let mut rendered = self.rendered.lock().unwrap_or_else(PoisonError::into_inner);
+        rendered.entry(target.to_owned()).or_insert_with(render).clone()
+    }
+}
+
+/// The latest actions, and the value of `changes` at which they were read.
+type NewestActions = (u64, Arc<[Action]>);
 
 struct Inner {
     db: Connection,
@@ -140,8 +155,10 @@ pub(crate) struct AuditIndex {
     states: Mutex<BTreeMap<PathBuf, AuditFile>>,
     /// Incremented whenever an action changes.
     changes: AtomicU64,
-    /// The latest actions, and the value of `changes` at which they were read.
-    newest: Mutex<(u64, Arc<[Action]>)>,
+    newest: Mutex<BTreeMap<Option<TargetFilter>, NewestActions>>,
+    /// The target whose outcome feed indexes recoveries.
+    #[cfg(feature = "nats")]
+    recovery_feed: std::sync::OnceLock<String>,
     live: broadcast::Sender<Arc<AuditUpdate>>,
 }
 
@@ -160,10 +177,36 @@ impl AuditIndex {
         db.execute_batch(TABLES).map_err(index_failure)?;
         let inner = Mutex::new(Inner { db, files: BTreeMap::new() });
         let live = broadcast::channel(MAX_LAG).0;
-        // `u64::MAX` never equals `changes`, so the cache starts out invalid.
-        let newest = Mutex::new((u64::MAX, Arc::default()));
         let (states, checking, changes) = (Mutex::default(), Mutex::default(), AtomicU64::new(0));
-        Ok(AuditIndex { folder, clock, inner, checking, states, changes, newest, live })
+        Ok(AuditIndex {
+            folder,
+            clock,
+            inner,
+            checking,
+            states,
+            changes,
+            newest: Mutex::default(),
+            #[cfg(feature = "nats")]
+            recovery_feed: std::sync::OnceLock::new(),
+            live,
+        })
+    }
+
+    /// Creates an index in `directory`, and keeps it current and verified until `stop` is cancelled.
+    ///
+    /// # Errors
+    /// When the index cannot be created.
+    pub(crate) fn start(
+        directory: &Path,
+        audit: PathBuf,
+        clock: Clock,
+        stop: &CancellationToken,
+    ) -> Result<Arc<AuditIndex>, Failure> {
+        std::fs::create_dir_all(directory).map_err(|e| index_failure(format!("{}: {e}", directory.display())))?;
+        let index = Arc::new(AuditIndex::open(&directory.join("record.index"), audit, clock)?);
+        tokio::spawn(index.clone().follow(stop.clone()));
+        tokio::spawn(index.clone().verify_periodically(stop.clone()));
+        Ok(index)
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -189,7 +232,7 @@ impl AuditIndex {
         }
         let missed = acts.len().saturating_sub(MAX_UPDATE_ACTIONS);
         acts.drain(..missed);
-        let _ = self.live.send(Arc::new(AuditUpdate { acts, missed: missed as u64, came, rendered: OnceLock::new() }));
+        let _ = self.live.send(Arc::new(AuditUpdate { acts, missed: missed as u64, came, rendered: Mutex::default() }));
         Ok(())
     }
 

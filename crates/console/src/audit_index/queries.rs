@@ -6,10 +6,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use rusqlite::{Connection, params};
+use trimtab_events::key_of;
 use trimtab_runtime::journal::{self, Record, RecordKind, RecordPosition};
 use trimtab_runtime::worker::Failure;
 
 use super::ingest::kind_name;
+use super::targets::{IS_SHOWN, TargetFilter};
 use super::{Action, AuditIndex, Recovery, ScanOutcomes, index_failure};
 
 impl AuditIndex {
@@ -22,8 +24,9 @@ impl AuditIndex {
     }
 
     /// The cached latest actions, unless an action has changed since they were read.
-    pub(crate) fn cached_newest(&self) -> Option<Arc<[Action]>> {
+    pub(crate) fn cached_newest(&self, filter: Option<&TargetFilter>) -> Option<Arc<[Action]>> {
         let known = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = known.get(&filter.cloned())?;
         (known.0 == self.changes.load(Ordering::Acquire)).then(|| known.1.clone())
     }
 
@@ -31,11 +34,11 @@ impl AuditIndex {
     ///
     /// # Errors
     /// When the index cannot be read.
-    pub(crate) fn newest(&self, limit: usize) -> Result<Arc<[Action]>, Failure> {
+    pub(crate) fn newest(&self, filter: Option<&TargetFilter>, limit: usize) -> Result<Arc<[Action]>, Failure> {
         // Load the counter first, so that a concurrent change invalidates the cache.
         let changes = self.changes.load(Ordering::Acquire);
-        let acts: Arc<[Action]> = self.acts(None, limit)?.into();
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = (changes, acts.clone());
+        let acts: Arc<[Action]> = self.acts(filter, None, limit)?.into();
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner).insert(filter.cloned(), (changes, acts.clone()));
         Ok(acts)
     }
 
@@ -43,14 +46,23 @@ impl AuditIndex {
     ///
     /// # Errors
     /// When the index cannot be read.
-    pub(crate) fn acts(&self, before: Option<(i64, i64)>, limit: usize) -> Result<Vec<Action>, Failure> {
+    pub(crate) fn acts(
+        &self,
+        filter: Option<&TargetFilter>,
+        before: Option<(i64, i64)>,
+        limit: usize,
+    ) -> Result<Vec<Action>, Failure> {
         let inner = self.inner();
         let (at, id) = before.unwrap_or((i64::MAX, i64::MAX));
+        // Two statements, so that each can use its own index.
+        let shown = if filter.is_some() { "target = ?4" } else { "?4 IS NULL" };
+        let target = filter.map(|filter| &filter.target);
         let sql = format!(
-            "SELECT {ACTION_COLUMNS} FROM acts WHERE (at_ms, id) < (?1, ?2) ORDER BY at_ms DESC, id DESC LIMIT ?3"
+            "SELECT {ACTION_COLUMNS} FROM acts WHERE {shown} AND (at_ms, id) < (?1, ?2) \
+             ORDER BY at_ms DESC, id DESC LIMIT ?3"
         );
         let mut query = inner.db.prepare_cached(&sql).map_err(index_failure)?;
-        let rows = query.query_map(params![at, id, limit as i64], read_action).map_err(index_failure)?;
+        let rows = query.query_map(params![at, id, limit as i64, target], read_action).map_err(index_failure)?;
         rows.collect::<Result<_, _>>().map_err(index_failure)
     }
 
@@ -58,12 +70,21 @@ impl AuditIndex {
     ///
     /// # Errors
     /// When the index or a file cannot be read.
-    pub(crate) fn records_about(&self, what: &str, limit: usize) -> Result<Vec<(Record, String)>, Failure> {
+    pub(crate) fn records_about(
+        &self,
+        filter: Option<&TargetFilter>,
+        what: &str,
+        limit: usize,
+    ) -> Result<Vec<(Record, String)>, Failure> {
         self.load_records(
-            "SELECT id FROM (
-                SELECT id, at_ms FROM records WHERE subject = ?1 UNION SELECT id, at_ms FROM records WHERE ref = ?1
-                UNION SELECT id, at_ms FROM records WHERE trace = ?1 AND trace <> ''
-             ) ORDER BY at_ms DESC, id DESC LIMIT ?2",
+            &format!(
+                "SELECT id FROM (
+                SELECT id, at_ms FROM records WHERE subject = ?1 AND {IS_SHOWN}
+                UNION SELECT id, at_ms FROM records WHERE ref = ?1 AND {IS_SHOWN}
+                UNION SELECT id, at_ms FROM records WHERE trace = ?1 AND trace <> '' AND {IS_SHOWN}
+             ) ORDER BY at_ms DESC, id DESC LIMIT ?2"
+            ),
+            filter,
             what,
             limit,
         )
@@ -73,16 +94,30 @@ impl AuditIndex {
     ///
     /// # Errors
     /// When the index or a file cannot be read.
-    pub(crate) fn last(&self, kind: RecordKind, limit: usize) -> Result<Vec<(Record, String)>, Failure> {
+    pub(crate) fn last(
+        &self,
+        filter: Option<&TargetFilter>,
+        kind: RecordKind,
+        limit: usize,
+    ) -> Result<Vec<(Record, String)>, Failure> {
         self.load_records(
-            "SELECT id FROM records WHERE kind = ?1 ORDER BY at_ms DESC, id DESC LIMIT ?2",
+            &format!("SELECT id FROM records WHERE kind = ?1 AND {IS_SHOWN} ORDER BY at_ms DESC, id DESC LIMIT ?2"),
+            filter,
             &kind_name(kind),
             limit,
         )
     }
 
-    fn load_records(&self, sql: &str, what: &str, limit: usize) -> Result<Vec<(Record, String)>, Failure> {
+    fn load_records(
+        &self,
+        sql: &str,
+        filter: Option<&TargetFilter>,
+        what: &str,
+        limit: usize,
+    ) -> Result<Vec<(Record, String)>, Failure> {
         type Row = (Option<String>, i64, i64, String, Option<String>);
+        let target = filter.map(|filter| &filter.target);
+        let protection = filter.map(|filter| key_of(&filter.cluster, what));
         let rows: Vec<Row> = {
             let inner = self.inner();
             let sql = format!(
@@ -91,7 +126,7 @@ impl AuditIndex {
             );
             let mut query = inner.db.prepare_cached(&sql).map_err(index_failure)?;
             let rows = query
-                .query_map(params![what, limit as i64], |row| {
+                .query_map(params![what, limit as i64, target, protection], |row| {
                     Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?))
                 })
                 .map_err(index_failure)?;
@@ -168,8 +203,8 @@ pub(super) fn read_outcomes(db: &Connection, scan: &str) -> Result<ScanOutcomes,
     Ok(came)
 }
 
-pub(super) const ACTION_COLUMNS: &str =
-    "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why";
+pub(super) const ACTION_COLUMNS: &str = "id, begun_ms, at_ms, subject, decision, scan, verdict, status, ledgers, bytes, predicted, trace, executor, why, \
+     target";
 
 pub(super) fn read_action(row: &rusqlite::Row<'_>) -> rusqlite::Result<Action> {
     Ok(Action {
@@ -187,6 +222,7 @@ pub(super) fn read_action(row: &rusqlite::Row<'_>) -> rusqlite::Result<Action> {
         trace_id: row.get(11)?,
         executor: row.get(12)?,
         why: row.get(13)?,
+        target: row.get(14)?,
     })
 }
 

@@ -19,28 +19,29 @@ pub(crate) async fn acts(
     Extension(user): Extension<User>,
     Query(query): Query<ActsPage>,
 ) -> PageResult {
+    let base = console.base();
     let before = ActsQuery { before: query.before.clone() }.before()?;
     let found = console.acts(before).await?;
     let first = before.is_none();
     let approved = console.approved(1).await?.pop();
     let body = html! {
         h1 { "Actions" }
-        div data-approved { @if let Some(approved) = &approved { (approved_card(approved, console.terms)) } }
-        section class="card" { (acts_table(&found.acts, PAGE_SIZE, first)) }
+        div data-approved { @if let Some(approved) = &approved { (approved_card(base, approved, console.terms)) } }
+        section class="card" { (acts_table(base, &found.acts, PAGE_SIZE, first)) }
         nav class="pager" aria-label="Pages of the list" {
-            @if !first { a class="button" href="/acts" { "Newest" } }
+            @if !first { a class="button" href={ (base) "/acts" } { "Newest" } }
             @if let Some(next) = &found.next {
-                a class="button" rel="next" href=(format!("/acts?before={}", percent_encode(next))) { "Older" }
+                a class="button" rel="next" href=(format!("{base}/acts?before={}", percent_encode(next))) { "Older" }
             }
         }
         (feed_warnings(console.feed_status().as_ref()))
         (console.audit_log_section(&user, "/acts"))
     };
-    Ok(console.page(Some(&user), "/acts", "Actions", query.done.as_deref(), body))
+    Ok(console.site.page(Some(&user), "/acts", "Actions", query.done.as_deref(), body))
 }
 
 /// The progress of the most recently approved plan.
-pub(crate) fn approved_card(approved: &ApprovedView, terms: Terms) -> Markup {
+pub(crate) fn approved_card(base: &str, approved: &ApprovedView, terms: Terms) -> Markup {
     let ApprovedView { plan, by, at_ms, decisions, came, freed_bytes, ended } = approved;
     html! {
         section class="card" {
@@ -52,8 +53,8 @@ pub(crate) fn approved_card(approved: &ApprovedView, terms: Terms) -> Markup {
                 @if *ended { "The plan has finished." } @else { "The plan is still running." }
             }
             p class="quiet small" {
-                a href=(timeline_url(&plan.to_string())) { "Plan " code { (plan) } }
-                @if !ended { " · " a href="/limits" { "Stop it on the Limits page" } }
+                a href=(timeline_url(base, &plan.to_string())) { "Plan " code { (plan) } }
+                @if !ended { " · " a href={ (base) "/limits" } { "Stop it on the Limits page" } }
             }
         }
     }
@@ -74,7 +75,7 @@ pub(crate) fn row_id(act: &ActionView) -> String {
 }
 
 /// A row of the actions table.
-pub(crate) fn act_row(act: &ActionView) -> Markup {
+pub(crate) fn act_row(base: &str, act: &ActionView) -> Markup {
     html! {
         tr id=(row_id(act)) {
             td class="when" data-label="When" { (format_time(act.at_ms)) }
@@ -86,14 +87,14 @@ pub(crate) fn act_row(act: &ActionView) -> Markup {
                 } @else { (resource_size(&act.subject, act.bytes)) }
             }
             td class="name" data-label="Resource" {
-                a href=(timeline_url(&act.subject)) { (act.subject) }
+                a href=(timeline_url(base, &act.subject)) { (act.subject) }
                 @if act.status != "done" && !act.why.is_empty() { div class="quiet small" { (act.why) } }
             }
         }
     }
 }
 
-pub(super) fn acts_table(acts: &[ActionView], most: usize, live: bool) -> Markup {
+pub(super) fn acts_table(base: &str, acts: &[ActionView], most: usize, live: bool) -> Markup {
     html! {
         @if live { p class="quiet small" role="status" data-said { "Reload the page to see new actions." } }
         div class="scroll" {
@@ -102,7 +103,7 @@ pub(super) fn acts_table(acts: &[ActionView], most: usize, live: bool) -> Markup
                     th { "When" } th { "Status" } th { "Action" } th class="n" { "Freed" } th { "Resource" }
                 } }
                 tbody data-live=[live.then_some(most)] {
-                    @for act in acts { (act_row(act)) }
+                    @for act in acts { (act_row(base, act)) }
                     @if acts.is_empty() { tr data-nothing { td colspan="5" class="quiet" { "No actions yet." } } }
                 }
             }

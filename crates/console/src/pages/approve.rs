@@ -22,15 +22,21 @@ pub(crate) async fn approve(
     Extension(user): Extension<User>,
     Query(_): Query<EmptyQuery>,
 ) -> PageResult {
+    let base = console.base();
     let index = console.plan_runner.latest().ok_or_else(HttpError::no_plan)?;
     let of = index.clone();
     let (selection, named) = console.blocking(move || of.selection_with_items(MAX_LISTED)).await?;
     let Obstacles { blocker, limit } = console.obstacles(&index, &selection).await?;
     let (acts, ledgers, freed) = totals(selection.proposed);
     let (id, terms) = (index.scan.id.to_string(), console.terms);
+    let mut question = confirmation_text(&selection, &named, terms);
+    let target = console.filter.as_ref().map(|filter| &filter.target);
+    if let Some(target) = target {
+        question = format!("Target {target}: {question}");
+    }
     let body = html! {
-        p { a href="/plan?acts=true" { "Back to the plan to exclude items" } }
-        h1 { "Approve this plan" }
+        p { a href={ (base) "/plan?acts=true" } { "Back to the plan to exclude items" } }
+        h1 { "Approve this plan" @if let Some(target) = target { " for " (target) } }
         section class="card" {
             p class="big" { (terms.size(freed)) }
             p class="quiet" {
@@ -48,8 +54,8 @@ pub(crate) async fn approve(
             } @else if user.grade < Grade::Operator {
                 p class="note" { "Approval requires the operator role; you are a viewer." }
             } @else {
-                form method="post" action="/plan/approve" data-confirm=(confirmation_text(&selection, &named, terms)) {
-                    (console.form(&user))
+                form method="post" action={ (base) "/plan/approve" } data-confirm=(question) {
+                    (console.site.form(&user))
                     input type="hidden" name="plan" value=(id);
                     input type="hidden" name="digest" value=(selection.digest);
                     @if let Some(why) = &limit {
@@ -67,10 +73,10 @@ pub(crate) async fn approve(
                 "protected resources are skipped. Your approval is written to the audit log before the first action."
             }
         }
-        (item_table("Actions", &named.acts, acts, "/plan?acts=true"))
+        (item_table(base, "Actions", &named.acts, acts, "/plan?acts=true"))
         @let marked = format!("/plan?verdict={}", Verdict::Mark.name());
-        (item_table("Marked as stale, with no action in this plan", &named.marks, selection.marks, &marked))
-        (item_table("Excluded", &named.left_out, selection.left_out, "/plan?acts=true"))
+        (item_table(base, "Marked as stale, with no action in this plan", &named.marks, selection.marks, &marked))
+        (item_table(base, "Excluded", &named.left_out, selection.left_out, "/plan?acts=true"))
         section class="card" {
             h2 { "Plan details" }
             dl class="facts" {
@@ -84,7 +90,7 @@ pub(crate) async fn approve(
             }
         }
     };
-    Ok(console.page(Some(&user), "/plan", "Approve this plan", None, body))
+    Ok(console.site.page(Some(&user), "/plan", "Approve this plan", None, body))
 }
 
 /// The text of the confirmation dialog, which names as many items as fit.
@@ -114,7 +120,7 @@ fn and_more(shown: usize, all: u64) -> String {
 }
 
 /// A table of the largest items of a group.
-fn item_table(title: &str, items: &[Item], all: u64, list: &str) -> Markup {
+fn item_table(base: &str, title: &str, items: &[Item], all: u64, list: &str) -> Markup {
     html! {
         @if !items.is_empty() {
             section class="card" {
@@ -125,7 +131,7 @@ fn item_table(title: &str, items: &[Item], all: u64, list: &str) -> Markup {
                         @for item in items {
                             tr {
                                 td class="name" data-label="Name" {
-                                    a href=(format!("/plan/item/{}", item.id)) { (item.subject) }
+                                    a href=(format!("{base}/plan/item/{}", item.id)) { (item.subject) }
                                 }
                                 td data-label="Verdict" { (tag(&item.verdict)) }
                                 td class="n" data-label="Frees" { (resource_size(&item.subject, item.bytes)) }
@@ -135,7 +141,9 @@ fn item_table(title: &str, items: &[Item], all: u64, list: &str) -> Markup {
                     }
                 } }
                 @if all > items.len() as u64 {
-                    p class="quiet small" { "Only the largest items are shown. " a href=(list) { "Show all" } }
+                    p class="quiet small" {
+                        "Only the largest items are shown. " a href={ (base) (list) } { "Show all" }
+                    }
                 }
             }
         }

@@ -44,5 +44,5 @@ pub(crate) async fn dead(
             }
         }
     };
-    Ok(console.page(Some(&user), "/dead", "Dead letters", query.done.as_deref(), body))
+    Ok(console.site.page(Some(&user), "/dead", "Dead letters", query.done.as_deref(), body))
 }

@@ -30,27 +30,28 @@ pub(crate) async fn disks(
     Extension(user): Extension<User>,
     Query(query): Query<DisksQuery>,
 ) -> PageResult {
+    let base = console.base();
     let (view, now_ms) = (console.disks().await, console.parts.clock.now_ms());
     if let Some(id) = query.bookie {
         let found = view?.clusters.into_iter().flat_map(|cluster| cluster.bookies).find(|bookie| bookie.id == id);
         let found = found.ok_or_else(|| HttpError::not_found("this bookie has no disk report"))?;
-        let body = html! { (bars::patterns()) (bookie::details(&found, now_ms)) };
-        return Ok(console.page(Some(&user), "/disks", &found.report.report.bookie, None, body));
+        let body = html! { (bars::patterns()) (bookie::details(base, &found, now_ms)) };
+        return Ok(console.site.page(Some(&user), "/disks", &found.report.report.bookie, None, body));
     }
     let body = html! {
         h1 { "Disks" }
         @match &view {
-            Ok(view) => (all_clusters(view, now_ms)),
+            Ok(view) => (all_clusters(base, view, now_ms)),
             Err(e) => {
                 p class="note warn" role="alert" { "Cannot read the disk reports: " (e) }
                 (instructions())
             }
         }
     };
-    Ok(console.page(Some(&user), "/disks", "Disks", None, body))
+    Ok(console.site.page(Some(&user), "/disks", "Disks", None, body))
 }
 
-fn all_clusters(view: &DisksView, now_ms: i64) -> Markup {
+fn all_clusters(base: &str, view: &DisksView, now_ms: i64) -> Markup {
     html! {
         @for problem in &view.problems { p class="note bad" role="alert" { (problem) } }
         @if !view.connected {
@@ -59,7 +60,7 @@ fn all_clusters(view: &DisksView, now_ms: i64) -> Markup {
             p class="note" { "No bookie has published a disk report yet." }
         }
         @if view.clusters.is_empty() { (instructions()) } @else { (bars::patterns()) }
-        @for cluster in &view.clusters { (cluster_section(cluster, now_ms)) }
+        @for cluster in &view.clusters { (cluster_section(base, cluster, now_ms)) }
     }
 }
 
@@ -76,7 +77,7 @@ fn instructions() -> Markup {
     }
 }
 
-fn cluster_section(cluster: &ClusterDisksView, now_ms: i64) -> Markup {
+fn cluster_section(base: &str, cluster: &ClusterDisksView, now_ms: i64) -> Markup {
     let sum = |wanted: fn(DiskCause) -> bool| {
         cluster.causes.iter().filter(|(cause, _)| wanted(**cause)).fold(0_u64, |sum, (_, n)| sum.saturating_add(*n))
     };
@@ -100,13 +101,13 @@ fn cluster_section(cluster: &ClusterDisksView, now_ms: i64) -> Markup {
             }
             (bars::legend(cluster.causes.keys().copied()))
             div class="bookies" tabindex="0" role="group" aria-label="Bookies" {
-                ul class="bars" { @for bookie in &cluster.bookies { (bookie_row(bookie, largest, now_ms)) } }
+                ul class="bars" { @for bookie in &cluster.bookies { (bookie_row(base, bookie, largest, now_ms)) } }
             }
             h3 { "Reclaimed space" }
             (chart::reclaimed(cluster.reclaimed.as_ref()))
             @if !cluster.causes.is_empty() {
                 h3 { "All bookies by cause" }
-                (tables::cluster_causes(cluster))
+                (tables::cluster_causes(base, cluster))
             }
             @if !cluster.topics.is_empty() {
                 h3 { "Largest topics" }
@@ -143,8 +144,8 @@ fn label_counts(bookies: &[BookieDiskView]) -> Markup {
     }
 }
 
-fn bookie_link(bookie: &BookieDiskView) -> Markup {
-    html! { a href=(format!("/disks?bookie={}", bookie.id)) { (bookie.report.report.bookie) } }
+fn bookie_link(base: &str, bookie: &BookieDiskView) -> Markup {
+    html! { a href=(format!("{base}/disks?bookie={}", bookie.id)) { (bookie.report.report.bookie) } }
 }
 
 fn format_age(at_ms: i64, now_ms: i64) -> String {
@@ -154,12 +155,12 @@ fn format_age(at_ms: i64, now_ms: i64) -> String {
     }
 }
 
-fn bookie_row(bookie: &BookieDiskView, largest: u64, now_ms: i64) -> Markup {
+fn bookie_row(base: &str, bookie: &BookieDiskView, largest: u64, now_ms: i64) -> Markup {
     let report = &bookie.report.report;
     html! {
         li {
             div class="row spread" {
-                span { (bookie_link(bookie)) (labels(bookie)) }
+                span { (bookie_link(base, bookie)) (labels(bookie)) }
                 span class="quiet small" {
                     @if let Some(total) = report.total_bytes { (format_bytes(total)) " · " }
                     @match bookie.space {

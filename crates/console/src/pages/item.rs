@@ -16,6 +16,7 @@ pub(crate) async fn item(
     Extension(user): Extension<User>,
     Path(id): Path<i64>,
 ) -> PageResult {
+    let base = console.base();
     let index = console.plan_runner.latest().ok_or_else(HttpError::no_plan)?;
     let now_ms = index.head.now_ms;
     let found = console.candidate(index, id).await?.ok_or_else(|| HttpError::no_item(id))?;
@@ -24,7 +25,7 @@ pub(crate) async fn item(
     let group = ListQuery { namespace: Some(item.namespace.clone()), ..ListQuery::default() };
     let decision = serde_json::to_string_pretty(&full.decision).unwrap_or_default();
     let body = html! {
-        p { a href="/plan" { "Plan" } " · " a href=(list_url(&group, None)) { (item.namespace) } }
+        p { a href={ (base) "/plan" } { "Plan" } " · " a href=(list_url(base, &group, None)) { (item.namespace) } }
         h1 { (item.subject) }
         @if let Some(by) = &found.protected_by {
             p class="note good" { "Protected by " (by) ". Executors skip this resource." }
@@ -32,7 +33,7 @@ pub(crate) async fn item(
         section class="card" {
             div class="row spread" {
                 h2 { (tag(&item.verdict)) " " @if item.acts { "frees " (terms.size(item.bytes)) } }
-                a class="button" href=(timeline_url(&item.subject)) { "Timeline" }
+                a class="button" href=(timeline_url(base, &item.subject)) { "Timeline" }
             }
             dl class="facts" {
                 dt { "Kind" } dd { (terms.kind(&item.kind)) }
@@ -78,5 +79,5 @@ pub(crate) async fn item(
             details class="card" { summary { "Decision as JSON" } pre tabindex="0" { (decision) } }
         }
     };
-    Ok(console.page(Some(&user), "/plan", &found.item.subject, None, body))
+    Ok(console.site.page(Some(&user), "/plan", &found.item.subject, None, body))
 }

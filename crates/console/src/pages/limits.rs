@@ -31,10 +31,11 @@ pub(crate) async fn limits(
         @if limits.scans.is_empty() { p class="card" { "No recent scan has proposed an action." } }
         @for scan in &limits.scans { (scan_card(&console, &user, scan)) }
     };
-    Ok(console.page(Some(&user), "/limits", "Limits", query.done.as_deref(), body))
+    Ok(console.site.page(Some(&user), "/limits", "Limits", query.done.as_deref(), body))
 }
 
 fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
+    let base = console.base();
     let (id, terms) = (scan.id.to_string(), console.terms);
     let (acts, ledgers, freed) = totals(scan.proposed);
     let begun = scan.id.get_timestamp().map(|at| {
@@ -48,7 +49,7 @@ fn scan_card(console: &Console, user: &User, scan: &ScanView) -> Markup {
                     @if scan.plan { "Plan " } @else { "Scan " }
                     (tag(&scan.state)) " " @if let Some(begun) = begun { (format_time(begun)) }
                 }
-                a href=(timeline_url(&id)) { code { (id) } }
+                a href=(timeline_url(base, &id)) { code { (id) } }
             }
             @if let Some(why) = &scan.stopped {
                 p class=(if scan.state == "stopped" { "note warn" } else { "quiet" }) {

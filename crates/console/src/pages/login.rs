@@ -1,21 +1,23 @@
 //! The login page.
 
-use axum::extract::State;
+use std::sync::Arc;
+
+use axum::Extension;
 use maud::{Markup, html};
 
-use super::{ConsoleState, PageResult};
-use crate::Console;
+use super::PageResult;
+use crate::site::Site;
 
-pub(crate) async fn login(State(console): ConsoleState) -> PageResult {
-    Ok(log_in(&console, false))
+pub(crate) async fn login(Extension(site): Extension<Arc<Site>>) -> PageResult {
+    Ok(log_in(&site, false))
 }
 
-pub(crate) fn log_in(console: &Console, failed: bool) -> Markup {
+pub(crate) fn log_in(site: &Site, failed: bool) -> Markup {
     let body = html! {
         h1 { "Log in" }
         section class="card" {
             @if failed { p class="note bad" role="alert" { "Unknown token." } }
-            @if console.parts.access.has_login() {
+            @if site.access.has_login() {
                 form method="post" action="/login" class="row" {
                     label class="field" {
                         "Your token"
@@ -26,5 +28,5 @@ pub(crate) fn log_in(console: &Console, failed: bool) -> Markup {
             } @else { p { "This console does not use token login. " a href="/" { "Back to the overview" } } }
         }
     };
-    console.page(None, "/login", "Log in", None, body)
+    site.page(None, "/login", "Log in", None, body)
 }

@@ -15,6 +15,7 @@ pub(crate) async fn marks(
     Extension(user): Extension<User>,
     Query(query): Query<FlashQuery>,
 ) -> PageResult {
+    let base = console.base();
     let found = console.marks().await?;
     let (now, terms) = (console.parts.clock.now_ms(), console.terms);
     let body = html! {
@@ -45,8 +46,8 @@ pub(crate) async fn marks(
         @if user.grade == Grade::Operator {
             section class="card" {
                 h2 { "Add a protection" }
-                form method="post" action="/protect" class="row" {
-                    (console.form(&user))
+                form method="post" action={ (base) "/protect" } class="row" {
+                    (console.site.form(&user))
                     label class="field" {
                         "Name or glob" input name="subject" required placeholder=(terms.example_name()) size="44";
                     }
@@ -56,14 +57,15 @@ pub(crate) async fn marks(
             }
         }
     };
-    Ok(console.page(Some(&user), "/marks", "Grace periods and protections", query.done.as_deref(), body))
+    Ok(console.site.page(Some(&user), "/marks", "Grace periods and protections", query.done.as_deref(), body))
 }
 
 fn mark_row(console: &Console, user: &User, mark: &MarkView, now: i64) -> Markup {
+    let base = console.base();
     html! {
         tr {
             td class="name" data-label="Name" {
-                a href=(timeline_url(&mark.subject)) { (mark.subject) } div class="quiet small" { (mark.says) }
+                a href=(timeline_url(base, &mark.subject)) { (mark.subject) } div class="quiet small" { (mark.says) }
             }
             td class="when" data-label="Marked" { (format_time(mark.marked_ms)) }
             td class="when" data-label="Grace period ends" {
@@ -81,11 +83,12 @@ fn mark_row(console: &Console, user: &User, mark: &MarkView, now: i64) -> Markup
 }
 
 fn protection_row(console: &Console, user: &User, protection: &ProtectionView, now: i64) -> Markup {
+    let base = console.base();
     let ProtectionView { subject, by, until_ms } = protection;
     let question = "Remove this protection? The rules will apply to the resource again.";
     html! {
         tr {
-            td class="name" data-label="Name" { a href=(timeline_url(subject)) { (subject) } }
+            td class="name" data-label="Name" { a href=(timeline_url(base, subject)) { (subject) } }
             td data-label="Added by" { (by) }
             td class="when" data-label="Expires" {
                 @if let Some(until) = *until_ms { (format_time(until)) @if until <= now { " (expired)" } }

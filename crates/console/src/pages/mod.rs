@@ -5,6 +5,7 @@ mod approve;
 mod dead;
 mod disks;
 mod item;
+mod layout;
 mod limits;
 mod login;
 mod marks;
@@ -12,20 +13,23 @@ mod overview;
 mod plan;
 mod recovery;
 mod storage;
+mod targets;
 mod timeline;
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use maud::{DOCTYPE, Markup, html};
+use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use super::access::{Grade, User};
 use super::outcome_feed::FeedStatus;
+use super::site::Site;
 use super::terms::{Terms, count};
 use super::views::PlanningView;
 use super::{Console, HttpError};
@@ -43,6 +47,7 @@ pub(super) use marks::marks;
 pub(super) use overview::overview;
 pub(super) use plan::plan;
 pub(super) use recovery::{recovery, recovery_cards};
+pub(super) use targets::targets;
 pub(super) use timeline::timeline;
 
 type PageResult = Result<Markup, HttpError>;
@@ -64,99 +69,26 @@ impl Assets {
     }
 }
 
-pub(super) async fn asset(State(console): ConsoleState, Path(name): Path<String>) -> Result<Response, HttpError> {
+pub(super) async fn asset(
+    Extension(site): Extension<Arc<Site>>,
+    Path(name): Path<String>,
+) -> Result<Response, HttpError> {
     let path = format!("/static/{name}");
     let (kind, text) = match path {
-        path if path == console.assets.css => ("text/css; charset=utf-8", CSS),
-        path if path == console.assets.js => ("text/javascript; charset=utf-8", JS),
+        path if path == site.assets.css => ("text/css; charset=utf-8", CSS),
+        path if path == site.assets.js => ("text/javascript; charset=utf-8", JS),
         _ => return Err(HttpError::not_found("no such file")),
     };
     let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "public, max-age=31536000, immutable")];
     Ok((headers, text).into_response())
 }
 
-/// The navigation bar.
-const PAGES: [(&str, &str); 8] = [
-    ("/", "Overview"),
-    ("/plan", "Plan"),
-    ("/acts", "Actions"),
-    ("/disks", "Disks"),
-    ("/limits", "Limits"),
-    ("/marks", "Protections"),
-    ("/dead", "Dead letters"),
-    ("/recovery", "Recovery"),
-];
-
-/// The confirmation message for a `done` parameter. Only these fixed texts are shown, whatever the URL contains.
-fn flash_message(code: Option<&str>) -> Option<&'static str> {
-    Some(match code? {
-        "looking" => "Creating a new plan. Reload the page to see it when it is ready.",
-        "approved" => "Plan approved. Its outcomes appear here.",
-        "checked" => "The audit log was checked from its first record. The result is below.",
-        "confirmed" => "Confirmed: the scan's decisions may now be executed.",
-        "stopped" => "Stopped: no further actions start. Actions in progress will finish.",
-        "protected" => "Protection added.",
-        "unprotected" => "Protection removed. The rules apply to the resource again.",
-        "retried" => "The event is back in its queue.",
-        "dropped" => "Dead letter discarded. The next scan evaluates its resource again.",
-        _ => return None,
-    })
-}
-
 impl Console {
-    fn page(&self, user: Option<&User>, path: &str, title: &str, flash: Option<&str>, body: Markup) -> Markup {
-        html! {
-            (DOCTYPE)
-            html lang="en" {
-                head {
-                    meta charset="utf-8";
-                    meta name="viewport" content="width=device-width, initial-scale=1";
-                    title { (title) " · trimtab " (self.parts.target) }
-                    link rel="stylesheet" href=(self.assets.css);
-                    script src=(self.assets.js) defer {}
-                }
-                body {
-                    a class="skip" href="#main" { "Skip to content" }
-                    header class="top" {
-                        div {
-                            a class="brand" href="/" { "trimtab " span { (self.parts.target) } }
-                            @if let Some(user) = user {
-                                nav aria-label="Pages" {
-                                    ul {
-                                        @for (to, name) in PAGES {
-                                            li { a href=(to) aria-current=[(to == path).then_some("page")] { (name) } }
-                                        }
-                                    }
-                                }
-                                div class="who" {
-                                    span { (user.name) ", " (user.grade.name()) }
-                                    @if self.parts.access.has_login() {
-                                        form method="post" action="/logout" { (self.form(user)) button { "Log out" } }
-                                    }
-                                }
-                            }
-                        }
-                    }
-                    main id="main" {
-                        @if let Some(says) = flash_message(flash) { p class="note good" role="status" { (says) } }
-                        (body)
-                    }
-                    footer { "trimtab " (env!("CARGO_PKG_VERSION")) }
-                }
-            }
-        }
-    }
-
-    /// The hidden field with the CSRF token.
-    fn form(&self, user: &User) -> Markup {
-        html! { input type="hidden" name="form" value=(self.parts.access.form_token(user)); }
-    }
-
     /// The audit log's status and a button to verify it.
     fn audit_log_section(&self, user: &User, here: &str) -> Markup {
         html! {
             div data-record { (audit_log_status(self)) }
-            @let back = format!("{here}?done=checked");
+            @let back = format!("{}{here}?done=checked", self.base());
             (self.button(user, "/record/check", &[("back", &back)], "Verify the audit log", None))
         }
     }
@@ -172,8 +104,8 @@ impl Console {
     ) -> Markup {
         html! {
             @if user.grade == Grade::Operator {
-                form method="post" action=(action) data-confirm=[confirmation] {
-                    (self.form(user))
+                form method="post" action={ (self.base()) (action) } data-confirm=[confirmation] {
+                    (self.site.form(user))
                     @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
                     button class=[confirmation.map(|_| "danger")] { (label) }
                 }
@@ -182,14 +114,14 @@ impl Console {
     }
 }
 
-pub(super) fn error_page(console: &Console, user: Option<&User>, error: &HttpError) -> Response {
+pub(super) fn error_page(site: &Site, user: Option<&User>, error: &HttpError) -> Response {
     let reason = error.status.canonical_reason().unwrap_or("Error");
     let body = html! {
         h1 { (reason) }
         p class="note bad" role="alert" { (error.says) }
-        p { a href="/" { "Back to the overview" } }
+        p { a href={ (site.base) "/" } { "Back to the overview" } }
     };
-    (error.status, console.page(user, "", reason, None, body)).into_response()
+    (error.status, site.page(user, "", reason, None, body)).into_response()
 }
 
 /// Formats the size of one resource.
@@ -216,8 +148,8 @@ fn percent_encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
-fn timeline_url(about: &str) -> String {
-    format!("/story?about={}", percent_encode(about))
+fn timeline_url(base: &str, about: &str) -> String {
+    format!("{base}/story?about={}", percent_encode(about))
 }
 
 /// The display text for a status. The API keeps the released values.
@@ -234,9 +166,8 @@ fn status_label(status: &str) -> &str {
 
 fn tag(status: &str) -> Markup {
     let class = match status {
-        "done" | "open" | "approved" | "confirmed" | "recovered" | "would-recover" | "clean" | "handed on" => {
-            "tag good"
-        }
+        "done" | "open" | "approved" | "confirmed" | "recovered" | "would-recover" | "clean" | "handed on"
+        | "connected" => "tag good",
         "failed" | "stopped" | "refused" | "not sent" => "tag bad",
         "skipped" | "pending" | "blocked" | "report" | "unfinished" | "not begun" | "no word" => "tag warn",
         _ => "tag act",
@@ -334,8 +265,8 @@ fn reasons(all: &[trimtab_events::Reason]) -> Markup {
 fn protect_form(console: &Console, user: &User, subject: &str) -> Markup {
     html! {
         @if user.grade == Grade::Operator {
-            form method="post" action="/protect" class="row" {
-                (console.form(user))
+            form method="post" action={ (console.base()) "/protect" } class="row" {
+                (console.site.form(user))
                 input type="hidden" name="subject" value=(subject);
                 label class="field" { "Last day (empty: no expiry)" input type="date" name="until"; }
                 button { "Protect" }

@@ -21,6 +21,7 @@ pub(crate) async fn overview(
     Extension(user): Extension<User>,
     Query(query): Query<ListQuery>,
 ) -> PageResult {
+    let base = console.base();
     let plan = console.plan_runner.latest();
     let Status { looking: planning, hearing, scan, attention, acts, .. } = console.status().await?;
     let terms = console.terms;
@@ -28,38 +29,41 @@ pub(crate) async fn overview(
         div class="row spread" { h1 { "Reclaimable storage" } (planning_note(&console, &user, &planning)) }
         @if attention.stopped {
             p class="note warn" {
-                "The last scan is stopped, so its actions are not executed. " a href="/limits" { "Review and confirm" }
+                "The last scan is stopped, so its actions are not executed. "
+                a href={ (base) "/limits" } { "Review and confirm" }
             }
         }
         @if let Some(dead) = attention.dead_letters.filter(|n| *n > 0) {
             p class="note warn" {
-                (count(dead, "event", "events")) " could not be processed. " a href="/dead" { "Review dead letters" }
+                (count(dead, "event", "events")) " could not be processed. "
+                a href={ (base) "/dead" } { "Review dead letters" }
             }
         }
         @if attention.marked > 0 {
             p class="note" {
-                (terms.count_stale(attention.marked)) " in the grace period. " a href="/marks" { "Review or protect" }
+                (terms.count_stale(attention.marked)) " in the grace period. "
+                a href={ (base) "/marks" } { "Review or protect" }
             }
         }
         @if let Some(by) = plan.as_ref().and_then(|plan| console.last_approval.approver_of(plan.scan.id)) {
             p class="note warn" {
                 (by) " approved this plan; the figures below predate its execution. "
-                a href="/acts" { "See the outcomes" } ", or refresh the plan to see what remains."
+                a href={ (base) "/acts" } { "See the outcomes" } ", or refresh the plan to see what remains."
             }
         }
         @match &plan {
-            Some(plan) => (plan.shown.get_or_init(|| plan_summary(&PlanView::of(plan), terms))),
+            Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, &PlanView::of(plan), terms))),
             None if planning.since_ms.is_some() => p class="card" { "The first plan is being created." },
             None if planning.can_look => p class="card" { "There is no plan yet." },
             None => p class="card" { "This console has no metadata source to plan from (see --from)." },
         }
         section class="card" {
-            div class="row spread" { h2 { "Recent actions" } a href="/acts" { "All actions" } }
-            (acts_table(&acts, OVERVIEW_ACTIONS, true))
+            div class="row spread" { h2 { "Recent actions" } a href={ (base) "/acts" } { "All actions" } }
+            (acts_table(base, &acts, OVERVIEW_ACTIONS, true))
         }
         @if let Some(scan) = &scan {
             p class="quiet small" {
-                "Scan " a href=(timeline_url(&scan.id.to_string())) { code { (scan.id) } }
+                "Scan " a href=(timeline_url(base, &scan.id.to_string())) { code { (scan.id) } }
                 " is " (status_label(&scan.state))
                 @if let Some([read, all]) = scan.shards { ", " (read) " of " (all) " shards read" } "."
             }
@@ -67,10 +71,10 @@ pub(crate) async fn overview(
         (feed_warnings(hearing.as_ref()))
         (console.audit_log_section(&user, "/"))
     };
-    Ok(console.page(Some(&user), "/", "Reclaimable storage", query.done.as_deref(), body))
+    Ok(console.site.page(Some(&user), "/", "Reclaimable storage", query.done.as_deref(), body))
 }
 
-fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
+fn plan_summary(base: &str, plan: &PlanView, terms: Terms) -> Markup {
     let held: Vec<SumView> = {
         let mut held: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
         held.sort_by_key(|sum| std::cmp::Reverse(sum.held_bytes));
@@ -93,7 +97,7 @@ fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
                         @if plan.scanned_bytes > 0 { ", " (terms.size(signed(plan.scanned_bytes))) " (one replica)" } "."
                     }
                 }
-                a class="button main" href="/plan?acts=true" { "Review and approve" }
+                a class="button main" href={ (base) "/plan?acts=true" } { "Review and approve" }
             }
             (storage_figures(plan.storage))
             @if marked > 0 {
@@ -113,11 +117,11 @@ fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
             @if plan.unknown > 0 {
                 p class="note warn" {
                     (count(plan.unknown, "resource was", "resources were")) " not evaluated, so more may be "
-                    "reclaimable. " a href="/plan" { "The plan" } " lists each with its reason."
+                    "reclaimable. " a href={ (base) "/plan" } { "The plan" } " lists each with its reason."
                 }
             }
-            (treemap(&plan.namespaces, terms))
-            div class="narrow" { (bars(&largest, "acts=true&namespace", Measure::Freed, terms)) }
+            (treemap(base, &plan.namespaces, terms))
+            div class="narrow" { (bars(base, &largest, "acts=true&namespace", Measure::Freed, terms)) }
             p class="quiet small" {
                 "As of " (format_time(plan.now_ms)) ". Cluster: " code { (plan.cluster) } ". Scope: " (plan.scope) "."
             }
@@ -126,18 +130,18 @@ fn plan_summary(plan: &PlanView, terms: Terms) -> Markup {
             section class="card" {
                 h2 { "By reason" }
                 @if acting.is_empty() { p class="quiet" { "No action is proposed." } }
-                (bars(&acting, "acts=true&reason", Measure::Freed, terms))
+                (bars(base, &acting, "acts=true&reason", Measure::Freed, terms))
             }
             section class="card" {
                 h2 { "By verdict" }
                 @let verdicts: Vec<SumView> =
                     plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
-                (bars(&verdicts, "verdict", Measure::Freed, terms))
+                (bars(base, &verdicts, "verdict", Measure::Freed, terms))
             }
             @if !held.is_empty() {
                 section class="card" {
                     h2 { "Held by " (terms.holder()) "s" }
-                    (bars(&held, "namespace", Measure::Held, terms))
+                    (bars(base, &held, "namespace", Measure::Held, terms))
                 }
             }
         }
@@ -154,7 +158,7 @@ enum Measure {
 }
 
 /// A bar chart. Each bar links to the plan's list, with its name as the value of `filter`.
-fn bars(sums: &[SumView], filter: &str, measure: Measure, terms: Terms) -> Markup {
+fn bars(base: &str, sums: &[SumView], filter: &str, measure: Measure, terms: Terms) -> Markup {
     let of = |sum: &SumView| if measure == Measure::Held { sum.held_bytes } else { sum.bytes };
     let most = sums.iter().map(of).max().unwrap_or(0).max(1);
     html! {
@@ -163,7 +167,7 @@ fn bars(sums: &[SumView], filter: &str, measure: Measure, terms: Terms) -> Marku
                 @let width = 1000.0 * of(sum).max(0) as f64 / most as f64;
                 li {
                     div class="label" {
-                        a href=(format!("/plan?{filter}={}", percent_encode(&sum.name))) {
+                        a href=(format!("{base}/plan?{filter}={}", percent_encode(&sum.name))) {
                             @if sum.name.is_empty() { "(no reason given)" } @else { (sum.name) }
                         }
                         span {
@@ -191,7 +195,7 @@ fn shortened(name: &str, room: usize) -> String {
 }
 
 /// A treemap of reclaimable bytes by namespace.
-fn treemap(sums: &[SumView], terms: Terms) -> Markup {
+fn treemap(base: &str, sums: &[SumView], terms: Terms) -> Markup {
     const WIDTH: f64 = 1200.0;
     const HEIGHT: f64 = 380.0;
     let shown: Vec<&SumView> = sums.iter().filter(|sum| sum.bytes > 0).collect();
@@ -208,7 +212,7 @@ fn treemap(sums: &[SumView], terms: Terms) -> Markup {
             @for (index, (sum, area)) in shown.iter().zip(&areas).enumerate() {
                 @let size = terms.size(sum.bytes);
                 @let says = format!("{}: {size} in {}", sum.name, count(sum.items, "item", "items"));
-                a href=(format!("/plan?acts=true&namespace={}", percent_encode(&sum.name))) {
+                a href=(format!("{base}/plan?acts=true&namespace={}", percent_encode(&sum.name))) {
                     title { (says) }
                     rect class=(format!("t{}", index % 8)) x=(format!("{:.1}", area.x)) y=(format!("{:.1}", area.y))
                         width=(format!("{:.1}", area.width)) height=(format!("{:.1}", area.height)) {}
@@ -257,7 +261,7 @@ mod tests {
             verdicts: vec![sum("trim"), SumView { items: 1, ..sum(Verdict::Mark.name()) }],
             reasons: vec![sum("retention")],
         };
-        plan_summary(&plan, Terms::of(system)).into_string()
+        plan_summary("", &plan, Terms::of(system)).into_string()
     }
 
     #[test]

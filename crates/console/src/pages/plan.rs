@@ -10,7 +10,7 @@ use crate::api::ListQuery;
 use crate::views::ItemView;
 
 /// The URL of the list with the same filter at another position.
-pub(super) fn list_url(query: &ListQuery, place: Option<(&str, &str)>) -> String {
+pub(super) fn list_url(base: &str, query: &ListQuery, place: Option<(&str, &str)>) -> String {
     let fields = [
         ("acts", &query.acts),
         ("namespace", &query.namespace),
@@ -24,7 +24,7 @@ pub(super) fn list_url(query: &ListQuery, place: Option<(&str, &str)>) -> String
         .map(|(name, value)| format!("{name}={}", percent_encode(value)))
         .collect();
     parts.extend(place.map(|(name, value)| format!("{name}={}", percent_encode(value))));
-    if parts.is_empty() { "/plan".to_owned() } else { format!("/plan?{}", parts.join("&")) }
+    if parts.is_empty() { format!("{base}/plan") } else { format!("{base}/plan?{}", parts.join("&")) }
 }
 
 pub(crate) async fn plan(
@@ -32,24 +32,25 @@ pub(crate) async fn plan(
     Extension(user): Extension<User>,
     Query(query): Query<ListQuery>,
 ) -> PageResult {
+    let base = console.base();
     let Some(index) = console.plan_runner.latest() else {
         let body = html! {
             h1 { "Plan" }
             p class="card" { "There is no plan yet." }
             (planning_note(&console, &user, &console.planning_view()))
         };
-        return Ok(console.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body));
+        return Ok(console.site.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body));
     };
     let verdicts: Vec<String> = index.summary.verdicts.iter().map(|sum| sum.name.clone()).collect();
     let plan_id = index.scan.id.to_string();
     let list = console.candidates(index, query.filter()?, query.part()?).await?;
     let (operator, terms) = (user.grade == Grade::Operator, console.terms);
-    let next = list.next.as_deref().map(|next| list_url(&query, Some(("after", next))));
+    let next = list.next.as_deref().map(|next| list_url(base, &query, Some(("after", next))));
     let here = match (query.after.as_deref(), query.before.as_deref(), query.last.is_some()) {
-        (Some(after), ..) => list_url(&query, Some(("after", after))),
-        (_, Some(before), _) => list_url(&query, Some(("before", before))),
-        (.., true) => list_url(&query, Some(("last", "1"))),
-        _ => list_url(&query, None),
+        (Some(after), ..) => list_url(base, &query, Some(("after", after))),
+        (_, Some(before), _) => list_url(base, &query, Some(("before", before))),
+        (.., true) => list_url(base, &query, Some(("last", "1"))),
+        _ => list_url(base, &query, None),
     };
     let selectable = list.items.iter().any(|item| item.acts) && operator;
     // Navigation buttons submit the form, so that the checkboxes are saved.
@@ -68,7 +69,7 @@ pub(crate) async fn plan(
                     }
                 }
                 tbody {
-                    @for item in &list.items { (item_row(item, selectable, terms)) }
+                    @for item in &list.items { (item_row(base, item, selectable, terms)) }
                     @if list.items.is_empty() {
                         tr { td colspan="6" class="quiet" {
                             @if next.is_some() { "No matches so far. The next page continues the search." }
@@ -82,9 +83,9 @@ pub(crate) async fn plan(
     let body = html! {
         div class="row spread" {
             h1 { "Plan" }
-            (nav_button("/plan/approve", "Review and approve", Some("main")))
+            (nav_button(&format!("{base}/plan/approve"), "Review and approve", Some("main")))
         }
-        form method="get" action="/plan" class="card row" role="search" aria-label="Filter" {
+        form method="get" action={ (base) "/plan" } class="card row" role="search" aria-label="Filter" {
             label class="field" { "Name contains" input type="search" name="text" value=[query.text.as_deref()]; }
             label class="field" { (terms.group()) input name="namespace" value=[query.namespace.as_deref()]; }
             label class="field" {
@@ -108,7 +109,7 @@ pub(crate) async fn plan(
                 label class="field" { "Reason" input name="reason" value=(reason); }
             }
             button { "Filter" }
-            @if here != "/plan" { a href="/plan" { "Clear filter" } }
+            @if here != format!("{base}/plan") { a href={ (base) "/plan" } { "Clear filter" } }
         }
         section class="card" {
             p class="quiet" {
@@ -121,8 +122,8 @@ pub(crate) async fn plan(
                 ". Largest first."
             }
             @if selectable {
-                form id="ticks" method="post" action="/plan/choose" {
-                    (console.form(&user))
+                form id="ticks" method="post" action={ (base) "/plan/choose" } {
+                    (console.site.form(&user))
                     input type="hidden" name="plan" value=(plan_id);
                     (table)
                     p class="quiet small" { "Unchecked items are excluded from the plan for all users." }
@@ -130,19 +131,19 @@ pub(crate) async fn plan(
                 }
             } @else { (table) }
             nav class="pager" aria-label="Pages of the list" {
-                @if list.previous.is_some() { (nav_button(&list_url(&query, None), "First", None)) }
+                @if list.previous.is_some() { (nav_button(&list_url(base, &query, None), "First", None)) }
                 @if let Some(previous) = &list.previous {
-                    (nav_button(&list_url(&query, Some(("before", previous))), "Previous", None))
+                    (nav_button(&list_url(base, &query, Some(("before", previous))), "Previous", None))
                 }
                 @if let Some(next) = &next { (nav_button(next, "Next", None)) }
-                @if list.next.is_some() { (nav_button(&list_url(&query, Some(("last", "1"))), "Last", None)) }
+                @if list.next.is_some() { (nav_button(&list_url(base, &query, Some(("last", "1"))), "Last", None)) }
             }
         }
     };
-    Ok(console.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body))
+    Ok(console.site.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body))
 }
 
-fn item_row(item: &ItemView, selectable: bool, terms: Terms) -> Markup {
+fn item_row(base: &str, item: &ItemView, selectable: bool, terms: Terms) -> Markup {
     html! {
         tr {
             @if selectable {
@@ -155,7 +156,7 @@ fn item_row(item: &ItemView, selectable: bool, terms: Terms) -> Markup {
                 }
             }
             td class="name" data-label="Name" {
-                a href=(format!("/plan/item/{}", item.id)) { (item.subject) }
+                a href=(format!("{base}/plan/item/{}", item.id)) { (item.subject) }
                 @if item.left_out { " " span class="tag warn" { "excluded" } }
             }
             td data-label="Verdict" { (tag(&item.verdict)) }

@@ -15,17 +15,18 @@ pub(crate) async fn recovery(
     Extension(user): Extension<User>,
     Query(_): Query<EmptyQuery>,
 ) -> PageResult {
+    let base = console.base();
     let dirs = console.recoveries().await?;
     let body = html! {
         h1 { "Recovery" }
         p class="quiet small" role="status" data-said { "Reload the page to see the current progress." }
-        div data-recovery { (recovery_cards(&dirs)) }
+        div data-recovery { (recovery_cards(base, &dirs)) }
     };
-    Ok(console.page(Some(&user), "/recovery", "Recovery", None, body))
+    Ok(console.site.page(Some(&user), "/recovery", "Recovery", None, body))
 }
 
 /// The progress of running recoveries and a table of finished ones.
-pub(crate) fn recovery_cards(dirs: &[RecoveryView]) -> Markup {
+pub(crate) fn recovery_cards(base: &str, dirs: &[RecoveryView]) -> Markup {
     let (running, ended): (Vec<_>, Vec<_>) =
         dirs.iter().partition(|dir| ["under way", "no word"].contains(&&*dir.state));
     html! {
@@ -43,21 +44,21 @@ pub(crate) fn recovery_cards(dirs: &[RecoveryView]) -> Markup {
                         th { "When" } th { "State" } th { "Log directory" } th class="n" { "Segments" }
                         th class="n" { "Truncated" } th { "Unclean partitions" }
                     } }
-                    tbody { @for dir in ended { (result_row(dir)) } }
+                    tbody { @for dir in ended { (result_row(base, dir)) } }
                 } }
             }
         }
     }
 }
 
-fn result_row(dir: &RecoveryView) -> Markup {
+fn result_row(base: &str, dir: &RecoveryView) -> Markup {
     html! {
         tr {
             td class="when" data-label="When" { (format_time(dir.at_ms)) }
             td data-label="State" { @if dir.state.is_empty() { (tag("under way")) } @else { (tag(&dir.state)) } }
             td class="name" data-label="Log directory" {
                 (dir.host) " "
-                @if dir.cut_bytes.is_some() { a href=(timeline_url(&dir.run)) { (dir.log_dir) } }
+                @if dir.cut_bytes.is_some() { a href=(timeline_url(base, &dir.run)) { (dir.log_dir) } }
                 @else { (dir.log_dir) }
                 @if !dir.why.is_empty() { div class="quiet small" { (dir.why) } }
             }

@@ -15,6 +15,7 @@ pub(crate) async fn timeline(
     Extension(user): Extension<User>,
     Query(query): Query<TimelineQuery>,
 ) -> PageResult {
+    let base = console.base();
     let story = console.timeline(&query.about).await?;
     let terms = console.terms.for_resource(&story.about);
     let body = html! {
@@ -22,7 +23,7 @@ pub(crate) async fn timeline(
         @if let Some(item) = &story.item {
             p class="note" {
                 "In the latest plan: " (tag(&item.verdict)) " "
-                a href=(format!("/plan/item/{}", item.id)) { "See the reasons" }
+                a href=(format!("{base}/plan/item/{}", item.id)) { "See the reasons" }
             }
         }
         @if !story.traces.is_empty() {
@@ -45,7 +46,7 @@ pub(crate) async fn timeline(
             section class="card" { h2 { "Protect" } (protect_form(&console, &user, &story.about)) }
         }
     };
-    Ok(console.page(Some(&user), "", "Timeline", query.done.as_deref(), body))
+    Ok(console.site.page(Some(&user), "", "Timeline", query.done.as_deref(), body))
 }
 
 /// The heading for a step. The API keeps the released values.

@@ -94,11 +94,11 @@ impl Console {
 
     /// The latest actions: one page plus one, which shows whether there is a next page.
     pub(super) async fn newest(&self) -> Result<Arc<[Action]>, Failure> {
-        if let Some(acts) = self.audit_index.cached_newest() {
+        if let Some(acts) = self.audit_index.cached_newest(self.filter.as_ref()) {
             return Ok(acts);
         }
-        let records = self.audit_index.clone();
-        self.blocking(move || records.newest(PAGE_SIZE + 1)).await
+        let (records, filter) = (self.audit_index.clone(), self.filter.clone());
+        self.blocking(move || records.newest(filter.as_ref(), PAGE_SIZE + 1)).await
     }
 
     /// A page of actions, newest first, optionally before a (time, ID) position.
@@ -106,8 +106,8 @@ impl Console {
         let found = match before {
             None => self.newest().await?,
             Some(place) => {
-                let records = self.audit_index.clone();
-                self.blocking(move || records.acts(Some(place), PAGE_SIZE + 1)).await?.into()
+                let (records, filter) = (self.audit_index.clone(), self.filter.clone());
+                self.blocking(move || records.acts(filter.as_ref(), Some(place), PAGE_SIZE + 1)).await?.into()
             }
         };
         let shown = &found[..found.len().min(PAGE_SIZE)];

@@ -11,6 +11,9 @@ use crate::Console;
 /// The maximum number of dead letters listed.
 const MAX_DEAD_LETTERS: usize = 200;
 
+/// The number of dead letters that are searched for those of one of several targets.
+const MAX_SHARED_DEAD_LETTERS: usize = 10_000;
+
 /// How long the dead letter count is cached.
 const DEAD_LETTER_CACHE_TTL: std::time::Duration = std::time::Duration::from_secs(5);
 
@@ -41,6 +44,21 @@ impl From<DeadLetter> for DeadLetterView {
 }
 
 impl Console {
+    /// An invalid event has no known target, so every target shows it.
+    pub(crate) fn shows_dead_letter(&self, letter: &DeadLetter) -> bool {
+        self.filter.as_ref().is_none_or(|filter| {
+            Event::from_bytes(letter.event.as_bytes()).ok().is_none_or(|event| event.target == filter.target)
+        })
+    }
+
+    /// The latest dead letters of this target, oldest first.
+    async fn read_dead_letters(&self) -> Result<Vec<DeadLetter>, Failure> {
+        let limit = if self.filter.is_some() { MAX_SHARED_DEAD_LETTERS } else { MAX_DEAD_LETTERS };
+        let mut letters = self.parts.bus.dead(limit).await?;
+        letters.retain(|letter| self.shows_dead_letter(letter));
+        Ok(letters.split_off(letters.len().saturating_sub(MAX_DEAD_LETTERS)))
+    }
+
     pub(super) async fn dead_letters(&self) -> Option<u64> {
         let mut known = self.dead.lock().await;
         if let Some((at, count)) = *known
@@ -48,14 +66,14 @@ impl Console {
         {
             return count;
         }
-        let count = self.parts.bus.dead(MAX_DEAD_LETTERS).await.ok().map(|dead| dead.len() as u64);
+        let count = self.read_dead_letters().await.ok().map(|dead| dead.len() as u64);
         *known = Some((tokio::time::Instant::now(), count));
         count
     }
 
     pub(crate) async fn letters(&self) -> Result<Vec<DeadLetterView>, Failure> {
         let mut letters: Vec<DeadLetterView> =
-            self.parts.bus.dead(MAX_DEAD_LETTERS).await?.into_iter().map(DeadLetterView::from).collect();
+            self.read_dead_letters().await?.into_iter().map(DeadLetterView::from).collect();
         letters.reverse();
         Ok(letters)
     }

@@ -8,6 +8,7 @@ mod plan;
 mod protections;
 mod recovery;
 mod scans;
+mod targets;
 mod timeline;
 
 use trimtab_runtime::worker::Failure;
@@ -17,11 +18,12 @@ use crate::Console;
 pub(crate) use actions::{ActionView, ActionsView};
 pub(crate) use dead_letters::DeadLetterView;
 pub(crate) use disks::{BookieDiskView, ClusterDisksView, DamageView, DisksView, ReclaimedPoint, ReclaimedView};
-pub(crate) use overview::{OVERVIEW_ACTIONS, Overview, PlanningView, Status, StoreStatus};
+pub(crate) use overview::{Attention, OVERVIEW_ACTIONS, Overview, PlanningView, Status, StoreStatus};
 pub(crate) use plan::{CandidateView, CandidatesView, ItemView, PlanView, SumView};
 pub(crate) use protections::{MarkView, MarksView, ProtectionView};
 pub(crate) use recovery::{ProgressView, RecoveryView};
 pub(crate) use scans::{ApprovedView, LimitsView, MAX_SCANS, ScanView};
+pub(crate) use targets::{TargetState, TargetView, TargetsView};
 pub(crate) use timeline::{Fact, Step, TimelineView};
 
 /// The number of items per page.

@@ -46,8 +46,8 @@ pub(crate) struct ProtectionView {
 
 impl Console {
     pub(crate) async fn marks(&self) -> Result<MarksView, Failure> {
-        let records = self.audit_index.clone();
-        let notices = self.blocking(move || records.last(RecordKind::Notice, 2_000)).await?;
+        let (records, filter) = (self.audit_index.clone(), self.filter.clone());
+        let notices = self.blocking(move || records.last(filter.as_ref(), RecordKind::Notice, 2_000)).await?;
         let mut protections = self.parts.activity.protections().await?;
         protections.sort_by(|a, b| a.subject.cmp(&b.subject));
         let lookup = trimtab_policy::StoredProtections::new(protections.clone());

@@ -83,7 +83,42 @@ pub(crate) struct LimitsView {
 
 impl Console {
     async fn gates(&self) -> Result<Vec<Gate>, Failure> {
-        self.parts.scans.gates(self.parts.clock.now_ms() - MAX_SCAN_AGE_MS, MAX_SCANS).await
+        let limit = if self.filter.is_some() { usize::MAX } else { MAX_SCANS };
+        let gates = self.parts.scans.gates(self.parts.clock.now_ms() - MAX_SCAN_AGE_MS, limit).await?;
+        self.keep_own_gates(gates).await
+    }
+
+    /// The gate of a scan or plan, unless it belongs to another target.
+    pub(crate) async fn own_gate(&self, scan: Uuid) -> Result<Option<Gate>, Failure> {
+        let gate = self.parts.scans.gate(scan).await?;
+        Ok(self.keep_own_gates(gate.into_iter().collect()).await?.pop())
+    }
+
+    /// The first [`MAX_SCANS`] gates of this target. A gate does not name its target; the audit log does, and the store
+    /// names the scans that can block the target.
+    async fn keep_own_gates(&self, gates: Vec<Gate>) -> Result<Vec<Gate>, Failure> {
+        let Some(filter) = self.filter.clone() else { return Ok(gates) };
+        let leader = self.parts.scans.leader(&filter.target).await?.map(|leader| leader.scan.id);
+        let baseline = self.parts.scans.baseline(&filter.target).await?.map(|baseline| baseline.scan);
+        // A very recent approval is not indexed yet.
+        let approved = self.approved(1).await?.pop().map(|approved| approved.plan);
+        let records = self.audit_index.clone();
+        self.blocking(move || {
+            let mut own = Vec::new();
+            for gate in gates {
+                let id = gate.scan.id;
+                if [leader, baseline, approved].contains(&Some(id))
+                    || records.has_scan(&filter.target, &id.to_string())?
+                {
+                    own.push(gate);
+                }
+                if own.len() == MAX_SCANS {
+                    break;
+                }
+            }
+            Ok(own)
+        })
+        .await
     }
 
     pub(super) async fn leader(&self) -> Result<Option<ScanView>, Failure> {

@@ -67,9 +67,10 @@ pub(crate) struct TraceView {
 impl Console {
     pub(crate) async fn timeline(&self, about: &str) -> Result<TimelineView, Failure> {
         let (records, what, index) = (self.audit_index.clone(), about.to_owned(), self.plan_runner.latest());
+        let filter = self.filter.clone();
         let (found, cut, item) = self
             .blocking(move || {
-                let mut found = records.records_about(&what, MAX_TIMELINE_RECORDS + 1)?;
+                let mut found = records.records_about(filter.as_ref(), &what, MAX_TIMELINE_RECORDS + 1)?;
                 let cut = found.len() > MAX_TIMELINE_RECORDS;
                 if cut {
                     found.remove(0);
@@ -80,7 +81,7 @@ impl Console {
                 scans.sort();
                 scans.dedup();
                 for scan in scans.iter().filter(|scan| **scan != what) {
-                    let more = records.records_about(scan, 50)?;
+                    let more = records.records_about(filter.as_ref(), scan, 50)?;
                     let allowed = [RecordKind::Approve, RecordKind::Confirm, RecordKind::Stop];
                     found.extend(more.into_iter().filter(|(record, _)| allowed.contains(&record.kind)));
                 }

@@ -42,7 +42,7 @@
 
   const status = document.querySelector("[data-said]");
   const watch = (address, what) => {
-    const source = new EventSource(address);
+    const source = new EventSource((document.body.dataset.base ?? "") + address);
     source.addEventListener("open", () => { status.textContent = what; });
     source.addEventListener("error", () => { status.textContent = "Live updates are disconnected; reconnecting."; });
     window.addEventListener("pagehide", () => source.close());

@@ -7,10 +7,10 @@ use super::{bars, chart, format_age, labels, tables};
 use crate::pages::{count, format_bytes, format_time};
 use crate::views::{BookieDiskView, DamageView};
 
-pub(super) fn details(bookie: &BookieDiskView, now_ms: i64) -> Markup {
+pub(super) fn details(base: &str, bookie: &BookieDiskView, now_ms: i64) -> Markup {
     let report = &bookie.report.report;
     html! {
-        p class="small" { a href="/disks" { "All bookies" } }
+        p class="small" { a href={ (base) "/disks" } { "All bookies" } }
         h1 { (report.bookie) (labels(bookie)) }
         @if let Some(damage) = bookie.damage.as_ref().filter(|damage| damage.count > 0) { (damage_note(damage)) }
         @for warning in &report.warnings { p class="note warn" { (warning) } }

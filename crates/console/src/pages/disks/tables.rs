@@ -9,7 +9,7 @@ use crate::pages::format_bytes;
 use crate::views::ClusterDisksView;
 
 /// The sums of a cluster. Next steps differ between bookies, so each is that of the bookie with the most such bytes.
-pub(super) fn cluster_causes(cluster: &ClusterDisksView) -> Markup {
+pub(super) fn cluster_causes(base: &str, cluster: &ClusterDisksView) -> Markup {
     causes(cluster.causes.iter().map(|(&cause, &bytes)| {
         let parts = cluster
             .bookies
@@ -19,7 +19,7 @@ pub(super) fn cluster_causes(cluster: &ClusterDisksView) -> Markup {
             @if let Some((bookie, part)) = parts.max_by_key(|(_, part)| part.bytes) {
                 (with_code(&part.next_step))
                 @if cluster.bookies.len() > 1 {
-                    div class="quiet small" { "Most on " (bookie_link(bookie)) ": " (format_bytes(part.bytes)) }
+                    div class="quiet small" { "Most on " (bookie_link(base, bookie)) ": " (format_bytes(part.bytes)) }
                 }
             }
         };
