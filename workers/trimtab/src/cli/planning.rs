@@ -1,43 +1,101 @@
-//! Opens the store for `plan` and for a dry run.
+//! Scans without publishing events, for `plan` and for a dry run.
+
+mod findings;
+mod totals;
 
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use trimtab_scanner::plan::Planner;
+use trimtab_events::{PlanItem, ScanRef, Scope};
+use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::Journal;
+use trimtab_scanner::plan::{Planner, Spool};
 use trimtab_targets::Inventory;
+use uuid::Uuid;
 
+pub(super) use self::findings::Findings;
+pub(super) use self::totals::{TargetRow, Total, print_target_heading, print_totals};
 use super::process::Process;
-use super::runtime::{ConnectedTarget, StoreAccess};
+use super::progress::PlanProgress;
+use super::runtime::{self, ConnectedTarget, StoreAccess};
+use super::table::Groups;
 use crate::config::FullConfig;
 
-/// A planner and the process that keeps its store and rate limits open.
+/// Opens the audit log for the evidence of targets that query their brokers, if there are any.
+pub(super) fn open_evidence_log(configs: &[FullConfig]) -> anyhow::Result<Option<Arc<Journal>>> {
+    let asking = configs.iter().find(|config| config.pulsar.ask_brokers);
+    asking.map(|config| runtime::open_audit_log(config, "plan", Clock::system())).transpose()
+}
+
+/// Connects to a target. `evidence_log` is the result of [`open_evidence_log`].
+pub(super) async fn connect(config: &FullConfig, evidence_log: Option<&Arc<Journal>>) -> anyhow::Result<ConnectedTarget> {
+    runtime::connect_target(config, evidence_log.filter(|_| config.pulsar.ask_brokers).cloned()).await
+}
+
+/// What to scan on one target.
+pub(super) struct ScanRequest<'a> {
+    pub(super) config: &'a FullConfig,
+    pub(super) inventory: Arc<dyn Inventory>,
+    /// `None` for a snapshot.
+    pub(super) live: Option<&'a ConnectedTarget>,
+    pub(super) scope: &'a Scope,
+    pub(super) now_ms: i64,
+    /// Whether resources that are kept become items too.
+    pub(super) explain: bool,
+    /// Receives the items.
+    pub(super) spool: Option<&'a mut Spool>,
+    /// Whether the scan may use the terminal's one progress line.
+    pub(super) shows_progress: bool,
+}
+
+/// The store and the rate limit quotas that the scans of one command share.
 pub(super) struct PlanSession {
-    pub(super) planner: Planner,
-    pub(super) process: Process,
+    root: Process,
+    remember: bool,
+    writes_history: bool,
 }
 
 impl PlanSession {
-    /// `live` is `None` for a snapshot. With `remember`, the scan is added to the history if the store can be locked.
-    pub(super) async fn open(
-        config: &FullConfig,
-        inventory: Arc<dyn Inventory>,
-        live: Option<&ConnectedTarget>,
-        remember: bool,
-    ) -> anyhow::Result<PlanSession> {
-        let (mut process, writes_history) =
-            open_store(config, remember).await.context("cannot read the protections")?;
+    /// With `remember`, scans are added to the history if the store can be locked.
+    pub(super) async fn open(config: &FullConfig, remember: bool) -> anyhow::Result<PlanSession> {
+        let (root, writes_history) = open_store(config, remember).await.context("cannot read the protections")?;
+        Ok(PlanSession { root, remember, writes_history })
+    }
+
+    /// Scans one target, and also returns the planner that did so. Several scans can run concurrently.
+    pub(super) async fn scan(&self, request: ScanRequest<'_>) -> anyhow::Result<(Findings, Planner)> {
+        let ScanRequest { config, inventory, live, scope, now_ms, explain, mut spool, shows_progress } = request;
+        let (mut process, _quotas) = self.root.for_target(config.clone()).with_own_quotas();
         // The quota comes first: a repeated dry run returned it after the previous scan, and cannot read without it.
         if let Some(live) = live.filter(|_| config.has_shared_store()) {
             process.lease_quotas(live, "plan", config.pulsar.ask_brokers).await?;
         }
-        process.select_cluster(inventory.as_ref(), writes_history).await?;
-        let mut planner = process.planner(inventory, writes_history)?;
-        if live.is_none() && !remember {
+        process.select_cluster(inventory.as_ref(), self.writes_history).await?;
+        let mut planner = process.planner(inventory, self.writes_history)?;
+        if live.is_none() && !self.remember {
             // A snapshot may be older than the history, so only the protections apply.
             planner.policy = planner.policy.with_stored(process.activity().load_protections().await?);
             planner.store = None;
         }
-        Ok(PlanSession { planner, process })
+        let progress = shows_progress.then(|| PlanProgress::attach(&mut planner, config.system));
+        let mut groups = Groups::default();
+        let mut each = |item: PlanItem| {
+            groups.add(&item);
+            spool.iter_mut().for_each(|spool| spool.push(&item));
+        };
+        let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
+        let planning = process.while_store_answers(planner.plan_with_notes(scan, scope, now_ms, explain, &mut each));
+        let (planned, notes, backlogs) = match progress {
+            Some(progress) => progress.show_during(planning).await,
+            None => planning.await,
+        }??;
+        let accounting = notes.accounting.clone().unwrap_or_default();
+        Ok((Findings { planned, notes, groups, backlogs, accounting, fingerprint: process.fingerprint }, planner))
+    }
+
+    /// Releases the quotas and the store.
+    pub(super) async fn close(self) {
+        self.root.shut_down().await;
     }
 }
 

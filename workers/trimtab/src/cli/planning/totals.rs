@@ -1,0 +1,116 @@
+//! The result of each of several targets, and their total.
+
+use serde::Serialize;
+use trimtab_events::Proposed;
+
+use super::Findings;
+use crate::cli::text::describe_error;
+use crate::cli::{Exit, table};
+use crate::config::{FullConfig, System};
+
+/// The result of one target.
+pub(crate) struct TargetRow {
+    pub(crate) name: String,
+    pub(crate) system: System,
+    /// The figures, or why the target could not be planned.
+    pub(crate) result: Result<Figures, String>,
+}
+
+pub(crate) struct Figures {
+    proposed: Proposed,
+    /// Whether every resource was read and evaluated.
+    is_complete: bool,
+    is_over_limit: bool,
+    exit: Exit,
+}
+
+impl TargetRow {
+    /// `exit` is the exit code that the command would have for this target alone.
+    pub(crate) fn planned(config: &FullConfig, findings: &Findings, exit: Exit) -> TargetRow {
+        let report = &findings.planned.report;
+        let figures = Figures {
+            proposed: report.proposed,
+            is_complete: report.complete && report.unknown == 0 && !findings.has_read_errors(),
+            is_over_limit: findings.exceeded_limit(config).is_some(),
+            exit,
+        };
+        TargetRow { name: config.target().to_owned(), system: config.system, result: Ok(figures) }
+    }
+
+    /// Also prints the error.
+    pub(crate) fn failed(config: &FullConfig, error: &anyhow::Error) -> TargetRow {
+        let (name, cause) = (config.target().to_owned(), describe_error(error));
+        eprintln!("trimtab: target {name}: {cause}");
+        TargetRow { name, system: config.system, result: Err(cause) }
+    }
+
+    /// Hedwig's metadata has no sizes.
+    fn has_size(&self, figures: &Figures) -> bool {
+        self.system != System::Hedwig || figures.proposed.acts == 0
+    }
+}
+
+/// The sum over all targets.
+#[derive(Serialize)]
+pub(crate) struct Total {
+    /// `None` if no target could be planned.
+    proposed: Option<Proposed>,
+    /// The targets whose figures are unknown or incomplete.
+    partial: Vec<String>,
+    /// The exit code of the command.
+    #[serde(skip)]
+    pub(crate) exit: Exit,
+}
+
+impl Total {
+    pub(crate) fn of(rows: &[TargetRow]) -> Total {
+        let planned = || rows.iter().filter_map(|row| row.result.as_ref().ok());
+        let proposed = planned().map(|figures| figures.proposed).reduce(|sum, one| Proposed {
+            acts: sum.acts + one.acts,
+            ledgers: sum.ledgers + one.ledgers,
+            bytes: sum.bytes.saturating_add(one.bytes),
+        });
+        let is_known = |row: &TargetRow| row.result.as_ref().is_ok_and(|one| one.is_complete && row.has_size(one));
+        let partial = rows.iter().filter(|row| !is_known(row)).map(|row| row.name.clone()).collect();
+        let exit = if proposed.is_none() {
+            Exit::Failed
+        } else if planned().count() < rows.len() || planned().any(|figures| figures.exit == Exit::Partial) {
+            Exit::Partial
+        } else if planned().any(|figures| figures.exit == Exit::Changes) {
+            Exit::Changes
+        } else {
+            Exit::Done
+        };
+        Total { proposed, partial, exit }
+    }
+}
+
+/// Starts the section of one target.
+pub(crate) fn print_target_heading(config: &FullConfig) {
+    println!("== Target {} ==", config.target());
+}
+
+/// Prints a table with a row for each target and the total.
+pub(crate) fn print_totals(rows: &[TargetRow], total: &Total) {
+    let unknown = || "unknown".to_owned();
+    let mut out = table::table(&["TARGET", "ACTIONS", "WOULD FREE", "NOTE"], &[1, 2]);
+    for row in rows {
+        out.add_row(match &row.result {
+            Ok(figures) => {
+                let notes = [(!figures.is_complete, "incomplete"), (figures.is_over_limit, "exceeds a safety limit")];
+                let notes: Vec<_> = notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect();
+                let size = if row.has_size(figures) { table::size(figures.proposed.bytes) } else { unknown() };
+                [row.name.clone(), figures.proposed.acts.to_string(), size, notes.join(", ")]
+            }
+            Err(cause) => [row.name.clone(), unknown(), unknown(), table::printable(cause)],
+        });
+    }
+    out.add_row([
+        "Total".to_owned(),
+        total.proposed.map_or_else(unknown, |sum| sum.acts.to_string()),
+        total.proposed.map_or_else(unknown, |sum| table::size(sum.bytes)),
+        if total.partial.is_empty() { String::new() } else { format!("partial: see {}", total.partial.join(", ")) },
+    ]);
+    println!("== All targets ==");
+    table::print(&out);
+}
