@@ -157,7 +157,7 @@ async fn forward(
         return Err(HttpError::not_found("no such page"));
     }
     let (_, mut routes) = member.joined().clone().map_err(|cause| {
-        let says = format!("target {} is not connected: {cause}. trimtab keeps trying", member.target.name);
+        let says = format!("target {} is unavailable: {cause}", member.target.name);
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, says)
     })?;
     let Ok(response) = routes.call(request).await;

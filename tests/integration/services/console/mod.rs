@@ -4,5 +4,6 @@ mod access;
 mod approval;
 pub(crate) mod browser;
 mod fixture;
+mod group;
 mod responses;
 mod totals;

@@ -48,7 +48,9 @@ async fn read_api_matches_its_openapi_document() {
             validator.iter_errors(response).map(|e| format!("{}: {e}", e.instance_path())).collect();
         assert!(wrong.is_empty(), "{of}: {wrong:?}");
     };
-    for (path, described) in paths {
+    // The list of targets exists only with several targets.
+    assert_eq!(fixture.get("/api/v1/targets").await.status, 404);
+    for (path, described) in paths.iter().filter(|(path, _)| *path != "/api/v1/targets") {
         let described = &described["get"];
         let queries: &[&str] = match path.as_str() {
             "/api/v1/plan/items" => {

@@ -1,6 +1,8 @@
 //! Several named targets in one configuration.
 
 mod config;
+mod console;
+mod plan;
 mod run;
 
 use trimtab_tests::trimtab::{CommandOutput, run};

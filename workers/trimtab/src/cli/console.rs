@@ -1,17 +1,20 @@
 //! `console`: serves the web console, and creates its login tokens.
 
+mod several;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use trimtab_bus::Role;
-use trimtab_console::{Grade, PlanDispatcher, new_token};
+use trimtab_console::{Console, Grade, PlanDispatcher, new_token};
 use trimtab_events::Scope;
 use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::{ConsoleArgs, ConsoleCommand};
 use super::deployment::{Deployment, ProcessStatus, Started};
 use super::process::{PlanSource, Process, stop_on_signals};
+use super::selection::{snapshot_target, targets_in_scope};
 use super::{Context, Exit, Usage, roles, runtime, snapshot};
 use crate::config::{FullConfig, RunMode};
 
@@ -25,22 +28,25 @@ pub(crate) async fn run(context: &Context, args: ConsoleArgs) -> anyhow::Result<
         );
         return Ok(Exit::Done);
     }
-    let mut config = super::selection::only_target(args.configs(&context.global)?)?;
-    config.http.listen.get_or_insert(DEFAULT_ADDRESS);
+    let (mut configs, scope) = (args.configs(&context.global)?, args.scope.scope());
+    configs.iter_mut().for_each(|config| config.http.listen = config.http.listen.or(Some(DEFAULT_ADDRESS)));
     if let Some(file) = &args.snapshot {
-        super::detect::detect_snapshot(&mut config, file)?;
+        super::detect::detect_snapshot(snapshot_target(&mut configs)?, file)?;
     }
-    serve(context, config, args.scope.scope(), args.snapshot).await
+    serve(context, targets_in_scope(configs, &scope)?, scope, args.snapshot).await
 }
 
 /// Serves the console until the process is stopped.
 pub(crate) async fn serve(
     context: &Context,
-    config: FullConfig,
+    configs: Vec<FullConfig>,
     scope: Scope,
     snapshot: Option<PathBuf>,
 ) -> anyhow::Result<Exit> {
-    let deployment = Deployment::open(vec![config], runtime::instance_name()).await?;
+    if configs.len() > 1 {
+        return several::serve(context, configs, scope).await;
+    }
+    let deployment = Deployment::open(configs, runtime::instance_name()).await?;
     let mut process = deployment.targets[0].process.clone();
     stop_on_signals(&process.stop);
     let config = process.config.clone();
@@ -78,14 +84,20 @@ pub(crate) async fn serve(
         }
     };
     let console = process.start_console(source, scope, journal.clone(), hands)?;
-    #[cfg(feature = "nats")]
-    if let (Some(nats), Some(console)) = (&process.backends.nats, &console) {
-        subscribe_to_outcomes(&process, nats, console)?;
-    }
-    let (connects, signing_keys) = (live.is_some(), Vec::new());
+    console.iter().try_for_each(|console| subscribe_to_outcomes(&process, console))?;
+    let status = status(live.is_some());
     let started = Started { process: process.clone(), live, follow: None, executor: None };
     drop(deployment.targets[0].state.send_replace(Ok(Arc::new(started))));
-    let status = ProcessStatus {
+    deployment.start_status_reporting(context.registry.clone(), status, console.map(trimtab_console::routes)).await?;
+    tracing::info!(role = "console", instance = process.instance, "running");
+    process.stop.cancelled().await;
+    deployment.shut_down().await?;
+    Ok(Exit::Done)
+}
+
+fn status(connects: bool) -> ProcessStatus {
+    let signing_keys = Vec::new();
+    ProcessStatus {
         name: "console",
         queue: Role::Audit,
         store: true,
@@ -93,12 +105,7 @@ pub(crate) async fn serve(
         scans: false,
         journal: None,
         signing_keys,
-    };
-    deployment.start_status_reporting(context.registry.clone(), status, console).await?;
-    tracing::info!(role = "console", instance = process.instance, "running");
-    process.stop.cancelled().await;
-    deployment.shut_down().await?;
-    Ok(Exit::Done)
+    }
 }
 
 /// Executes approved plans in this process, with the same executor as `trimtab apply`.
@@ -137,11 +144,8 @@ fn connect_remote_executors(process: &Process, standalone: bool) -> anyhow::Resu
 
 /// Feeds the console with the outcomes on NATS that a trusted executor signed.
 #[cfg(feature = "nats")]
-fn subscribe_to_outcomes(
-    process: &Process,
-    nats: &Arc<trimtab_bus::JetStream>,
-    console: &Arc<trimtab_console::Console>,
-) -> anyhow::Result<()> {
+fn subscribe_to_outcomes(process: &Process, console: &Arc<Console>) -> anyhow::Result<()> {
+    let Some(nats) = &process.backends.nats else { return Ok(()) };
     let keys = &process.config.keys.trusted_executors;
     if keys.is_empty() {
         console.set_feed_error("no executor is trusted; start the console with --trust-executor KEY for each executor");
@@ -150,5 +154,10 @@ fn subscribe_to_outcomes(
     let trusted = Trusted::new(keys.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
     let (stop, feed) = (process.stop.clone(), console.clone().follow_outcomes(nats.clone(), trusted));
     process.status_tasks.spawn(async move { stop.run_until_cancelled(feed).await });
+    Ok(())
+}
+
+#[cfg(not(feature = "nats"))]
+fn subscribe_to_outcomes(_: &Process, _: &Arc<Console>) -> anyhow::Result<()> {
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod bus;
 mod checks;
+mod console;
 mod status;
 
 use std::sync::{Arc, Mutex, PoisonError};

@@ -11,34 +11,31 @@ use trimtab_events::Scope;
 use self::target_plan::{PlanInput, TargetPlan};
 use super::args::PlanArgs;
 use super::planning::{self, PlanSession};
-use super::selection::{names, targets_in_scope};
+use super::selection::{snapshot_target, targets_in_scope};
 use super::snapshot::open_snapshot;
-use super::{Context, Exit, Usage};
+use super::{Context, Exit};
 use crate::config::{FullConfig, System};
 
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {
     let mut configs = context.global.configs()?;
-    if args.snapshot.is_some() && configs.len() > 1 {
-        anyhow::bail!(Usage(format!("--snapshot applies to one target; add --target with one of {}", names(&configs))));
-    }
     args.source.apply_all(&mut configs)?;
     for config in &mut configs {
         config.nats.url = args.nats.clone().or(config.nats.url.take());
+    }
+    if let Some(file) = &args.snapshot {
+        super::detect::detect_snapshot(snapshot_target(&mut configs)?, file)?;
     }
     let mut scope = args.scope.scope();
     if let Some(topic) = args.explain.as_deref().filter(|topic| !topic.is_empty()) {
         scope.topic = Some(topic.to_owned());
     }
-    match targets_in_scope(configs, &scope)?.as_mut_slice() {
+    match targets_in_scope(configs, &scope)?.as_slice() {
         [config] => plan_one(context, &args, config, &scope).await,
         configs => several::plan_all(context, &args, configs, &scope).await,
     }
 }
 
-async fn plan_one(context: &Context, args: &PlanArgs, config: &mut FullConfig, scope: &Scope) -> anyhow::Result<Exit> {
-    if let Some(file) = &args.snapshot {
-        super::detect::detect_snapshot(config, file)?;
-    }
+async fn plan_one(context: &Context, args: &PlanArgs, config: &FullConfig, scope: &Scope) -> anyhow::Result<Exit> {
     config.check()?;
     let input = match &args.snapshot {
         Some(file) => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use trimtab_events::{PlanItem, ScanRef, Scope};
+use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::plan::{Planner, Spool};
@@ -28,7 +29,10 @@ pub(super) fn open_evidence_log(configs: &[FullConfig]) -> anyhow::Result<Option
 }
 
 /// Connects to a target. `evidence_log` is the result of [`open_evidence_log`].
-pub(super) async fn connect(config: &FullConfig, evidence_log: Option<&Arc<Journal>>) -> anyhow::Result<ConnectedTarget> {
+pub(super) async fn connect(
+    config: &FullConfig,
+    evidence_log: Option<&Arc<Journal>>,
+) -> anyhow::Result<ConnectedTarget> {
     runtime::connect_target(config, evidence_log.filter(|_| config.pulsar.ask_brokers).cloned()).await
 }
 
@@ -66,17 +70,7 @@ impl PlanSession {
     pub(super) async fn scan(&self, request: ScanRequest<'_>) -> anyhow::Result<(Findings, Planner)> {
         let ScanRequest { config, inventory, live, scope, now_ms, explain, mut spool, shows_progress } = request;
         let (mut process, _quotas) = self.root.for_target(config.clone()).with_own_quotas();
-        // The quota comes first: a repeated dry run returned it after the previous scan, and cannot read without it.
-        if let Some(live) = live.filter(|_| config.has_shared_store()) {
-            process.lease_quotas(live, "plan", config.pulsar.ask_brokers).await?;
-        }
-        process.select_cluster(inventory.as_ref(), self.writes_history).await?;
-        let mut planner = process.planner(inventory, self.writes_history)?;
-        if live.is_none() && !self.remember {
-            // A snapshot may be older than the history, so only the protections apply.
-            planner.policy = planner.policy.with_stored(process.activity().load_protections().await?);
-            planner.store = None;
-        }
+        let mut planner = self.prepare_planner(&mut process, inventory, live).await?;
         let progress = shows_progress.then(|| PlanProgress::attach(&mut planner, config.system));
         let mut groups = Groups::default();
         let mut each = |item: PlanItem| {
@@ -93,10 +87,38 @@ impl PlanSession {
         Ok((Findings { planned, notes, groups, backlogs, accounting, fingerprint: process.fingerprint }, planner))
     }
 
+    async fn prepare_planner(
+        &self,
+        process: &mut Process,
+        inventory: Arc<dyn Inventory>,
+        live: Option<&ConnectedTarget>,
+    ) -> anyhow::Result<Planner> {
+        // The quota comes first: a repeated dry run returned it after the previous scan, and cannot read without it.
+        if let Some(live) = live.filter(|_| process.config.has_shared_store()) {
+            process.lease_quotas(live, "plan", process.config.pulsar.ask_brokers).await?;
+        }
+        process.select_cluster(inventory.as_ref(), self.writes_history).await?;
+        let mut planner = process.planner(inventory, self.writes_history)?;
+        if live.is_none() && !self.remember {
+            // A snapshot may be older than the history, so only the protections apply.
+            planner.policy = planner.policy.with_stored(process.activity().load_protections().await?);
+            planner.store = None;
+        }
+        Ok(planner)
+    }
+
     /// Releases the quotas and the store.
     pub(super) async fn close(self) {
         self.root.shut_down().await;
     }
+}
+
+/// The policy of a target, including the stored protections.
+pub(super) async fn load_policy(config: &FullConfig, inventory: Arc<dyn Inventory>) -> anyhow::Result<Policy> {
+    let session = PlanSession::open(config, false).await?;
+    let planner = session.prepare_planner(&mut session.root.clone(), inventory, None).await;
+    session.close().await;
+    Ok(planner?.policy)
 }
 
 /// Also returns whether history may be written.

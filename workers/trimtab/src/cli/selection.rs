@@ -65,6 +65,14 @@ pub(crate) fn only_target(mut configs: Vec<FullConfig>) -> Result<FullConfig, Us
     Ok(configs.swap_remove(0))
 }
 
+/// The target that `--snapshot` replaces.
+pub(crate) fn snapshot_target(configs: &mut [FullConfig]) -> Result<&mut FullConfig, Usage> {
+    match configs {
+        [only] => Ok(only),
+        all => Err(Usage(format!("--snapshot applies to one target; add --target with one of {}", names(all)))),
+    }
+}
+
 /// The names of the targets, for a message.
 pub(crate) fn names(configs: &[FullConfig]) -> String {
     configs.iter().map(|config| config.target()).collect::<Vec<_>>().join(", ")

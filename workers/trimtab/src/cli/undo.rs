@@ -13,7 +13,7 @@ use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError,
 use uuid::Uuid;
 
 use super::args::UndoArgs;
-use super::planning::PlanSession;
+use super::planning::load_policy;
 use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
 use super::selection::target_named;
@@ -136,9 +136,8 @@ async fn check_protections(
     if matches!(without_rules.verdict, Verdict::Keep | Verdict::Blocked | Verdict::Nothing | Verdict::StartClock) {
         return Ok(None);
     }
-    let session = PlanSession::open(config, live.inventory.clone(), None, false).await?;
-    let protection = forbids_loading(topic, &session.planner.policy, &context);
-    session.process.shut_down().await;
+    let policy = load_policy(config, live.inventory.clone()).await?;
+    let protection = forbids_loading(topic, &policy, &context);
     Ok(protection.map(|why| {
         format!(
             "loading {} could make its broker delete data that must stay ({}); give the topic's namespace infinite \

@@ -1,6 +1,6 @@
 //! `console` for several targets.
 
-use trimtab_console::PlanDispatcher;
+use trimtab_console::{ConsoleGroup, PlanDispatcher};
 use trimtab_events::Scope;
 use trimtab_runtime::sign::{Signer, Trusted};
 
@@ -30,7 +30,8 @@ async fn start(context: &Context, deployment: &Deployment, scope: Scope) -> anyh
     let executes = root.config.mode == RunMode::Apply && standalone;
     let journal = runtime::open_audit_log(&root.config, "console", root.clock.clone())?;
     // The executors in this process write to the same audit log as those of `run` and `apply`.
-    let executor_log = executes.then(|| runtime::open_audit_log(&root.config, "executor", root.clock.clone())).transpose()?;
+    let executor_log =
+        executes.then(|| runtime::open_audit_log(&root.config, "executor", root.clock.clone())).transpose()?;
     let signer = Signer::ephemeral();
     match &executor_log {
         Some(log) => deployment.start_audit_workers(log, &Trusted::new([signer.public_key()])?)?,
@@ -39,7 +40,7 @@ async fn start(context: &Context, deployment: &Deployment, scope: Scope) -> anyh
     }
     let join = {
         let journal = journal.clone();
-        move |started: &Started, group: &_| {
+        move |started: &Started, group: &ConsoleGroup| {
             let (process, Some(live)) = (&started.process, &started.live) else { return Ok(()) };
             let hands = match started.executor.clone() {
                 Some(executor) => PlanDispatcher::Executor {
@@ -62,7 +63,9 @@ async fn start(context: &Context, deployment: &Deployment, scope: Scope) -> anyh
             let live = process.connect(Some(executor_log.clone().unwrap_or(journal)), standalone).await?;
             process.lease_quotas(&live, "console", executes).await?;
             let executor = match executor_log {
-                Some(log) => Some(process.build_executor(&live, log, Trusted::default(), signer, &process.publisher()).await?),
+                Some(log) => {
+                    Some(process.build_executor(&live, log, Trusted::default(), signer, &process.publisher()).await?)
+                }
                 None => None,
             };
             Ok(Started { process, live: Some(live), follow: None, executor })

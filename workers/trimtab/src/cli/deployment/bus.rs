@@ -1,7 +1,11 @@
 //! Connects the targets of a process to their queues, and to the sources of scan requests.
 
+use std::sync::Arc;
+
 use trimtab_bus::Role;
 use trimtab_events::Scope;
+use trimtab_runtime::journal::Journal;
+use trimtab_runtime::sign::Trusted;
 
 use super::Deployment;
 
@@ -13,6 +17,15 @@ impl Deployment {
             nats.verify_role(role).await?;
         }
         Ok(())
+    }
+
+    /// Starts the audit workers of a process that has its own executors.
+    pub(crate) fn start_audit_workers(&self, journal: &Arc<Journal>, executors: &Trusted) -> anyhow::Result<()> {
+        // On NATS, all targets share the queue of outcomes.
+        if self.root.config.nats.url.is_some() {
+            return self.root.start_audit(journal.clone(), false, executors.clone());
+        }
+        self.targets.iter().try_for_each(|target| target.process.start_audit(journal.clone(), false, executors.clone()))
     }
 
     /// Starts each target's timer once the target runs, and answers scan requests on NATS.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use tracing::info;
 use trimtab_bus::Role;
-use trimtab_console::Console;
 use trimtab_runtime::journal::Journal;
 use trimtab_state::protections::ProtectionService;
 
@@ -37,7 +37,7 @@ impl Deployment {
         &self,
         registry: prometheus::Registry,
         status: ProcessStatus,
-        console: Option<Arc<Console>>,
+        console: Option<Router>,
     ) -> anyhow::Result<()> {
         let root = &self.root;
         trimtab_runtime::metrics::BUILD.gauge().set(1.0, &[env!("CARGO_PKG_VERSION"), status.name]);
@@ -56,8 +56,8 @@ impl Deployment {
         // Spawned only after the server listens, because a client may connect as soon as systemd reports readiness.
         let systemd = crate::systemd::report_status(root.stop.clone(), root.ended.clone());
         if let Some(address) = root.config.http.listen {
-            let served = Served { registry, checks, triggers: None, wishes: None, token: None, console };
-            self.start_http_server(address, &status, served).await?;
+            let served = Served { registry, checks, triggers: None, wishes: None, token: None, console: None };
+            self.start_http_server(address, &status, served, console).await?;
         }
         root.status_tasks.spawn(systemd);
         Ok(())
@@ -102,6 +102,7 @@ impl Deployment {
         address: std::net::SocketAddr,
         status: &ProcessStatus,
         served: Served,
+        console: Option<Router>,
     ) -> anyhow::Result<()> {
         let root = &self.root;
         if let Some(disks) = root.disks().filter(|_| ["console", "run"].contains(&status.name)) {
@@ -116,7 +117,7 @@ impl Deployment {
             (true, false) => "health and metrics (no webhooks without http.token_file)",
             (false, _) => "health and metrics",
         };
-        match &served.console {
+        match &console {
             Some(_) => info!(address = %bound, "the console is at http://{bound}/, which also serves {endpoints}"),
             None => info!(address = %bound, "serving {endpoints}"),
         }
@@ -128,6 +129,7 @@ impl Deployment {
             protections: status.journal.clone().map(|journal| ProtectionService::new(process.activity(), journal)),
         });
         let router = http::routes_for_targets(Served { token, ..served }, hooks.collect());
+        let router = console.into_iter().fold(router, Router::merge);
         root.status_tasks.spawn(http::serve_router(listener, router, root.ended.clone()));
         Ok(())
     }

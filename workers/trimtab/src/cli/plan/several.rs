@@ -31,7 +31,8 @@ pub(super) async fn plan_all(
         .iter()
         .map(|config| args.out.as_deref().map(|out| file_of(out, config.target())).transpose())
         .collect::<Result<_, _>>()?;
-    let opened = async { anyhow::Ok((open_evidence_log(configs)?, PlanSession::open(&configs[0], args.remember).await?)) };
+    let opened =
+        async { anyhow::Ok((open_evidence_log(configs)?, PlanSession::open(&configs[0], args.remember).await?)) };
     let (evidence_log, session) = opened.await.inspect_err(|_| files.iter().flatten().for_each(|file| retire(file)))?;
     let create = async |index: usize| {
         let input = PlanInput::connect(&configs[index], evidence_log.as_ref()).await?;
@@ -76,7 +77,12 @@ pub(super) async fn plan_all(
     Ok(total.exit)
 }
 
-fn print_section(context: &Context, args: &PlanArgs, config: &FullConfig, mut plan: TargetPlan) -> anyhow::Result<TargetPlan> {
+fn print_section(
+    context: &Context,
+    args: &PlanArgs,
+    config: &FullConfig,
+    mut plan: TargetPlan,
+) -> anyhow::Result<TargetPlan> {
     let prefix = format!("target {}: ", config.target());
     plan.findings.print_warnings(&prefix);
     if !context.json() {

@@ -70,4 +70,3 @@ impl Findings {
         check_caps(&self.planned.report, self.planned.user_topics, None, &config.caps)
     }
 }
-

@@ -1,9 +1,10 @@
 //! Starts the web console of a process.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trimtab_console::{Access, Console, ConsoleParts, PlanDispatcher};
+use trimtab_console::{Access, Console, ConsoleGroup, ConsoleParts, PlanDispatcher};
 use trimtab_events::Scope;
 use trimtab_recovery_worker::{FOLDER, ProgressStore};
 use trimtab_runtime::journal::Journal;
@@ -31,6 +32,29 @@ impl Process {
         journal: Arc<Journal>,
         hands: PlanDispatcher,
     ) -> anyhow::Result<Option<Arc<Console>>> {
+        let Some(access) = self.console_access()? else { return Ok(None) };
+        let parts = self.console_parts(access, source, scope, journal, hands)?;
+        Ok(Some(self.with_disks(Console::start_for(self.config.system, parts)?)))
+    }
+
+    /// Starts the console of this target as a part of `group`.
+    pub(crate) fn join_console(
+        &self,
+        group: &ConsoleGroup,
+        source: PlanSource,
+        scope: Scope,
+        journal: Arc<Journal>,
+        hands: PlanDispatcher,
+    ) -> anyhow::Result<Arc<Console>> {
+        Ok(self.with_disks(group.join(self.console_parts(group.access(), source, scope, journal, hands)?)?))
+    }
+
+    pub(crate) fn console_directory(&self) -> anyhow::Result<PathBuf> {
+        Ok(self.config.state_dir()?.join("console"))
+    }
+
+    /// The console's access control, if the process has an HTTP server.
+    pub(crate) fn console_access(&self) -> anyhow::Result<Option<Access>> {
         let Some(listen) = self.config.http.listen else { return Ok(None) };
         if self.config.http.token_file.is_some() && !self.config.console.requires_authentication() {
             // An operator who requires a token for webhooks does not intend every local user to approve plans.
@@ -38,15 +62,25 @@ impl Process {
                  (create an entry with `trimtab console token`)";
             anyhow::bail!(Usage(why.to_owned()));
         }
-        let access = Access::new(&self.config.console, listen, self.clock.clone()).map_err(Usage)?;
+        Ok(Some(Access::new(&self.config.console, listen, self.clock.clone()).map_err(Usage)?))
+    }
+
+    fn console_parts(
+        &self,
+        access: Access,
+        source: PlanSource,
+        scope: Scope,
+        journal: Arc<Journal>,
+        hands: PlanDispatcher,
+    ) -> anyhow::Result<ConsoleParts> {
         let state = self.config.state_dir()?;
-        let parts = ConsoleParts {
+        Ok(ConsoleParts {
             target: self.config.target().to_owned(),
             planner: source.planner,
             scope,
             now_ms: source.now_ms,
             every: source.every,
-            folder: state.join("console"),
+            folder: self.console_directory()?,
             audit: state.join("audit"),
             scans: self.scans.clone(),
             activity: self.activity(),
@@ -63,11 +97,13 @@ impl Process {
             clock: self.clock.clone(),
             stop: self.stop.clone(),
             tasks: self.tasks.clone(),
-        };
-        let console = Console::start_for(self.config.system, parts)?;
+        })
+    }
+
+    fn with_disks(&self, console: Arc<Console>) -> Arc<Console> {
         if let Some(disks) = self.disks() {
             console.show_disks(disks);
         }
-        Ok(Some(console))
+        console
     }
 }

@@ -25,7 +25,12 @@ pub(super) async fn dry_run(context: &Context, configs: &[FullConfig], scope: &S
     }
 }
 
-async fn scan_one(context: &Context, config: &FullConfig, scope: &Scope, stop: &CancellationToken) -> anyhow::Result<Exit> {
+async fn scan_one(
+    context: &Context,
+    config: &FullConfig,
+    scope: &Scope,
+    stop: &CancellationToken,
+) -> anyhow::Result<Exit> {
     let live = planning::connect(config, planning::open_evidence_log(std::slice::from_ref(config))?.as_ref()).await?;
     loop {
         // Opened for each scan, so that other commands can use the state directory in between.
@@ -51,7 +56,12 @@ struct Scheduled<'a> {
 }
 
 /// Scans the targets that are due concurrently, and then prints the latest result of every target.
-async fn scan_all(context: &Context, configs: &[FullConfig], scope: &Scope, stop: &CancellationToken) -> anyhow::Result<Exit> {
+async fn scan_all(
+    context: &Context,
+    configs: &[FullConfig],
+    scope: &Scope,
+    stop: &CancellationToken,
+) -> anyhow::Result<Exit> {
     let evidence_log = planning::open_evidence_log(configs)?;
     let start = Instant::now();
     let mut targets: Vec<_> = configs.iter().map(|config| Scheduled { config, live: None, due: Some(start) }).collect();
@@ -73,9 +83,10 @@ async fn scan_all(context: &Context, configs: &[FullConfig], scope: &Scope, stop
         };
         let now = Instant::now();
         let mut due: Vec<_> = targets.iter_mut().filter(|target| target.due.is_some_and(|due| due <= now)).collect();
-        let scanned = join_all(due.iter_mut().map(async |target| {
-            scan(target).await.unwrap_or_else(|e| TargetRow::failed(target.config, &e))
-        }))
+        let scanned = join_all(
+            due.iter_mut()
+                .map(async |target| scan(target).await.unwrap_or_else(|e| TargetRow::failed(target.config, &e))),
+        )
         .await;
         session.close().await;
         // From one instant, so that targets with the same interval stay in the same round.
@@ -102,7 +113,12 @@ async fn scan_all(context: &Context, configs: &[FullConfig], scope: &Scope, stop
     }
 }
 
-fn request<'a>(config: &'a FullConfig, live: &'a ConnectedTarget, scope: &'a Scope, shows_progress: bool) -> ScanRequest<'a> {
+fn request<'a>(
+    config: &'a FullConfig,
+    live: &'a ConnectedTarget,
+    scope: &'a Scope,
+    shows_progress: bool,
+) -> ScanRequest<'a> {
     let (inventory, now_ms) = (live.inventory.clone(), Clock::system().now_ms());
     ScanRequest { config, inventory, live: Some(live), scope, now_ms, explain: false, spool: None, shows_progress }
 }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::Router;
 use tracing::{info, warn};
 use trimtab_bus::Role;
-use trimtab_console::{Console, PlanDispatcher};
+use trimtab_console::PlanDispatcher;
 use trimtab_events::Scope;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::{Signer, Trusted};
@@ -58,10 +59,7 @@ async fn run_targets(context: &Context, deployment: &Deployment, scope: Scope, r
         return run_each_once(context, deployment, start, &scope).await;
     }
     deployment.start_targets(start).await?;
-    let console = match deployment.targets.as_slice() {
-        [only] => start_console(&*only.started().await, &scope, journal)?,
-        _ => None,
-    };
+    let console = start_console(deployment, scope.clone(), journal).await;
     deployment.start_status_reporting(context.registry.clone(), status, console).await?;
     if !repeats {
         return run_once(context, &deployment.targets[0].started().await.process, scope).await;
@@ -82,17 +80,12 @@ async fn prepare(deployment: &Deployment) -> anyhow::Result<Shared> {
     let trust = |own: &Signer, more: &[String]| Trusted::new(more.iter().cloned().chain([own.public_key()]));
     let trusted_deciders = trust(&decider, &root.config.keys.trusted_deciders)?;
     let trusted_executors = trust(&executor, &root.config.keys.trusted_executors)?;
-    if root.config.nats.url.is_some() {
-        // On NATS, all targets share the queue of outcomes.
-        root.start_audit(journal.clone(), false, trusted_executors)?;
-    } else {
-        for target in &deployment.targets {
-            if let Some(scan) = root.scans.abandon(target.name()).await? {
-                info!(%scan, "the previous process exited during a scan; every action that it executed is in the audit log");
-            }
-            target.process.start_audit(journal.clone(), false, trusted_executors.clone())?;
+    for target in deployment.targets.iter().filter(|_| root.config.nats.url.is_none()) {
+        if let Some(scan) = root.scans.abandon(target.name()).await? {
+            info!(%scan, "the previous process exited during a scan; every action that it executed is in the audit log");
         }
     }
+    deployment.start_audit_workers(&journal, &trusted_executors)?;
     Ok(Shared { journal, decider, executor, trusted_deciders })
 }
 
@@ -108,14 +101,30 @@ async fn start_workers(mut process: Process, shared: Shared) -> anyhow::Result<S
     Ok(Started { process, live: Some(live), follow, executor: Some(executor) })
 }
 
-fn start_console(started: &Started, scope: &Scope, journal: Arc<Journal>) -> anyhow::Result<Option<Arc<Console>>> {
-    let Started { process, live: Some(live), executor: Some(executor), .. } = started else { return Ok(None) };
+/// The console's routes, if the process has an HTTP server. Without a valid configuration, there is no console.
+async fn start_console(deployment: &Deployment, scope: Scope, journal: Arc<Journal>) -> Option<Router> {
+    let routes = match deployment.targets.as_slice() {
+        [only] => {
+            let started = only.started().await;
+            let console = plans_of(&started)
+                .and_then(|(source, hands)| started.process.start_console(source, scope, journal, hands));
+            console.map(|console| console.map(trimtab_console::routes))
+        }
+        _ => deployment.start_console_group(move |started, group| {
+            let (source, hands) = plans_of(started)?;
+            started.process.join_console(group, source, scope.clone(), journal.clone(), hands).map(drop)
+        }),
+    };
+    routes.inspect_err(|e| warn!("the console is disabled: {e}")).ok().flatten()
+}
+
+/// How the console of a target creates and executes plans.
+fn plans_of(started: &Started) -> anyhow::Result<(PlanSource, PlanDispatcher)> {
+    let Started { process, live: Some(live), executor: Some(executor), .. } = started else {
+        anyhow::bail!("target {} has no executor", started.process.config.target())
+    };
     let at_once = process.config.limits.acts_at_once;
     let hands = PlanDispatcher::Executor { executor: executor.clone(), out: process.publisher(), at_once };
     let planner = Some(process.planner(live.inventory.clone(), false)?);
-    let source = PlanSource { planner, now_ms: None, every: process.config.every };
-    Ok(process.start_console(source, scope.clone(), journal, hands).unwrap_or_else(|e| {
-        warn!("the console is disabled: {e}");
-        None
-    }))
+    Ok((PlanSource { planner, now_ms: None, every: process.config.every }, hands))
 }
