@@ -73,6 +73,10 @@ impl Deployment {
         Deployment { targets: configs.into_iter().map(target).collect(), root, failure: Arc::default() }
     }
 
+    fn names(&self) -> Vec<String> {
+        self.targets.iter().map(|target| target.name().to_owned()).collect()
+    }
+
     /// Whether the command works on more than one target.
     pub(crate) fn has_several(&self) -> bool {
         self.targets.len() > 1

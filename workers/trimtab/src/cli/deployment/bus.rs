@@ -8,14 +8,24 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::Trusted;
 
 use super::Deployment;
+use crate::config::System;
 
 impl Deployment {
     /// Prepares and verifies the queues that `role` takes events from. Does nothing without NATS.
     pub(crate) async fn join_bus(&self, role: Role) -> anyhow::Result<()> {
         #[cfg(feature = "nats")]
-        if let Some(nats) = self.root.backends.nats.as_ref().filter(|_| !self.root.config.nats.create) {
-            nats.verify_role(role).await?;
+        if let Some(nats) = &self.root.backends.nats {
+            let names = match role {
+                // With `nats.create`, connecting has already verified the shared queue of outcomes.
+                Role::Audit if self.root.config.nats.create => return Ok(()),
+                Role::Decider => self.any_target_names().unwrap_or_else(|| self.names()),
+                _ => self.names(),
+            };
+            // Deciders have no access to the store.
+            nats.join(role, &names, matches!(role, Role::Scanner | Role::Executor)).await?;
         }
+        #[cfg(not(feature = "nats"))]
+        let _ = role;
         Ok(())
     }
 
@@ -26,6 +36,31 @@ impl Deployment {
             return self.root.start_audit(journal.clone(), false, executors.clone());
         }
         self.targets.iter().try_for_each(|target| target.process.start_audit(journal.clone(), false, executors.clone()))
+    }
+
+    /// The targets that a separate decider serves if its configuration has no `[targets]`. It needs no address, so it
+    /// may have been started without the `--from` or `--kind` that selects the scanner's system.
+    pub(super) fn any_target_names(&self) -> Option<Vec<String>> {
+        let config = &self.root.config;
+        let names = match (config.is_explicit("system"), config.system) {
+            _ if config.named.is_some() || config.is_selected => return None,
+            (false, _) => {
+                vec![&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name]
+            }
+            (true, System::Pulsar | System::Bookkeeper) => vec![&config.pulsar.name, &config.bookkeeper.name],
+            (true, System::Hedwig) => vec![&config.hedwig.name],
+            (true, System::JetStream) => vec![&config.jetstream.name],
+        };
+        Some(names.into_iter().cloned().collect())
+    }
+
+    /// Makes a separate decider take the events of all of [`Deployment::any_target_names`].
+    pub(crate) fn serve_any_target(&mut self) {
+        #[cfg(feature = "nats")]
+        if let (Some(names), Some(nats)) = (self.any_target_names(), &self.root.backends.nats) {
+            // Pullers are shared, so the bus of the process still closes them.
+            self.targets[0].process.backends.bus = nats.for_any_target(self.root.config.target(), &names);
+        }
     }
 
     /// Starts each target's timer once the target runs, and answers scan requests on NATS.
