@@ -131,7 +131,7 @@ fn approvals_and_protections_change_only_their_own_target() {
     let cookie = console.send_form("/login", &[("token", &token)]).headers()["set-cookie"].clone();
     console.cookie = cookie.to_str().unwrap().split(';').next().unwrap().to_owned();
 
-    let has_failed = |target: &Value| target["cause"].as_str().is_some_and(|cause| cause.contains("cannot"));
+    let has_failed = |target: &Value| target["cause"].as_str().is_some_and(|cause| cause.contains("NATS"));
     let all = console.await_targets("two plans", |all| all["total"]["actions"] == 5 && has_failed(&all["targets"][1]));
     let stream_bytes = all["targets"][0]["plan"]["bytes"].as_i64().unwrap() / 2;
     assert_eq!(all["total"], json!({ "actions": 5, "bytes": 5 * stream_bytes, "freed_bytes": 0, "partial": ["late"] }));

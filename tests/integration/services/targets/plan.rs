@@ -37,7 +37,7 @@ fn plans_are_summed_and_a_target_that_is_down_is_unknown() {
     down.rig.stop(0).unwrap();
     let partial = setup.run(&["plan", "-o", &file("plan.json")]).exits(4);
     assert_eq!(row(&partial.out, "east"), format!("east 2 {}", show_bytes(2 * stream_bytes)));
-    assert!(row(&partial.out, "down").starts_with("down unknown unknown cannot"), "{partial:?}");
+    assert!(row(&partial.out, "down").starts_with("down unknown unknown connect to NATS"), "{partial:?}");
     assert_eq!(row(&partial.out, "Total"), format!("Total 3 {} partial: see down", show_bytes(3 * stream_bytes)));
     assert!(["east", "west"].iter().all(|name| partial.out.contains(&format!("== Target {name} =="))), "{partial:?}");
     assert!(!Path::new(&file("plan.down.json")).exists() && partial.err.contains("renamed"), "{partial:?}");
