@@ -12,7 +12,7 @@ mod orphans;
 mod paint;
 mod pipeline;
 mod readers;
-mod scale;
+mod sample_page;
 mod scan;
 mod snapshot;
 mod snapshot_file;
@@ -37,10 +37,9 @@ const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
   consumers rounds=5 each=1000 small=5000 large=50000
                                     the JetStream inventory against raw lists and one request per consumer
   window    acts=20                 the time between the last read of a JetStream consumer and its reset
-  pipeline  rounds=5 candidates=320000 keyed=30000 pages=64 deciders=16 acts=256 connections=3
-                                    candidates over JetStream against nats bench
-  scale     rounds=5 candidates=96000 single=3000
-                                    the same with one and three syncing servers, and a second process per role
+  pipeline  baseline=FILE binary=FILE parts=scale,release,release4,outage rounds=3 actions=4000 latency=50
+                                    actions/s of the real workers on a mock Pulsar: 4 executors against 1, this
+                                    build against the release in `baseline`, and with another target down
   starts    rounds=25               a decider's start to its first page, against a request of the nats CLI
   console   rounds=5 loads=200 small=10000 large=100000 readers=100 browser=1 folder=DIR
                                     console pages against static files, first against last page, and memory
@@ -86,8 +85,6 @@ fn main() -> Result<()> {
         "consumers" => consumers::run(&options),
         "window" => consumers::run_window(&options),
         "pipeline" => pipeline::run(&options),
-        "scale" => scale::run(&options),
-        "role" => pipeline::run_role(&options),
         "starts" => starts::run(&options),
         "console" => console::run(&options),
         "readers" => readers::run(&options),

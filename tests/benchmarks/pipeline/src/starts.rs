@@ -11,7 +11,7 @@ use trimtab_runtime::sign::Signer;
 use trimtab_tests::cache;
 use trimtab_tests::nats::NatsRig;
 
-use crate::{Options, measure, pipeline};
+use crate::{Options, measure, sample_page};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -45,7 +45,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     })?;
     let (mut ours, mut baseline) = (Vec::new(), Vec::new());
     for round in 0..rounds {
-        let page = pipeline::sample_page(&format!("start-{round}"))?;
+        let page = sample_page::build(&format!("start-{round}"))?;
         runtime.block_on(bus.publish(&page))?;
         let started = Instant::now();
         let mut decider = Command::new(&trimtab)
