@@ -11,7 +11,7 @@
 //! | `TT_DLQ` | `trimtab.dlq.<role>.<target>` | none |
 //! | `TT_ADV` | the server's advisories about those consumers | `janitor` |
 //!
-//! `streams` defines them. An event goes out through `publish` and `publish_acks` and comes in through `pull`. `kv` is
+//! `streams` defines them. An event goes out through `publish` and comes in through `pull`. `kv` is
 //! the store on the same connection.
 
 mod capacity;
@@ -23,7 +23,6 @@ mod link;
 mod options;
 mod provision;
 mod publish;
-mod publish_acks;
 mod pull;
 mod results;
 mod servers;
@@ -242,37 +241,6 @@ impl JetStream {
         publish_with_retry(&self.link, window, stream_of(role), &subject, headers, payload, timeout).await
     }
 
-    /// Sends as many events as the publish windows allow before waiting for the first acknowledgement. The rest, and
-    /// those whose first attempt failed, are published individually.
-    async fn publish_all(&self, events: &[Event]) -> Vec<Result<Published>> {
-        let mut sent = Vec::with_capacity(events.len());
-        for (at, event) in events.iter().enumerate() {
-            if let Ok((role, subject, payload, headers)) = build_message(event, None)
-                && let window = &self.windows[index(role)]
-                && let Some(permit) = window.try_enter()
-            {
-                let pending = self.link.send(&subject, headers(), payload).await;
-                sent.push((at, window, permit, subject, pending));
-            }
-        }
-        let mut results = vec![None; events.len()];
-        for (at, window, permit, subject, pending) in sent {
-            let attempt = self.link.await_ack(&subject, pending).await;
-            results[at] = window.leave(permit, &attempt);
-        }
-        if let Some(results) = results.iter().copied().collect::<Option<Vec<_>>>() {
-            return results.into_iter().map(Ok).collect();
-        }
-        // Retry only after all permits are released: waiting for a permit while holding others could deadlock.
-        let rest = results.into_iter().zip(events).map(|(results, event)| async move {
-            match results {
-                Some(published) => Ok(published),
-                None => self.publish(event, None).await,
-            }
-        });
-        join_all(rest).await
-    }
-
     fn check_open(&self) -> Result<()> {
         if self.closed.load(std::sync::atomic::Ordering::Acquire) { Err(BusError::Closed) } else { Ok(()) }
     }
@@ -324,10 +292,6 @@ impl JetStream {
 impl Bus for JetStream {
     fn publish<'a>(&'a self, event: &'a Event) -> BoxFuture<'a, Result<Published>> {
         Box::pin(self.publish(event, None))
-    }
-
-    fn publish_all<'a>(&'a self, events: &'a [Event]) -> BoxFuture<'a, Vec<Result<Published>>> {
-        Box::pin(self.publish_all(events))
     }
 
     fn take(&self, role: Role) -> BoxFuture<'_, Result<Delivery>> {

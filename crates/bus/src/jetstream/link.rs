@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::NatsSettings;
 use super::connect::{Connection, ConnectionHealth, REQUEST_TIMEOUT, format_error_chain};
-use super::publish_acks::PublishAcks;
 use crate::{BusError, Result};
 
 /// How long a request is retried after transient failures such as a leader election or a restart.
@@ -24,7 +23,6 @@ pub(crate) struct Link {
     pub(crate) client: Client,
     pub(crate) context: jetstream::Context,
     pub(crate) health: Arc<ConnectionHealth>,
-    pub(super) acks: Arc<PublishAcks>,
     /// `$JS.<domain>.API`, if the bus is in a domain.
     domain_prefix: Option<Arc<str>>,
 }
@@ -44,10 +42,7 @@ impl Link {
             .timeout(REQUEST_TIMEOUT)
             .api_prefix(domain_prefix.as_deref().unwrap_or("$JS.API"))
             .build(client.clone());
-        let acks = PublishAcks::start(&client, REQUEST_TIMEOUT).await;
-        let what = "subscribe to publish acknowledgements".to_owned();
-        let acks = acks.map_err(|e| BusError::Refused { what, why: format_error_chain(&e) })?;
-        Ok(Link { client, context, health, acks: Arc::new(acks), domain_prefix })
+        Ok(Link { client, context, health, domain_prefix })
     }
 
     /// The full subject of a JetStream API call.

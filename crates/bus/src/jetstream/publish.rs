@@ -3,17 +3,16 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_nats::client::PublishErrorKind;
 use async_nats::header::HeaderName;
-use async_nats::{HeaderMap, HeaderValue};
+use async_nats::{HeaderMap, HeaderValue, Request, RequestErrorKind};
 use bytes::Bytes;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use serde::Deserialize;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use trimtab_events::Event;
 
-use super::connect::{format_error_chain, jitter};
+use super::connect::{REQUEST_TIMEOUT, format_error_chain, jitter};
 use super::link::{ApiError, Link};
-use super::publish_acks::PublishAck;
 use crate::{BusError, Published, Result, Role};
 
 /// "maximum messages exceeded", "maximum bytes exceeded" and "maximum messages per subject exceeded" share this code.
@@ -76,16 +75,8 @@ impl PublishWindow {
         }
     }
 
-    /// Returns a permit if one is available now.
-    pub(super) fn try_enter(&self) -> Option<SemaphorePermit<'_>> {
-        if self.state().paused_until.is_some_and(|until| until > Instant::now()) {
-            return None;
-        }
-        self.permits.try_acquire().ok()
-    }
-
     /// Releases the permit and adjusts the window. Returns the result if the attempt succeeded.
-    pub(super) fn leave(&self, permit: SemaphorePermit<'_>, attempt: &Attempt) -> Option<Published> {
+    fn leave(&self, permit: SemaphorePermit<'_>, attempt: &Attempt) -> Option<Published> {
         drop(permit);
         match attempt {
             Attempt::Stored { duplicate, .. } => {
@@ -191,60 +182,48 @@ pub(crate) enum Attempt {
     Permanent(String),
 }
 
-/// A publish that awaits its acknowledgement, or that could not be sent.
-pub(crate) struct PendingPublish {
-    started: Instant,
-    ack: std::result::Result<oneshot::Receiver<PublishAck>, Attempt>,
+#[derive(Deserialize)]
+struct PublishAck {
+    seq: Option<u64>,
+    #[serde(default)]
+    duplicate: bool,
+    error: Option<ApiError>,
 }
 
 impl Link {
     /// Publishes once and waits for the acknowledgement.
     pub(crate) async fn attempt(&self, subject: &str, headers: HeaderMap, payload: Bytes) -> Attempt {
-        let pending = self.send(subject, headers, payload).await;
-        self.await_ack(subject, pending).await
-    }
-
-    /// Publishes once without waiting for the acknowledgement.
-    pub(super) async fn send(&self, subject: &str, headers: HeaderMap, payload: Bytes) -> PendingPublish {
         let started = Instant::now();
-        let (reply, mut ack) = self.acks.register();
-        let ack = tokio::select! {
-                    biased;
-                    sent = self.client.publish_with_reply_and_headers(subject.to_owned(), reply, headers, payload) => match sent {
-                        Ok(()) => Ok(ack),
-                        Err(error) if error.kind() == PublishErrorKind::MaxPayloadExceeded => {
-        let cause = format_error_chain(&error);
-                            Err(Attempt::Permanent(format!("{cause}; raise max_payload of the servers to 1 MB")))
-                        }
-                        Err(error) => Err(Attempt::Transient(format_error_chain(&error))),
-                    },
-                    // While disconnected, even sending can block indefinitely.
-                    _ = &mut ack => Err(Attempt::Transient("timed out sending the message".to_owned())),
-                };
-        PendingPublish { started, ack }
-    }
-
-    /// Waits for the acknowledgement of [`Link::send`].
-    pub(super) async fn await_ack(&self, subject: &str, pending: PendingPublish) -> Attempt {
-        let PendingPublish { started, ack } = pending;
-        let ack = match ack {
-            Ok(ack) => ack.await,
-            Err(attempt) => return attempt,
+        // The client's own timeout does not cover sending, which can block indefinitely while it is disconnected.
+        let request = Request::new().headers(headers).payload(payload).timeout(None);
+        let error = match timeout(REQUEST_TIMEOUT, self.client.send_request(subject.to_owned(), request)).await {
+            Ok(Ok(reply)) => return parse_ack(&reply.payload),
+            Ok(Err(error)) => error,
+            Err(_) => {
+                let timed_out = || Attempt::Transient("timed out waiting for the publish acknowledgement".to_owned());
+                return self.health.refusal(subject, started).map_or_else(timed_out, Attempt::Permanent);
+            }
         };
-        match ack {
-            Ok(PublishAck::Stored { sequence, duplicate }) => Attempt::Stored { sequence, duplicate },
-            Ok(PublishAck::Refused(error)) => classify_error(&error),
-            Ok(PublishAck::NoStream) => Attempt::Transient(format!(
-                "no stream listens on {subject}: the stream is missing (run `trimtab nats setup`) or is \
-                     electing a leader"
+        let cause = format_error_chain(&error);
+        match error.kind() {
+            RequestErrorKind::NoResponders => Attempt::Transient(format!(
+                "no stream listens on {subject}: the stream is missing (run `trimtab nats setup`) or is electing a \
+                 leader"
             )),
-            Ok(PublishAck::Other(why)) => Attempt::Transient(why),
-            Ok(PublishAck::TimedOut) => match self.health.refusal(subject, started) {
-                Some(why) => Attempt::Permanent(why),
-                None => Attempt::Transient("timed out waiting for the publish acknowledgement".to_owned()),
-            },
-            Err(_) => Attempt::Transient("the connection was closed".to_owned()),
+            RequestErrorKind::MaxPayloadExceeded => {
+                Attempt::Permanent(format!("{cause}; raise max_payload of the servers to 1 MB"))
+            }
+            _ => Attempt::Transient(cause),
         }
+    }
+}
+
+fn parse_ack(payload: &[u8]) -> Attempt {
+    match serde_json::from_slice(payload) {
+        Ok(PublishAck { error: Some(error), .. }) => classify_error(&error),
+        Ok(PublishAck { seq: Some(sequence), duplicate, .. }) => Attempt::Stored { sequence, duplicate },
+        Ok(_) => Attempt::Transient("the publish acknowledgement has no sequence".to_owned()),
+        Err(e) => Attempt::Transient(format!("invalid publish acknowledgement: {e}")),
     }
 }
 
@@ -313,4 +292,23 @@ pub(super) async fn publish_with_retry(
 
 fn unavailable(what: &str, subject: &str, why: String) -> BusError {
     BusError::Unavailable { what: format!("publish to {what} ({subject})"), why }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_ack_with_a_sequence_counts_as_stored() {
+        let parse = |text: &str| parse_ack(text.as_bytes());
+        let stored = parse(r#"{"stream":"S","domain":"d","seq":7}"#);
+        assert!(matches!(stored, Attempt::Stored { sequence: 7, duplicate: false }));
+        let twice = parse(r#"{"stream":"S","seq":7,"duplicate":true}"#);
+        assert!(matches!(twice, Attempt::Stored { sequence: 7, duplicate: true }));
+        let error = r#"{"code":503,"err_code":10077,"description":"maximum messages exceeded"}"#;
+        assert!(matches!(parse(&format!(r#"{{"error":{error},"stream":"S","seq":0}}"#)), Attempt::Full));
+        for other in ["", "{}", "[]", r#"{"stream":"S"}"#, r#"{"seq":-1}"#, "+OK"] {
+            assert!(matches!(parse(other), Attempt::Transient(_)), "{other}");
+        }
+    }
 }
