@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use trimtab_bus::{Expect, Store};
-use trimtab_events::{Mark, SubscriberCandidate, key_of, subscriber_subject};
+use trimtab_events::{Mark, Protection, SubscriberCandidate, key_of, subscriber_subject};
 use trimtab_runtime::worker::Failure;
-use trimtab_target_api::Class;
+use trimtab_target_api::{Batcher, Class};
 
 pub use self::history::{HistorySize, ScanHistory, ShardHistory};
 pub use self::marks::ClearedMark;
@@ -44,6 +44,7 @@ const LIST_PAGE: usize = 1000;
 pub struct Activity {
     store: Arc<dyn Store>,
     target: String,
+    protection_reads: Batcher<(), (), Result<Vec<Protection>, Failure>>,
 }
 
 /// The name under which a subscriber's state is stored. It uses the partitioned topic's name, so all partitions share
@@ -59,7 +60,7 @@ fn bug(e: impl std::fmt::Display) -> Failure {
 impl Activity {
     /// Uses the state of `target` in `store`.
     pub fn new(store: Arc<dyn Store>, target: &str) -> Activity {
-        Activity { store, target: target.to_owned() }
+        Activity { store, target: target.to_owned(), protection_reads: Batcher::default() }
     }
 
     /// The hash that identifies a subject in keys and audit records.

@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trimtab_bus::{BusError, Document, Expect, Store};
 use trimtab_runtime::worker::Failure;
-use trimtab_target_api::Class;
+use trimtab_target_api::{Batcher, Class};
 
 pub use self::budget::Budget;
 pub use self::gate::Gate;
@@ -44,6 +44,10 @@ pub const BUCKET: &str = "scans";
 #[derive(Clone)]
 pub struct Scans {
     store: Arc<dyn Store>,
+    /// By key.
+    reads: Batcher<String, (), Result<Option<Document>, Failure>>,
+    reservations: Batcher<String, budget::Reservation, Result<bool, Failure>>,
+    counts: Batcher<String, tally::Count, Result<bool, Failure>>,
 }
 
 fn decode<T: DeserializeOwned>(document: &Document) -> Result<T, Failure> {
@@ -58,12 +62,19 @@ fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, Failure> {
 impl Scans {
     /// Uses the documents in `store`.
     pub fn new(store: Arc<dyn Store>) -> Scans {
-        Scans { store }
+        Scans { store, reads: Batcher::default(), reservations: Batcher::default(), counts: Batcher::default() }
     }
 
     async fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<(T, u64)>, Failure> {
         let Some(document) = self.store.get(BUCKET, key).await? else { return Ok(None) };
         Ok(Some((decode(&document)?, document.revision)))
+    }
+
+    /// Reads a document that every action checks. Concurrent callers share one read, which starts after their calls.
+    async fn get_shared<T: DeserializeOwned>(&self, key: String) -> Result<Option<T>, Failure> {
+        let (store, own_key) = (self.store.clone(), key.clone());
+        let read = async move { Ok(store.get(BUCKET, &own_key).await?) };
+        self.reads.share(key, std::future::ready(()), read).await?.as_ref().map(decode).transpose()
     }
 
     async fn put<T: Serialize>(&self, key: &str, value: &T) -> Result<(), Failure> {
@@ -112,5 +123,19 @@ impl Scans {
             Ok((Some(value), result))
         };
         self.compare_and_set(key, apply).await
+    }
+
+    /// Applies several changes in order, in one compare-and-set. If that fails, each change gets the error.
+    async fn update_in_batch<T, C>(
+        self,
+        key: String,
+        changes: Vec<C>,
+        apply: fn(&mut T, &C) -> bool,
+    ) -> Vec<Result<bool, Failure>>
+    where
+        T: Serialize + DeserializeOwned + Default,
+    {
+        let apply_all = |value: &mut T| changes.iter().map(|change| Ok(apply(value, change))).collect();
+        self.update_or_default(&key, apply_all).await.unwrap_or_else(|e| vec![Err(e); changes.len()])
     }
 }

@@ -1,6 +1,7 @@
 //! The interface between workers and target systems: [`Inventory`] reads metadata and [`Act`] executes actions.
 
 mod action;
+mod batch;
 pub mod bookie;
 mod call_limits;
 mod compat;
@@ -14,6 +15,7 @@ mod rate_limit;
 mod replication;
 
 pub use action::{Act, Confirmation, Effect, LoadGuard, Mode, Permit, Record, Skipped, Undo};
+pub use batch::Batcher;
 pub use call_limits::{Calls, CallsTo, Slot};
 pub use error::{Class, Result, TargetError, Undecodable};
 pub use finding::{Finding, Grade, ZK_RIGHTS, clock};

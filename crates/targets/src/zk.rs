@@ -12,7 +12,7 @@ use zookeeper_client as zk;
 
 use crate::RateLimiter;
 use crate::address::StoreAddress;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Batcher, Class, Result, TargetError};
 
 /// The address and credentials of a ZooKeeper ensemble.
 #[derive(Clone)]
@@ -124,6 +124,20 @@ struct Session {
     failure: Mutex<Option<(Instant, TargetError)>>,
 }
 
+/// The server's answer, or `None` after a timeout.
+type Answer<T> = Option<std::result::Result<T, zk::Error>>;
+
+/// The pending reads of one kind, by path.
+type Reads<T> = Batcher<String, (), Answer<T>>;
+
+#[derive(Default)]
+struct PendingReads {
+    data: Reads<(Vec<u8>, zk::Stat)>,
+    synced_data: Reads<(Vec<u8>, zk::Stat)>,
+    children: Reads<(Vec<String>, zk::Stat)>,
+    stat: Reads<Option<zk::Stat>>,
+}
+
 /// A ZooKeeper client with a pool of sessions.
 pub struct Zk {
     connection: Connection,
@@ -131,6 +145,7 @@ pub struct Zk {
     pace: Arc<RateLimiter>,
     sessions: Vec<Session>,
     next: AtomicUsize,
+    reads: PendingReads,
     committed: Mutex<CommitHistory>,
     opened: AtomicU64,
 }
@@ -184,7 +199,16 @@ impl Zk {
     fn disconnected(connection: Connection, options: ZkOptions, pace: Arc<RateLimiter>) -> Zk {
         let sessions = (0..options.sessions.max(1)).map(|_| Session::default()).collect();
         let (next, opened) = (AtomicUsize::new(0), AtomicU64::new(0));
-        Zk { connection, options, pace, sessions, next, committed: Mutex::default(), opened }
+        Zk {
+            connection,
+            options,
+            pace,
+            sessions,
+            next,
+            reads: PendingReads::default(),
+            committed: Mutex::default(),
+            opened,
+        }
     }
 
     /// The useful number of concurrent requests over all sessions.
@@ -319,40 +343,61 @@ impl Zk {
     where
         F: Future<Output = std::result::Result<T, zk::Error>>,
     {
-        self.request_batch(1, what, path, call).await
+        let call = &call;
+        let attempt = |client| async move {
+            self.pace.acquire().await;
+            tokio::time::timeout(self.options.request_timeout, call(client)).await.ok()
+        };
+        self.run_attempts(what, path, attempt).await
     }
 
-    /// Runs a call that sends `count` requests.
-    async fn request_batch<T, F>(
+    /// Runs a read that sends `count` requests. Concurrent reads of one path share a call that starts after each of
+    /// them, because all actions in a namespace read the same policies and brokers.
+    async fn read<T, F>(
         &self,
-        count: usize,
+        (reads, count): (&Reads<T>, usize),
         what: &'static str,
         path: &str,
-        call: impl Fn(zk::Client) -> F,
+        call: impl Fn(zk::Client, String) -> F,
     ) -> Result<Option<T>>
     where
-        F: Future<Output = std::result::Result<T, zk::Error>>,
+        T: Clone + Send + 'static,
+        F: Future<Output = std::result::Result<T, zk::Error>> + Send + 'static,
     {
+        let attempt = |client| {
+            let (pace, timeout) = (self.pace.clone(), self.options.request_timeout);
+            let call = call(client, path.to_owned());
+            let read = async move { tokio::time::timeout(timeout, call).await.ok() };
+            reads.share(path.to_owned(), async move { pace.acquire_many(count).await }, read)
+        };
+        self.run_attempts(what, path, attempt).await
+    }
+
+    async fn run_attempts<T, F: Future<Output = Answer<T>>>(
+        &self,
+        what: &'static str,
+        path: &str,
+        attempt: impl Fn(zk::Client) -> F,
+    ) -> Result<Option<T>> {
         let error = |class, why: String| Err(TargetError::new(class, format!("{what} {path} in ZooKeeper"), why));
         let mut expired = 0;
         let answer = loop {
             let client = self.session(self.next.fetch_add(1, Ordering::Relaxed)).await?;
-            self.pace.acquire_many(count).await;
-            match tokio::time::timeout(self.options.request_timeout, call(client)).await {
+            match attempt(client).await {
                 // An outage expires all sessions, so each of them may fail once. Reads are safe to repeat.
-                Ok(Err(zk::Error::SessionExpired)) if expired < self.sessions.len() => expired += 1,
+                Some(Err(zk::Error::SessionExpired)) if expired < self.sessions.len() => expired += 1,
                 answer => break answer,
             }
         };
         match answer {
-            Ok(Ok(value)) => Ok(Some(value)),
-            Ok(Err(zk::Error::NoNode)) => Ok(None),
-            Ok(Err(e @ (zk::Error::NoAuth | zk::Error::AuthFailed))) => {
+            Some(Ok(value)) => Ok(Some(value)),
+            Some(Err(zk::Error::NoNode)) => Ok(None),
+            Some(Err(e @ (zk::Error::NoAuth | zk::Error::AuthFailed))) => {
                 error(Class::Refused, format!("{e}; grant trimtab's user read permission on the node"))
             }
-            Ok(Err(e @ zk::Error::BadArguments(_))) => error(Class::Invalid, e.to_string()),
-            Ok(Err(e)) => error(Class::Transient, e.to_string()),
-            Err(_) => error(Class::Transient, format!("no answer within {} s", self.options.request_timeout.as_secs())),
+            Some(Err(e @ zk::Error::BadArguments(_))) => error(Class::Invalid, e.to_string()),
+            Some(Err(e)) => error(Class::Transient, e.to_string()),
+            None => error(Class::Transient, format!("no answer within {} s", self.options.request_timeout.as_secs())),
         }
     }
 
@@ -364,10 +409,10 @@ impl Zk {
     /// Reads a node after synchronising the server with the leader. This costs 2 requests; use it where a stale value
     /// is worse than none.
     pub(crate) async fn get_synced(&self, path: &str) -> Result<Option<(Vec<u8>, Stat)>> {
-        let got = self.request_batch(2, "reading", path, |client| async move {
+        let got = self.read((&self.reads.synced_data, 2), "reading", path, |client, path| async move {
             // Requests of one session are answered in order.
-            client.sync(path).await?;
-            client.get_data(path).await
+            client.sync(&path).await?;
+            client.get_data(&path).await
         });
         Ok(got.await?.map(|(value, stat)| (value, self.record_stat(&stat))))
     }
@@ -379,7 +424,8 @@ impl Zk {
 
     /// As [`Zk::children`], with the node's stat.
     pub(crate) async fn children_stat(&self, path: &str) -> Result<Option<(Vec<String>, Stat)>> {
-        let Some((mut names, stat)) = self.request("listing", path, |client| client.get_children(path)).await? else {
+        let list = |client: zk::Client, path: String| async move { client.get_children(&path).await };
+        let Some((mut names, stat)) = self.read((&self.reads.children, 1), "listing", path, list).await? else {
             return Ok(None);
         };
         if usize::try_from(stat.num_children) != Ok(names.len()) {
@@ -408,7 +454,8 @@ impl Zk {
 
     /// Reads a node with its full stat, for snapshots. Fails if the value's length differs from the length in the stat.
     pub(crate) async fn get_full(&self, path: &str) -> Result<Option<(Vec<u8>, zk::Stat)>> {
-        let got = self.request("reading", path, |client| client.get_data(path)).await?;
+        let get = |client: zk::Client, path: String| async move { client.get_data(&path).await };
+        let got = self.read((&self.reads.data, 1), "reading", path, get).await?;
         match &got {
             Some((value, stat)) if usize::try_from(stat.data_length) != Ok(value.len()) => {
                 let why = format!("received {} bytes, but the node's stat specifies {}", value.len(), stat.data_length);
@@ -420,7 +467,8 @@ impl Zk {
 
     /// Reads a node's stat. `None` if the node does not exist.
     pub(crate) async fn stat(&self, path: &str) -> Result<Option<Stat>> {
-        let got = self.request("reading the stat of", path, |client| client.check_stat(path)).await?;
+        let check = |client: zk::Client, path: String| async move { client.check_stat(&path).await };
+        let got = self.read((&self.reads.stat, 1), "reading the stat of", path, check).await?;
         Ok(got.flatten().map(|stat| self.record_stat(&stat)))
     }
 

@@ -3,6 +3,7 @@
 // The fuzz targets import `fuzz_target!` from this name. `fuzz.rs` defines the macro.
 extern crate self as libfuzzer_sys;
 
+mod batching;
 mod docs;
 mod fixture;
 mod fuzz;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
 use trimtab_events::Notice;
 use trimtab_events::secret::{Secret, SecretUrl};
 use trimtab_runtime::worker::Failure;
@@ -13,11 +14,15 @@ pub use crate::compat::Notify;
 /// The timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The most requests in flight. An audit worker handles far more events concurrently than a webhook should get.
+const MAX_REQUESTS: usize = 16;
+
 /// A webhook client for notices.
 pub struct Notifier {
     client: reqwest::Client,
     url: SecretUrl,
     token: Option<Secret>,
+    requests: Semaphore,
 }
 
 impl Notifier {
@@ -31,7 +36,12 @@ impl Notifier {
             .map_err(|e| format!("notify.webhook {url:?} is not a valid URL: {e}; use https://host/path"))?;
         // A redirect would send the token elsewhere.
         let client = reqwest::Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none()).build();
-        Ok(Notifier { client: client.map_err(|e| format!("notify.webhook: {e}"))?, url, token })
+        Ok(Notifier {
+            client: client.map_err(|e| format!("notify.webhook: {e}"))?,
+            url,
+            token,
+            requests: Semaphore::new(MAX_REQUESTS),
+        })
     }
 
     /// Sends a notice once. After a failure, the bus redelivers the notice.
@@ -39,6 +49,8 @@ impl Notifier {
     /// # Errors
     /// When the request fails or the response status is not 2xx.
     pub async fn send(&self, notice: &Notice) -> Result<(), Failure> {
+        // The semaphore is never closed.
+        let _permit = self.requests.acquire().await;
         let mut request = self.client.post(self.url.expose()).json(notice);
         if let Some(token) = &self.token {
             request = request.bearer_auth(token.expose());

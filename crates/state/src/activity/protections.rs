@@ -56,11 +56,17 @@ impl Activity {
         Ok(self.list(PROTECTED, "").await?.into_iter().map(stored).collect())
     }
 
-    /// The protections that apply to this target, including expired ones.
+    /// The protections that apply to this target, including expired ones. Concurrent callers share one read, which
+    /// starts after their calls.
     ///
     /// # Errors
     /// If the store cannot be read.
     pub async fn protections(&self) -> Result<Vec<Protection>, Failure> {
+        let activity = self.clone();
+        self.protection_reads.share((), std::future::ready(()), async move { activity.read_protections().await }).await
+    }
+
+    async fn read_protections(&self) -> Result<Vec<Protection>, Failure> {
         // Without a leader, an outdated NATS replica answers a listing. Reading a key needs the leader.
         self.store.get(PROTECTED, &self.key("")).await?;
         let all = self.all_protections().await?.into_iter();

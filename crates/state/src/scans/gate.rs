@@ -65,7 +65,7 @@ impl Scans {
     /// # Errors
     /// If the store fails.
     pub async fn gate(&self, scan: Uuid) -> Result<Option<Gate>, Failure> {
-        Ok(self.get(&gate_key(scan)).await?.map(|(gate, _)| gate))
+        self.get_shared(gate_key(scan)).await
     }
 
     /// The gates of up to `limit` scans that started after `since_ms`, newest first. Relies on scan ids being UUIDv7,
@@ -166,7 +166,7 @@ impl Scans {
 
     /// The exclusions of a finished scan, which its decisions do not carry.
     pub async fn exclusions(&self, scan: Uuid) -> Result<Vec<String>, Failure> {
-        Ok(self.get(&exclusions_key(scan)).await?.map(|(exclusions, _)| exclusions).unwrap_or_default())
+        Ok(self.get_shared(exclusions_key(scan)).await?.unwrap_or_default())
     }
 
     /// The number of topics in the last complete scan of a scope.

@@ -34,7 +34,7 @@ impl Scans {
     /// # Errors
     /// If the store fails.
     pub async fn leader(&self, target: &str) -> Result<Option<Leader>, Failure> {
-        Ok(self.get(&leader_key(target)).await?.map(|(leader, _)| leader))
+        self.get_shared(leader_key(target)).await
     }
 
     /// Stores `leader` as the leader of a target.

@@ -1,6 +1,7 @@
 //! Counts the outcomes of a scan, each exactly once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trimtab_events::{Outcome, Status, StorageTotals, Verdict, key_of, shard_of};
@@ -12,6 +13,10 @@ use super::{BUCKET, Scans, decode};
 
 /// How many problems a [`Tally`] keeps.
 pub(super) const TALLY_PROBLEMS: usize = 20;
+
+/// How long a write waits for more outcomes of its shard while others are being counted. Outcomes are spread over 64
+/// shards, so without a delay nearly every outcome would cost a synced write of its own.
+const BATCH_DELAY: Duration = Duration::from_millis(250);
 
 /// The totals of a scan's outcomes so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +56,43 @@ struct TallyPart {
     storage: Option<StorageTotals>,
 }
 
+/// An outcome that waits to be counted.
+pub(super) struct Count {
+    /// The truncated hash of its id.
+    hash: String,
+    outcome: Outcome,
+}
+
 impl TallyPart {
+    /// Returns `false` if the outcome was already counted.
+    fn add(&mut self, Count { hash, outcome }: &Count) -> bool {
+        let mut storage = self.storage();
+        if !self.counted.insert(hash.clone()) {
+            return false;
+        }
+        storage.merge(&outcome.storage());
+        self.storage = Some(storage);
+        let tally = &mut self.tally;
+        let code = outcome.reasons.first().map_or("", |reason| &*reason.rule);
+        // A mark is not one of the proposed actions.
+        if outcome.verdict != Verdict::Mark {
+            *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
+            tally.ledgers += outcome.freed_count();
+            tally.bytes += outcome.freed_bytes;
+        } else if outcome.status != Status::Failed && !matches!(code, Skipped::UNCONFIRMED | Skipped::PRELOAD) {
+            tally.announced += 1;
+            return true;
+        }
+        if outcome.status == Status::Skipped {
+            *self.skipped.entry(code.to_owned()).or_default() += 1;
+        }
+        if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
+            let why = outcome.explanations().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
+            tally.problems.push(format!("{}: {}: {why}", outcome.subject, outcome.status.name()));
+        }
+        true
+    }
+
     fn storage(&self) -> StorageTotals {
         self.storage.unwrap_or_else(|| {
             if self.counted.is_empty() { StorageTotals::default() } else { StorageTotals::unknown() }
@@ -67,34 +108,14 @@ impl Scans {
     pub async fn count(&self, id: &str, outcome: &Outcome) -> Result<bool, Failure> {
         let key = format!("{}{}", tally_prefix(outcome.scan.id), shard_of(id));
         let hash: String = key_of("", id).chars().take(16).collect();
-        self.update_or_default(&key, |part: &mut TallyPart| {
-            let mut storage = part.storage();
-            if !part.counted.insert(hash.clone()) {
-                return false;
+        let is_busy = !self.counts.is_idle();
+        let delay = async move {
+            if is_busy {
+                tokio::time::sleep(BATCH_DELAY).await;
             }
-            storage.merge(&outcome.storage());
-            part.storage = Some(storage);
-            let tally = &mut part.tally;
-            let code = outcome.reasons.first().map_or("", |reason| &*reason.rule);
-            // A mark is not one of the proposed actions.
-            if outcome.verdict != Verdict::Mark {
-                *tally.statuses.entry(outcome.status.name().to_owned()).or_default() += 1;
-                tally.ledgers += outcome.freed_count();
-                tally.bytes += outcome.freed_bytes;
-            } else if outcome.status != Status::Failed && !matches!(code, Skipped::UNCONFIRMED | Skipped::PRELOAD) {
-                tally.announced += 1;
-                return true;
-            }
-            if outcome.status == Status::Skipped {
-                *part.skipped.entry(code.to_owned()).or_default() += 1;
-            }
-            if outcome.status != Status::Done && tally.problems.len() < TALLY_PROBLEMS {
-                let why = outcome.explanations().map(|r| r.says.as_str()).collect::<Vec<_>>().join("; ");
-                tally.problems.push(format!("{}: {}: {why}", outcome.subject, outcome.status.name()));
-            }
-            true
-        })
-        .await
+        };
+        let (scans, count) = (self.clone(), Count { hash, outcome: outcome.clone() });
+        self.counts.submit(key.clone(), count, delay, |counts| scans.update_in_batch(key, counts, TallyPart::add)).await
     }
 
     /// A scan's tally.

@@ -32,7 +32,8 @@ const DECIDER_CONCURRENCY: usize = 16;
 /// The number of shards and scan requests that a scanner handles concurrently. They share its metadata quota.
 const SCANNER_CONCURRENCY: usize = 4;
 
-const AUDIT_CONCURRENCY: usize = 16;
+/// Most of these events wait for a batched write of the tally.
+const AUDIT_CONCURRENCY: usize = 512;
 
 impl Process {
     pub(crate) fn start(&self, worker: Arc<dyn worker::Worker>, at_once: usize) {
