@@ -81,6 +81,8 @@ impl<K: Clone + Eq + Hash + Send + 'static, Q: Send + 'static, R: Send + 'static
             next.get_or_insert_with(create).clone()
         };
         let _caller = CallerGuard { batcher: self, key };
+        // Let the other callers that are ready join before the batch is first polled.
+        tokio::task::yield_now().await;
         batch.await;
         result.await.expect("a batched operation returns one result for each request")
     }
@@ -94,8 +96,6 @@ impl<K: Clone + Eq + Hash + Send + 'static, Q: Send + 'static, R: Send + 'static
     ) {
         let _turn = tokio::time::timeout(MAX_TURN_WAIT, turn.lock()).await;
         delay.await;
-        // Let the other tasks that are ready join.
-        tokio::task::yield_now().await;
         let requests = self.lock().get_mut(&key).map(|queue| {
             queue.next = None;
             std::mem::take(&mut queue.requests)
