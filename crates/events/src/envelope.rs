@@ -260,24 +260,14 @@ impl Event {
     /// If the event is larger than [`MAX_EVENT_BYTES`].
     pub fn write(&self, to: &mut Vec<u8>) -> Result<(), Invalid> {
         let before = to.len();
-        self.write_json(to).map_err(|e| Invalid(format!("cannot serialise event {}: {e}", self.id)))?;
+        serde_json::to_writer(&mut *to, self)
+            .map_err(|e| Invalid(format!("cannot serialise event {}: {e}", self.id)))?;
         let length = to.len() - before;
         if length > MAX_EVENT_BYTES {
             return Err(Invalid(format!(
                 "event {} has {length} bytes, over the event size limit of {MAX_EVENT_BYTES}",
                 self.id
             )));
-        }
-        Ok(())
-    }
-
-    /// Writes the attributes and then copies the data, which avoids parsing it again.
-    fn write_json(&self, to: &mut Vec<u8>) -> serde_json::Result<()> {
-        let data = self.data.json()?;
-        let mut attributes = serde_json::Serializer::new(&mut *to);
-        self.attributes(&mut Serializer::serialize_map(&mut attributes, None)?)?;
-        for part in [&b",\"data\":"[..], data.as_bytes(), b"}"] {
-            to.extend_from_slice(part);
         }
         Ok(())
     }
@@ -310,7 +300,7 @@ impl Event {
         Ok(())
     }
 
-    /// Parses the envelope from JSON. The data is not checked until [`Event::body`] parses it.
+    /// Parses the envelope from JSON. The data is only checked to be JSON; [`Event::body`] parses it.
     ///
     /// # Errors
     /// If the input is too large or is not an event envelope.
@@ -321,28 +311,7 @@ impl Event {
                 bytes.len()
             )));
         }
-        let invalid = |e: &dyn std::fmt::Display| Invalid(format!("not an event: {e}"));
-        let text = std::str::from_utf8(bytes).map_err(|e| invalid(&e))?;
-        match Event::parse_with_data_last(text) {
-            Some(event) => Ok(event),
-            None => serde_json::from_str(text).map_err(|e| invalid(&e)),
-        }
-    }
-
-    /// The fast path for an event whose data comes last, as trimtab writes it. Does not scan the data. Returns `None`
-    /// for any other layout.
-    ///
-    /// All attributes are strings, and quotation marks within strings are escaped. So the first `,"data":` is the
-    /// envelope's or comes after it, and an event that ends with two braces ends with its data. Any other input of this
-    /// shape yields data that is not JSON, which [`Event::body`] rejects.
-    fn parse_with_data_last(text: &str) -> Option<Event> {
-        const DATA: &str = ",\"data\":";
-        let at = text.find(DATA)?;
-        let data = text[at + DATA.len()..].strip_suffix('}').filter(|data| data.ends_with('}'))?;
-        let attributes = [&text[..at], DATA, "0}"].concat();
-        let mut event: Event = serde_json::from_str(&attributes).ok()?;
-        event.data = Data::unchecked(data);
-        Some(event)
+        serde_json::from_slice(bytes).map_err(|e| Invalid(format!("not an event: {e}")))
     }
 }
 
@@ -376,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn to_bytes_matches_serde_output() {
+    fn optional_attributes_round_trip() {
         let mut event = request();
         for fill in [0, 1] {
             if fill == 1 {
@@ -385,18 +354,16 @@ mod tests {
                 (event.signer, event.signature, event.proof) = (text(), text(), text());
             }
             let bytes = event.to_bytes().expect("small");
-            assert_eq!(serde_json::to_vec(&event).expect("JSON"), bytes);
             let back: Event = serde_json::from_slice(&bytes).expect("an event");
             assert_eq!(back.to_bytes().expect("small"), bytes);
         }
     }
 
     #[test]
-    fn invalid_data_is_not_forwarded() {
+    fn data_that_is_not_json_is_refused() {
         let text = String::from_utf8(request().to_bytes().expect("small")).expect("utf-8");
         let broken = text.replace("\"data\":{", "\"data\":{\"");
-        let event = Event::from_bytes(broken.as_bytes()).expect("the envelope is fine");
-        assert!(event.to_bytes().is_err() && serde_json::to_vec(&event).is_err());
+        assert!(Event::from_bytes(broken.as_bytes()).is_err());
     }
 
     #[test]
@@ -424,15 +391,6 @@ mod tests {
         assert!(Event::from_bytes(extra.as_bytes()).expect("the envelope is fine").body().is_err());
     }
 
-    /// The body as the plain serde parser reads it, without the fast path.
-    fn parse_with_serde(text: &str) -> Option<Body> {
-        serde_json::from_str::<Event>(text).ok()?.body().ok()
-    }
-
-    fn parse_with_fast_path(text: &str) -> Option<Body> {
-        Event::from_bytes(text.as_bytes()).ok()?.body().ok()
-    }
-
     #[test]
     fn position_of_data_field_does_not_matter() {
         let mut event = request();
@@ -450,24 +408,7 @@ mod tests {
             ours,
         ];
         for text in others {
-            assert_eq!(parse_with_fast_path(&text), event.body().ok(), "{text}");
-            assert_eq!(parse_with_serde(&text), event.body().ok(), "{text}");
-        }
-    }
-
-    #[test]
-    fn fast_path_agrees_with_serde_on_malformed_input() {
-        let text = String::from_utf8(request().to_bytes().expect("small")).expect("utf-8");
-        let end = text.strip_suffix('}').expect("an object");
-        for more in [",\"data\":{}}", ",\"key\":\"x\"}", ",\"extra\":{}}", "}}", "}", "", "{}", ",", "]}", " x}"] {
-            let text = format!("{end}{more}");
-            assert_eq!(parse_with_fast_path(&text), parse_with_serde(&text), "{text}");
-        }
-        for (at, _) in text.char_indices() {
-            for with in ["", "\"", "}", "{", ",\"data\":", "\\", "0"] {
-                let text = [&text[..at], with, &text[at + 1..]].concat();
-                assert_eq!(parse_with_fast_path(&text), parse_with_serde(&text), "{text}");
-            }
+            assert_eq!(Event::from_bytes(text.as_bytes()).expect("an event").body(), event.body(), "{text}");
         }
     }
 }

@@ -1,9 +1,7 @@
-//! Compresses pages of candidates, which are repetitive, because a server copies every byte about a dozen times.
+//! Compresses pages of candidates, which are repetitive, so that the candidate queue needs less storage.
 //!
 //! A compressed message has the header `Content-Encoding: snappy` and holds one Snappy block, as in Prometheus remote
 //! write. Other events and all dead letters stay readable with the NATS tools. Receivers accept both forms.
-
-use std::cell::RefCell;
 
 use bytes::Bytes;
 use trimtab_events::{Event, Invalid, MAX_EVENT_BYTES};
@@ -17,42 +15,20 @@ pub(super) const SNAPPY: &str = "snappy";
 /// Smaller events gain little from compression.
 const MIN_COMPRESSED_BYTES: usize = 4 * 1024;
 
-/// Reused per thread, because allocating buffers of this size costs more than the compression. Each grows to about the
-/// size of the largest event.
-struct Buffers {
-    encoder: snap::raw::Encoder,
-    text: Vec<u8>,
-    compressed: Vec<u8>,
-}
-
-thread_local! {
-    static BUFFERS: RefCell<Buffers> =
-        RefCell::new(Buffers { encoder: snap::raw::Encoder::new(), text: Vec::new(), compressed: Vec::new() });
-}
-
 /// Serialises an event, and returns the payload and its encoding if it is compressed.
 ///
 /// # Errors
 /// If the event is too large.
 pub(super) fn encode(role: Role, event: &Event) -> Result<(Bytes, Option<&'static str>), Invalid> {
-    BUFFERS.with_borrow_mut(|Buffers { encoder, text, compressed }| {
-        text.clear();
-        event.write(text)?;
-        if role == Role::Decider && text.len() >= MIN_COMPRESSED_BYTES {
-            let most = snap::raw::max_compress_len(text.len());
-            if compressed.len() < most {
-                compressed.resize(most, 0);
-            }
-            match encoder.compress(text, compressed) {
-                Ok(length) if length < text.len() => {
-                    return Ok((Bytes::copy_from_slice(&compressed[..length]), Some(SNAPPY)));
-                }
-                // Send the event uncompressed if compression does not shrink it.
-                Ok(_) | Err(_) => {}
-            }
-        }
-        Ok((Bytes::copy_from_slice(text), None))
-    })
+    let text = event.to_bytes()?;
+    if role == Role::Decider
+        && text.len() >= MIN_COMPRESSED_BYTES
+        && let Ok(compressed) = snap::raw::Encoder::new().compress_vec(&text)
+        && compressed.len() < text.len()
+    {
+        return Ok((compressed.into(), Some(SNAPPY)));
+    }
+    Ok((text.into(), None))
 }
 
 /// Decompresses `payload` if necessary and passes it to `read`. A payload whose declared size exceeds
@@ -68,13 +44,7 @@ pub(super) fn decode<T>(encoding: Option<&str>, payload: &[u8], read: impl FnOnc
     if length > MAX_EVENT_BYTES {
         return Err(format!("the decompressed payload would have {length} bytes; the limit is {MAX_EVENT_BYTES}"));
     }
-    BUFFERS.with_borrow_mut(|Buffers { text, .. }| {
-        if text.len() < length {
-            text.resize(length, 0);
-        }
-        let length = snap::raw::Decoder::new().decompress(payload, text).map_err(broken)?;
-        Ok(read(&text[..length]))
-    })
+    Ok(read(&snap::raw::Decoder::new().decompress_vec(payload).map_err(broken)?))
 }
 
 #[cfg(test)]
@@ -113,8 +83,5 @@ mod tests {
         let much = snap::raw::Encoder::new().compress_vec(&vec![7; MAX_EVENT_BYTES + 1]).expect("small");
         let why = decode(Some(SNAPPY), &much, |_| ()).expect_err("too much");
         assert!(why.contains("the limit is"), "{why}");
-        // Earlier buffer content must not leak into a shorter result.
-        let short = snap::raw::Encoder::new().compress_vec(b"{}").expect("small");
-        assert_eq!(decode(Some(SNAPPY), &short, <[u8]>::to_vec), Ok(b"{}".to_vec()));
     }
 }
