@@ -35,13 +35,18 @@ pub(super) async fn store_only(
 ) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, access).await?;
     let store = Arc::new(KvStore::connect_with(&settings(config, &url, instance)?).await?);
-    Ok(Backends { bus: Arc::new(InProcess::new(bus_options(config))), store, nats: None, _server: server })
+    Ok(Backends {
+        bus: Arc::new(InProcess::new(bus_options(config))),
+        store,
+        nats: None,
+        _server: server.map(Arc::new),
+    })
 }
 
 pub(super) async fn backends(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Backends> {
     let (url, server) = resolve_server(config, url, StoreAccess::Exclusive).await?;
     let nats = Arc::new(JetStream::connect_with(settings(config, &url, instance)?).await?);
-    Ok(Backends { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server })
+    Ok(Backends { bus: nats.clone(), store: Arc::new(nats.store()), nats: Some(nats), _server: server.map(Arc::new) })
 }
 
 /// The settings that define the streams, without those of a connection.
@@ -57,6 +62,14 @@ fn settings(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<Na
 }
 
 fn with_streams(mut settings: NatsSettings, config: &FullConfig) -> NatsSettings {
+    match &config.named {
+        Some(named) => {
+            settings.targets = named.others.iter().map(|other| other.name.clone()).collect();
+            settings.targets.push(config.target().to_owned());
+            settings.targets.sort();
+        }
+        None => settings.default_target = Some(config.target().to_owned()),
+    }
     let (limits, NatsSettings { options, sizes, .. }) = (&config.bus_limits, &mut settings);
     options.replicas = config.nats.replicas;
     options.create = config.nats.create;
