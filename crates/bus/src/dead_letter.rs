@@ -30,10 +30,8 @@ pub(crate) fn new_dead_letter(role: &str, why: String, tries: u64, event: String
 
 /// The text of a dead letter: the event's JSON, or Base64 if `bytes` is not a valid event.
 pub(crate) fn format_payload(bytes: &[u8]) -> String {
-    // Parsing the envelope alone does not prove that the data is valid JSON.
-    let is_event = Event::from_bytes(bytes).is_ok() && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok();
     match std::str::from_utf8(bytes) {
-        Ok(text) if is_event => text.to_owned(),
+        Ok(text) if Event::from_bytes(bytes).is_ok() => text.to_owned(),
         _ => base64::engine::general_purpose::STANDARD.encode(bytes),
     }
 }
