@@ -37,7 +37,7 @@ const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
   consumers rounds=5 each=1000 small=5000 large=50000
                                     the JetStream inventory against raw lists and one request per consumer
   window    acts=20                 the time between the last read of a JetStream consumer and its reset
-  pipeline  baseline=FILE binary=FILE parts=scale,release,release4,outage rounds=3 actions=4000 latency=50
+  pipeline  baseline=FILE binary=FILE parts=scale,release,release4,outage rounds=3 actions=1600 latency=50
                                     actions/s of the real workers on a mock Pulsar: 4 executors against 1, this
                                     build against the release in `baseline`, and with another target down
   starts    rounds=25               a decider's start to its first page, against a request of the nats CLI

@@ -38,7 +38,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let benchmark = Benchmark {
         binary: options.text("binary").map_or_else(measure::trimtab, |path| Ok(path.into()))?,
         rounds: options.number("rounds", 3)?,
-        actions: options.number("actions", 4_000)?,
+        actions: options.number("actions", 1_600)?,
         latency: Duration::from_millis(options.number("latency", 50)?),
     };
     ensure!(benchmark.actions >= 100, "actions must be at least 100");

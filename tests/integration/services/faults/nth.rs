@@ -19,11 +19,12 @@ use super::in_process::{
 };
 use super::injection::{InjectionPoint, Injector, Mode};
 
-/// How many reserved actions this fault can lose. A process cannot release a reservation after a crash or a lost reply.
+/// How many reserved actions this fault can lose. A process cannot release a reservation after a crash or a lost reply,
+/// and one write holds the reservations of all concurrent actions.
 fn lost_budget(point: &InjectionPoint, mode: Mode) -> u64 {
     match mode {
         Mode::CrashBefore | Mode::CrashAfter => CONCURRENCY as u64,
-        Mode::TimeOut if point.label == "store.put.budget" => 1,
+        Mode::TimeOut if point.label == "store.put.budget" => CONCURRENCY as u64,
         _ => 0,
     }
 }
