@@ -4,6 +4,7 @@
 extern crate self as libfuzzer_sys;
 
 mod audit_log;
+mod batching;
 mod docs;
 mod fixture;
 mod fuzz;
