@@ -115,6 +115,7 @@ pub struct ConsoleParts {
 /// The shared state of a running console. Serve it with [`routes`].
 pub struct Console {
     parts: ConsoleParts,
+    system: System,
     terms: Terms,
     plan_runner: Arc<PlanRunner>,
     audit_index: Arc<AuditIndex>,
@@ -151,9 +152,23 @@ impl Console {
     /// # Errors
     /// When the console's directory cannot be used.
     pub fn start_for(system: System, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
+        Console::start_alone(system, parts, None)
+    }
+
+    /// [`Console::start_for`] on a store that has other targets too. Their scans, actions and dead letters are not
+    /// shown and cannot be changed. `cluster` is the name under which the target's protections are stored.
+    ///
+    /// # Errors
+    /// When the console's directory cannot be used.
+    pub fn start_filtered(system: System, cluster: &str, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
+        let filter = TargetFilter { target: parts.target.clone(), cluster: cluster.to_owned() };
+        Console::start_alone(system, parts, Some(filter))
+    }
+
+    fn start_alone(system: System, parts: ConsoleParts, filter: Option<TargetFilter>) -> Result<Arc<Console>, Failure> {
         let index = AuditIndex::start(&parts.folder, parts.audit.clone(), parts.clock.clone(), &parts.stop)?;
         let site = Site::new(parts.access.clone(), Some(&parts.target), Vec::new());
-        Console::start_with(system, parts, site, index, None)
+        Console::start_with(system, parts, site, index, filter)
     }
 
     fn start_with(
@@ -174,6 +189,7 @@ impl Console {
         tokio::spawn(plan_runner.clone().run(parts.every, stop.clone()));
         let console = Console {
             parts,
+            system,
             terms: Terms::of(system),
             plan_runner,
             audit_index,

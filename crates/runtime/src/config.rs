@@ -30,6 +30,11 @@ pub enum System {
 }
 
 impl System {
+    /// Whether a resource name can belong to this system. Pulsar names also select the ledgers of an orphan scan.
+    pub fn accepts_name(self, name: &str) -> bool {
+        System::of_subject(name).is_none_or(|own| own == self || (own, self) == (System::Pulsar, System::Bookkeeper))
+    }
+
     /// How the system names its resources.
     pub fn naming(self) -> Naming {
         match self {

@@ -21,16 +21,49 @@ const MAX_FIELD_BYTES: usize = 4096;
 pub struct ProtectionService {
     activity: Activity,
     journal: Arc<Journal>,
+    /// Targets whose protections are not removed, even if they have a default name.
+    other_targets: Vec<String>,
 }
 
 fn invalid(message: impl std::fmt::Display) -> Failure {
     Failure::new(Class::Invalid, message)
 }
 
+/// Applies a change to each cluster, also after one of them has refused it.
+///
+/// # Errors
+/// As [`ProtectionService::apply`]. With several clusters, the error names each one that failed.
+pub async fn apply_to_all(
+    clusters: &[ProtectionService],
+    protection: &Protection,
+    remove: bool,
+) -> Result<(), Failure> {
+    let (mut causes, mut class) = (Vec::new(), Class::Invalid);
+    for cluster in clusters {
+        match cluster.apply(protection, remove).await {
+            Err(e) if clusters.len() == 1 => return Err(e),
+            Err(e) => {
+                if !matches!(e, Failure::Failed { class: Class::Invalid, .. }) {
+                    class = Class::Transient;
+                }
+                causes.push(format!("target {}: {e}", cluster.activity.target()));
+            }
+            Ok(()) => {}
+        }
+    }
+    let rest = if causes.len() < clusters.len() { "; the other targets were changed" } else { "" };
+    if causes.is_empty() { Ok(()) } else { Err(Failure::new(class, causes.join("; ") + rest)) }
+}
+
 impl ProtectionService {
     /// Uses this store and audit log.
     pub fn new(activity: Activity, journal: Arc<Journal>) -> ProtectionService {
-        ProtectionService { activity, journal }
+        ProtectionService { activity, journal, other_targets: Vec::new() }
+    }
+
+    /// Refuses to remove the protections that were set for these targets.
+    pub fn beside(self, other_targets: Vec<String>) -> ProtectionService {
+        ProtectionService { other_targets, ..self }
     }
 
     /// Adds or removes a protection. The audit log is written first.
@@ -90,10 +123,10 @@ impl ProtectionService {
         let Some(stored) = found.first() else {
             return Err(invalid(format!("no protection exists for {subject:?}; see `trimtab protect --list`")));
         };
-        if stored.target != target && !stored.has_default_target() {
+        if stored.target != target && (!stored.has_default_target() || self.other_targets.contains(&stored.target)) {
             let owner = &stored.target;
             return Err(invalid(format!(
-                "the protection of {subject:?} belongs to target {owner}; use that target's --config"
+                "the protection of {subject:?} belongs to target {owner}; use that target's --config or --target"
             )));
         }
         let subject = &stored.protection.subject;

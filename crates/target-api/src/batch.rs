@@ -70,6 +70,8 @@ impl<K: Clone + Eq + Hash + Send + 'static, Q: Send + 'static, R: Send + 'static
         delay: impl Future<Output = ()> + Send + 'static,
         operation: impl FnOnce(Vec<Q>) -> F + Send + 'static,
     ) -> R {
+        // Declared first, so that it is dropped after this caller's receiver and its handle of the batch.
+        let _caller;
         let (sender, result) = oneshot::channel();
         let batch = {
             let mut queues = self.lock();
@@ -80,7 +82,7 @@ impl<K: Clone + Eq + Hash + Send + 'static, Q: Send + 'static, R: Send + 'static
             let create = || self.clone().run_batch(key.clone(), turn.clone(), delay, operation).boxed().shared();
             next.get_or_insert_with(create).clone()
         };
-        let _caller = CallerGuard { batcher: self, key };
+        _caller = CallerGuard { batcher: self, key };
         // Let the other callers that are ready join before the batch is first polled.
         tokio::task::yield_now().await;
         batch.await;
@@ -121,7 +123,7 @@ impl<K: Clone + Eq + Hash + Send + 'static, R: Clone + Send + 'static> Batcher<K
     }
 }
 
-/// Removes a key's queue when its last caller returns or is cancelled.
+/// Removes a key's queue, or its next batch, when the last caller of it returns or is cancelled.
 struct CallerGuard<'a, K: Eq + Hash, Q, R> {
     batcher: &'a Batcher<K, Q, R>,
     key: K,
@@ -137,6 +139,11 @@ impl<K: Eq + Hash, Q, R> Drop for CallerGuard<'_, K, Q, R> {
             // Dropping a batch drops its operation, which may use this batcher.
             drop(queues);
             drop(queue);
+        } else if queue.requests.iter().all(|(_, sender)| sender.is_closed()) {
+            // Nobody polls the next batch any more, and its delay may hold a rate limiter's lock.
+            let abandoned = (queue.next.take(), std::mem::take(&mut queue.requests));
+            drop(queues);
+            drop(abandoned);
         }
     }
 }

@@ -98,8 +98,10 @@ impl Executor {
             Err(conclusion) => return Ok(*conclusion),
         };
         let before = state_of(&revalidated, &seen);
+        // The intent must stay in the live log for as long as the original decision can be executed.
+        let logged = Decision { expires_ms: revalidated.expires_ms.max(decision.expires_ms), ..revalidated.clone() };
         if revalidated.verdict == Verdict::Mark {
-            self.record_intent(&revalidated, &before, &seen, &confirmation).await?;
+            self.record_intent(&logged, &before, &seen, &confirmation).await?;
             return self.mark_subscriber(&revalidated, &seen, before, out).await;
         }
         if let Some(orphan) = &revalidated.orphan {
@@ -115,7 +117,7 @@ impl Executor {
             return Ok(Conclusion::skipped("caps", says));
         }
         if !mutant!(SkipIntent)
-            && let Err(e) = self.record_intent(&revalidated, &before, &seen, &confirmation).await
+            && let Err(e) = self.record_intent(&logged, &before, &seen, &confirmation).await
         {
             // The decision will be retried and must not count twice.
             if let Err(e) = parts.scans.release_reservation(decision.scan.id, bytes).await {

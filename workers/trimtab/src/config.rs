@@ -45,7 +45,7 @@ use trimtab_targets::Mode;
 
 pub use self::bookkeeper::BookkeeperConfig;
 pub use self::follow::FollowConfig;
-pub(crate) use self::full::{FullConfig, is_name_of, read_properties};
+pub(crate) use self::full::{FullConfig, read_properties};
 pub use self::hedwig::HedwigConfig;
 pub use self::http::HttpConfig;
 pub use self::jetstream::{JetStreamAccount, JetStreamConfig};

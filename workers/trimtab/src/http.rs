@@ -97,7 +97,8 @@ const MAX_ERROR_BYTES: usize = 8192;
 pub fn routes(served: Served) -> Router {
     let name = served.triggers.as_ref().map_or("", Triggers::target).to_owned();
     let (triggers, protections) = (served.triggers.clone(), served.wishes.clone());
-    let target = TargetHooks { cluster: name.clone(), name, system: System::default(), triggers, protections };
+    let target =
+        TargetHooks { cluster: name.clone(), name, system: System::default(), is_named: false, triggers, protections };
     routes_for_targets(served, vec![target])
 }
 

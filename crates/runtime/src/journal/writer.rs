@@ -124,8 +124,8 @@ impl Writer {
             start,
             end,
             torn: false,
-            // The previous writer may have stopped between a rotation and its sync.
-            needs_directory_sync: start > 0,
+            // The file may be new, or the previous writer may have stopped between a rotation and its sync.
+            needs_directory_sync: true,
         };
         if removed > 0 {
             let message = format!("removed a {removed}-byte partial record that a crash left behind");

@@ -77,7 +77,9 @@ fn mistakes_name_the_target_and_the_key() {
         (format!("{pulsar}cluster = 'prod'"), "cluster applies only"),
         (format!("{orphans}cluster = 'prd'"), "cluster is \"prd\""),
         (format!("{orphans}cluster = 'prod'\nrules = [{{ action = 'keep' }}]"), "move it to targets.prod.rules"),
-        (format!("{orphans}pulsar.metadata = 'zk://127.0.0.1:1'"), "cluster = \"prod\""),
+        (format!("{orphans}pulsar.metadata = 'zk://localhost:1'"), "cluster is not set"),
+        (format!("{orphans}pulsar.name = 'prod'"), "cluster is not set"),
+        (format!("{orphans}pulsar = {{ name = 'x', metadata = 'zk://127.0.0.1:1' }}"), "has the metadata address"),
     ] {
         let refused = Setup::new(&text).run(&["config", "check"]).exits(2);
         assert!(refused.err.contains(expected), "{text}: {}", refused.err);
@@ -98,4 +100,21 @@ fn flags_for_one_cluster_need_one_target() {
         let refused = setup.run(args).exits(2);
         assert!(refused.err.contains(expected), "{args:?}: {}", refused.err);
     }
+}
+
+#[test]
+fn a_protection_reaches_every_cluster_and_is_removed_only_from_its_own() {
+    let targets = ["jetstream", "west"].map(|name| format!("[targets.{name}]\nsystem = 'jetstream'\n")).concat();
+    // A missing file of another target must not prevent a protection.
+    let setup = Setup::new(&format!("{targets}[targets.prod]\nsystem = 'pulsar'\nclient_conf = 'missing.conf'"));
+    let protect = |more: &[&str]| setup.run(&[&["protect", "jetstream://A/ORDERS"], more].concat());
+    let stored = || setup.run(&["protect", "--list", "--output", "json"]).exits(0).json()["protected"].clone();
+    let _ = protect(&["--by", "legal", "--target", "jetstream"]).exits(0);
+    let refused = protect(&["--by", "legal", "--remove", "--target", "west"]);
+    assert!(refused.code != 0 && refused.err.contains("belongs to target jetstream"), "{refused:?}");
+    assert_eq!(stored().as_array().unwrap().len(), 1);
+
+    let partly = protect(&["--by", "ops", "--until", "2099-01-01"]);
+    assert!(partly.code != 0 && partly.err.contains("target jetstream: "), "{partly:?}");
+    assert_eq!(stored().as_array().unwrap().len(), 2);
 }

@@ -106,3 +106,40 @@ fn a_login_from_the_environment_reaches_no_target() {
     let refused = run(&(section("a") + &section("b"))).exits(1);
     assert!(refused.err.to_lowercase().contains("authorization"), "{refused:?}");
 }
+
+#[test]
+#[ignore = "needs nats-server"]
+fn a_process_for_one_of_several_targets_changes_nothing_of_the_others() {
+    let ([east, west], port) = ([2, 2].map(StreamServer::start), Port::take().unwrap());
+    let capped = west.section("west", &[0, 1]).replace("caps.", "caps.max_acts = 1\ncaps.");
+    let setup = Setup::new(&(east.section("east", &[0]) + &capped));
+    let_messages_expire();
+    let stopped = by_target(&setup.run(&["run", "--apply", "--output", "json"]).exits(4).out);
+    let (scan, address) = (stopped["west"]["scan"].as_str().unwrap(), port.address());
+    let call = |method, path: &str, body| http::request(method, &format!("http://{address}{path}"), None, body);
+    for (name, is_shown) in [("west", true), ("east", false)] {
+        let args = ["console", "--target", name, "--config", &setup.file, "--http", &address];
+        let mut console = start("console", setup.folder.path(), &args, &[]).unwrap();
+        let page = eventually!("the console", call("GET", "/limits", None), |reply| reply.is_ok()).unwrap();
+        assert_eq!(page.ok().unwrap().body.contains(scan), is_shown, "{name}");
+        assert!(console.stop().unwrap().success());
+    }
+
+    let args = ["run", "--apply", "--every", "1h", "--target", "east", "--config", &setup.file, "--http", &address];
+    let _run = start("run", setup.folder.path(), &args, &[]).unwrap();
+    let other_system = Some(r#"{"subject": "persistent://acme/a/b", "by": "ops"}"#);
+    let reply = eventually!("the webhook", call("POST", "/v1/protections", other_system), |reply| reply.is_ok());
+    assert_eq!(reply.unwrap().status, 400);
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn a_worker_without_its_configuration_does_not_split_the_bus() {
+    let (bus, east) = (NatsRig::single().unwrap(), StreamServer::start(1));
+    let (setup, url) = (Setup::new(&east.section("east", &[1])), bus.url());
+    let _ = setup.run(&["run", "--apply", "--nats", &url]).exits(0);
+    let _ = Setup::new("").run(&["scanner", "--nats", &url]).exits(2);
+    let _ = setup.run(&["nats", "setup", "--nats", &url]).exits(0);
+    let state = http::request("GET", &(bus.monitor(0) + "/jsz?consumers=true"), None, None).unwrap().body;
+    assert!(state.contains("\"scanner\"") && !state.contains("scanner-"), "{state}");
+}

@@ -17,7 +17,6 @@ use trimtab_scanner::plan::exceeded_limit;
 
 use super::args::ApplyArgs;
 use super::process::Process;
-use super::selection::target_named;
 use super::text::strip_code;
 use super::{Context, Exit, Usage, runtime, table};
 use crate::config::{FullConfig, RunMode, System, show_bytes};
@@ -36,9 +35,8 @@ pub(super) fn load_plan(file: &Path) -> anyhow::Result<PlanDocument> {
 }
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
-    let configs = context.global.configs()?;
     let PlanDocument { notes, plan } = load_plan(&args.plan)?;
-    let mut config = target_named(configs, &plan.target)?;
+    let mut config = context.global.config_of(&plan.target)?;
     args.source.apply(&mut config)?;
     args.caps.apply(&mut config)?;
     config.nats.url = args.nats.clone().or(config.nats.url.take());

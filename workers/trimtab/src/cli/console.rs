@@ -85,7 +85,7 @@ pub(crate) async fn serve(
     };
     let console = process.start_console(source, scope, journal.clone(), hands)?;
     console.iter().try_for_each(|console| subscribe_to_outcomes(&process, console))?;
-    let status = status(live.is_some());
+    let status = status(&config, live.is_some());
     let started = Started { process: process.clone(), live, follow: None, executor: None };
     drop(deployment.targets[0].state.send_replace(Ok(Arc::new(started))));
     deployment.start_status_reporting(context.registry.clone(), status, console.map(trimtab_console::routes)).await?;
@@ -95,8 +95,10 @@ pub(crate) async fn serve(
     Ok(Exit::Done)
 }
 
-fn status(connects: bool) -> ProcessStatus {
-    let signing_keys = Vec::new();
+fn status(config: &FullConfig, connects: bool) -> ProcessStatus {
+    // A console without a usable key cannot approve plans, and shows that itself.
+    let signer = (config.mode == RunMode::Apply).then(|| roles::signer(config, "console").ok()).flatten();
+    let signing_keys = signer.iter().map(Signer::public_key).collect();
     ProcessStatus {
         name: "console",
         queue: Role::Audit,

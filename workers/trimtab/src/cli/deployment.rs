@@ -15,11 +15,11 @@ use trimtab_runtime::retry::Delays;
 use trimtab_scanner::follow::FollowState;
 
 pub(crate) use self::status::ProcessStatus;
-use super::Usage;
+use super::is_usage_error;
 use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
 use super::text::describe_error;
-use crate::config::{ConfigError, FullConfig};
+use crate::config::FullConfig;
 
 /// The delays between attempts to start a target that is down.
 const RECONNECT: Delays = Delays { first: Duration::from_secs(1), most: Duration::from_secs(30), vary: 0.25 };
@@ -146,7 +146,7 @@ impl Target {
         for attempt in 1.. {
             match self.start(&start).await {
                 Ok(_) => break,
-                Err(e) if attempt == 1 && (e.is::<Usage>() || e.is::<ConfigError>()) => return Err(e),
+                Err(e) if attempt == 1 && is_usage_error(&e) => return Err(e),
                 Err(e) => warn!(error = describe_error(&e), "cannot start the target; retrying"),
             }
             tokio::time::sleep(RECONNECT.after(attempt)).await;

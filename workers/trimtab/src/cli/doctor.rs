@@ -38,7 +38,7 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
         args.bookie_http.apply(config);
     }
     let config = &configs[0];
-    let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(config) }];
+    let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(&configs) }];
     for config in &configs {
         let is_checked = |&&system: &&System| match config.named.is_some() || config.is_selected {
             true => system == config.system,
@@ -188,7 +188,8 @@ fn check_label(what: &str) -> String {
 }
 
 /// Checks the state directory, its audit logs, the keys and the other secret files.
-fn check_host(config: &FullConfig) -> Vec<Finding> {
+fn check_host(configs: &[FullConfig]) -> Vec<Finding> {
+    let config = &configs[0];
     let mut found = vec![match config.mode {
         RunMode::DryRun => Finding::good("mode", "dry-run: nothing is changed"),
         RunMode::Apply => Finding::good("mode", "apply: actions are executed, within the safety limits"),
@@ -199,7 +200,8 @@ fn check_host(config: &FullConfig) -> Vec<Finding> {
             found.push(Finding::bad("state folder", e.to_string(), "set a directory for the audit log and the store"))
         }
     }
-    for (name, file) in secret_files(config) {
+    let mut checked = std::collections::BTreeSet::new();
+    for (name, file) in configs.iter().flat_map(secret_files).filter(|secret| checked.insert(*secret)) {
         found.push(check_secret_file(name, file));
     }
     if let Some(file) = &config.keys.seed_file {
@@ -243,10 +245,12 @@ fn check_state_directory(directory: &Path) -> Vec<Finding> {
     }];
     for path in journal::list_files(&directory.join("audit")).unwrap_or_default() {
         let name = format!("record {}", path.display());
+        let is_archived = journal::archived_prefix(&path).is_ok_and(|prefix| prefix.is_some());
         found.push(match journal::verify(&path, None) {
             Ok(chain) => {
                 let noun = if chain.records == 1 { "entry" } else { "entries" };
-                Finding::good(name, format!("{} {noun}, hash chain intact", chain.records))
+                let archived = if is_archived { "; the archived ones were not checked" } else { "" };
+                Finding::good(name, format!("{} {noun}, hash chain intact{archived}", chain.records))
             }
             Err(e) => Finding::bad(
                 name,

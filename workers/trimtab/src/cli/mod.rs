@@ -86,6 +86,10 @@ impl From<Exit> for ExitCode {
 #[error("{0}")]
 pub(crate) struct Usage(pub(crate) String);
 
+fn is_usage_error(error: &anyhow::Error) -> bool {
+    error.is::<Usage>() || error.is::<crate::config::ConfigError>()
+}
+
 fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
     let role = args.command.role();
     if matches!(&args.command, FullCommand::Released(command) if matches!(**command, Command::Demo)) {
@@ -130,8 +134,7 @@ pub fn main() -> ExitCode {
                 return Exit::Done.into();
             }
             eprintln!("trimtab: {}", text::describe_error(&e));
-            let usage = e.downcast_ref::<Usage>().is_some() || e.downcast_ref::<crate::config::ConfigError>().is_some();
-            if usage { Exit::Usage.into() } else { Exit::Failed.into() }
+            if is_usage_error(&e) { Exit::Usage.into() } else { Exit::Failed.into() }
         }
     }
 }

@@ -21,6 +21,7 @@ use trimtab_scanner::triggers::Triggers;
 use trimtab_state::activity::Activity;
 use trimtab_state::cluster;
 use trimtab_state::disks::Disks;
+use trimtab_state::protections::ProtectionService;
 use trimtab_state::quota::Quota;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
@@ -115,6 +116,12 @@ impl Process {
 
     pub(crate) fn activity(&self) -> Activity {
         Activity::new(self.backends.store.clone(), self.config.cluster())
+    }
+
+    /// Changes the protections of this target's cluster, and logs each change in `journal`.
+    pub(crate) fn protections(&self, journal: Arc<Journal>) -> ProtectionService {
+        let others = self.config.named.iter().flat_map(|named| &named.others).map(|other| other.name.clone());
+        ProtectionService::new(self.activity(), journal).beside(others.collect())
     }
 
     /// The disk reports of bookies, if the process uses NATS. Reading them reserves no space for a missing bucket.

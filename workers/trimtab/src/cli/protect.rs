@@ -3,7 +3,7 @@
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
 use trimtab_runtime::clock::timestamp;
-use trimtab_state::protections::ProtectionService;
+use trimtab_state::protections::apply_to_all;
 
 use super::args::ProtectArgs;
 use super::deployment::Deployment;
@@ -14,7 +14,8 @@ use super::table::{print, printable, table};
 use super::{Context, Exit};
 
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
-    let mut configs = clusters_of_name(context.global.configs()?, args.subject.as_deref().unwrap_or_default())?;
+    let mut configs =
+        clusters_of_name(context.global.configs_without_access()?, args.subject.as_deref().unwrap_or_default())?;
     configs.iter_mut().for_each(|config| args.bus.apply(config));
     // Adding a protection to every cluster that may have the name is safe. Removing it from all is not.
     if args.remove {
@@ -26,11 +27,8 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
         (Some(subject), Some(by)) => {
             let protection = Protection { subject, by, until_ms: args.until.map(|until| until.0) };
             let journal = runtime::open_audit_log(&root.config, "protect", root.clock.clone())?;
-            for target in &deployment.targets {
-                ProtectionService::new(target.process.activity(), journal.clone())
-                    .apply(&protection, args.remove)
-                    .await?;
-            }
+            let clusters = deployment.targets.iter().map(|target| target.process.protections(journal.clone()));
+            apply_to_all(&clusters.collect::<Vec<_>>(), &protection, args.remove).await?;
             print_change(&deployment, &protection, args.remove)?;
         }
         _ => list_protections(context, root).await?,

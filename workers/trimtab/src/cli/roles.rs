@@ -35,13 +35,18 @@ fn trusted_keys(keys: &[String], role: &str, signers: &str) -> anyhow::Result<Tr
 
 /// Runs a role until it receives a stop signal.
 pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow::Result<Exit> {
-    let configs = args.configs(&context.global)?;
+    let configs = args.configs(&context.global, role)?;
     check_arguments(&configs, &args, role)?;
     let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
     let mut deployment = Deployment::open(configs, instance).await?;
     deployment.targets.iter_mut().for_each(|target| target.process.exit_when_idle = args.exit_when_idle);
     deployment.root.exit_when_idle = args.exit_when_idle;
     stop_on_signals(&deployment.root.stop);
+    if role == Role::Executor {
+        // Joining can change the bus, so an executor that cannot start must fail first.
+        signer(&deployment.root.config, "executor")?;
+        trusted_keys(&deployment.root.config.keys.trusted_deciders, "executor", "deciders")?;
+    }
     deployment.join_bus(role).await?;
     if role == Role::Decider {
         deployment.serve_any_target();

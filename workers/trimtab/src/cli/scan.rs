@@ -14,7 +14,7 @@ use crate::config::{FullConfig, System};
 
 pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Exit> {
     let scope = args.scope.scope();
-    let configs = select_targets(context.global.configs()?, &args, &scope)?;
+    let configs = select_targets(context.global.configs_without_access()?, &args, &scope)?;
     if !configs[0].has_shared_store() {
         anyhow::bail!(Usage(
             "`scan` needs running scanners: give --nats URL, or use `run` to scan in this process".to_owned()

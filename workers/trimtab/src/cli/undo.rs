@@ -16,14 +16,12 @@ use super::args::UndoArgs;
 use super::planning::load_policy;
 use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
-use super::selection::target_named;
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::config::{FullConfig, System};
 
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
-    let configs = context.global.configs()?;
     let (undo, outcome, cluster) = read_last_action(&audit::find_files(context, &args.file)?, args.decision)?;
-    let mut config = target_named(configs, &undo.decision.target)?;
+    let mut config = context.global.config_of(&undo.decision.target)?;
     args.source.apply(&mut config)?;
     config.select_orphans_if_named(&undo.decision.target);
     if undo.decision.target != config.target() {

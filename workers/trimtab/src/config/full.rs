@@ -179,7 +179,7 @@ impl FullConfig {
 
     /// Whether a resource name can belong to this target.
     pub(crate) fn accepts_name(&self, name: &str) -> bool {
-        is_name_of(self.system, name)
+        self.system.accepts_name(name)
     }
 
     /// Whether the file has more targets than this one, even if `--target` leaves them out.
@@ -263,11 +263,6 @@ impl std::fmt::Debug for FullConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "FullConfig {}", self.to_json().unwrap_or_default())
     }
-}
-
-/// Whether a resource name can belong to `system`. Pulsar names also select the ledgers of an orphan scan.
-pub(crate) fn is_name_of(system: System, name: &str) -> bool {
-    System::of_subject(name).is_none_or(|own| own == system || (own, system) == (System::Pulsar, System::Bookkeeper))
 }
 
 /// The TOML parser quotes the offending line, where a no-break space pasted from a web page is invisible.

@@ -81,6 +81,8 @@ fn build(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)]) ->
     let cluster = take_text(&mut own, "cluster")?;
     if let Some(cluster) = &cluster {
         inherit_cluster(&mut own, system, cluster, all)?;
+    } else if system == System::Bookkeeper {
+        check_separate_cluster(&own, all)?;
     }
     let named = Named {
         broker_conf: take_text(&mut own, "broker_conf")?.map(Into::into),
@@ -145,6 +147,22 @@ fn inherit_cluster(own: &mut Table, system: System, name: &str, all: &[(String, 
     merge(&mut merged, std::mem::take(own));
     *own = merged;
     Ok(())
+}
+
+/// An orphan target without `cluster` has none of a Pulsar target's rules and protections. Addresses can be written in
+/// many ways, so it must state that it belongs to another cluster.
+fn check_separate_cluster(own: &Table, all: &[(String, Table)]) -> Result<(), ConfigError> {
+    let Some((pulsar, _)) = all.iter().find(|(_, section)| system_of(section).ok() == Some(System::Pulsar)) else {
+        return Ok(());
+    };
+    let name = own.get("pulsar").and_then(|section| section.clone().into_table().ok()?.remove("name"));
+    if name.is_some_and(|name| all.iter().all(|(other, _)| *other != name.to_string())) {
+        return Ok(());
+    }
+    Err(ConfigError(format!(
+        "cluster is not set, so no Pulsar target's rules and protections would apply; set it, as in cluster = \
+         {pulsar:?}. If the cluster is not a target here, give it a name of its own in pulsar.name"
+    )))
 }
 
 fn set_name(target: &mut Table, section: &str, name: &str) -> Result<(), ConfigError> {

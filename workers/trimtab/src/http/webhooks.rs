@@ -16,11 +16,10 @@ use trimtab_events::{Protection, Scope, Trigger};
 use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets, targets_for_scope};
-use trimtab_state::protections::ProtectionService;
+use trimtab_state::protections::{ProtectionService, apply_to_all};
 use trimtab_targets::Class;
 
 use super::error_response;
-use crate::config::is_name_of;
 
 /// What the webhooks can do for one target.
 #[derive(Clone)]
@@ -28,6 +27,8 @@ pub(crate) struct TargetHooks {
     pub(crate) name: String,
     pub(crate) cluster: String,
     pub(crate) system: System,
+    /// The target has a `[targets.NAME]` section, so its protections apply to no other system.
+    pub(crate) is_named: bool,
     pub(crate) triggers: Option<Triggers>,
     pub(crate) protections: Option<ProtectionService>,
 }
@@ -151,25 +152,20 @@ async fn post_protection(State(all): Targets, Query(selection): Query<Selection>
     };
     let protection = Protection { subject: request.subject, by: request.by, until_ms };
     let change = async {
-        let clusters = clusters_of(selection.of(&all)?, &protection.subject, all.len() > 1)?;
+        let clusters = clusters_of(selection.of(&all)?, &protection.subject)?;
         if request.remove && clusters.len() > 1 {
             return Err(ambiguous(&protection.subject, clusters.iter().map(|one| one.name.as_str())));
         }
-        for protections in clusters.iter().filter_map(|one| one.protections.as_ref()) {
-            protections.apply(&protection, request.remove).await?;
-        }
+        let clusters: Vec<_> = clusters.iter().filter_map(|one| one.protections.clone()).collect();
+        apply_to_all(&clusters, &protection, request.remove).await?;
         Ok(json!({ "protected": !request.remove }))
     };
     respond(StatusCode::OK, change.await)
 }
 
-/// One target of each cluster. With `by_system`, only those that `subject` can belong to.
-fn clusters_of<'a>(
-    mut targets: Vec<&'a TargetHooks>,
-    subject: &str,
-    by_system: bool,
-) -> Result<Vec<&'a TargetHooks>, Failure> {
-    targets.retain(|one| !by_system || is_name_of(one.system, subject));
+/// One target of each cluster that `subject` can belong to.
+fn clusters_of<'a>(mut targets: Vec<&'a TargetHooks>, subject: &str) -> Result<Vec<&'a TargetHooks>, Failure> {
+    targets.retain(|one| !one.is_named || one.system.accepts_name(subject));
     targets.sort_by_key(|one| &one.cluster);
     targets.dedup_by_key(|one| &one.cluster);
     if targets.is_empty() {

@@ -7,7 +7,7 @@ use trimtab_events::secret::redact_urls;
 
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
-use crate::cli::selection::{names, only_target};
+use crate::cli::selection::{names, only_target, target_named};
 use crate::cli::{Usage, broker_conf};
 use crate::config::{FullConfig, System, client_conf};
 
@@ -71,13 +71,24 @@ impl Global {
 
     /// The configuration of a command that uses only the keys of the process, such as the bus or the state directory.
     pub(crate) fn process_config(&self) -> anyhow::Result<FullConfig> {
-        let mut config = self.select(FullConfig::load(self.config.as_deref())?)?.swap_remove(0);
-        if let Some(named) = &mut config.named {
-            // This host may not have the files of the target.
-            (named.broker_conf, named.client_conf, config.oauth2) = (None, None, None);
-            config.target_keys = Default::default();
-        }
-        self.complete(config)
+        Ok(self.configs_without_access()?.swap_remove(0))
+    }
+
+    /// [`Global::configs`] for a command that connects to no target. Its host may not have the targets' files.
+    pub(crate) fn configs_without_access(&self) -> anyhow::Result<Vec<FullConfig>> {
+        let without_access = |mut config: FullConfig| {
+            if let Some(named) = &mut config.named {
+                (named.broker_conf, named.client_conf, config.oauth2) = (None, None, None);
+                config.target_keys = Default::default();
+            }
+            self.complete(config)
+        };
+        self.select(FullConfig::load(self.config.as_deref())?)?.into_iter().map(without_access).collect()
+    }
+
+    /// The configuration of the target that a plan or an audit record names. Reads no file of another target.
+    pub(crate) fn config_of(&self, target: &str) -> anyhow::Result<FullConfig> {
+        self.complete(target_named(self.select(FullConfig::load(self.config.as_deref())?)?, target)?)
     }
 
     /// [`Global::process_config`] and the names of `--target`, for a command that finds the targets on the bus. Without

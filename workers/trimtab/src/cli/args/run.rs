@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use trimtab_bus::Role;
 use trimtab_runtime::values::parse_duration;
 
 use super::heading::{SIGNING, SOURCE};
@@ -38,7 +39,7 @@ pub struct RunArgs {
 
 impl RunArgs {
     pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
-        let mut configs = load_configs(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
+        let mut configs = apply_flags(global.configs()?, &self.source, &self.bus, self.apply, self.every, self.follow)?;
         for config in &mut configs {
             self.caps.apply(config)?;
         }
@@ -97,7 +98,7 @@ pub enum ConsoleCommand {
 
 impl ConsoleArgs {
     pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
-        let mut configs = load_configs(global, &self.source, &self.bus, self.apply, self.every, false)?;
+        let mut configs = apply_flags(global.configs()?, &self.source, &self.bus, self.apply, self.every, false)?;
         for config in &mut configs {
             override_with(&mut config.keys.seed_file, &self.seed_file);
             config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
@@ -146,8 +147,9 @@ pub struct RoleArgs {
 }
 
 impl RoleArgs {
-    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
-        let mut configs = load_configs(global, &self.source, &self.bus, self.apply, self.every, self.follow)?;
+    pub(crate) fn configs(&self, global: &Global, role: Role) -> anyhow::Result<Vec<FullConfig>> {
+        let configs = if role == Role::Audit { global.configs_without_access() } else { global.configs() }?;
+        let mut configs = apply_flags(configs, &self.source, &self.bus, self.apply, self.every, self.follow)?;
         for config in &mut configs {
             override_with(&mut config.keys.seed_file, &self.seed_file);
             config.keys.trusted_deciders.extend(self.trust_decider.iter().cloned());
@@ -158,16 +160,15 @@ impl RoleArgs {
     }
 }
 
-/// Loads the configuration of each target and applies the flags that the long-running commands share.
-fn load_configs(
-    global: &Global,
+/// Applies the flags that the long-running commands share to the configuration of each target.
+fn apply_flags(
+    mut configs: Vec<FullConfig>,
     source: &SourceArgs,
     bus: &BusArgs,
     apply: bool,
     every: Option<Duration>,
     follow: bool,
 ) -> anyhow::Result<Vec<FullConfig>> {
-    let mut configs = global.configs()?;
     source.apply_all(&mut configs)?;
     // Without a Pulsar target, the configuration's check explains why --follow is refused.
     let has_pulsar = configs.iter().any(|config| config.system == System::Pulsar);

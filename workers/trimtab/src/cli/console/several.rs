@@ -72,5 +72,5 @@ async fn start(context: &Context, deployment: &Deployment, scope: Scope) -> anyh
         }
     };
     deployment.start_targets(connect).await?;
-    deployment.start_status_reporting(context.registry.clone(), status(true), routes).await
+    deployment.start_status_reporting(context.registry.clone(), status(&deployment.root.config, true), routes).await
 }

@@ -8,7 +8,8 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::Trusted;
 
 use super::Deployment;
-use crate::config::System;
+use crate::cli::runtime::targets::target_for;
+use crate::config::{Config, FullConfig, System};
 
 impl Deployment {
     /// Prepares and verifies the queues that `role` takes events from. Does nothing without NATS.
@@ -22,7 +23,12 @@ impl Deployment {
                 _ => self.names(),
             };
             // Deciders have no access to the store.
-            nats.join(role, &names, matches!(role, Role::Scanner | Role::Executor)).await?;
+            let registers = matches!(role, Role::Scanner | Role::Executor);
+            // A worker that lacks its --config fails to connect next. Its default name must not split the bus.
+            let has_address = |config: &FullConfig| target_for(config.system).is_configured(config);
+            if !registers || self.targets.iter().all(|target| has_address(&target.process.config)) {
+                nats.join(role, &names, registers).await?;
+            }
         }
         #[cfg(not(feature = "nats"))]
         let _ = role;
@@ -42,24 +48,27 @@ impl Deployment {
     /// may have been started without the `--from` or `--kind` that selects the scanner's system.
     pub(super) fn any_target_names(&self) -> Option<Vec<String>> {
         let config = &self.root.config;
-        let names = match (config.is_explicit("system"), config.system) {
-            _ if config.named.is_some() || config.is_selected => return None,
-            (false, _) => {
-                vec![&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name]
-            }
-            (true, System::Pulsar | System::Bookkeeper) => vec![&config.pulsar.name, &config.bookkeeper.name],
-            (true, System::Hedwig) => vec![&config.hedwig.name],
-            (true, System::JetStream) => vec![&config.jetstream.name],
-        };
-        Some(names.into_iter().cloned().collect())
+        if config.named.is_some() || config.is_selected {
+            return None;
+        }
+        let systems = [
+            (config.pulsar.metadata.is_some(), [System::Pulsar, System::Bookkeeper].as_slice()),
+            (config.hedwig.metadata.is_some(), &[System::Hedwig]),
+            (config.jetstream.url.is_some(), &[System::JetStream]),
+        ];
+        let is_chosen = |group: &[System]| config.is_explicit("system") && group.contains(&config.system);
+        let is_open = systems.iter().all(|(has_address, group)| !has_address && !is_chosen(group));
+        let served = systems.iter().filter(|(has_address, group)| is_open || *has_address || is_chosen(group));
+        let name_of = |system: &System| Config { system: *system, ..config.released.clone() }.target().to_owned();
+        Some(served.flat_map(|(_, group)| group.iter().map(name_of)).collect())
     }
 
     /// Makes a separate decider take the events of all of [`Deployment::any_target_names`].
     pub(crate) fn serve_any_target(&mut self) {
         #[cfg(feature = "nats")]
-        if let (Some(names), Some(nats)) = (self.any_target_names(), &self.root.backends.nats) {
+        if let (Some([first, more @ ..]), Some(nats)) = (self.any_target_names().as_deref(), &self.root.backends.nats) {
             // Pullers are shared, so the bus of the process still closes them.
-            self.targets[0].process.backends.bus = nats.for_any_target(self.root.config.target(), &names);
+            self.targets[0].process.backends.bus = nats.for_any_target(first, more);
         }
     }
 

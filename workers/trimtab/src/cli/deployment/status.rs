@@ -6,7 +6,6 @@ use axum::Router;
 use tracing::info;
 use trimtab_bus::Role;
 use trimtab_runtime::journal::Journal;
-use trimtab_state::protections::ProtectionService;
 
 use super::{Deployment, Target};
 use crate::gauges::{GaugePoller, poll_disks};
@@ -141,8 +140,9 @@ impl Deployment {
             name: process.config.target().to_owned(),
             cluster: process.config.cluster().to_owned(),
             system: process.config.system,
+            is_named: process.config.named.is_some(),
             triggers: status.scans.then(|| process.triggers()),
-            protections: status.journal.clone().map(|journal| ProtectionService::new(process.activity(), journal)),
+            protections: status.journal.clone().map(|journal| process.protections(journal)),
         });
         let router = http::routes_for_targets(Served { token, ..served }, hooks.collect());
         let router = console.into_iter().fold(router, Router::merge);

@@ -34,7 +34,11 @@ impl Process {
     ) -> anyhow::Result<Option<Arc<Console>>> {
         let Some(access) = self.console_access()? else { return Ok(None) };
         let parts = self.console_parts(access, source, scope, journal, hands)?;
-        Ok(Some(self.with_disks(Console::start_for(self.config.system, parts)?)))
+        let console = match self.config.has_other_targets() {
+            true => Console::start_filtered(self.config.system, self.config.cluster(), parts),
+            false => Console::start_for(self.config.system, parts),
+        };
+        Ok(Some(self.with_disks(console?)))
     }
 
     /// Starts the console of this target as a part of `group`.

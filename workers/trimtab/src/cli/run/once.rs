@@ -9,7 +9,7 @@ use crate::cli::process::Process;
 use crate::cli::progress::show_stored_during;
 use crate::cli::selection::combined_exit;
 use crate::cli::text::{count, describe_error};
-use crate::cli::{Context, Exit, describe_exceeded_limit, table};
+use crate::cli::{Context, Exit, describe_exceeded_limit, is_usage_error, table};
 use crate::config::System;
 
 /// Runs one scan, waits for its actions and prints their outcomes.
@@ -43,7 +43,7 @@ pub(super) async fn run_each_once<Fut: Future<Output = anyhow::Result<Started>>>
             if context.json() {
                 println!("{}", serde_json::json!({ "target": name, "error": error }));
             }
-            Exit::Failed
+            if is_usage_error(&e) { Exit::Usage } else { Exit::Failed }
         })
     });
     Ok(combined_exit(&futures::future::join_all(exits).await))
