@@ -20,6 +20,7 @@ use trimtab_target_api::{Batcher, Class};
 pub use self::history::{HistorySize, ScanHistory, ShardHistory};
 pub use self::marks::ClearedMark;
 use self::notes::ActionNote;
+pub use self::protections::DEFAULT_TARGETS;
 pub(crate) use self::protections::Stored;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Cleared, Room, ShardWatch, Watch};

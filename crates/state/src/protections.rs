@@ -123,7 +123,12 @@ impl ProtectionService {
         let Some(stored) = found.first() else {
             return Err(invalid(format!("no protection exists for {subject:?}; see `trimtab protect --list`")));
         };
-        if stored.target != target && (!stored.has_default_target() || self.other_targets.contains(&stored.target)) {
+        // A name without a scheme applies to every target, so any target of the same configuration may remove it.
+        let is_foreign = match self.other_targets.contains(&stored.target) {
+            true => stored.protection.subject.contains("://"),
+            false => !stored.has_default_target(),
+        };
+        if stored.target != target && is_foreign {
             let owner = &stored.target;
             return Err(invalid(format!(
                 "the protection of {subject:?} belongs to target {owner}; use that target's --config or --target"

@@ -208,7 +208,8 @@ pub(super) fn verify_consumer(settings: &NatsSettings, role: Role, consumer: &Co
     if consumer.is_retired(role) {
         wanted.filter_subject = queues::retired_filter(role);
     }
-    if !is_lower(actual.max_ack_pending, wanted.max_ack_pending) {
+    // The limit of a shared consumer does not matter, because the split replaces it.
+    if consumer.target(role).is_none() || !is_lower(actual.max_ack_pending, wanted.max_ack_pending) {
         wanted.max_ack_pending = actual.max_ack_pending;
     }
     streams::compare_consumer(stream_of(role), &actual, &wanted, false)

@@ -8,7 +8,7 @@ use trimtab_runtime::worker::Failure;
 use super::{Activity, PROTECTED, bug};
 
 /// The target names of a command that runs without a configuration.
-const DEFAULT_TARGETS: [&str; 3] = ["pulsar", "hedwig", "jetstream"];
+pub const DEFAULT_TARGETS: [&str; 3] = ["pulsar", "hedwig", "jetstream"];
 
 /// A protection and the target that it was written for.
 pub struct Stored {

@@ -94,7 +94,6 @@ fn flags_for_one_cluster_need_one_target() {
         (&["run", "--apply", "--target", "nort"], "its targets are east, orphans, prod"),
         (&["run", "--apply", "--target", "east", "--from", "zk://127.0.0.1:1"], "another system"),
         (&["snapshot", "-o", "unused"], "add --target"),
-        (&["protect", "acme/a", "--by", "ops", "--remove"], "add --target"),
         (&["protect", "persistent://acme/a/b", "--by", "ops", "--target", "east"], "another system"),
     ] {
         let refused = setup.run(args).exits(2);
@@ -116,5 +115,12 @@ fn a_protection_reaches_every_cluster_and_is_removed_only_from_its_own() {
 
     let partly = protect(&["--by", "ops", "--until", "2099-01-01"]);
     assert!(partly.code != 0 && partly.err.contains("target jetstream: "), "{partly:?}");
+    assert_eq!(stored().as_array().unwrap().len(), 2);
+    assert!(protect(&["--by", "ops", "--remove"]).exits(2).err.contains("add --target"));
+
+    // A name without a scheme is one entry, which any target can remove.
+    let _ = setup.run(&["protect", "A/KEEP", "--by", "ops"]).exits(0);
+    assert_eq!(stored().as_array().unwrap().len(), 3);
+    let _ = setup.run(&["protect", "A/KEEP", "--by", "ops", "--remove", "--target", "west"]).exits(0);
     assert_eq!(stored().as_array().unwrap().len(), 2);
 }

@@ -47,6 +47,14 @@ fn each_target_has_its_own_rules_caps_and_protections() {
     assert!(results["down"]["error"].is_string(), "{results:?}");
     let _ = setup.run(&["run", "--apply", "--target", "east", "--target", "west"]).exits(0);
     let _ = setup.run(&["audit", "verify"]).exits(0);
+    let listed = by_target(&setup.run(&["audit", "list", "--output", "json"]).exits(0).out);
+    assert_eq!(listed["east"]["subject"], "jetstream://$G/S0");
+
+    // The rule that a plan suggests fits into the file.
+    let suggested = setup.run(&["plan", "--target", "east"]).exits(0).out;
+    let rule = suggested[suggested.find("[[").unwrap()..].split("\n\n").next().unwrap();
+    let checked = Setup::new(&(sections.concat() + rule)).run(&["config", "check"]).exits(0).json();
+    assert_eq!(checked["targets"]["east"]["rules"].as_array().unwrap().len(), 2);
 
     let doctor = setup.run(&["doctor", "--output", "json"]).exits(1).out;
     let findings = doctor.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());

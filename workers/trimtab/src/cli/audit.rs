@@ -74,6 +74,7 @@ pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<
 #[derive(Default)]
 struct Action {
     at_ms: i64,
+    target: String,
     subject: String,
     verdict: String,
     status: String,
@@ -116,13 +117,17 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
             let line = serde_json::json!({
                 "decision": decision, "scan": scan, "at_ms": action.at_ms, "subject": action.subject,
                 "verdict": action.verdict, "status": action.status, "freed": action.freed, "freed_bytes": action.bytes,
-                "trace_id": action.trace_id, "executor": action.executor,
+                "trace_id": action.trace_id, "executor": action.executor, "target": action.target,
             });
             println!("{line}");
         }
         return Ok(Exit::Done);
     }
-    let mut rows = table(&["TIME", "STATUS", "VERDICT", "LEDGERS", "BYTES", "SUBJECT", "DECISION"], &[3, 4]);
+    let mut targets = actions.values().map(|action| &action.target).filter(|target| !target.is_empty());
+    let has_several_targets = targets.next().is_some_and(|first| targets.any(|other| other != first));
+    let mut header = vec!["TIME", "STATUS", "VERDICT", "LEDGERS", "BYTES", "SUBJECT", "DECISION"];
+    header.extend(has_several_targets.then_some("TARGET"));
+    let mut rows = table(&header, &[3, 4]);
     for ((_, id), action) in &actions {
         let decision = id.split_once(' ').map_or(id.as_str(), |(decision, _)| decision).to_owned();
         let when = timestamp(action.at_ms).strftime("%Y-%m-%d %H:%M:%SZ").to_string();
@@ -134,7 +139,8 @@ fn list(context: &Context, args: &AuditListArgs) -> anyhow::Result<Exit> {
             _ => (action.freed.to_string(), bytes),
         };
         let status = if action.status == IN_PROGRESS { "in progress" } else { &action.status }.to_owned();
-        rows.add_row([when, status, action.verdict.clone(), freed, bytes, action.subject.clone(), decision]);
+        let cells = [when, status, action.verdict.clone(), freed, bytes, action.subject.clone(), decision];
+        rows.add_row(cells.into_iter().chain(has_several_targets.then(|| action.target.clone())));
     }
     print(&rows);
     Ok(Exit::Done)
@@ -144,6 +150,9 @@ fn merge_record(action: &mut Action, record: &Record) {
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     action.subject.clone_from(&record.subject);
     action.at_ms = record.at_ms;
+    if let Some(target) = record.body["target"].as_str().or(record.body["decision"]["target"].as_str()) {
+        target.clone_into(&mut action.target);
+    }
     if !record.trace_id.is_empty() {
         action.trace_id.clone_from(&record.trace_id);
     }

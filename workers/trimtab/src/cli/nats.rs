@@ -54,6 +54,12 @@ pub(crate) async fn nats(context: &Context, args: NatsArgs) -> anyhow::Result<Ex
                 nats.provision(&BUCKETS).await?;
                 warn_of_single_replica(&config, nats);
                 println!("The streams, consumers and buckets are ready.");
+                let queues = nats.queues(trimtab_bus::Role::Executor).await?;
+                let targets: Vec<_> = queues.iter().filter_map(|queue| queue.target.as_deref()).collect();
+                if !targets.is_empty() {
+                    let targets = targets.join(", ");
+                    println!("Each target has the consumers scanner-NAME, decider-NAME and executor-NAME: {targets}.");
+                }
             }
             NatsCommand::Check => {
                 nats.verify().await?;

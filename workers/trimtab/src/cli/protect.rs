@@ -3,6 +3,7 @@
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
 use trimtab_runtime::clock::timestamp;
+use trimtab_state::activity::DEFAULT_TARGETS;
 use trimtab_state::protections::apply_to_all;
 
 use super::args::ProtectArgs;
@@ -17,6 +18,10 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     let mut configs =
         clusters_of_name(context.global.configs_without_access()?, args.subject.as_deref().unwrap_or_default())?;
     configs.iter_mut().for_each(|config| args.bus.apply(config));
+    if args.subject.as_ref().is_some_and(|name| !name.contains("://")) {
+        // One entry is enough, because a name without a scheme applies to all targets.
+        configs.truncate(1);
+    }
     // Adding a protection to every cluster that may have the name is safe. Removing it from all is not.
     if args.remove {
         configs = vec![only_target(configs)?];
@@ -52,7 +57,14 @@ fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) 
         Some(until) => println!("Protected {subject} and everything below it until {}.", timestamp(until)),
         None => println!("Protected {subject} and everything below it."),
     }
-    let all = if protection.subject.contains("://") { "" } else { " (a name without a scheme applies to all targets)" };
+    let has_default_name = clusters.iter().any(|name| DEFAULT_TARGETS.contains(name));
+    let all = if !protection.subject.contains("://") {
+        " (a name without a scheme applies to all targets)"
+    } else if has_default_name && process.config.has_other_targets() {
+        " (the protections of a target with a default name apply to all targets)"
+    } else {
+        ""
+    };
     println!("Target: {}{all}\nStore:  {}", clusters.join(", "), runtime::describe_store(&process.config)?);
     if !remove {
         println!("The name was not checked against the cluster; `trimtab plan` warns if it matches nothing.");

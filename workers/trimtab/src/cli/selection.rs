@@ -49,9 +49,11 @@ fn one_per_cluster(mut configs: Vec<FullConfig>) -> Vec<FullConfig> {
     configs
 }
 
-/// The target that a plan or an audit record names. A single target is kept, because flags may still change it.
+/// The target that a plan or an audit record names. A single target without a section is kept, because flags may still
+/// change it.
 pub(crate) fn target_named(mut configs: Vec<FullConfig>, name: &str) -> Result<FullConfig, Usage> {
-    let position = configs.iter().position(|config| config.target() == name || configs.len() == 1);
+    let position =
+        configs.iter().position(|config| config.target() == name || (configs.len() == 1 && config.named.is_none()));
     let missing = || Usage(format!("target {name:?} is not among {}; check --config and --target", names(&configs)));
     let position = position.ok_or_else(missing)?;
     Ok(configs.swap_remove(position))

@@ -168,6 +168,10 @@ fn clusters_of<'a>(mut targets: Vec<&'a TargetHooks>, subject: &str) -> Result<V
     targets.retain(|one| !one.is_named || one.system.accepts_name(subject));
     targets.sort_by_key(|one| &one.cluster);
     targets.dedup_by_key(|one| &one.cluster);
+    if !subject.contains("://") {
+        // One entry is enough, because a name without a scheme applies to all targets.
+        targets.truncate(1);
+    }
     if targets.is_empty() {
         return Err(invalid(format!("{subject:?} belongs to the system of no selected target; check the name")));
     }

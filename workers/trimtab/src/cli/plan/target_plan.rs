@@ -101,7 +101,7 @@ impl TargetPlan {
             Some(topic) => table::print_explanations(&mut self.spool, now_ms, topic.is_empty(), system)?,
             None => findings.print_groups(system),
         }
-        findings.print_totals(system);
+        findings.print_totals(config);
         findings.print_problems(prefix);
         let operations = count(findings.planned.report.operations, "metadata operation");
         println!("Ages are relative to {}; the scan took {operations}.", timestamp(now_ms));

@@ -46,10 +46,11 @@ impl Findings {
         self.groups.print_protected();
     }
 
-    pub(crate) fn print_totals(&self, system: System) {
+    pub(crate) fn print_totals(&self, config: &FullConfig) {
+        let system = config.system;
         let report = &self.planned.report;
         self.groups.print_purge_warning();
-        table::print_backlogs(&self.backlogs, system);
+        table::print_backlogs(&self.backlogs, config);
         table::print_accounting(&self.accounting, system);
         println!("\n{}", table::totals(report, system));
         if let Some(survey) = &report.survey {

@@ -133,7 +133,7 @@ fn print_findings(context: &Context, config: &FullConfig, findings: &Findings, p
     } else {
         findings.print_result(config);
         findings.print_groups(config.system);
-        findings.print_totals(config.system);
+        findings.print_totals(config);
         findings.print_limit_warning(config);
     }
     Ok(if findings.has_read_errors() { Exit::Partial } else { Exit::Done })

@@ -26,6 +26,9 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
             // These can keep the scan from starting, so they cannot wait for its end.
             let (urgent, later): (Vec<_>, _) = problems.into_iter().partition(|one| one.role == Some("scanner"));
             urgent.iter().for_each(|problem| eprintln!("warning: {}", problem.message));
+            if !urgent.is_empty() {
+                eprintln!("Waiting for scan {scan} of target {target}. It stays queued if you interrupt this command.");
+            }
             (scanning.await?, Some(later))
         }
     };
@@ -37,15 +40,18 @@ pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: S
     // The result lists misconfigurations. A role that is down or paused only delays the actions.
     let (misconfigured, delays): (Vec<_>, Vec<_>) =
         problems.into_iter().partition(|problem| matches!(problem.kind, Kind::DifferentRules | Kind::UntrustedKey));
+    let (name, has_problems) = (process.config.section_name(), !misconfigured.is_empty() || !delays.is_empty());
     let mut warnings = process.scans.warnings(target, scan).await?;
+    if let Some(name) = name {
+        warnings.iter_mut().for_each(|warning| *warning = format!("target {name}: {warning}"));
+    }
     warnings.extend(misconfigured.into_iter().map(|problem| problem.message));
     print_warnings(&warnings);
     print_warnings(&Vec::from_iter(delays.into_iter().map(|problem| problem.message)));
     let summary = process.scans.summary(target, scan).await?;
-    let name = process.config.section_name();
     let result = TargetGate { target: name, gate: &gate };
     let json = with_notes(&result, &warnings, summary.as_ref().map(|summary| &summary.accounting))?;
-    let text = describe(&gate, name, process.config.system);
+    let text = describe(&gate, name, process.config.system, has_problems);
     if context.json() {
         println!("{json}");
     } else if std::io::stdout().is_terminal() {
@@ -66,7 +72,7 @@ struct TargetGate<'a> {
     gate: &'a Gate,
 }
 
-fn describe(gate: &Gate, target: Option<&str>, system: System) -> String {
+fn describe(gate: &Gate, target: Option<&str>, system: System, has_problems: bool) -> String {
     let (id, of_target) = (gate.scan.id, target.map(|name| format!(" of target {name}")).unwrap_or_default());
     let mut text = format!("Scan {id}{of_target} finished: {}.", table::proposed(gate.proposed, system));
     if gate.incomplete {
@@ -74,6 +80,8 @@ fn describe(gate: &Gate, target: Option<&str>, system: System) -> String {
     }
     if let Some(why) = gate.closed() {
         text += &format!("\nNo action runs: {why}.\nTo approve the scan: trimtab confirm {id} --by NAME --nats URL");
+    } else if gate.proposed.acts > 0 && has_problems {
+        text += "\nThe actions may not run until the problems above are solved; `trimtab status` shows what remains.";
     } else if gate.proposed.acts > 0 {
         text += "\nThe executors run the actions next; `trimtab audit list` on their host shows the outcomes.";
     }

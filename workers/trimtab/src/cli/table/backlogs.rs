@@ -5,12 +5,17 @@ use trimtab_scanner::plan::{Backlog, Backlogs, Idle, Largest};
 
 use super::rules::{stale_rule, ttl_rule};
 use super::{print, printable, size, table};
-use crate::config::System;
+use crate::config::{FullConfig, System};
 
 /// A subscriber that was active within this time is the last choice for a suggested rule.
 const RECENT_MS: i64 = 60_000;
 
-pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
+pub(crate) fn print_backlogs(backlogs: &Backlogs, config: &FullConfig) {
+    let system = config.system;
+    let in_section = |rule: String| match config.section_name() {
+        Some(name) => rule.replacen("[[rules]]", &format!("[[targets.{name}.rules]]"), 1),
+        None => rule,
+    };
     let Backlogs { subscribers, streams } = backlogs;
     if subscribers.count > 0 {
         let header = if system == System::JetStream {
@@ -35,7 +40,7 @@ pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
     without_rule.sort_by_key(|backlog| matches!(backlog.idle, Idle::For(..RECENT_MS)));
     if let Some(rule) = without_rule.into_iter().find_map(|backlog| stale_rule(&backlog.log, &backlog.holder, system)) {
         println!("\nNo rule covers the largest idle backlog. To discard it after 14 idle days,");
-        println!("add this to the file that you give as --config:\n\n{rule}");
+        println!("add this to the file that you give as --config:\n\n{}", in_section(rule));
         println!("Idle time counts from the first recorded scan, and 3 scans must agree. The backlog is then marked,");
         println!("and the action follows after `grace` (default 24 h).");
         println!("Record scans with `trimtab plan --remember` or `trimtab run --every 6h`.");
@@ -44,7 +49,7 @@ pub(crate) fn print_backlogs(backlogs: &Backlogs, system: System) {
         streams.listed.iter().filter(|backlog| backlog.needs_rule).find_map(|backlog| ttl_rule(&backlog.log))
     {
         println!("\nIf the largest stream without a rule does not need its old messages, set its max_age,");
-        print!("or add this to the file that you give as --config:\n\n{rule}");
+        print!("or add this to the file that you give as --config:\n\n{}", in_section(rule));
     }
 }
 
