@@ -25,6 +25,9 @@ use super::{Activity, ClearedMark, MARKS, OWN, PAGES, protections, state_subject
 /// The longest gap between two observations that counts as idle time, in seconds.
 const MAX_IDLE_GAP_S: u32 = 7 * 86_400;
 
+/// How far the clock of the scanner that wrote an entry may be ahead of this one.
+const MAX_CLOCK_LEAD_S: u32 = 300;
+
 /// The space that the histories use in the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistorySize {
@@ -293,6 +296,8 @@ impl ShardHistory {
         let own_until = own.map_or(0, |own| seconds(own.until_ms));
         let fresh = Observation { progress: number, since: now, last: now, own_until, sightings: 1, marked: false };
         let Some(known) = known else { return Some(fresh) };
+        // Otherwise two scanners that scan in quick succession would clear each other's marks forever.
+        let now = if known.last.saturating_sub(now) <= MAX_CLOCK_LEAD_S { now.max(known.last) } else { now };
         let same = known.progress == number || mutant!(IgnoreProgress);
         let ours = own.is_some_and(|own| own.chain.iter().any(|progress| progress_number(progress) == known.progress));
         // A gap between scans counts as at most 7 days of idle time, because a clock jump looks the same.

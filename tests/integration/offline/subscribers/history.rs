@@ -60,6 +60,22 @@ fn observations_accumulate_and_progress_restarts_the_history() {
 }
 
 #[test]
+fn only_a_clock_that_is_far_behind_restarts_the_history() {
+    let directory = tempfile::tempdir().unwrap();
+    let activity = Activity::new(store(&directory), "a");
+    block_on(async {
+        let mut got = Vec::new();
+        for now in [NOW, NOW + DAY, NOW + DAY - 2_000, NOW + DAY - 400_000] {
+            let mut log = log_at("x", 0);
+            scan_logs(&activity, std::slice::from_mut(&mut log), now).await;
+            let history = log.subscribers[0].history.unwrap();
+            got.push((history.since_ms, history.sightings));
+        }
+        assert_eq!(got, [(NOW, 1), (NOW, 2), (NOW, 2), (NOW + DAY - 400_000, 1)]);
+    });
+}
+
+#[test]
 fn interrupted_or_partial_scan_preserves_the_history() {
     let directory = tempfile::tempdir().unwrap();
     let activity = Activity::new(store(&directory), "a");
