@@ -215,7 +215,7 @@ pub(super) async fn protect(
 /// With several targets, refuses a change to a protection that also applies to another target.
 async fn check_protection_target(console: &Console, subject: &str, remove: bool) -> Result<(), HttpError> {
     let Some(TargetFilter { target, cluster }) = &console.filter else { return Ok(()) };
-    if !remove && !console.system.accepts_name(subject) {
+    if !remove && !console.terms.accepts_name(subject) {
         let example = console.terms.example_name();
         let says = format!("{subject:?} was not protected: target {target} has names like {example}");
         return Err(HttpError::new(StatusCode::BAD_REQUEST, says));

@@ -115,7 +115,6 @@ pub struct ConsoleParts {
 /// The shared state of a running console. Serve it with [`routes`].
 pub struct Console {
     parts: ConsoleParts,
-    system: System,
     terms: Terms,
     plan_runner: Arc<PlanRunner>,
     audit_index: Arc<AuditIndex>,
@@ -189,7 +188,6 @@ impl Console {
         tokio::spawn(plan_runner.clone().run(parts.every, stop.clone()));
         let console = Console {
             parts,
-            system,
             terms: Terms::of(system),
             plan_runner,
             audit_index,

@@ -22,6 +22,11 @@ impl Terms {
         System::of_subject(subject).map_or(self, Terms)
     }
 
+    /// Whether a resource name can belong to this system.
+    pub(crate) fn accepts_name(self, subject: &str) -> bool {
+        self.0.accepts_name(subject)
+    }
+
     /// The heading for what a plan groups its items by. A ledger is grouped by the namespace of its topic.
     pub(crate) fn group(self) -> &'static str {
         match self.0 {

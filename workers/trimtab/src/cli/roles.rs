@@ -42,12 +42,6 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
     deployment.targets.iter_mut().for_each(|target| target.process.exit_when_idle = args.exit_when_idle);
     deployment.root.exit_when_idle = args.exit_when_idle;
     stop_on_signals(&deployment.root.stop);
-    if role == Role::Executor {
-        // Joining can change the bus, so an executor that cannot start must fail first.
-        signer(&deployment.root.config, "executor")?;
-        trusted_keys(&deployment.root.config.keys.trusted_deciders, "executor", "deciders")?;
-    }
-    deployment.join_bus(role).await?;
     if role == Role::Decider {
         deployment.serve_any_target();
     }
@@ -65,12 +59,14 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
     let open_audit_log = || runtime::open_audit_log(&root.config, &file, root.clock.clone());
     match role {
         Role::Scanner => {
+            deployment.join_bus(role).await?;
             let asks_brokers = deployment.targets.iter().any(|target| target.process.config.pulsar.ask_brokers);
             let journal = asks_brokers.then(open_audit_log).transpose()?;
             deployment.start_targets(move |process| start_scanner(process, journal.clone())).await?;
             deployment.start_triggers(&Scope::default());
         }
         Role::Decider => {
+            deployment.join_bus(role).await?;
             let signer = signer(&root.config, "decider")?;
             status.signing_keys.push(signer.public_key());
             for target in &deployment.targets {
@@ -80,6 +76,8 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
         Role::Executor => {
             let signer = signer(&root.config, "executor")?;
             let trusted = trusted_keys(&root.config.keys.trusted_deciders, "executor", "deciders")?;
+            // Joining can change the bus, so an executor without its keys must fail first.
+            deployment.join_bus(role).await?;
             let journal = open_audit_log()?;
             status.signing_keys.push(signer.public_key());
             status.journal = Some(journal.clone());
@@ -92,6 +90,7 @@ pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow
             ));
         }
         Role::Audit => {
+            deployment.join_bus(role).await?;
             let trusted = trusted_keys(&root.config.keys.trusted_executors, "audit", "executors")?;
             let journal = open_audit_log()?;
             status.journal = Some(journal.clone());
