@@ -16,8 +16,8 @@
 //! waits for the pause to end and continues after the skipped messages. If its traffic was seen, the outcome says so. A
 //! crash at any step leaves only a pause, which expires.
 //!
-//! A request without a response may still be executed. It is not retried, the pause is not lifted, and its connection
-//! is dropped, so any late effect happens while the consumer is paused.
+//! A request without a response may still be executed. It is not retried and its connection is dropped. The pause is
+//! lifted only if the server shows the result, so any late effect happens while the consumer is paused.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -32,6 +32,7 @@ use super::inventory::JetStreamInventory;
 use super::names::StreamName;
 use super::purge;
 use super::responses::ConsumerInfo;
+use super::unanswered::Unanswered;
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -137,10 +138,6 @@ impl JetStreamAct {
         }
     }
 
-    pub(super) fn inventory(&self) -> &JetStreamInventory {
-        &self.inventory
-    }
-
     /// The lock that serialises actions on a stream from the final check on.
     fn stream_lock(&self, stream: &str) -> &Mutex<()> {
         let hash = stream.bytes().fold(0_usize, |hash, byte| hash.wrapping_mul(31).wrapping_add(usize::from(byte)));
@@ -158,7 +155,7 @@ impl JetStreamAct {
             |why: &str| TargetError::new(Class::Invalid, format!("executing an action on {:?}", decision.subject), why);
         let name = StreamName::of_subject(&consume.log).ok_or_else(|| invalid("invalid stream name"))?;
         let to = u64::try_from(consume.to.entry).map_err(|_| invalid("the decision has no valid end sequence"))?;
-        let admin = ConsumerAdmin::open(self.inventory.account(&name.account)?, self.inventory.pace(), &name).await?;
+        let admin = self.connect(&name).await?;
         let mut consumers = Vec::new();
         for (name, progress) in consumers_to_pause(decision.verdict, consume, seen, to) {
             admin.pace.acquire().await;
@@ -175,15 +172,31 @@ impl JetStreamAct {
         record.record(json!({ "stream_created_ns": seen.1.created_ns, "consumers": evidence })).await?;
         self.notify_phase(ActionPhase::Checked).await;
         let action = Action { decision, log: &consume.log, to, created_ns: seen.1.created_ns, since: Instant::now() };
-        let (mut effect, mut unanswered) = (Effect::default(), false);
+        let (mut effect, mut unanswered) = (Effect::default(), None);
         let done = match self.pause_all(&admin, &mut consumers).await {
             Ok(()) => self.probe_and_send(&admin, &mut consumers, &action, &mut effect, &mut unanswered).await,
             Err(e) => Err(e),
         };
-        if !unanswered {
-            self.resume_all(&admin, &consumers, &mut effect).await;
+        // The subscriptions would keep the connection open.
+        let pauses: Vec<_> = consumers.into_iter().map(|consumer| (consumer.name, consumer.until_ns)).collect();
+        let Some(request) = unanswered else {
+            self.resume_all(&admin, &pauses, &mut effect).await;
+            return done.map(|()| effect);
+        };
+        drop(admin);
+        if let Ok(admin) = self.connect(&name).await
+            && request.is_executed(&admin).await.unwrap_or(false)
+        {
+            effect.left_at = read_position(&admin, request.consumer.as_deref()).await;
+            self.resume_all(&admin, &pauses, &mut effect).await;
+            request.measure(&admin, &mut effect).await;
+            return Ok(effect);
         }
         done.map(|()| effect)
+    }
+
+    pub(super) async fn connect<'a>(&'a self, name: &'a StreamName) -> Result<ConsumerAdmin<'a>> {
+        ConsumerAdmin::open(self.inventory.account(&name.account)?, self.inventory.pace(), name).await
     }
 
     async fn pause_all(&self, admin: &ConsumerAdmin<'_>, consumers: &mut [PausedConsumer]) -> Result<()> {
@@ -208,13 +221,13 @@ impl JetStreamAct {
 
     /// Watches the paused consumers, and sends the request if no client appears. Sets `unanswered` if a request without
     /// a response may still be executed.
-    async fn probe_and_send(
-        &self,
+    async fn probe_and_send<'a>(
+        &'a self,
         admin: &ConsumerAdmin<'_>,
         consumers: &mut [PausedConsumer],
         action: &Action<'_>,
         effect: &mut Effect,
-        unanswered: &mut bool,
+        unanswered: &mut Option<Unanswered<'a>>,
     ) -> Result<()> {
         // A purge of messages that no consumer needs has no consumer to watch.
         while action.since.elapsed() < self.times.probe && !consumers.is_empty() {
@@ -227,7 +240,7 @@ impl JetStreamAct {
                 }
             }
         }
-        let guard = self.stream_lock(action.log).lock().await;
+        let mut guard = Some(self.stream_lock(action.log).lock().await);
         // Take the rate limit permits now, so that nothing waits between the final check and the request.
         admin.pace.acquire_many(consumers.len() + 2).await;
         let (before, filter) = match self.final_check(admin, consumers, action).await? {
@@ -250,7 +263,7 @@ impl JetStreamAct {
                 None => admin.purge(end + 1, filter.as_deref()).await,
                 Some(keep_bytes) => {
                     // Steps take long, and other streams share the lock.
-                    drop(guard);
+                    drop(guard.take());
                     purge::in_steps(admin, &before, end, keep_bytes).await.map(|(purged, note)| {
                         end = purged;
                         effect.notes.extend(note);
@@ -258,9 +271,9 @@ impl JetStreamAct {
                 }
             },
         };
-        *unanswered = called.as_ref().is_err_and(|e| e.class == Class::Transient);
-        called?;
-        self.notify_phase(ActionPhase::Called).await;
+        if called.is_ok() {
+            self.notify_phase(ActionPhase::Called).await;
+        }
         for consumer in consumers.iter_mut() {
             if let Some(what) = consumer.traffic.take_activity() {
                 effect.notes.push(format!(
@@ -270,13 +283,16 @@ impl JetStreamAct {
                 ));
             }
         }
+        let verdict = action.decision.verdict;
+        if let Err(e) = called {
+            let request = Unanswered { verdict, consumer: subject, end, before, _stream_lock: guard };
+            *unanswered = (e.class == Class::Transient).then_some(request);
+            return Err(e);
+        }
         effect.aim = Some(Position::of_sequence(end));
         effect.freed_bytes = self.measure_freed_bytes(admin, &before).await;
-        if action.decision.verdict != Verdict::DeleteSubscription
-            && let Some(subject) = subject
-            && let Ok(Some(info)) = admin.info(&subject).await
-        {
-            effect.left_at = Some(Position::of_sequence(info.floor()));
+        if verdict != Verdict::DeleteSubscription {
+            effect.left_at = read_position(admin, subject.as_deref()).await;
         }
         Ok(())
     }
@@ -346,20 +362,22 @@ impl JetStreamAct {
         }
     }
 
-    /// Lifts the pauses that this action set. A pause that cannot be lifted expires.
-    async fn resume_all(&self, admin: &ConsumerAdmin<'_>, consumers: &[PausedConsumer], effect: &mut Effect) {
-        for consumer in consumers.iter().filter(|consumer| consumer.until_ns > 0) {
+    /// Lifts the pauses that this action set, given by consumer and end time. A pause that cannot be lifted expires.
+    async fn resume_all(&self, admin: &ConsumerAdmin<'_>, pauses: &[(String, i64)], effect: &mut Effect) {
+        for (name, until_ns) in pauses.iter().filter(|(_, until_ns)| *until_ns > 0) {
             admin.pace.acquire().await;
-            if let Err(e) = admin.resume(&consumer.name, consumer.until_ns).await {
+            if let Err(e) = admin.resume(name, *until_ns).await {
                 let hold = self.times.hold.as_secs();
-                effect.notes.push(format!(
-                    "cannot resume consumer {}, so it stays paused for up to {hold} s: {e}",
-                    consumer.name
-                ));
+                effect.notes.push(format!("cannot resume consumer {name}, so it stays paused for up to {hold} s: {e}"));
             }
         }
         self.notify_phase(ActionPhase::LetGo).await;
     }
+}
+
+/// A consumer's position, if it exists and can be read.
+async fn read_position(admin: &ConsumerAdmin<'_>, consumer: Option<&str>) -> Option<Position> {
+    Some(Position::of_sequence(admin.info(consumer?).await.ok()??.floor()))
 }
 
 /// The consumers to pause, with their progress digests: the target consumer first, and for a purge every other stale

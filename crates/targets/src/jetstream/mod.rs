@@ -17,6 +17,7 @@ mod purge;
 mod readers;
 mod responses;
 mod scope;
+mod unanswered;
 mod undo;
 
 #[allow(deprecated, reason = "released name")]

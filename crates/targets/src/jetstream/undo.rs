@@ -38,8 +38,7 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
     let saved = undo.evidence.iter().rev().find_map(|evidence| find_saved_consumer(evidence, &consume.subscription));
     let saved =
         saved.ok_or_else(|| failed(Class::Invalid, "the audit log does not contain the consumer's previous state"))?;
-    let inventory = act.inventory();
-    let admin = ConsumerAdmin::open(inventory.account(&name.account)?, inventory.pace(), &name).await?;
+    let admin = act.connect(&name).await?;
     admin.pace.acquire().await;
     let stream = admin.stream_info().await?;
     if undo.evidence.iter().find_map(stream_created_ns).is_some_and(|created_ns| created_ns != stream.created_ns) {

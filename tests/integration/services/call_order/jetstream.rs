@@ -106,5 +106,5 @@ async fn unrecorded_evidence_prevents_the_pause() {
 async fn unanswered_reset_leaves_the_consumer_paused() {
     let calls = Recorder::default();
     move_consumer(r#"mappings { "$JS.API.CONSUMER.RESET.S.idle": "unanswered" }"#, &calls).await.unwrap_err();
-    assert_eq!(calls.take(), UNTIL_RESET);
+    assert_eq!(calls.take(), [UNTIL_RESET, &["STREAM.INFO", "CONSUMER.INFO"]].concat());
 }

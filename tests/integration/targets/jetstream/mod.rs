@@ -12,6 +12,7 @@ mod readers;
 mod returning_clients;
 mod scenario;
 mod twins;
+mod unanswered;
 mod undo;
 
 macro_rules! together {
@@ -51,6 +52,8 @@ together!(
     permissions::missing_permission_is_named_and_changes_nothing,
     permissions::account_without_jetstream_is_reported,
     permissions::request_on_a_lost_connection_is_not_resent,
+    unanswered::executed_request_is_measured_and_the_consumer_resumed,
+    unanswered::lost_request_fails_and_leaves_the_consumer_paused,
 );
 
 together!(
