@@ -1,5 +1,5 @@
-//! Runs a private `nats-server` for `--nats spawn`. It listens on a free loopback port, syncs every write to disk, and
-//! stops when this process exits for any reason.
+//! Runs a private `nats-server` for `--nats spawn` and the demo. It listens on a free loopback port, and stops when this
+//! process exits for any reason.
 //!
 //! The server runs under a shell whose standard input is a pipe from this process. The pipe closes on exit, even after
 //! SIGKILL, and the shell then stops the server. The shell and the server inherit the directory's lock file as their
@@ -41,11 +41,20 @@ pub(super) struct SpawnedServer {
 }
 
 impl SpawnedServer {
-    /// Starts a server with its store in `directory`.
+    /// Starts a server that syncs every write to its store in `directory`.
     ///
     /// # Errors
     /// If `nats-server` is not installed, another process uses the directory, or the server does not start.
     pub(super) async fn start(directory: &Path) -> anyhow::Result<SpawnedServer> {
+        SpawnedServer::start_with(directory, ", sync_interval: always").await
+    }
+
+    /// Starts a server with stock settings, for data that need not survive a power loss.
+    pub(super) async fn start_temporary(directory: &Path) -> anyhow::Result<SpawnedServer> {
+        SpawnedServer::start_with(directory, "").await
+    }
+
+    async fn start_with(directory: &Path, jetstream_options: &str) -> anyhow::Result<SpawnedServer> {
         let ports = directory.join("ports");
         std::fs::create_dir_all(&ports).with_context(|| format!("cannot create {}", ports.display()))?;
         let lock = lock_directory(directory).await?;
@@ -55,7 +64,7 @@ impl SpawnedServer {
         let log = directory.join("server.log");
         let text = format!(
             "listen: \"127.0.0.1:-1\"\nports_file_dir: {ports:?}\nlog_file: {log:?}\n\
-             jetstream {{ store_dir: {:?}, sync_interval: always }}\n",
+             jetstream {{ store_dir: {:?}{jetstream_options} }}\n",
             directory.join("store"),
         );
         let conf = directory.join("server.conf");

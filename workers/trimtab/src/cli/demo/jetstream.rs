@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use async_nats::jetstream::{self, consumer, stream};
@@ -24,6 +24,8 @@ const ACKNOWLEDGED: usize = 20;
 const BATCH: usize = 500;
 /// Longer than `stale_after`.
 const SCAN_INTERVAL: Duration = Duration::from_millis(1_600);
+/// How long the demo waits for a busy server.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 const RULES: &str = r#"[[rules]]
 name = "abandoned"
@@ -38,7 +40,7 @@ max_share = 1.0          # the default stops a run that frees more than half of 
 "#;
 
 pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
-    let server = SpawnedServer::start(&directory.join("nats")).await?;
+    let server = SpawnedServer::start_temporary(&directory.join("nats")).await?;
     let url = server.url().to_owned();
     print_step(&format!("Part 2: a real cleanup on a temporary nats-server at {url}."));
     let stream = DemoStream::create(&url).await?;
@@ -64,7 +66,7 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
         "`apply` revalidates the plan, pauses the consumer, checks that it stays idle, moves it and resumes it.",
     );
     trimtab.run(&[&["apply", "plan.json"][..], &source].concat())?;
-    let after = stream.usage().await?;
+    let after = stream.usage_once_empty().await?;
     print_step(&format!("The stream held {before}, and holds {after}. The audit log has the action:"));
     trimtab.run(&["audit", "list"])?;
     trimtab.run(&["audit", "show", &format!("jetstream://$G/{STREAM}?subscription={ABANDONED}")])?;
@@ -95,7 +97,8 @@ impl std::fmt::Display for Usage {
 
 impl DemoStream {
     async fn create(url: &str) -> anyhow::Result<DemoStream> {
-        let context = jetstream::new(async_nats::connect(url).await.context("cannot connect to the demo server")?);
+        let mut context = jetstream::new(async_nats::connect(url).await.context("cannot connect to the demo server")?);
+        context.set_timeout(SERVER_TIMEOUT);
         let config = stream::Config {
             name: STREAM.to_owned(),
             subjects: vec!["orders.>".to_owned()],
@@ -151,6 +154,18 @@ impl DemoStream {
             }
         }
         Ok(consumed)
+    }
+
+    /// On a slow disk, the server can still be removing messages after the action.
+    async fn usage_once_empty(&self) -> anyhow::Result<Usage> {
+        let deadline = Instant::now() + SERVER_TIMEOUT;
+        loop {
+            let usage = self.usage().await?;
+            if usage.messages == 0 || Instant::now() > deadline {
+                return Ok(usage);
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
     }
 
     async fn usage(&self) -> anyhow::Result<Usage> {
