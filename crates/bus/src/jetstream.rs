@@ -12,7 +12,7 @@
 //! | `TT_ADV` | the server's advisories about those consumers | `janitor` |
 //!
 //! A bus with several targets is split: `scanner`, `decider` and `executor` are replaced by a filtered consumer
-//! `<role>-<target>` for each target. `split` does this, and `target_bus` receives from them.
+//! `<role>-<target>` for each target. `split` does this, and `target_queues` receives from them.
 //!
 //! `streams` defines the streams and consumers. An event goes out through `publish` and comes in through `pull`.
 //! `kv` is the store on the same connection.
@@ -24,7 +24,6 @@ mod dead_letters;
 mod join;
 mod kv;
 mod link;
-mod merged_bus;
 mod options;
 mod provision;
 mod publish;
@@ -37,6 +36,7 @@ mod split;
 mod stored_message;
 mod streams;
 mod target_bus;
+mod target_queues;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -59,7 +59,7 @@ use options::max_bytes;
 use publish::{PublishWindow, headers_of, publish_with_retry, subject_of};
 use pull::{PulledMessage, Puller};
 use streams::stream_of;
-use target_bus::PullerPool;
+use target_queues::PullerPool;
 
 pub use capacity::Requirements;
 pub use connect::Connection;
