@@ -56,20 +56,11 @@ pub fn subject(role: &str) -> String {
 /// Serves status requests until `ended` is cancelled. A failure is only logged, because the process works without the
 /// service.
 pub async fn serve(client: async_nats::Client, status: Status, ended: CancellationToken) {
-    serve_until(client, status, None, ended).await;
+    serve_advertised(client, status, None, ended).await;
 }
 
 /// [`serve`], with `advertised` in the service metadata.
 pub(crate) async fn serve_advertised(
-    client: async_nats::Client,
-    status: Status,
-    advertised: Advertised,
-    ended: CancellationToken,
-) {
-    serve_until(client, status, Some(advertised), ended).await;
-}
-
-async fn serve_until(
     client: async_nats::Client,
     status: Status,
     advertised: Option<Advertised>,

@@ -58,7 +58,7 @@ pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<
     if let Some(file) = &file.file {
         return Ok(vec![file.clone()]);
     }
-    let directory = context.global.process_config()?.state_dir()?.join("audit");
+    let directory = super::runtime::audit_directory(&context.global.process_config()?)?;
     if directory.try_exists().is_ok_and(|exists| !exists) {
         anyhow::bail!("{} does not exist: nothing has been recorded yet, or --state-dir is wrong", directory.display());
     }

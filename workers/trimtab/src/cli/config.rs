@@ -40,7 +40,7 @@ fn check(configs: &[FullConfig]) -> anyhow::Result<()> {
     for config in configs {
         targets.insert(config.target().to_owned(), config.to_json()?);
         let mut names = vec![&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name];
-        names.extend(config.named.iter().flat_map(|named| &named.others).map(|other| &other.name));
+        names.extend(config.other_targets().iter().map(|other| &other.name));
         let prefix = config.section_name().map(|name| format!("targets.{name}: ")).unwrap_or_default();
         let found = config.policy()?.lint(&names.into_iter().map(String::as_str).collect::<Vec<_>>());
         warnings.extend(found.iter().map(|warning| format!("{prefix}{warning}")));

@@ -157,10 +157,16 @@ impl Target {
 
     /// Waits until the target has started.
     pub(crate) async fn started(&self) -> Arc<Started> {
+        self.started_reporting(|_| {}).await
+    }
+
+    /// [`Target::started`], which meanwhile passes each reason why the target is not running to `report`.
+    async fn started_reporting(&self, report: impl Fn(&str)) -> Arc<Started> {
         let mut states = self.state.subscribe();
         loop {
-            if let Ok(started) = states.borrow_and_update().clone() {
-                return started;
+            match states.borrow_and_update().clone() {
+                Ok(started) => return started,
+                Err(cause) => report(&cause),
             }
             // `self` holds a sender, so the channel stays open.
             let _ = states.changed().await;

@@ -18,7 +18,7 @@ use trimtab_targets::{Finding, Grade};
 use super::args::DoctorArgs;
 use super::runtime::targets::{SYSTEMS, target_for};
 use super::{Context, Exit};
-use crate::config::{Config, FullConfig, RunMode, System, show_bytes};
+use crate::config::{FullConfig, RunMode, System, show_bytes};
 
 /// Less free space than this in the state directory causes a warning.
 const LOW_SPACE_BYTES: u64 = 1 << 30;
@@ -40,13 +40,12 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
     let config = &configs[0];
     let mut sections = vec![Section { name: "this host".to_owned(), found: check_host(&configs) }];
     for config in &configs {
-        let is_checked = |&&system: &&System| match config.named.is_some() || config.is_selected {
+        let is_checked = |&&system: &&System| match config.has_fixed_system() {
             true => system == config.system,
             false => target_for(system).is_configured(config),
         };
         for &system in SYSTEMS.iter().filter(is_checked) {
-            let name = Config { system, ..config.released.clone() }.target().to_owned();
-            sections.push(Section { name, found: check_target(config, system).await });
+            sections.push(Section { name: config.target_of(system), found: check_target(config, system).await });
         }
     }
     if sections.len() == 1 {
@@ -365,7 +364,7 @@ mod tests {
         let configured: usize = keys.iter().map(|word| named(word)).sum();
         let mut config = FullConfig::default();
         let some = || Some(std::path::PathBuf::from("/x"));
-        let Config { pulsar, hedwig, nats, .. } = &mut config.released;
+        let crate::config::Config { pulsar, hedwig, nats, .. } = &mut config.released;
         (pulsar.token_file, pulsar.key_file, pulsar.zk_digest_file) = (some(), some(), some());
         (pulsar.zk_sasl_file, pulsar.zk_key_file) = (some(), some());
         (hedwig.zk_digest_file, hedwig.zk_sasl_file, hedwig.zk_key_file) = (some(), some(), some());

@@ -120,7 +120,7 @@ impl Process {
 
     /// Changes the protections of this target's cluster, and logs each change in `journal`.
     pub(crate) fn protections(&self, journal: Arc<Journal>) -> ProtectionService {
-        let others = self.config.named.iter().flat_map(|named| &named.others).map(|other| other.name.clone());
+        let others = self.config.other_targets().iter().map(|other| other.name.clone());
         ProtectionService::new(self.activity(), journal).beside(others.collect())
     }
 

@@ -101,7 +101,7 @@ impl Backends {
 /// without an error. `max_deliver` is therefore high, and only dead-letters events that keep crashing a worker.
 fn bus_options(config: &FullConfig) -> BusOptions {
     // The targets on a NATS bus share its streams, and each must be able to queue a whole scan.
-    let others = config.named.iter().flat_map(|named| &named.others).map(|other| other.max_acts);
+    let others = config.other_targets().iter().map(|other| other.max_acts);
     let queue_events = others.fold(config.caps.max_acts, u64::saturating_add).saturating_add(10_000);
     let ack_wait = timers::scaled(BusOptions::default().ack_wait);
     BusOptions { ack_wait, max_deliver: 1_000, queue_events, ..BusOptions::default() }

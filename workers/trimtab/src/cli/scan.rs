@@ -44,7 +44,7 @@ fn select_targets(mut configs: Vec<FullConfig>, args: &ScanArgs, scope: &Scope) 
     for config in &mut configs {
         args.bus.apply(config);
         match (system, [&scope.topic, &scope.namespace, &scope.tenant].into_iter().flatten().next()) {
-            (Some(system), _) if config.named.is_none() && !config.is_selected => config.system = system,
+            (Some(system), _) if !config.has_fixed_system() => config.system = system,
             (None, Some(name)) => config.select_system_of(name),
             _ => {}
         }

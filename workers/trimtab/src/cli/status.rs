@@ -60,7 +60,7 @@ async fn read_report(config: &FullConfig, selected: &[String]) -> anyhow::Result
     if selected.is_empty() {
         active.extend(pipeline.targets());
         active.extend(config.section_name().map(str::to_owned));
-        active.extend(config.named.iter().flat_map(|named| &named.others).map(|other| other.name.clone()));
+        active.extend(config.other_targets().iter().map(|other| other.name.clone()));
         shown.clone_from(&active);
         match scanned {
             Ok(scanned) => shown.extend(scanned),

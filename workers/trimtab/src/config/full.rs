@@ -18,7 +18,7 @@ use super::bookie_http::BookieHttpConfig;
 use super::bus_sizes::BusLimits;
 use super::nats_access::{NatsFlags, NatsKeys, check_domain};
 use super::redaction::redact_parse_error;
-use super::targets::{self, Named};
+use super::targets::{self, Named, OtherTarget};
 use super::{Config, ConfigError, OAuth2Config, System};
 
 /// The top-level keys that have an environment variable, without the `TRIMTAB_` prefix.
@@ -184,7 +184,22 @@ impl FullConfig {
 
     /// Whether the file has more targets than this one, even if `--target` leaves them out.
     pub(crate) fn has_other_targets(&self) -> bool {
-        self.named.as_ref().is_some_and(|named| !named.others.is_empty())
+        !self.other_targets().is_empty()
+    }
+
+    /// The other targets of the file, including those that `--target` leaves out.
+    pub(crate) fn other_targets(&self) -> &[OtherTarget] {
+        self.named.as_ref().map_or(&[], |named| &named.others)
+    }
+
+    /// Whether a `[targets.NAME]` section or `--target` has chosen the system, so that no flag or name may change it.
+    pub(crate) fn has_fixed_system(&self) -> bool {
+        self.named.is_some() || self.is_selected
+    }
+
+    /// The name that the target would have with another system.
+    pub(crate) fn target_of(&self, system: System) -> String {
+        Config { system, ..self.released.clone() }.target().to_owned()
     }
 
     /// The name of the `[targets.NAME]` section. Output and gauges name the target only if there is one.
@@ -195,15 +210,14 @@ impl FullConfig {
     /// Switches from Pulsar to its orphan ledgers if `target` is their name, so that a plan or an undo does not need
     /// `--kind orphan`.
     pub(crate) fn select_orphans_if_named(&mut self, target: &str) {
-        let is_free = self.named.is_none() && !self.is_selected;
-        if is_free && self.system == System::Pulsar && target == self.bookkeeper.name {
+        if !self.has_fixed_system() && self.system == System::Pulsar && target == self.bookkeeper.name {
             self.system = System::Bookkeeper;
         }
     }
 
     /// Switches to the system that a resource name shows. A named target keeps its system.
     pub(crate) fn select_system_of(&mut self, name: &str) {
-        if self.named.is_none() && !self.is_selected && !self.accepts_name(name) {
+        if !self.has_fixed_system() && !self.accepts_name(name) {
             self.system = System::of_subject(name).unwrap_or(self.system);
         }
     }

@@ -86,7 +86,7 @@ impl SourceArgs {
     pub(crate) fn apply(&self, config: &mut FullConfig) -> Result<(), Usage> {
         let (name, system) = (config.target().to_owned(), config.system);
         self.apply_flags(config)?;
-        if (config.named.is_some() || config.is_selected) && config.system != system {
+        if config.has_fixed_system() && config.system != system {
             return Err(Usage(format!(
                 "--from or --kind selects another system than that of target {name}; remove the flag, or choose \
                  another --target"

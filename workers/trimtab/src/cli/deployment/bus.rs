@@ -9,7 +9,7 @@ use trimtab_runtime::sign::Trusted;
 
 use super::Deployment;
 use crate::cli::runtime::targets::target_for;
-use crate::config::{Config, FullConfig, System};
+use crate::config::{FullConfig, System};
 
 impl Deployment {
     /// Prepares and verifies the queues that `role` takes events from. Does nothing without NATS.
@@ -48,7 +48,7 @@ impl Deployment {
     /// may have been started without the `--from` or `--kind` that selects the scanner's system.
     pub(super) fn any_target_names(&self) -> Option<Vec<String>> {
         let config = &self.root.config;
-        if config.named.is_some() || config.is_selected {
+        if config.has_fixed_system() {
             return None;
         }
         let systems = [
@@ -59,8 +59,7 @@ impl Deployment {
         let is_chosen = |group: &[System]| config.is_explicit("system") && group.contains(&config.system);
         let is_open = systems.iter().all(|(has_address, group)| !has_address && !is_chosen(group));
         let served = systems.iter().filter(|(has_address, group)| is_open || *has_address || is_chosen(group));
-        let name_of = |system: &System| Config { system: *system, ..config.released.clone() }.target().to_owned();
-        Some(served.flat_map(|(_, group)| group.iter().map(name_of)).collect())
+        Some(served.flat_map(|(_, group)| group.iter().map(|system| config.target_of(*system))).collect())
     }
 
     /// Makes a separate decider take the events of all of [`Deployment::any_target_names`].

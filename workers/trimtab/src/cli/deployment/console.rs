@@ -45,15 +45,7 @@ async fn join_when_started(
     group: Arc<ConsoleGroup>,
     join: impl Fn(&Started, &ConsoleGroup) -> anyhow::Result<()>,
 ) {
-    let mut states = target.state.subscribe();
-    let started = loop {
-        match states.borrow_and_update().clone() {
-            Ok(started) => break started,
-            Err(cause) => group.set_unavailable(target.name(), &cause),
-        }
-        // `target` holds a sender, so the channel stays open.
-        let _ = states.changed().await;
-    };
+    let started = target.started_reporting(|cause| group.set_unavailable(target.name(), cause)).await;
     if let Err(e) = join(&started, &group) {
         let cause = format!("cannot start its console: {}; fix that and restart trimtab", describe_error(&e));
         warn!(name = target.name(), cause, "the console cannot show a target");

@@ -55,8 +55,7 @@ impl Deployment {
         // Spawned only after the server listens, because a client may connect as soon as systemd reports readiness.
         let systemd = crate::systemd::report_status(root.stop.clone(), root.ended.clone());
         if let Some(address) = root.config.http.listen {
-            let served = Served { registry, checks, triggers: None, wishes: None, token: None, console: None };
-            self.start_http_server(address, &status, served, console).await?;
+            self.start_http_server(address, &status, registry, checks, console).await?;
         }
         root.status_tasks.spawn(systemd);
         Ok(())
@@ -109,14 +108,20 @@ impl Deployment {
         };
         let (instance, target) = (root.instance.clone(), self.names().join(","));
         let service = crate::micro::Status { role: status.name, instance, target, checks };
-        root.status_tasks.spawn(crate::micro::serve_advertised(nats.client(), service, advertised, root.ended.clone()));
+        root.status_tasks.spawn(crate::micro::serve_advertised(
+            nats.client(),
+            service,
+            Some(advertised),
+            root.ended.clone(),
+        ));
     }
 
     async fn start_http_server(
         &self,
         address: std::net::SocketAddr,
         status: &ProcessStatus,
-        served: Served,
+        registry: prometheus::Registry,
+        checks: Vec<Check>,
         console: Option<Router>,
     ) -> anyhow::Result<()> {
         let root = &self.root;
@@ -144,7 +149,8 @@ impl Deployment {
             triggers: status.scans.then(|| process.triggers()),
             protections: status.journal.clone().map(|journal| process.protections(journal)),
         });
-        let router = http::routes_for_targets(Served { token, ..served }, hooks.collect());
+        let served = Served { registry, checks, token, triggers: None, wishes: None, console: None };
+        let router = http::routes_for_targets(served, hooks.collect());
         let router = console.into_iter().fold(router, Router::merge);
         root.status_tasks.spawn(http::serve_router(listener, router, root.ended.clone()));
         Ok(())

@@ -11,7 +11,7 @@ use trimtab_runtime::journal::Journal;
 use trimtab_scanner::plan::Planner;
 
 use super::Process;
-use crate::cli::Usage;
+use crate::cli::{Usage, runtime};
 
 /// The source of a console's plans.
 pub(crate) struct PlanSource {
@@ -85,7 +85,7 @@ impl Process {
             now_ms: source.now_ms,
             every: source.every,
             folder: self.console_directory()?,
-            audit: state.join("audit"),
+            audit: runtime::audit_directory(&self.config)?,
             scans: self.scans.clone(),
             activity: self.activity(),
             recoveries: match self.config.nats.url {
