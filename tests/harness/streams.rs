@@ -9,7 +9,7 @@ use crate::nats::NatsRig;
 /// The messages in each new stream.
 pub const MESSAGES: u64 = 10;
 
-/// A nats-server with stock settings and the streams `S0`, `S1` and so on.
+/// A nats-server with the streams `S0`, `S1` and so on.
 #[derive(Debug)]
 pub struct StreamServer {
     /// The server.
