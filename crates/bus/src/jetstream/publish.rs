@@ -20,6 +20,8 @@ const STORE_FAILED: u64 = 10_077;
 /// The subject's last sequence is not the expected one. A replicated stream returns the second code while the
 /// conflicting message is still being replicated.
 const WRONG_SEQUENCE: [u64; 2] = [10_071, 10_164];
+/// An earlier message with the same id is still being replicated, or the stream's inbound queue is full.
+const BUSY: [u64; 2] = [10_158, 10_167];
 
 const FIRST_DELAY: Duration = Duration::from_millis(20);
 const LONGEST_DELAY: Duration = Duration::from_secs(2);
@@ -236,7 +238,7 @@ fn classify_error(ack: &ApiError) -> Attempt {
         Attempt::WrongSequence
     } else if code == STORE_FAILED && text.contains("exceeded") {
         Attempt::Full
-    } else if ack.code() == 503 {
+    } else if ack.code() == 503 || BUSY.contains(&code) {
         Attempt::Transient(text)
     } else {
         Attempt::Permanent(text)
@@ -310,5 +312,16 @@ mod tests {
         for other in ["", "{}", "[]", r#"{"stream":"S"}"#, r#"{"seq":-1}"#, "+OK"] {
             assert!(matches!(parse(other), Attempt::Transient(_)), "{other}");
         }
+    }
+
+    #[test]
+    fn busy_stream_is_retried_and_invalid_message_is_not() {
+        let parse = |code: u16, err_code: u64, description: &str| {
+            let error = serde_json::json!({ "code": code, "err_code": err_code, "description": description });
+            parse_ack(serde_json::json!({ "error": error, "stream": "S", "seq": 0 }).to_string().as_bytes())
+        };
+        assert!(matches!(parse(409, 10_158, "duplicate message id is in process"), Attempt::Transient(_)));
+        assert!(matches!(parse(429, 10_167, "too many requests"), Attempt::Transient(_)));
+        assert!(matches!(parse(400, 10_054, "message size exceeds maximum allowed"), Attempt::Permanent(_)));
     }
 }
