@@ -9,6 +9,8 @@ use trimtab_tests::trimtab::run;
 use super::fixture::{bytes_of, sorted};
 
 const ENTRY_BYTES: usize = 8192;
+/// The size field, the entry's header and its payload.
+const STORED_BYTES: usize = 4 + 36 + ENTRY_BYTES;
 /// Entries per entry log.
 const LOG: usize = LOG_SIZE_LIMIT as usize / ENTRY_BYTES;
 
@@ -21,6 +23,18 @@ fn report_with(rig: &BookieRig, bookie: &Bookie, [flag, value]: [&str; 2]) -> Va
     let mut arguments = vec!["disk", "--from", &url, flag, value, "--output", "json", "--ledger-dir"];
     arguments.extend(bookie.ledger_dirs().iter().map(|directory| directory.to_str().unwrap()));
     run(&rig.folder().join("state"), &arguments).exits(0).json()
+}
+
+/// The ledger id and entry id of each entry in the bookie's logs, found by a byte search instead of trimtab's parser.
+fn find_stored_entries(bookie: &Bookie, ledgers: &[i64]) -> Vec<[u8; 16]> {
+    let size_field = (STORED_BYTES as u32 - 4).to_be_bytes();
+    let mut entries = Vec::new();
+    for path in bookie.entry_logs().unwrap().keys() {
+        let log = std::fs::read(path).unwrap();
+        let ids = log.windows(20).filter_map(|bytes| <[u8; 16]>::try_from(bytes.strip_prefix(&size_field)?).ok());
+        entries.extend(ids.filter(|id| ledgers.iter().any(|ledger| id.starts_with(&ledger.to_be_bytes()))));
+    }
+    entries
 }
 
 /// Runs a pass, which must remove exactly the logs of `stage`.
@@ -59,8 +73,11 @@ fn each_pass_removes_the_forecast_logs_and_keeps_all_live_entries() {
     }
     rig.close(&[kept, deleted]).unwrap();
     rig.wait_until_flushed().unwrap();
+    // A bookie can store an entry twice if it swaps its write caches while it adds that entry.
+    let stored = find_stored_entries(rig.bookie(0), &[kept, deleted]);
+    assert_eq!(stored.iter().collect::<BTreeSet<_>>().len(), 17 * LOG);
     let untouched = report(&rig, rig.bookie(0));
-    assert_eq!(bytes_of(&untouched, "foreign"), (17 * LOG * (ENTRY_BYTES + 40)) as u64, "{untouched}");
+    assert_eq!(bytes_of(&untouched, "foreign"), (stored.len() * STORED_BYTES) as u64, "{untouched}");
     rig.delete(&[deleted]).unwrap();
 
     for index in 0..rig.bookies().len() {
