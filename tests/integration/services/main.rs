@@ -4,6 +4,7 @@ mod accounting;
 mod audit_log;
 mod bus;
 mod bus_split;
+mod bus_startup;
 mod call_order;
 mod compose;
 mod connections;

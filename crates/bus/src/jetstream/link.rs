@@ -17,6 +17,10 @@ use crate::{BusError, Result};
 /// How long a request is retried after transient failures such as a leader election or a restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// "No suitable peers for placement". A cluster also reports this after a server has started or reconnected, until that
+/// server's next heartbeat, which takes up to 10 s.
+const NO_SUITABLE_PEERS: u64 = 10005;
+
 /// A connection to the bus, shared by its publishers, pullers and store.
 #[derive(Clone)]
 pub(crate) struct Link {
@@ -70,6 +74,11 @@ impl Link {
         loop {
             let why = match self.context.request::<_, _, Response<T>>(subject.to_owned(), request).await {
                 Ok(Response::Ok(answer)) => return Ok(Ok(answer)),
+                Ok(Response::Err { error })
+                    if error.error_code().0 == NO_SUITABLE_PEERS && started.elapsed() <= RETRY_TIMEOUT =>
+                {
+                    error.to_string()
+                }
                 Ok(Response::Err { error }) if error.code() != 503 => return Ok(Err(error)),
                 Ok(Response::Err { error }) => error.to_string(),
                 Err(e) => self.request_error(what, subject, started, &e)?,

@@ -129,7 +129,7 @@ impl Fixture {
         Fixture { rig, client, inventory: inventory(vec![account]) }
     }
 
-    /// Sends a JetStream API request, and retries while there is no leader.
+    /// Sends a JetStream API request, and retries while the cluster is not ready.
     pub(crate) async fn api(&self, tail: &str, body: Value) -> Value {
         api(&self.client, tail, body).await
     }
@@ -346,7 +346,9 @@ pub(crate) async fn api(client: &Client, tail: &str, body: Value) -> Value {
         let reply = client.send_request(format!("$JS.API.{tail}"), request).await;
         reply.map(|message| serde_json::from_slice::<Value>(&message.payload).unwrap())
     };
-    eventually!(async tail, send().await, |reply| reply.as_ref().is_ok_and(|r| r["error"]["code"] != 503)).unwrap()
+    // A cluster that has just started can report "no suitable peers" (10005).
+    let is_final = |reply: &Value| reply["error"]["code"] != 503 && reply["error"]["err_code"] != 10005;
+    eventually!(async tail, send().await, |reply| reply.as_ref().is_ok_and(is_final)).unwrap()
 }
 
 pub(crate) async fn consumer(client: &Client, stream: &str, name: &str, more: Value) {
