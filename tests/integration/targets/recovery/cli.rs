@@ -19,7 +19,8 @@ use super::support;
 
 use support::{NOW, content, fixture, large_log_dir, step, step_to_report, tear};
 
-/// Runs `recover` on `dir`. In text output, the path is replaced by `DIR` and the duration by `TIME`.
+/// Runs `recover` on `dir`. In text output, the path is replaced by `DIR` and the duration by `TIME`, and progress lines
+/// are removed.
 fn recover(dir: &Path, more: &[&str]) -> CommandOutput {
     let state = tempfile::tempdir().unwrap();
     let name = dir.display().to_string();
@@ -30,7 +31,13 @@ fn recover(dir: &Path, more: &[&str]) -> CommandOutput {
     for text in [&mut ended.out, &mut ended.err] {
         *text = without_times(&text.replace(&name, "DIR"));
     }
+    ended.err = ended.err.lines().filter(|line| !is_progress(line)).collect::<Vec<_>>().join("\n");
     ended
+}
+
+/// Any run that takes longer than a second prints progress lines, and one slow sync is enough for that.
+fn is_progress(line: &str) -> bool {
+    line.starts_with("DIR: ") && line.contains(" partitions, ") && line.contains("/s, ")
 }
 
 /// Replaces the parts that vary between runs: `(0.3 s, 2 threads)` and the name of the directory for cut data.
