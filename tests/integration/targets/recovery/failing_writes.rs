@@ -3,24 +3,14 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use trimtab_tests::kafka::{LoadOptions, LoadResult, Loader, copy};
 use trimtab_tests::trimtab::CommandOutput;
 
 use super::support::{
-    FIXTURE_NOW, MARKER, all_files, differences, fixture, in_memory, recover_command, second_log_dir,
+    FIXTURE_NOW, MARKER, all_files, build_preload, differences, fixture, in_memory, recover_command, second_log_dir,
 };
 use super::{MANY_STEPS, damage};
-
-fn build_preload(folder: &Path) -> PathBuf {
-    let library = folder.join("failing_writes.so");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/targets/recovery/failing_writes.c");
-    let mut cc = Command::new("cc");
-    cc.args(["-shared", "-fPIC", "-Wall", "-Wextra", "-Werror", "-o"]).arg(&library).arg(source).arg("-ldl");
-    trimtab_tests::cache::run(&mut cc, "install a C compiler").unwrap();
-    library
-}
 
 const EPOCHS: &str = "lab-plain-0-0/leader-epoch-checkpoint";
 
@@ -75,7 +65,7 @@ fn is_additional_empty_snapshot(dir: &Path, difference: &str) -> bool {
 
 fn fail_each_write(damages: &[&str]) {
     let (scratch, tools) = (in_memory(), tempfile::tempdir().unwrap());
-    let preload = build_preload(tools.path());
+    let preload = build_preload(tools.path(), "failing_writes");
     let [pristine, theirs, ours] = ["pristine", "theirs", "ours"].map(|name| scratch.path().join(name));
     damaged_broker(&pristine, damages);
     copy(&pristine, &theirs).unwrap();

@@ -281,7 +281,10 @@ fn progress_is_reported_and_a_time_limit_stops_the_run() {
 
 #[test]
 fn time_limit_lists_unverified_segments_and_loses_nothing() {
-    let (_top, dir) = fixture();
+    // In memory, so that slow flushes cannot use up the time limit.
+    let top = support::in_memory();
+    let dir = top.path().join("data");
+    trimtab_tests::kafka::copy(&fixture().1, &dir).unwrap();
     let log = dir.join("lab-plain-0-0/00000000000000000217.log");
     let mut bytes = fs::read(&log).unwrap();
     bytes[12_000] ^= 4;

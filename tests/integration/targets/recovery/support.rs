@@ -57,7 +57,8 @@ impl trimtab_recovery::Verifier for OutOfTime {
 
 /// Runs a recovery whose limit is reached once `good` segments are verified.
 pub fn run_out_of_time(options: &Options, good: usize) -> RunReport {
-    let deadline = Instant::now() + Duration::from_secs(3);
+    // The `good` segments take milliseconds. The rest allows for a stall on a busy machine.
+    let deadline = Instant::now() + Duration::from_secs(4);
     let verifier = OutOfTime { good: AtomicUsize::new(good), deadline };
     trimtab_recovery::recover_with(options, &Stop::at(Some(deadline)), &|_| (), &verifier).expect("usable options")
 }
@@ -75,6 +76,43 @@ pub fn step_to_report(running: &mut Running) {
     // Elapsed time is the input: progress is reported every 500 ms.
     std::thread::sleep(Duration::from_millis(600));
     step(running);
+}
+
+/// Compiles the C file `name` of this suite into a library for `LD_PRELOAD` in `folder`.
+pub fn build_preload(folder: &Path, name: &str) -> PathBuf {
+    let library = folder.join(format!("{name}.so"));
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("integration/targets/recovery/{name}.c"));
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-Wall", "-Wextra", "-Werror", "-o"]).arg(&library).arg(source).arg("-ldl");
+    trimtab_tests::cache::run(&mut cc, "install a C compiler").unwrap();
+    library
+}
+
+/// Blocks each thread of a process that opens a segment, until it is released or dropped. The other threads go on, so
+/// the process reports its progress, sends heartbeats and imports the results of workers.
+pub struct SegmentHold {
+    _folder: tempfile::TempDir,
+    library: String,
+    flag: String,
+}
+
+impl SegmentHold {
+    pub fn start() -> SegmentHold {
+        let folder = tempfile::tempdir().unwrap();
+        let library = build_preload(folder.path(), "hold_segments").display().to_string();
+        let flag = folder.path().join("held").display().to_string();
+        fs::write(&flag, "").unwrap();
+        SegmentHold { _folder: folder, library, flag }
+    }
+
+    /// The environment of a process to hold.
+    pub fn env(&self) -> [(&str, &str); 2] {
+        [("LD_PRELOAD", self.library.as_str()), ("HOLD_WHILE", self.flag.as_str())]
+    }
+
+    pub fn release(&self) {
+        fs::remove_file(&self.flag).unwrap();
+    }
 }
 
 /// Runs a recovery that must succeed.

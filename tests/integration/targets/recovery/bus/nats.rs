@@ -2,20 +2,18 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
+use rustix::process::Signal;
 use trimtab_tests::doc_commands::{Scenario, commands_for};
 use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
-use trimtab_tests::eventually::{Deadline, LIMIT};
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
 use trimtab_tests::trimtab as binary;
 
-use crate::recovery::support::{
-    FIXTURE_NOW, differences, large_log_dir, options, run_successfully, step, step_to_report,
-};
+use crate::recovery::support::{FIXTURE_NOW, SegmentHold, differences, large_log_dir, options, run_successfully};
 
 /// A large log dir, a real NATS server, and keys and state directories for separate processes.
 struct ProcessFixture {
@@ -78,21 +76,19 @@ impl ProcessFixture {
             .map_or(0, |stream| stream["state"]["messages"].as_u64().unwrap())
     }
 
-    /// Waits until process `pid` has begun a segment.
+    /// The names of the side files that process `pid` has written.
+    fn side_files(&self, pid: u32) -> Vec<String> {
+        let (side, owner) = (self.dir.with_file_name("data.trimtab-images"), format!("-{pid}-"));
+        let lanes = fs::read_dir(side).into_iter().flatten().flatten();
+        let files = lanes.flat_map(|lane| fs::read_dir(lane.path()).into_iter().flatten().flatten());
+        let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
+        // The job's id comes first, and its digits can equal the pid.
+        names.filter(|name| name[uuid::fmt::Hyphenated::LENGTH..].starts_with(&owner)).collect()
+    }
+
+    /// Waits until the held worker `pid` has begun a segment.
     fn wait_for_work(&self, pid: u32) {
-        let side = self.dir.with_file_name("data.trimtab-images");
-        let (deadline, owner) = (Deadline::start(), format!("-{pid}-"));
-        loop {
-            let lanes = fs::read_dir(&side).into_iter().flatten().flatten();
-            let files = lanes.flat_map(|lane| fs::read_dir(lane.path()).into_iter().flatten().flatten());
-            let names: Vec<String> = files.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
-            if names.iter().any(|name| name.ends_with(".part") && name.contains(&owner)) {
-                return;
-            }
-            // The file exists for milliseconds. The growing pauses of `eventually!` would miss it.
-            let pause = deadline.next_pause(&format!("a partial file of process {pid}"), &names);
-            std::thread::sleep(pause.min(Duration::from_millis(1)));
-        }
+        eventually!("a side file of the worker", self.side_files(pid), |names| !names.is_empty());
     }
 
     fn assert_equals_twin(&self) {
@@ -117,12 +113,14 @@ fn recovery_completes_when_one_of_two_workers_is_killed() {
     let url = fixture.nats.url();
     let audit_args = ["audit", "run", "--nats", &url, "--trust-executor", &fixture.keys[0].1, "--name", "one"];
     let mut audit = binary::start("audit", &fixture.state_dirs[3], &audit_args, &[]).unwrap();
-    let mut first = fixture.worker(1, &env);
-    let mut second = fixture.worker(2, &env);
+    // The first worker is killed in its first segment. While the recovery is held, only workers verify segments.
+    let (worker_hold, recovery_hold) = (SegmentHold::start(), SegmentHold::start());
+    let mut first = fixture.worker(1, &[&env[..], &worker_hold.env()].concat());
     let http = Port::take().unwrap();
     let address = http.address();
-    let running = fixture.recover(&["--http", &address], &env);
+    let running = fixture.recover(&["--http", &address], &[&env[..], &recovery_hold.env()].concat());
     fixture.wait_for_work(first.pid());
+    let mut second = fixture.worker(2, &env);
     first.kill9().unwrap();
     // The running recovery exports its progress.
     let metrics = format!("http://{address}/metrics");
@@ -131,6 +129,13 @@ fn recovery_completes_when_one_of_two_workers_is_killed() {
     let has_progress =
         |page: &str| names.iter().all(|name| page.contains(&format!("trimtab_recovery_{name}{{log_dir=")));
     eventually!("progress metrics", page(), |page| has_progress(page));
+    let segments_done = || {
+        let page = page();
+        let line = page.lines().find(|line| line.starts_with("trimtab_recovery_segments_done{")).unwrap();
+        line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap()
+    };
+    eventually!("a segment from the second worker", segments_done(), |done| *done >= 1.0);
+    recovery_hold.release();
     let ended = running.wait().exits(0);
     assert!(verified_by_workers(&ended) >= 1, "{ended:?}");
     fixture.assert_equals_twin();
@@ -167,22 +172,20 @@ fn recovery_completes_when_one_of_two_workers_is_killed() {
 #[ignore = "needs nats-server"]
 fn worker_joins_a_running_recovery_and_stops_gracefully() {
     let fixture = ProcessFixture::new();
-    let mut running = fixture.recover(&[], &[]);
-    // The recovery starts without workers and offers segments. It stays frozen, so a worker can join however fast the
-    // disk is.
-    eventually!(
-        "an offered segment",
-        {
-            step(&mut running);
-            fixture.offers()
-        },
-        |offers| *offers > 0
-    );
-    let mut worker = fixture.worker(1, &[]);
+    let (worker_hold, recovery_hold) = (SegmentHold::start(), SegmentHold::start());
+    let running = fixture.recover(&[], &recovery_hold.env());
+    // The recovery starts without workers and offers segments. It is held, so a worker can join however fast the disk
+    // is.
+    eventually!("an offered segment", fixture.offers(), |offers| *offers > 0);
+    let mut worker = fixture.worker(1, &worker_hold.env());
     fixture.wait_for_work(worker.pid());
     // A worker that is asked to stop finishes its current segment.
+    worker.signal(Signal::TERM).unwrap();
+    worker_hold.release();
+    eventually!("the worker exits", worker.is_running(), |is_running| !is_running);
     assert!(worker.stop().unwrap().success());
-    running.thaw();
+    eventually!("the recovery imports its side files", fixture.side_files(worker.pid()), |names| names.is_empty());
+    recovery_hold.release();
     let ended = running.wait().exits(0);
     assert!(verified_by_workers(&ended) >= 1, "{ended:?}");
     fixture.assert_equals_twin();
@@ -192,10 +195,12 @@ fn worker_joins_a_running_recovery_and_stops_gracefully() {
 #[ignore = "needs nats-server"]
 fn recovery_completes_locally_after_nats_crashes() {
     let mut fixture = ProcessFixture::new();
-    let worker = fixture.worker(1, &[]);
-    let running = fixture.recover(&[], &[]);
+    let hold = SegmentHold::start();
+    let worker = fixture.worker(1, &hold.env());
+    let running = fixture.recover(&[], &hold.env());
     fixture.wait_for_work(worker.pid());
     fixture.nats.kill9(0).unwrap();
+    hold.release();
     let ended = running.wait().exits(0);
     assert!(ended.err.contains("cannot send the recovery outcomes to the audit log"), "{ended:?}");
     assert_eq!(differences(&fixture.twin, &fixture.dir), Vec::<String>::new());
@@ -228,16 +233,12 @@ fn console_shows_progress_and_outcome() {
         answer.json().ok()?.as_array().cloned()
     };
     eventually!("the console starts", (recoveries(), console.tail()), |(all, _)| all.is_some());
-    let mut running = fixture.recover(&[], &[]);
-    running.freeze();
-    let mut progress = || {
-        step_to_report(&mut running);
-        recoveries().unwrap()
-    };
+    let hold = SegmentHold::start();
+    let running = fixture.recover(&[], &hold.env());
     // The first report can precede the count of the partitions.
     let counted = |all: &[serde_json::Value]| all.first().is_some_and(|one| one["progress"]["partitions"][1] != 0);
-    let first = eventually!("a progress report", progress(), |all| counted(all)).remove(0);
-    running.thaw();
+    let first = eventually!("a progress report", recoveries().unwrap(), |all| counted(all)).remove(0);
+    hold.release();
     assert_eq!(
         (&first["state"], &first["progress"]["partitions"][1]),
         (&"under way".into(), &PARTITIONS.into()),
