@@ -226,6 +226,10 @@ fn killed_broker(builder: trimtab_tests::kafka::Builder) -> KafkaRig {
         "create txn 2 internal.segment.bytes=24576",
         "fill plain 2 idempotent 140000 400 4096 1",
         "transactions txn 2 160000 400 4096 1 true",
+        // A new producer waits for the markers of its predecessor. Otherwise the next start could write them, with its
+        // own timestamps.
+        "begin txn-2",
+        "begin txn-3",
     ] {
         client.run(command).unwrap();
     }
@@ -331,6 +335,8 @@ fn broker_killed_under_load_does_not_repeat_the_recovery() {
     let mut client = rig.client().unwrap();
     client.run("create load 3 internal.segment.bytes=262144").unwrap();
     for partition in 0..3 {
+        // A new leader could reject the first batch of a stream and accept the second, which blocks the producer.
+        client.run(&format!("produce load {partition} 1")).unwrap();
         client.run(&format!("stream load {partition} 600")).unwrap();
     }
     let segments = |partition| {
