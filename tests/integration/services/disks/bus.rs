@@ -1,6 +1,7 @@
 //! Publishing with the shipped NATS users, on a bus that release 0.1.0 set up.
 
 use serde_json::{Value, json};
+use trimtab_tests::eventually;
 
 use super::fixture::{BookieFiles, ConsoleAddress, as_strs};
 use crate::nats_cli::shipped::ShippedServer;
@@ -26,9 +27,11 @@ async fn bus_without_the_bucket_works_and_setup_adds_it() {
     let _process = server.start("console", "console", &as_strs(&console.args(&url)));
     assert!(console.get("/disks").unwrap().body.contains("trimtab nats setup"));
     assert_ne!(console.get("/api/v1/disks").unwrap().status, 200, "unknown is not an empty list");
-    for path in ["/", "/marks", "/readyz"] {
+    for path in ["/", "/marks"] {
         assert_eq!(console.get(path).unwrap().status, 200, "{path}");
     }
+    // A check fails if NATS does not answer within 2 s.
+    eventually!(async "a ready console", console.get("/readyz").unwrap().status, |status| *status == 200);
 
     let _ = server.run("admin", &["nats", "setup"]).exits(0);
     assert!(!server.run("admin", &["nats", "check"]).exits(0).err.contains("KV_tt_disks"));
