@@ -232,8 +232,9 @@ async fn nats_waiting_consumer_resumes_promptly_after_restart() {
     eventually!(async "a pull is waiting", nats.consumer("TT_REQ", "scanner").await, |info| info.num_waiting > 0);
     nats.kill();
     nats.start_again();
-    let started = Instant::now();
     bus.publish(&event(Role::Scanner, "a", "x")).await.expect("published");
+    // Not earlier: a publish that is sent on the old connection is retried after 5 s.
+    let started = Instant::now();
     let got = timeout(Duration::from_secs(20), waiting).await.expect("in time").expect("no panic").expect("taken");
     assert_eq!(got.as_deref(), Ok("a"));
     assert!(started.elapsed() < Duration::from_secs(6), "took {:?}", started.elapsed());
@@ -376,7 +377,8 @@ async fn nats_copy_from_direct_get_is_rejected() {
 #[ignore = "needs nats-server"]
 async fn nats_damaged_compressed_page_is_dead_lettered() {
     let nats = start_nats("");
-    let bus = nats.bus(quick()).await;
+    // A redelivery would be taken in place of the next page.
+    let bus = nats.bus(BusOptions { ack_wait: Duration::from_secs(60), ..quick() }).await;
     let client = nats.client().await;
     let mut page = event(Role::Decider, "page", "x");
     let text = format!("[{}0]", r#"{"a candidate":1},"#.repeat(1_000));
@@ -606,12 +608,14 @@ async fn nats_leases_survive_server_kill() {
     let mut nats = start_nats("");
     let bus = nats.bus(quick()).await;
     let store = bus.store();
-    let ttl = Duration::from_secs(4);
-    let mut lease = store.acquire("scan/x", "a", ttl).await.expect("store call succeeds").expect("lease is free");
+    // The first TTL outlasts a slow restart. The renewal sets the short one.
+    let (first_ttl, ttl) = (Duration::from_secs(600), Duration::from_secs(4));
+    let mut lease = store.acquire("scan/x", "a", first_ttl).await.expect("store call succeeds").expect("lease is free");
     let revision = store.put("checkpoints", "x", b"1", Expect::Absent).await.expect("store call succeeds");
     nats.kill();
     nats.start_again();
     assert_eq!(store.acquire("scan/x", "b", ttl).await.expect("store call succeeds"), None, "still held");
+    lease.ttl = ttl;
     store.renew(&mut lease, "a").await.expect("still held");
     let acquire = async || store.acquire("scan/x", "b", ttl).await.expect("store call succeeds");
     let second =

@@ -236,7 +236,9 @@ async fn exhausted_event_of_a_target_is_dead_lettered_and_retried() {
     };
     eventually!(async "a dead letter", pull_and_pass().await, |moved| *moved == 1);
     bus.retry(&bus.dead(1).await.unwrap()[0].id).await.unwrap();
-    assert_eq!(take(&*bus.for_target("west"), Role::Executor).await, "west-poison");
+    // A receiver with the short `ack_wait` would discard the only delivery after a stall of 200 ms.
+    let receiver = connect(settings(&nats, &["east", "west"], false)).await;
+    assert_eq!(take(&*receiver.for_target("west"), Role::Executor).await, "west-poison");
 }
 
 #[tokio::test(flavor = "multi_thread")]

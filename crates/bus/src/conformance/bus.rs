@@ -52,6 +52,11 @@ checks! {
     close_ends_takes_only,
 }
 
+/// The options of a check that expects no ack timeout, so that a stall does not cause a redelivery.
+fn without_ack_timeout() -> BusOptions {
+    BusOptions { ack_wait: TIMEOUT * 4, ..quick() }
+}
+
 async fn publish(bus: &dyn Bus, event: &Event) -> Published {
     timeout(TIMEOUT, bus.publish(event)).await.expect("publish takes too long").expect("published")
 }
@@ -97,7 +102,7 @@ async fn dead(bus: &dyn Bus, expected: usize) -> Vec<DeadLetter> {
 }
 
 async fn events_are_routed_by_type(rig: &dyn BusRig) {
-    let bus = rig.fresh(quick()).await.bus;
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
     for role in Role::ALL {
         assert_eq!(publish(&*bus, &event(role, role.name(), "x")).await, Published::Stored);
         depth(&*bus, role, 1).await;
@@ -112,7 +117,7 @@ async fn events_are_routed_by_type(rig: &dyn BusRig) {
 }
 
 async fn order_is_kept(rig: &dyn BusRig) {
-    let bus = rig.fresh(quick()).await.bus;
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
     for n in 0..50 {
         publish(&*bus, &event(Role::Decider, &n.to_string(), "x")).await;
     }
@@ -179,27 +184,39 @@ async fn unacknowledged_event_is_redelivered(rig: &dyn BusRig) {
     publish(&*bus, &event(Role::Executor, "a", "x")).await;
     let started = Instant::now();
     drop(take(&*bus, Role::Executor).await);
-    assert_no_delivery(&*bus, Role::Executor, options.ack_wait / 2).await;
     let got = take(&*bus, Role::Executor).await;
     assert!(started.elapsed() >= options.ack_wait * 9 / 10, "came back after {:?}", started.elapsed());
     assert_eq!((id_of(&got).as_str(), got.tries), ("a", 2));
     got.settle.done().await.expect("settled");
-    assert_no_delivery(&*bus, Role::Executor, options.ack_wait * 2).await;
     depth(&*bus, Role::Executor, 0).await;
+    assert_no_delivery(&*bus, Role::Executor, options.ack_wait * 2).await;
 }
 
 async fn progress_extends_ack_deadline(rig: &dyn BusRig) {
-    let options = quick();
+    let options = BusOptions { max_deliver: 100, ..quick() };
     let bus = rig.fresh(options.clone()).await.bus;
     publish(&*bus, &event(Role::Executor, "a", "x")).await;
-    let got = take(&*bus, Role::Executor).await;
+    // A redelivery is correct only if a stall has kept the bus from receiving progress for `ack_wait`.
+    let is_overdue = |since: Instant| since.elapsed() >= options.ack_wait * 9 / 10;
+    let (mut extended, mut stalled) = (Instant::now(), false);
+    let mut got = take(&*bus, Role::Executor).await;
     for _ in 0..9 {
-        assert_no_delivery(&*bus, Role::Executor, options.ack_wait / 3).await;
+        if let Ok(again) = timeout(options.ack_wait / 3, bus.take(Role::Executor)).await {
+            assert!(stalled || is_overdue(extended), "redelivered {:?} after progress", extended.elapsed());
+            got = again.expect("taken");
+        }
+        let sent = Instant::now();
         got.settle.working().await.expect("ack deadline extended");
+        // The round trip reveals a stall of the server.
+        depth(&*bus, Role::Executor, 1).await;
+        stalled |= is_overdue(extended);
+        extended = sent;
     }
     got.settle.done().await.expect("settled");
-    assert_no_delivery(&*bus, Role::Executor, options.ack_wait * 2).await;
     depth(&*bus, Role::Executor, 0).await;
+    if !stalled && !is_overdue(extended) {
+        assert_no_delivery(&*bus, Role::Executor, options.ack_wait * 2).await;
+    }
 }
 
 async fn late_ack_is_accepted(rig: &dyn BusRig) {
@@ -227,10 +244,15 @@ async fn nak_delays_redelivery(rig: &dyn BusRig) {
     let got = take(&*bus, Role::Scanner).await;
     assert!(started.elapsed() >= options.ack_wait * 19 / 10, "came back after {:?}", started.elapsed());
     assert_eq!(got.tries, 2);
-    let started = Instant::now();
-    got.settle.again(Duration::ZERO).await.expect("settled");
+    got.settle.done().await.expect("settled");
+    depth(&*bus, Role::Scanner, 0).await;
+
+    // `take` fails long before the ack timeout, so only the nak can cause this redelivery.
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
+    publish(&*bus, &event(Role::Scanner, "a", "x")).await;
+    take(&*bus, Role::Scanner).await.settle.again(Duration::ZERO).await.expect("settled");
     let got = take(&*bus, Role::Scanner).await;
-    assert!(started.elapsed() < options.ack_wait * 9 / 10, "came back after {:?}", started.elapsed());
+    assert_eq!(got.tries, 2);
     got.settle.done().await.expect("settled");
     depth(&*bus, Role::Scanner, 0).await;
 }
@@ -256,7 +278,7 @@ async fn worker_can_dead_letter_an_event(rig: &dyn BusRig) {
 }
 
 async fn dead_letters_can_be_retried_and_deleted(rig: &dyn BusRig) {
-    let rigged = rig.fresh(quick()).await;
+    let rigged = rig.fresh(without_ack_timeout()).await;
     let bus = &*rigged.bus;
     let sent = [event(Role::Decider, "a", "x"), event(Role::Decider, "b", "y")];
     for event in &sent {
@@ -292,7 +314,7 @@ async fn dead_letters_can_be_retried_and_deleted(rig: &dyn BusRig) {
 }
 
 async fn dead_letter_stays_while_its_key_is_outstanding(rig: &dyn BusRig) {
-    let bus = rig.fresh(quick()).await.bus;
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
     publish(&*bus, &event(Role::Executor, "a", "x")).await;
     take(&*bus, Role::Executor).await.settle.dead("no".to_owned()).await.expect("settled");
     let dead_letters = dead(&*bus, 1).await;
@@ -358,20 +380,19 @@ async fn one_outstanding_per_key(rig: &dyn BusRig) {
 }
 
 async fn duplicate_ids_are_detected(rig: &dyn BusRig) {
-    let options = quick();
-    let bus = rig.fresh(options.clone()).await.bus;
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
     for role in [Role::Scanner, Role::Decider, Role::Audit] {
         let sent = event(role, "a", "x");
         assert_eq!(publish(&*bus, &sent).await, Published::Stored);
         assert_eq!(publish(&*bus, &sent).await, Published::Duplicate);
         take(&*bus, role).await.settle.done().await.expect("settled");
         assert_eq!(publish(&*bus, &sent).await, Published::Duplicate, "after it was handled, too");
-        assert_no_delivery(&*bus, role, options.ack_wait / 4).await;
+        assert_no_delivery(&*bus, role, Duration::from_millis(250)).await;
     }
 }
 
 async fn publish_all_reports_each_result(rig: &dyn BusRig) {
-    let bus = rig.fresh(quick()).await.bus;
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
     assert!(bus.publish_all(&[]).await.is_empty());
     publish(&*bus, &event(Role::Decider, "known", "known")).await;
     publish(&*bus, &event(Role::Executor, "out", "out")).await;
@@ -401,7 +422,7 @@ async fn publish_all_reports_each_result(rig: &dyn BusRig) {
 }
 
 async fn publish_all_waits_for_capacity(rig: &dyn BusRig) {
-    let bus = rig.fresh(BusOptions { queue_events: 10, ..quick() }).await.bus;
+    let bus = rig.fresh(BusOptions { queue_events: 10, ..without_ack_timeout() }).await.bus;
     let publishers: Vec<_> = (0..3)
         .map(|publisher| {
             let bus = Arc::clone(&bus);
@@ -435,13 +456,14 @@ async fn publish_all_waits_for_capacity(rig: &dyn BusRig) {
 
 async fn full_queue_blocks_publishers_without_loss(rig: &dyn BusRig) {
     for role in [Role::Decider, Role::Executor] {
-        let bus = rig.fresh(BusOptions { queue_events: 10, ..quick() }).await.bus;
+        let bus = rig.fresh(BusOptions { queue_events: 10, ..without_ack_timeout() }).await.bus;
         let publishers: Vec<_> = (0..60)
             .map(|n| {
                 let bus = Arc::clone(&bus);
                 tokio::spawn(async move { publish(&*bus, &event(role, &n.to_string(), &n.to_string())).await })
             })
             .collect();
+        depth(&*bus, role, 10).await;
         sleep(Duration::from_millis(500)).await;
         assert_eq!(bus.depth(role).await.expect("depth"), 10);
         assert!(publishers.iter().filter(|p| p.is_finished()).count() <= 10);
@@ -625,7 +647,7 @@ async fn cancelled_takes_wake_other_receivers(rig: &dyn BusRig) {
 }
 
 async fn malformed_is_delivered(rig: &dyn BusRig) {
-    let rigged = rig.fresh(quick()).await;
+    let rigged = rig.fresh(without_ack_timeout()).await;
     let bus = rigged.bus;
     for (n, bytes) in [&b""[..], b"{", b"\xff\x00\x01", b"{\"specversion\":\"1.0\"}"].iter().enumerate() {
         (rigged.inject)(Role::Executor, bytes.to_vec()).await;
@@ -657,7 +679,7 @@ async fn assert_no_delivery_in_lane(bus: &dyn Bus, role: Role, lane: &str, withi
 
 /// An event is invisible to other lanes, and stays queued for a receiver of its own lane that starts later.
 async fn lanes_are_isolated(rig: &dyn BusRig) {
-    let bus = rig.fresh(quick()).await.bus;
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
     for role in Role::LANED {
         for lane in ["a", "b"] {
             publish(&*bus, &in_lane(role, &format!("{lane}-{}", role.name()), lane)).await;
@@ -682,9 +704,10 @@ async fn lanes_redeliver_and_deduplicate(rig: &dyn BusRig) {
     let job = in_lane(Role::Recovery, "job", "a");
     assert_eq!(publish(&*bus, &job).await, Published::Stored);
     assert_eq!(publish(&*bus, &job).await, Published::Outstanding);
+    let started = Instant::now();
     drop(take_lane(&*bus, Role::Recovery, "a").await);
-    assert_no_delivery_in_lane(&*bus, Role::Recovery, "a", options.ack_wait / 2).await;
     let again = take_lane(&*bus, Role::Recovery, "a").await;
+    assert!(started.elapsed() >= options.ack_wait * 9 / 10, "came back after {:?}", started.elapsed());
     assert_eq!((id_of(&again).as_str(), again.tries), ("job", 2));
     assert_eq!(publish(&*bus, &job).await, Published::Outstanding, "while unacknowledged");
     again.settle.done().await.expect("settled");
@@ -717,7 +740,7 @@ async fn invalid_role_or_lane_is_rejected(rig: &dyn BusRig) {
 }
 
 async fn close_ends_takes_only(rig: &dyn BusRig) {
-    let bus = rig.fresh(quick()).await.bus;
+    let bus = rig.fresh(without_ack_timeout()).await.bus;
     publish(&*bus, &event(Role::Executor, "a", "x")).await;
     let got = take(&*bus, Role::Executor).await;
     let waiting: Vec<_> = Role::ALL

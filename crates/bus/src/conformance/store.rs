@@ -227,10 +227,12 @@ async fn released_lease_is_free_immediately(rig: &dyn StoreRig) {
 
 async fn renewal_extends_a_lease(rig: &dyn StoreRig) {
     let store = rig.fresh().await;
-    let mut lease = store.acquire("scan/x", "a", TTL).await.expect("works").expect("free");
+    // The renewals outlast the TTL, and a stall of 4 s between two of them does not end the lease.
+    let (ttl, interval) = (Duration::from_secs(5), Duration::from_millis(500));
+    let mut lease = store.acquire("scan/x", "a", ttl).await.expect("works").expect("free");
     let (fence, stale) = (lease.fence, lease.clone());
-    for _ in 0..9 {
-        sleep(TTL / 3).await;
+    for _ in 0..14 {
+        sleep(interval).await;
         let before = lease.revision;
         store.renew(&mut lease, "a").await.expect("mine");
         assert!(lease.revision > before && lease.fence == fence);

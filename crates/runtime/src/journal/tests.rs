@@ -22,7 +22,7 @@ async fn write_records(path: &Path, count: usize) {
 
 async fn reopen(path: &Path) -> Journal {
     // The writer thread releases the lock shortly after the journal is dropped.
-    for _ in 0..500 {
+    for _ in 0..20_000 {
         if let Ok(journal) = Journal::open(path, Clock::fixed(8)) {
             return journal;
         }

@@ -15,7 +15,7 @@ use wiremock::{Request, Respond, ResponseTemplate};
 
 use super::fixture::{Fixture, LEDGERS, MockBrokers, TrimResponder};
 
-const CONFIG: &str = "[limits]\nbroker_timeout = \"1s\"\nsettle = \"2s\"\nmetadata_rate = 0.0\n";
+const CONFIG: &str = "[limits]\nmetadata_rate = 0.0\n";
 /// Topics per run.
 const TOPICS: usize = 3;
 
@@ -118,13 +118,13 @@ fn trial(fixture: &Fixture, config: &str, group: usize, number: usize, fault: Op
     let topics: Vec<usize> = (0..TOPICS).map(|k| group * 8 + k).collect();
     let globs: Vec<String> = topics.iter().map(|n| fixture.topic(*n).replace("persistent://", "")).collect();
     let from = fixture.metadata_url();
-    let args = |url: &str| {
+    let args = |url: &str, config: &str| {
         let mut args = vec!["run", "--apply", "--from", &from, "--config", config, "--max-share", "1"];
         args.extend(globs.iter().flat_map(|glob| ["--include", glob.as_str()]));
         [args, vec!["--admin", url]].concat().into_iter().map(str::to_owned).collect::<Vec<_>>()
     };
-    let start = |url: &str| {
-        let args = args(url);
+    let start = |url: &str, config: &str| {
+        let args = args(url, config);
         spawn(&state, &args.iter().map(String::as_str).collect::<Vec<_>>(), &[])
     };
 
@@ -140,7 +140,9 @@ fn trial(fixture: &Fixture, config: &str, group: usize, number: usize, fault: Op
         closed: closed.clone(),
     };
     broker.on_anything(responder);
-    let running = start(&broker.url());
+    // Only a run that waits for the timeout shortens it. A stall would fail the others.
+    let short_timeout = fixture.file(&format!("late-{group}.toml"), &format!("{CONFIG}broker_timeout = \"1s\"\n"));
+    let running = start(&broker.url(), if fault == Some(Fault::Late) { &short_timeout } else { config });
     pid.store(i32::try_from(running.pid()).unwrap(), Ordering::SeqCst);
     let first = running.wait();
     // A killed process can leave requests in the socket. They must not trim a topic after `left` is computed.
@@ -169,7 +171,7 @@ fn trial(fixture: &Fixture, config: &str, group: usize, number: usize, fault: Op
         closed,
     };
     good.on_anything(responder);
-    let second = start(&good.url()).wait();
+    let second = start(&good.url(), config).wait();
     assert_eq!(second.code, 0, "{second:?}");
     assert!(topics.iter().all(|n| fixture.ledger_ids(*n).len() == 1), "{second:?}");
     // The second run trims exactly the remaining topics.

@@ -6,11 +6,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use trimtab_tests::ports::Port;
 use wiremock::{Request, Respond, ResponseTemplate};
 
 use super::fixture::{ActionResult, Fixture, LEDGERS, MockBrokers, TrimResponder, run_action};
 
-const CONFIG: &str = "[limits]\nbroker_timeout = \"1s\"\nsettle = \"2s\"\nmetadata_rate = 0.0\n";
+/// Only a case that waits for a timeout shortens it. In the others, a stall would change the outcome.
+const CONFIG: &str = "[limits]\nmetadata_rate = 0.0\n";
+
+/// Answers with `status` after the trim, so that the result does not depend on how long the trim takes.
+fn trim_then_answer(trims: TrimResponder, status: u16) -> impl Respond + 'static {
+    move |request: &Request| {
+        trims.trim(request.url.path());
+        ResponseTemplate::new(status)
+    }
+}
 
 /// Asserts that no ledger was deleted or counted as freed.
 fn assert_nothing_freed(fixture: &Fixture, number: usize, result: &ActionResult) {
@@ -24,7 +34,7 @@ fn assert_nothing_freed(fixture: &Fixture, number: usize, result: &ActionResult)
 #[ignore = "needs ZooKeeper"]
 fn error_responses_free_nothing_and_fail_the_run() {
     let fixture = Fixture::new("faults", 96);
-    let config = fixture.file("config.toml", CONFIG);
+    let config = fixture.file("config.toml", &format!("{CONFIG}broker_timeout = \"5s\"\n"));
     let mocks = MockBrokers::new();
     let answer = |status: u16| ResponseTemplate::new(status).set_body_json(serde_json::json!({ "reason": "because" }));
     // If the request may have loaded the topic, the topic is unloaded. Otherwise no further call is made, because a
@@ -40,7 +50,7 @@ fn error_responses_free_nothing_and_fail_the_run() {
         (answer(429), "429", trim_and_unload),
         (answer(500), "because", trim_and_unload),
         (answer(503), "503", trim_and_unload),
-        (answer(204).set_delay(Duration::from_secs(3)), "the request may have been executed", trim_and_unload),
+        (answer(204).set_delay(Duration::from_secs(60)), "the request may have been executed", trim_and_unload),
     ];
     for (case, (answer, expected, calls)) in cases.into_iter().enumerate() {
         let broker = mocks.broker(answer);
@@ -58,6 +68,7 @@ fn error_responses_free_nothing_and_fail_the_run() {
 fn outcome_follows_metadata_instead_of_response() {
     let fixture = Fixture::new("faults", 96);
     let config = fixture.file("config.toml", CONFIG);
+    let short_settle = fixture.file("short-settle.toml", &format!("{CONFIG}settle = \"2s\"\n"));
     let mocks = MockBrokers::new();
     let trims = TrimResponder::new(&fixture);
     // An immediate 204, and the ledger list shrinks within the timeout.
@@ -69,19 +80,19 @@ fn outcome_follows_metadata_instead_of_response() {
 
     // 204, and the list never shrinks.
     let never = mocks.broker(ResponseTemplate::new(204));
-    let result = run_action(&fixture, 8, &config, &[never.url()], &[]);
+    let result = run_action(&fixture, 8, &short_settle, &[never.url()], &[]);
     assert_eq!((result.ended.code, result.outcome["status"].as_str()), (4, Some("pending")), "{result:#?}");
     assert!(result.reasons_text().contains("0 of 3 ledgers within 2 s"), "{}", result.reasons_text());
     assert_nothing_freed(&fixture, 8, &result);
 
     // A partial trim: the deleted ledger is counted, but the action stays pending.
-    let half = mocks.broker(TrimResponder { ledgers: 1, ..trims.clone() });
-    let result = run_action(&fixture, 16, &config, &[half.url()], &[]);
+    let half = mocks.broker(trim_then_answer(TrimResponder { ledgers: 1, ..trims.clone() }, 204));
+    let result = run_action(&fixture, 16, &short_settle, &[half.url()], &[]);
     assert_eq!((result.ended.code, result.outcome["status"].as_str()), (4, Some("pending")), "{result:#?}");
     assert_eq!((result.freed(), fixture.ledger_ids(16).len()), (1, LEDGERS - 1), "{result:#?}");
 
     // The broker trims the topic but returns an error.
-    let misreporting = mocks.broker(TrimResponder { answer: 500, ..trims.clone() });
+    let misreporting = mocks.broker(trim_then_answer(trims.clone(), 500));
     let result = run_action(&fixture, 24, &config, &[misreporting.url()], &[]);
     assert_eq!((result.outcome["status"].as_str(), result.freed()), (Some("done"), LEDGERS - 1), "{result:#?}");
     assert!(result.reasons_text().contains("500"), "{}", result.reasons_text());
@@ -189,10 +200,9 @@ fn failover_happens_only_if_no_request_was_sent() {
     let fixture = Fixture::new("connect", 16);
     let config = fixture.file("config.toml", CONFIG);
     let mocks = MockBrokers::new();
-    let unreachable = {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        format!("http://{}", listener.local_addr().unwrap())
-    };
+    // Reserved, so that no other server gets the port.
+    let closed_port = Port::take().unwrap();
+    let unreachable = format!("http://{}", closed_port.address());
     let second = mocks.broker(TrimResponder::new(&fixture));
     let result = run_action(&fixture, 0, &config, &[unreachable, second.url()], &[]);
     assert_eq!((result.ended.code, result.freed()), (0, LEDGERS - 1), "{result:#?}");

@@ -76,12 +76,11 @@ pub(crate) struct TrimResponder {
     pub(crate) client: Arc<Mutex<JavaClient>>,
     pub(crate) after: Duration,
     pub(crate) ledgers: usize,
-    pub(crate) answer: u16,
 }
 
 impl TrimResponder {
     pub(crate) fn new(fixture: &Fixture) -> TrimResponder {
-        TrimResponder { client: fixture.client.clone(), after: Duration::ZERO, ledgers: LEDGERS - 1, answer: 204 }
+        TrimResponder { client: fixture.client.clone(), after: Duration::ZERO, ledgers: LEDGERS - 1 }
     }
 }
 
@@ -106,7 +105,7 @@ impl Respond for TrimResponder {
             std::thread::sleep(this.after);
             this.trim(&path);
         });
-        ResponseTemplate::new(self.answer)
+        ResponseTemplate::new(204)
     }
 }
 

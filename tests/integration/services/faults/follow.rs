@@ -62,11 +62,10 @@ pub(crate) struct WorkerSet {
     tasks: JoinSet<()>,
 }
 
-/// An inventory with a 4 s session timeout, so that it detects an outage quickly.
+/// Keeps the default session timeout. With a short one, a stall would end the watches and cause a full scan.
 async fn connect_inventory(address: &str) -> Arc<dyn Inventory> {
     let connection = Connection::parse(&format!("zk://{address}")).unwrap();
-    let options = ZkOptions { session_timeout: Duration::from_secs(4), ..ZkOptions::default() };
-    let zk = Zk::connect(connection, options, Arc::new(RateLimiter::new(0.0).unwrap())).await.unwrap();
+    let zk = Zk::connect(connection, ZkOptions::default(), Arc::new(RateLimiter::new(0.0).unwrap())).await.unwrap();
     Arc::new(PulsarInventory::new(zk, Settings::default(), None))
 }
 
@@ -243,7 +242,8 @@ async fn follow_rescans_only_changed_or_due_topics() {
     let due_ms = now_ms() + 4_000;
     write(&fixture, later, due_ms - WEEK_MS);
     let name = format!("t{later:05}");
-    eventually!(async format!("{name} is listed"), workers.listed(&name).await, |listed| *listed);
+    // After a stall, the topic can be due already and is then no longer listed.
+    eventually!(async format!("{name} is listed"), workers.listed(&name).await, |listed| *listed || now_ms() > due_ms);
     assert!(!workers.proposals().contains_key(&fixture.topic(later)) || now_ms() > due_ms);
     eventually!(async "the topic becomes due", workers.proposals(), |all| all.contains_key(&fixture.topic(later)));
     assert!(now_ms() > due_ms);

@@ -28,12 +28,11 @@ type Items = BTreeMap<String, (Verdict, Vec<i64>)>;
 
 /// Plans in this process, because many plans run concurrently.
 async fn plan(address: &str) -> Result<(Items, PlanSummary), TargetError> {
+    plan_with(address, ZkOptions::default()).await
+}
+
+async fn plan_with(address: &str, options: ZkOptions) -> Result<(Items, PlanSummary), TargetError> {
     let connection = Connection::parse(&format!("zk://{address}"))?;
-    let options = ZkOptions {
-        request_timeout: Duration::from_secs(2),
-        connect_timeout: Duration::from_secs(8),
-        ..ZkOptions::default()
-    };
     let pace = Arc::new(RateLimiter::new(0.0).unwrap());
     let zk = Zk::connect(connection, options, pace).await?;
     let inventory = PulsarInventory::new(zk, Settings::default(), None);
@@ -86,7 +85,13 @@ fn plan_handles_a_fault_in_any_request() {
         let target = target.clone();
         async move {
             let liar = ZkFaultProxy::start(&target, move |call: &Call| (call.number == number).then_some(lie)).unwrap();
-            (number, lie, plan(liar.address()).await)
+            // Only the trials have short timeouts, because they may end with an error.
+            let options = ZkOptions {
+                request_timeout: Duration::from_secs(2),
+                connect_timeout: Duration::from_secs(8),
+                ..ZkOptions::default()
+            };
+            (number, lie, plan_with(liar.address(), options).await)
         }
     };
     let ended: Vec<_> =

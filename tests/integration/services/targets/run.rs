@@ -77,8 +77,12 @@ fn a_target_that_is_down_at_start_joins_later_and_delays_no_other() {
         |method, path: &str, body| http::request(method, &format!("http://{address}{path}"), None, body).unwrap();
 
     eventually!("west is cleaned", (west.purged(), process.tail()), |(purged, _)| *purged == [1, 2]);
-    let ready = call("GET", "/readyz", None).ok().unwrap().body;
-    assert!(ready.contains("[-] target:east failed") && ready.contains("[+] target:west ok"), "{ready}");
+    // A readiness check fails if it takes more than 2 s.
+    let ready = eventually!("west is ready", call("GET", "/readyz", None).ok(), |reply| {
+        reply.as_ref().is_ok_and(|reply| reply.body.contains("[+] target:west ok"))
+    });
+    let ready = ready.unwrap().body;
+    assert!(ready.contains("[-] target:east failed"), "{ready}");
 
     let trim = Some(r#"{"topic": "jetstream://$G/S0"}"#);
     assert!(call("POST", "/v1/trims", trim).body.contains("add ?target= with one of east, west"));
