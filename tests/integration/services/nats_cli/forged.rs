@@ -166,7 +166,8 @@ impl Deployment {
                 self.shipped.run("operator", &["scan", "--config", &self.config("operator", None), "--wait"])
             });
             assert!([0, 4].contains(&ended.code), "{ended:?}");
-            // `scan --wait` does not wait for the decider.
+            // `scan --wait` does not wait for the decider, which could otherwise publish after the purge below.
+            eventually!(async "no candidate is left", self.messages("TT_CAND").await, |count| *count == 0);
             (self.messages("TT_DEC").await, ended)
         };
         eventually!(async "two decisions", scan().await, |(decisions, _)| *decisions == 2);

@@ -126,15 +126,24 @@ async fn check_service_discovery(pipeline: &Pipeline) {
         assert_eq!(endpoints[0]["subject"], format!("trimtab.status.{role}"));
     }
     for role in ROLES {
-        let status = collect_replies(&operator, &format!("trimtab.status.{role}"), 1).await.remove(0);
-        assert_eq!((&status["role"], &status["ready"]), (&role.into(), &true.into()), "{status}");
+        // A readiness check fails if it takes longer than 2 s.
+        let mut requests = 0_u64;
+        let status = eventually!(
+            async format!("{role} is ready"),
+            {
+                requests += 1;
+                collect_replies(&operator, &format!("trimtab.status.{role}"), 1).await.remove(0)
+            },
+            |status| status["ready"] == true
+        );
+        assert_eq!(status["role"], role, "{status}");
         let checks = status["checks"].as_object().expect("checks");
         let target = ["scanner", "executor"].contains(&role);
         assert_eq!((checks.contains_key("target"), checks.contains_key("store")), (target, role != "decider"));
         let stats = collect_replies(&operator, &format!("$SRV.STATS.trimtab-{role}"), 1).await.remove(0);
         assert_eq!(
             (&stats["type"], &stats["endpoints"][0]["num_requests"]),
-            (&"io.nats.micro.v1.stats_response".into(), &1.into()),
+            (&"io.nats.micro.v1.stats_response".into(), &requests.into()),
             "{stats}"
         );
     }
@@ -152,14 +161,19 @@ async fn check_service_discovery(pipeline: &Pipeline) {
             "_INBOX_operator",
             "micro",
         ];
-        let ended = Command::new(&cli).args(access).args(args).output().expect("the nats command line");
-        let text = String::from_utf8_lossy(&ended.stdout).into_owned() + &String::from_utf8_lossy(&ended.stderr);
+        let ask = || {
+            let ended = Command::new(&cli).args(access).args(args).output().expect("the nats command line");
+            (ended.status, String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned())
+        };
         let wanted: Vec<&str> = match args {
             ["ls"] => names.iter().map(String::as_str).collect(),
             ["info", _] => vec!["trimtab.status.executor", "instance: one"],
             _ => vec!["trimtab-decider", "status"],
         };
-        assert!(ended.status.success() && wanted.iter().all(|part| text.contains(part)), "{args:?}: {text}");
+        // The CLI waits only briefly for further replies, so it can miss a slow service.
+        eventually!(format!("nats micro {args:?}"), ask(), |(status, text)| {
+            status.success() && wanted.iter().all(|part| text.contains(part))
+        });
     }
 }
 
@@ -263,12 +277,15 @@ fn systemd_is_notified_of_readiness_and_liveness() {
     let _ = trimtab_tests::trimtab::run(fixture.state(), &["nats", "setup", "--nats", &url]).exits(0);
     let path = fixture.state().join("notify");
     let socket = std::os::unix::net::UnixDatagram::bind(&path).expect("a socket");
-    socket.set_read_timeout(Some(TIMEOUT)).expect("timeout set");
-    let receive = || {
+    // The socket may hold only 10 notifications, and the sender blocks when it is full.
+    let (sender, notifications) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
         let mut buffer = [0; 256];
-        let length = socket.recv(&mut buffer).expect("a notification arrives");
-        String::from_utf8_lossy(&buffer[..length]).into_owned()
-    };
+        while let Ok(length) = socket.recv(&mut buffer) {
+            let _ = sender.send(String::from_utf8_lossy(&buffer[..length]).into_owned());
+        }
+    });
+    let receive = || notifications.recv_timeout(TIMEOUT).expect("a notification arrives");
     let seed = fixture.seed();
     let (address, port) = (path.display().to_string(), Port::take().expect("a port"));
     // The watchdog is notified at half this interval.
@@ -276,8 +293,8 @@ fn systemd_is_notified_of_readiness_and_liveness() {
     let args = ["decider", "--nats", &url, "--seed-file", &seed, "--http", &port.address()];
     let running = trimtab_tests::trimtab::spawn(fixture.state(), &args, &env);
     assert_eq!(receive().trim(), "READY=1");
-    let asked =
-        trimtab_tests::trimtab::run(fixture.state(), &["health", "--ready", "--http", &port.address()]).exits(0);
+    let health = || trimtab_tests::trimtab::run(fixture.state(), &["health", "--ready", "--http", &port.address()]);
+    let asked = eventually!("the decider is ready", health(), |asked| asked.code == 0);
     assert_eq!(asked.out, "ok\n");
     assert_eq!([receive(), receive()].map(|text| text.trim().to_owned()), ["WATCHDOG=1", "WATCHDOG=1"]);
     running.stop();

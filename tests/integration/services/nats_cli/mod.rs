@@ -306,6 +306,9 @@ fn measure_worker_startup_latency() {
             fixture.runtime.block_on(settled).expect("acknowledged in time").expect("an acknowledgement");
             let took = begun.elapsed().as_millis();
             worker.kill9().unwrap();
+            // An event that is delivered to the killed worker would be redelivered only after 60 s.
+            let consumer = || fixture.api("CONSUMER.INFO.TT_CAND.decider", &json!({}));
+            eventually!("no pull request is left", consumer(), |consumer| consumer["num_waiting"] == 0);
             took
         })
         .collect();
