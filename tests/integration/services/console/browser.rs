@@ -82,6 +82,8 @@ async fn seeded_console() -> Fixture {
     let (id, subject, trace_id) = (Uuid::nil().to_string(), String::new(), String::new());
     let entry = Entry { kind: RecordKind::Approve, id, subject, trace_id, body: approved };
     fixture.journal.write(entry).await.unwrap();
+    // A page misses a record that is indexed before its live connection opens.
+    fixture.poll_until("/api/v1/record", |response| response.json()[0]["records"] == 3).await;
     fixture.poll_until("/api/v1/acts", |response| response.body.contains("\"done\"")).await;
     fixture
 }
@@ -198,6 +200,10 @@ async fn viewer_sees_no_action_buttons() {
     let config = ConsoleConfig { tokens_file: Some(file.path().to_owned()), ..ConsoleConfig::default() };
     let fixture =
         Fixture::with(config, Caps::default(), |_| PlanDispatcher::None("this console is read-only".to_owned())).await;
+    // An overview that is loaded before the first plan does not update itself.
+    let bearer = format!("Bearer {token}");
+    let headers = [("authorization", bearer.as_str())];
+    eventually!(async "a plan", fixture.get_with("/api/v1/plan", &headers).await, |response| response.status == 200);
     let driver = Driver::start().await.unwrap();
     let session = driver.open(DESKTOP).await.unwrap();
     session.navigate(&format!("{}/plan", fixture.base)).await.unwrap();

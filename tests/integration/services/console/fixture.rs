@@ -1,5 +1,6 @@
 //! An in-process console over a Pulsar snapshot, with real plans and an embedded bus and store.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -27,6 +28,13 @@ pub(crate) const NOW_MS: i64 = 1_795_986_124_974;
 
 pub(crate) fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/pulsar").join(name)
+}
+
+/// Replaces a file's content without emptying it first, which the console could see and report as a truncation.
+fn overwrite(path: &Path, content: &[u8]) {
+    let mut file = std::fs::File::options().write(true).open(path).unwrap();
+    file.write_all(content).unwrap();
+    file.set_len(content.len() as u64).unwrap();
 }
 
 /// A running console and its backends.
@@ -222,13 +230,13 @@ impl Fixture {
         let path = self.directory.path().join("audit/console.jsonl");
         let text = std::fs::read_to_string(&path).unwrap();
         assert!(text.contains(from));
-        std::fs::write(path, text.replacen(from, to, 1)).unwrap();
+        overwrite(&path, text.replacen(from, to, 1).as_bytes());
     }
 
     /// Replaces the audit log of `other` with this console's.
     pub(crate) fn copy_audit_log_to(&self, other: &Fixture) {
         let of = |fixture: &Fixture| fixture.directory.path().join("audit/console.jsonl");
-        std::fs::copy(of(self), of(other)).unwrap();
+        overwrite(&of(other), &std::fs::read(of(self)).unwrap());
     }
 
     pub(crate) fn record_kinds(&self) -> Vec<RecordKind> {

@@ -88,20 +88,22 @@ fn prometheus_values_match_the_audit_log() {
     let done: Vec<&Value> = records.iter().filter(|record| record["status"] == "done").collect();
     let freed: f64 = done.iter().map(|record| record["freed_bytes"].as_f64().unwrap()).sum();
     assert!(done.len() == 2 && freed > 27_000.0, "{records:?}");
-    assert_eq!(value("trimtab_freed_bytes_total"), Some(freed));
-    assert_eq!(value(r#"trimtab_decisions_total{verdict="purge"}"#), Some(2.0));
-    assert_eq!(
-        value(r#"trimtab_outcomes_total{status="failed"}"#),
-        Some(0.0),
-        "the series exists before the first failure"
-    );
-    assert_eq!(value(r#"sum(trimtab_events_handled_total{role="executor",result="done"})"#), Some(2.0));
-    assert_eq!(value("trimtab_scan_stopped"), Some(0.0));
-    assert_eq!(value("min(trimtab_check)"), Some(1.0));
-    assert_eq!(value("count(trimtab_queue_depth)"), Some(4.0));
-    let complete = value("time() - trimtab_scan_last_complete_timestamp_seconds").unwrap();
+    // After a scrape that took longer than 1 s, Prometheus has no values until the next one.
+    let wait_for = |expression: &str, wanted: f64| {
+        eventually!(format!("{expression} is {wanted}"), value(expression), |found| *found == Some(wanted));
+    };
+    wait_for("trimtab_freed_bytes_total", freed);
+    wait_for(r#"trimtab_decisions_total{verdict="purge"}"#, 2.0);
+    // The series exists before the first failure.
+    wait_for(r#"trimtab_outcomes_total{status="failed"}"#, 0.0);
+    wait_for(r#"sum(trimtab_events_handled_total{role="executor",result="done"})"#, 2.0);
+    wait_for("trimtab_scan_stopped", 0.0);
+    wait_for("min(trimtab_check)", 1.0);
+    wait_for("count(trimtab_queue_depth)", 4.0);
+    let age = "time() - trimtab_scan_last_complete_timestamp_seconds";
+    let complete = eventually!(age, value(age), |seconds| seconds.is_some()).unwrap();
     assert!((-2.0..120.0).contains(&complete), "{complete}");
-    assert_eq!(value(r#"count(trimtab_build_info{role="run"})"#), Some(1.0));
+    wait_for(r#"count(trimtab_build_info{role="run"})"#, 1.0);
 
     // Every shipped expression is valid, every alert is loaded, and none fires.
     for (place, expression) in expressions() {

@@ -1,6 +1,7 @@
 //! A long-running trimtab process and an HTTP client for its console and webhooks.
 
 use serde_json::Value;
+use trimtab_tests::eventually;
 use trimtab_tests::http::{Reply, percent_encoded, request};
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
@@ -51,7 +52,10 @@ impl Console {
 
     /// Approves the whole plan and waits until every item has an outcome.
     pub(crate) fn approve_plan(&mut self) {
-        let page = self.get("/plan/approve").body;
+        // `scan --wait` returns just before the scan is marked as ended. Until then the page offers no approval.
+        let page = eventually!("an approval form", self.get("/plan/approve").body, |page| {
+            page.contains("name=\"digest\"")
+        });
         self.submit_form("/plan/approve", &["form", "plan", "digest"].map(|name| (name, form_field(&page, name))));
         let (url, id) = (self.url("/api/v1/limits"), form_field(&page, "plan"));
         let finished = || {
