@@ -11,6 +11,9 @@ use crate::hedwig::proto::{
 };
 use crate::hedwig::wire::op;
 
+/// The timeout of steps that must succeed. Only a failing test waits for all of it.
+const LIMIT: Duration = Duration::from_secs(60);
+
 enum Step {
     Send(Vec<u8>),
     Wait(Duration),
@@ -93,12 +96,15 @@ fn event(number: i32) -> Step {
 }
 
 fn hubs() -> HubClient {
-    let options = HubOptions {
-        attach_timeout: Duration::from_millis(500),
-        hold: Duration::from_millis(500),
-        ..HubOptions::default()
-    };
+    let options = HubOptions { attach_timeout: LIMIT, hold: LIMIT, ..HubOptions::default() };
     HubClient::new(options).unwrap()
+}
+
+/// Advances the clock past the time limit of every attachment.
+async fn expire_attachments() {
+    tokio::time::pause();
+    tokio::time::advance(LIMIT).await;
+    tokio::time::resume();
 }
 
 fn to(id: u8) -> MessageId {
@@ -112,7 +118,7 @@ async fn attach_error(hub: &ScriptedHub) -> AttachError {
 /// Attaches, and waits for the first message.
 async fn attach_and_receive(hub: &ScriptedHub) -> Attached {
     let attached = hubs().attach(&hub.address, "t", "s").await.unwrap();
-    match attached.first(Duration::from_millis(200)).await {
+    match attached.first(LIMIT).await {
         FirstDelivery::Delivered(attached, 1) => attached,
         other => panic!("{other:?}"),
     }
@@ -231,8 +237,10 @@ async fn unresponsive_hubs_are_unreachable() {
     let halfway = start_hub(|_| vec![Step::Send(vec![0, 0, 0, 6, 0x08]), Step::Close]).await;
     let silent = start_hub(|_| vec![Step::Wait(Duration::from_secs(5))]).await;
     let closed_port = HubAddress { host: "127.0.0.1".to_owned(), port: 1, tls_port: None };
+    let hasty = HubOptions { attach_timeout: Duration::from_millis(500), ..HubOptions::default() };
+    let hasty = HubClient::new(hasty).unwrap();
     for hub in [&closes.address, &halfway.address, &silent.address, &closed_port] {
-        let error = hubs().attach(hub, "t", "s").await.unwrap_err();
+        let error = hasty.attach(hub, "t", "s").await.unwrap_err();
         assert!(matches!(&error, AttachError::Unreachable { .. }), "{error}");
         assert_eq!(error.class(), Class::Transient);
     }
@@ -265,7 +273,7 @@ async fn nothing_is_sent_after_the_attachment_ends() {
     for (then, expected) in [(1, "released the topic"), (2, "by force"), (9, "event 9")] {
         let hub = start_hub(move |request| vec![answer(request, 0, ""), event(then)]).await;
         let attached = hubs().attach(&hub.address, "t", "s").await.unwrap();
-        match attached.first(Duration::from_millis(200)).await {
+        match attached.first(LIMIT).await {
             FirstDelivery::Lost(why) => assert!(why.contains(expected), "{why}"),
             other => panic!("{other:?}"),
         }
@@ -281,14 +289,17 @@ async fn nothing_is_sent_after_the_attachment_ends() {
         .await;
         let attached = attach_and_receive(&hub).await;
         tokio::time::sleep(Duration::from_millis(20)).await;
+        // On the real clock, a stall can use up `DRAIN_LIMIT` before the last frame is read.
+        tokio::time::pause();
         assert!(matches!(attached.consume_and_close(&to(60)).await, ConsumeResult::Lost(_)));
+        tokio::time::resume();
         tokio::time::sleep(Duration::from_millis(20)).await;
         assert_eq!(hub.types(), [op::SUBSCRIBE]);
     }
     // The attachment exceeds its time limit.
     let hub = start_attaching_hub(|_| vec![]).await;
     let attached = attach_and_receive(&hub).await;
-    tokio::time::sleep(Duration::from_millis(520)).await;
+    expire_attachments().await;
     assert!(matches!(attached.consume_and_close(&to(60)).await, ConsumeResult::Lost(_)));
     assert_eq!(hub.types(), [op::SUBSCRIBE]);
 }
@@ -300,11 +311,8 @@ async fn failed_close_is_uncertain_unless_consume_was_refused() {
     let elsewhere = start_attaching_hub(move |r| vec![answer(r, 501, "127.0.0.1:9:9")]).await;
     let refuses = start_attaching_hub(move |r| if consume(r) { vec![] } else { vec![answer(r, 502, "down")] }).await;
     let dies = start_attaching_hub(move |_| vec![Step::Close]).await;
-    let silent = start_attaching_hub(move |_| vec![]).await;
     let garbles = start_attaching_hub(move |_| vec![Step::Send(vec![0xff; 8])]).await;
-    for (hub, uncertain) in
-        [(moved, true), (elsewhere, false), (refuses, true), (dies, true), (silent, true), (garbles, true)]
-    {
+    for (hub, uncertain) in [(moved, true), (elsewhere, false), (refuses, true), (dies, true), (garbles, true)] {
         let ending = attach_and_receive(&hub).await.consume_and_close(&to(60)).await;
         match (&ending, uncertain) {
             (ConsumeResult::Uncertain(_), true) | (ConsumeResult::Refused(_), false) => {}
@@ -312,6 +320,19 @@ async fn failed_close_is_uncertain_unless_consume_was_refused() {
         }
         assert_eq!(hub.types(), [op::SUBSCRIBE, op::CONSUME, op::CLOSE_SUBSCRIPTION]);
     }
+    // The time limit ends after a silent hub has received the requests.
+    let silent = start_attaching_hub(move |_| vec![]).await;
+    let (attached, end) = (attach_and_receive(&silent).await, to(60));
+    let expire = async {
+        let deadline = Instant::now() + LIMIT;
+        while silent.types().len() < 3 && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        expire_attachments().await;
+    };
+    let (ending, ()) = tokio::join!(attached.consume_and_close(&end), expire);
+    assert!(matches!(ending, ConsumeResult::Uncertain(_)), "{ending:?}");
+    assert_eq!(silent.types(), [op::SUBSCRIBE, op::CONSUME, op::CLOSE_SUBSCRIPTION]);
 }
 
 #[tokio::test]

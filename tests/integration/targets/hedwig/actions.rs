@@ -187,9 +187,15 @@ pub(crate) fn action_stays_within_the_decision(rig: &HedwigRig) {
         let seen = target.topic("ahead").await;
         let mut planned = planned_move(&seen, "idle", None);
         planned.stood_at = Some(5);
-        assert_eq!(target.act.execute(&planned, &target.permit).await.unwrap().0, Outcome::Consumed);
+        // A skipped action only closes its connection, and the hub refuses an attach until it notices that.
+        let outcome = eventually!(
+            async "the hub notices the disconnect",
+            target.act.execute(&planned, &target.permit).await.unwrap().0,
+            |outcome| !matches!(outcome, Outcome::Online(_))
+        );
+        assert_eq!(outcome, Outcome::Consumed);
         // A different position means that it did.
-        client.run("consume ahead2 idle 3").unwrap();
+        eventually!("the subscriber attaches", client.run("consume ahead2 idle 3").err(), |error| error.is_none());
         let seen = target.topic("ahead2").await;
         let mut planned = planned_move(&seen, "idle", None);
         planned.stood_at = Some(5);

@@ -73,7 +73,9 @@ async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
         ActOptions { shown_within: Duration::from_millis(500), ..fast_options() },
     )
     .await;
-    let target = Target::connect_with(&rig, settings(), hub_proxies.options.clone(), fast_options()).await;
+    // One hook delays the first delivery while the hub acquires 4 topics.
+    let delayed = ActOptions { first_delivery: Duration::from_secs(10), ..fast_options() };
+    let target = Target::connect_with(&rig, settings(), hub_proxies.options.clone(), delayed).await;
     let patient = ActOptions { settle: Duration::from_secs(10), ..fast_options() };
     let patient = Target::connect_with(&rig, settings(), hub_proxies.options.clone(), patient).await;
     let rig = Arc::new(Mutex::new(rig));
@@ -88,11 +90,13 @@ async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
 
     // The hub freezes before it processes the CONSUME. The outcome is uncertain, and the metadata shows the move later.
     hub_proxies.on_request(op::CONSUME, freeze(Part::Hub2));
-    let (outcome, _) = hasty.consume(&frozen, "idle", None).await;
+    // On a loaded machine, the short timeouts can end an attempt before its CONSUME.
+    let outcome = consume_retrying(&hasty, &frozen, Outcome::unsent).await;
     assert!(matches!(&outcome, Outcome::Uncertain(why) if why.contains("did not answer the close")), "{outcome:?}");
     assert_eq!(client.show(&frozen).unwrap().subscribers["idle"].1, 0);
-    thaw(Part::Hub2);
+    // Remove the hook first, or a late request could freeze the hub after the thaw.
     hub_proxies.unset();
+    thaw(Part::Hub2);
     let shown =
         eventually!("a stored position", client.show(&frozen).unwrap(), |shown| shown.subscribers["idle"].1 > 0);
     assert_eq!(shown.subscribers["idle"].0, 100);
@@ -100,8 +104,8 @@ async fn actions_are_safe_when_hubs_freeze_crash_or_release_topics() {
     hub_proxies.on_request(op::SUBSCRIBE, freeze(Part::Hub2));
     let error = hasty.try_consume(&asked, "idle", None).await.unwrap_err();
     assert!(error.class() == Class::Transient && error.why.contains("no answer within"), "{error}");
-    thaw(Part::Hub2);
     hub_proxies.unset();
+    thaw(Part::Hub2);
     assert_eq!(client.show(&asked).unwrap().subscribers["idle"].1, 0);
 
     // The hub crashes before it receives the CONSUME. Nothing changes, and no success is reported.

@@ -142,10 +142,11 @@ async fn run_with_interference(
         (Some(Ok(_)), Interference::Unsubscribes) => assert_eq!(state, None, "{context}"),
         // The hub refused because trimtab was attached, which is brief, or fewer than 60 messages were left.
         (Some(Err(why)), _) => {
-            *held += 1;
             assert_eq!(outcome, Outcome::Consumed, "{context}");
-            let busy = why.contains("ServiceDown") || why.contains("TopicBusy") || why.contains("nothing more after");
-            assert!(busy, "{context}");
+            let busy = why.contains("ServiceDown") || why.contains("TopicBusy");
+            assert!(busy || why.contains("nothing more after"), "{context}");
+            // Only refusals count. After it detaches, the action polls for as long as the hub's write takes.
+            *held += usize::from(busy);
         }
     }
     triggered
