@@ -151,7 +151,12 @@ fn work_is_done_once_after_half_of_the_workers_crash() {
     // A restarted executor reports the outcomes of the actions that it had begun. Each intent has 1 outcome, in the
     // executor's log and in the audit worker's, and no executor began an action twice. The unacknowledged decisions of
     // a killed executor were redelivered to another one, which revalidated them.
-    stopped.iter().for_each(|executor| workers.start(*executor));
+    for executor in stopped {
+        let starts = workers.log(*executor).matches("running").count();
+        workers.start(*executor);
+        // It is stopped below, and SIGTERM kills a process that has no signal handler yet.
+        workers.wait_until_running(*executor, starts + 1);
+    }
     let missing = || {
         EXECUTORS.iter().for_each(|executor| workers.assert_started_once(&[*executor]));
         let audited: BTreeSet<String> =

@@ -271,8 +271,8 @@ fn http_api_starts_scans_and_trims() {
         serde_json::from_str::<Value>(shown.out.lines().next().unwrap()).unwrap()["body"].clone()
     };
 
-    let ready = get("/readyz?verbose").unwrap();
-    assert_eq!(ready.status, 200);
+    // A readiness check that takes more than 2 s fails.
+    let ready = eventually!("readiness", get("/readyz?verbose").unwrap(), |reply| reply.status == 200);
     assert!(ready.body.contains("[+] bus ok") && ready.body.contains("[+] store ok"), "{}", ready.body);
 
     // Requests that start work need the token. Read-only requests do not.

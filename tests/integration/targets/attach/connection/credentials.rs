@@ -40,7 +40,8 @@ impl Certificates {
         let provider = "org.apache.pulsar.broker.authentication.AuthenticationProvider";
         broker
             .setting("authenticationProviders", &format!("{provider}Token,{provider}Tls"))
-            .setting("authenticationRefreshCheckSeconds", "1")
+            // The broker closes a connection that has not answered its challenge by the next check.
+            .setting("authenticationRefreshCheckSeconds", "5")
             .setting("tlsTrustStoreType", "PKCS12")
             .setting("tlsTrustStore", self.0.path().join("trust.p12").to_str().unwrap())
             .setting("tlsTrustStorePassword", "password")
