@@ -13,11 +13,11 @@ use trimtab_tests::doc_commands::quickstart;
 use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::ports::Port;
-use trimtab_tests::trimtab::{CommandOutput, Running, run, spawn, start};
+use trimtab_tests::trimtab::{CommandOutput, run, spawn, start};
 
 use super::support;
 
-use support::{NOW, content, fixture, large_log_dir, step, step_to_report, tear};
+use support::{NOW, SegmentHold, content, fixture, large_log_dir, tear};
 
 /// Runs `recover` on `dir`. In text output, the path is replaced by `DIR` and the duration by `TIME`, and progress lines
 /// are removed.
@@ -290,12 +290,13 @@ fn time_limit_exits_with_3_and_the_next_run_resumes() {
     assert!(dir.join(".kafka_cleanshutdown").exists());
 }
 
-/// Runs a recovery until some segments are verified, and leaves it frozen.
-fn freeze_midway(running: &mut Running, dir: &Path) {
-    let mut journal_size = || {
-        step(running);
-        fs::metadata(dir.join(".trimtab-recovery.journal")).map_or(0, |file| file.len())
-    };
+/// Holds the recovery of [`large`] after a third of its segments.
+fn hold_midway() -> SegmentHold {
+    SegmentHold::after(8)
+}
+
+fn wait_for_verified_segments(dir: &Path) {
+    let journal_size = || fs::metadata(dir.join(".trimtab-recovery.journal")).map_or(0, |file| file.len());
     eventually!("verified segments in the journal", journal_size(), |bytes| *bytes > 2_000);
 }
 
@@ -304,10 +305,11 @@ fn signal_during_recovery_exits_with_3() {
     let (_top, dir) = large();
     let state = tempfile::tempdir().unwrap();
     let name = dir.display().to_string();
-    let mut running = spawn(state.path(), &["recover", &name, "--threads", "1"], &[]);
-    freeze_midway(&mut running, &dir);
+    let hold = hold_midway();
+    let running = spawn(state.path(), &["recover", &name, "--threads", "1"], &hold.env());
+    wait_for_verified_segments(&dir);
     running.stop();
-    running.thaw();
+    hold.release();
     let ended = running.wait().exits(3);
     assert!(ended.err.contains("the run was cancelled; segments not verified yet: "), "{}", ended.err);
     assert!(!dir.join(".kafka_cleanshutdown").exists());
@@ -324,11 +326,12 @@ fn piped_progress_is_printed_line_by_line() {
     large_log_dir(&more, "u", 4, 4, 12);
     let state = tempfile::tempdir().unwrap();
     let names = [dir.display().to_string(), more.display().to_string()];
-    let mut running = spawn(state.path(), &["recover", &names[0], &names[1], "--threads", "1"], &[]);
-    freeze_midway(&mut running, &dir);
+    let hold = hold_midway();
+    let running = spawn(state.path(), &["recover", &names[0], &names[1], "--threads", "1"], &hold.env());
+    wait_for_verified_segments(&dir);
     // Elapsed time is the input: a progress line is printed every second.
     std::thread::sleep(Duration::from_millis(1_500));
-    running.thaw();
+    hold.release();
     let ended = running.wait().exits(0);
     for name in &names {
         let of_dir = format!("{name}: ");
@@ -362,17 +365,11 @@ fn console_shows_progress_and_a_heartbeat_timeout() {
     eventually!("the console starts", fs::read_to_string(console.log()).unwrap(), |log| log.contains("\"running\""));
     assert_eq!(recoveries(&port), serde_json::json!([]));
     let name = dir.display().to_string();
-    let begin = || spawn(state.path(), &["recover", &name, "--now", NOW, "--threads", "1"], &[]);
-    let mut running = begin();
-    freeze_midway(&mut running, &dir);
-    eventually!(
-        "a progress report",
-        {
-            step_to_report(&mut running);
-            recoveries(&port)
-        },
-        |all| all[0]["progress"]["partitions"][1] == 6
-    );
+    let hold = hold_midway();
+    let begin = || spawn(state.path(), &["recover", &name, "--now", NOW, "--threads", "1"], &hold.env());
+    let running = begin();
+    wait_for_verified_segments(&dir);
+    eventually!("a progress report", recoveries(&port), |all| all[0]["progress"]["partitions"][1] == 6);
     let shown = recoveries(&port)[0].clone();
     assert_eq!((&shown["log_dir"], &shown["state"]), (&name.as_str().into(), &"under way".into()), "{shown}");
     let progress = &shown["progress"];
@@ -404,6 +401,7 @@ fn console_shows_progress_and_a_heartbeat_timeout() {
     assert!(page("/recovery").contains("This is its last reported progress"));
 
     // The next run resumes, and the console shows its outcome.
+    hold.release();
     let _ = begin().wait().exits(0);
     let shown = eventually!("the final report", recoveries(&port), |all| all[0]["state"] == "recovered");
     assert_eq!((shown.as_array().unwrap().len(), &shown[0]["state"]), (1, &"recovered".into()), "{shown}");

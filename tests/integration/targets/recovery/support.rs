@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use trimtab_recovery::{CutPolicy, Options, Outcome, Properties, RunReport, Settings, Stop, recover};
 use trimtab_tests::kafka::unpack;
-use trimtab_tests::trimtab::{CommandOutput, Running, binary, spawn_command};
+use trimtab_tests::trimtab::{CommandOutput, binary, spawn_command};
 
 use super::reference::crc32c;
 
@@ -63,21 +63,6 @@ pub fn run_out_of_time(options: &Options, good: usize) -> RunReport {
     trimtab_recovery::recover_with(options, &Stop::at(Some(deadline)), &|_| (), &verifier).expect("usable options")
 }
 
-/// Lets a recovery run for one time slice and freezes it, so that it cannot finish while the test observes it.
-pub fn step(running: &mut Running) {
-    assert!(running.is_running(), "the recovery ended early");
-    running.thaw();
-    std::thread::sleep(Duration::from_millis(20));
-    running.freeze();
-}
-
-/// Like [`step`], after a pause that makes a progress report due.
-pub fn step_to_report(running: &mut Running) {
-    // Elapsed time is the input: progress is reported every 500 ms.
-    std::thread::sleep(Duration::from_millis(600));
-    step(running);
-}
-
 /// Compiles the C file `name` of this suite into a library for `LD_PRELOAD` in `folder`.
 pub fn build_preload(folder: &Path, name: &str) -> PathBuf {
     let library = folder.join(format!("{name}.so"));
@@ -94,20 +79,26 @@ pub struct SegmentHold {
     _folder: tempfile::TempDir,
     library: String,
     flag: String,
+    after: String,
 }
 
 impl SegmentHold {
     pub fn start() -> SegmentHold {
+        SegmentHold::after(0)
+    }
+
+    /// Lets each process open this many segments first.
+    pub fn after(segments: usize) -> SegmentHold {
         let folder = tempfile::tempdir().unwrap();
         let library = build_preload(folder.path(), "hold_segments").display().to_string();
         let flag = folder.path().join("held").display().to_string();
         fs::write(&flag, "").unwrap();
-        SegmentHold { _folder: folder, library, flag }
+        SegmentHold { _folder: folder, library, flag, after: segments.to_string() }
     }
 
     /// The environment of a process to hold.
-    pub fn env(&self) -> [(&str, &str); 2] {
-        [("LD_PRELOAD", self.library.as_str()), ("HOLD_WHILE", self.flag.as_str())]
+    pub fn env(&self) -> [(&str, &str); 3] {
+        [("LD_PRELOAD", &self.library), ("HOLD_WHILE", &self.flag), ("HOLD_AFTER", &self.after)]
     }
 
     pub fn release(&self) {
