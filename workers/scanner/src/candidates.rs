@@ -10,8 +10,8 @@ use trimtab_events::{
 use trimtab_policy::rules::exclude::UNKNOWN;
 use trimtab_policy::{Context, mutant};
 use trimtab_runtime::clock::timestamp;
+use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, Publisher};
-use trimtab_runtime::{telemetry, timers};
 use trimtab_state::activity::ClearedMark;
 use trimtab_state::sightings::Sightings;
 use trimtab_target_api::{Reads, TargetError};
@@ -53,13 +53,14 @@ impl Scanner {
         // Do not record history from a pass that reads only part of the shard or no subscribers: it cannot tell what
         // changed in the rest.
         let whole = scope.whole_namespaces() && !follows;
-        let history = History::leased(&watch, shard, whole, scan.lease.fence).await?;
+        let history = History::leased(&watch, shard, whole, scan.fence).await?;
         // Likewise, a pass over some ledgers cannot tell whether the others are referenced by now.
         let sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
         let mut evaluator = Evaluator::new(&policy, Some(history), Some(sightings));
         let mut items = parts.inventory.scan(shard, &scope, &reads);
-        let mut renewed = tokio::time::Instant::now();
         while let Some(item) = items.next().await {
+            // A snapshot's items are always ready, and the lease is renewed only when this loop yields.
+            tokio::task::coop::consume_budget().await;
             let item = match item {
                 Ok(item) => item,
                 Err(_) if mutant!(IgnoreShardError) => break,
@@ -117,10 +118,6 @@ impl Scanner {
             self.parts.metrics.topics.add(scan.report.topics.saturating_sub(topics), &[]);
             self.parts.metrics.unknown.add(scan.report.unknown.saturating_sub(unknown), &[]);
             self.publish_pages(shard, &mut pages, scan, own_page, out).await?;
-            if renewed.elapsed() > timers::lease() / 3 {
-                self.renew_shard_lease(scan).await?;
-                renewed = tokio::time::Instant::now();
-            }
         }
         drop(items);
         self.publish_pages(shard, &mut pages, scan, true, out).await?;

@@ -7,8 +7,8 @@ use trimtab_events::{
 };
 use trimtab_policy::{Context, Policy, abridge, annotate, condense};
 use trimtab_runtime::clock::timestamp;
+use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, Publisher};
-use trimtab_runtime::{telemetry, timers};
 use trimtab_target_api::Class;
 
 use crate::scanner::Scanner;
@@ -176,7 +176,7 @@ impl Scanner {
         let trace = telemetry::trace_of(&Span::current());
         let now = timestamp(self.now_ms());
         let event = Event::new(id.to_string(), &self.source, &self.parts.target, now, trace, body)?;
-        self.publish_under_lease(&event, scan, out).await?;
+        let _ = out.emit(&event).await?;
         scan.page += 1;
         scan.report.candidates += count;
         self.parts.metrics.candidates.add(count, &[]);
@@ -201,17 +201,5 @@ impl Scanner {
             false => scan.full = true,
         }
         Ok(admitted)
-    }
-
-    /// Publishes an event and renews the shard's lease meanwhile: a full queue can block for longer than the lease.
-    async fn publish_under_lease(&self, event: &Event, scan: &mut ShardScan, out: &Publisher) -> Result<(), Failure> {
-        let mut emitted = std::pin::pin!(out.emit(event));
-        loop {
-            tokio::select! {
-                biased;
-                emitted = &mut emitted => return emitted.map(|_| ()),
-                () = tokio::time::sleep(timers::lease() / 3) => self.renew_shard_lease(scan).await?,
-            }
-        }
     }
 }

@@ -29,7 +29,8 @@ enum ShardStart {
 
 /// The state of a shard while it is read.
 pub(crate) struct ShardScan {
-    pub(crate) lease: Lease,
+    /// The fencing token of the shard's lease.
+    pub(crate) fence: u64,
     pub(crate) trigger: Trigger,
     /// The totals of this shard alone.
     pub(crate) report: ScanReport,
@@ -66,11 +67,11 @@ impl Scanner {
         let parts = &self.parts;
         // The lease is not per scan: two scans must not read a shard concurrently, because they write the same history.
         let name = format!("shard.{}.{}", parts.target, key_of(&parts.target, &shard_request.shard));
-        let Some(lease) = parts.store.acquire(&name, &parts.instance, timers::lease()).await? else {
+        let Some(mut lease) = parts.store.acquire(&name, &parts.instance, timers::lease()).await? else {
             let why = format!("shard {} is being read", shard_request.shard);
             return self.defer_event(event, self.redelivery_delay(event), why, out).await;
         };
-        let mut scan = match self.start_shard(shard_request, lease.clone()).await {
+        let mut scan = match self.start_shard(shard_request, lease.fence).await {
             Ok(ShardStart::Read(scan)) => *scan,
             Ok(ShardStart::Done { finished }) => {
                 self.release_lease(lease).await;
@@ -82,8 +83,8 @@ impl Scanner {
                 return Err(e);
             }
         };
-        let read = self.read_and_merge(shard_request, &mut scan, out).await;
-        self.release_lease(scan.lease).await;
+        let read = self.read_and_merge(shard_request, &mut lease, &mut scan, out).await;
+        self.release_lease(lease).await;
         if let Err(Failure::Failed { class: Class::Gone, why }) = &read {
             info!(shard = shard_request.shard, why, "discarding the results of a shard");
         }
@@ -104,7 +105,7 @@ impl Scanner {
     }
 
     /// Checks that the shard belongs to the running scan and is still unread, and prepares to read it.
-    async fn start_shard(&self, shard_request: &ScanShard, lease: Lease) -> Result<ShardStart, Failure> {
+    async fn start_shard(&self, shard_request: &ScanShard, fence: u64) -> Result<ShardStart, Failure> {
         let ScanRef { id, .. } = shard_request.scan;
         let gone = |why: &str| Failure::new(Class::Gone, format!("scan {id} {why}"));
         let progress = self.scans.progress(id).await?.ok_or_else(|| gone("has ended"))?;
@@ -126,7 +127,7 @@ impl Scanner {
         self.begin_counting(id);
         let other_actions = progress.actions_excluding(shard_request.index);
         Ok(ShardStart::Read(Box::new(ShardScan {
-            lease,
+            fence,
             report: ScanReport::begun(shard_request.scan, &self.parts.target, &progress.report.scope, self.now_ms()),
             trigger: progress.trigger,
             index: shard_request.index,
@@ -143,10 +144,12 @@ impl Scanner {
     async fn read_and_merge(
         &self,
         shard_request: &ScanShard,
+        lease: &mut Lease,
         scan: &mut ShardScan,
         out: &Publisher,
     ) -> Result<(MergeResult, Progress), Failure> {
-        match self.read_with_retries(shard_request, scan, out).await {
+        let id = shard_request.scan.id;
+        match self.while_reading(lease, id, self.read_with_retries(shard_request, scan, out)).await {
             Err(Failure::Failed { class, why }) if !matches!(class, Class::Transient | Class::Gone) => {
                 scan.report =
                     ScanReport::begun(shard_request.scan, &self.parts.target, &scan.report.scope, self.now_ms());
@@ -154,7 +157,7 @@ impl Scanner {
             }
             read => read?,
         }
-        self.renew_shard_lease(scan).await?;
+        self.renew_shard_lease(lease, id).await?;
         if let Some(due) = scan.due.take() {
             due.finish().await?;
         }
@@ -210,7 +213,6 @@ impl Scanner {
                 return self.record_unreadable(shard, e.to_string(), scan).await;
             }
             warn!(shard, error = %e, "cannot read a shard; retrying");
-            self.renew_shard_lease(scan).await?;
             tokio::time::sleep(Duration::from_secs(tries)).await;
         }
         Ok(())
@@ -224,16 +226,6 @@ impl Scanner {
         scan.due = None;
         if self.parts.follow.is_some() {
             self.due.record_failure(shard, &scan.report.scope, self.now_ms()).await?;
-        }
-        Ok(())
-    }
-
-    /// Renews the shard's lease and the leader's heartbeat. Fails if the lease was lost or the scan was superseded.
-    pub(crate) async fn renew_shard_lease(&self, scan: &mut ShardScan) -> Result<(), Failure> {
-        self.renew_lease(&mut scan.lease).await?;
-        let id = scan.report.scan.id;
-        if !self.scans.leads(&self.parts.target, id, self.now_ms()).await? {
-            return Err(Failure::new(Class::Gone, format!("scan {id} has ended or was superseded by another scan")));
         }
         Ok(())
     }

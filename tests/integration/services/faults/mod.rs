@@ -14,6 +14,7 @@ mod listings;
 mod local;
 mod model;
 mod nth;
+mod slow_reads;
 mod spawned;
 mod worker_loop;
 mod zookeeper;
