@@ -141,8 +141,9 @@ fn trial(fixture: &Fixture, config: &str, group: usize, number: usize, fault: Op
     };
     broker.on_anything(responder);
     // Only a run that waits for the timeout shortens it. A stall would fail the others.
-    let short_timeout = fixture.file(&format!("late-{group}.toml"), &format!("{CONFIG}broker_timeout = \"1s\"\n"));
-    let running = start(&broker.url(), if fault == Some(Fault::Late) { &short_timeout } else { config });
+    let short_timeout = (fault == Some(Fault::Late))
+        .then(|| fixture.file(&format!("late-{group}.toml"), &format!("{CONFIG}broker_timeout = \"1s\"\n")));
+    let running = start(&broker.url(), short_timeout.as_deref().unwrap_or(config));
     pid.store(i32::try_from(running.pid()).unwrap(), Ordering::SeqCst);
     let first = running.wait();
     // A killed process can leave requests in the socket. They must not trim a topic after `left` is computed.

@@ -18,10 +18,10 @@ use trimtab_targets::{Change, Changes, Class, Inventory, Item, ReadsOf, TargetEr
 
 use super::follow::WorkerSet;
 
-const NOW: i64 = 1_800_000_000_000;
-const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const NOW: i64 = 1_800_000_000_000;
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
-const WEEK: i64 = 7 * 24 * 60;
+pub(super) const WEEK: i64 = 7 * 24 * 60;
 
 type Result<T> = std::result::Result<T, TargetError>;
 
@@ -118,13 +118,13 @@ impl Inventory for NotifyingCluster {
 }
 
 /// Workers that check for changes every minute and run a full scan every hour, on the runtime's clock.
-fn start_workers(target: &Arc<NotifyingCluster>, caps: Caps) -> WorkerSet {
+pub(super) fn start_workers(target: &Arc<impl Inventory + 'static>, caps: Caps) -> WorkerSet {
     let begun = Instant::now();
     let clock = Clock::from_fn(move || NOW + i64::try_from(begun.elapsed().as_millis()).unwrap());
     WorkerSet::new(target.clone(), clock, caps, MINUTE, HOUR)
 }
 
-fn any_share() -> Caps {
+pub(super) fn any_share() -> Caps {
     Caps { max_share: 1.0, ..Caps::default() }
 }
 

@@ -6,18 +6,12 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, ready};
 use futures::stream::{self, BoxStream, StreamExt};
-use tokio::time::{Instant, sleep};
-use trimtab::config::Caps;
+use tokio::time::sleep;
 use trimtab_events::{Candidate, Scope};
-use trimtab_runtime::clock::Clock;
 use trimtab_simulation::cluster::{Cluster, DAY, End, subject};
 use trimtab_targets::{Inventory, Item, ReadsOf, TargetError};
 
-use super::follow::WorkerSet;
-
-const NOW: i64 = 1_800_000_000_000;
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3600);
+use super::follow_model::{MINUTE, NOW, WEEK, any_share, start_workers};
 
 type Result<T> = std::result::Result<T, TargetError>;
 
@@ -60,12 +54,10 @@ impl Inventory for SlowShard {
 async fn shard_is_read_once_although_each_read_outlasts_the_lease() {
     let mut cluster = Cluster::default();
     for (name, age_days) in [("a/due", 30), ("a/young", 1)] {
-        cluster.add(name, &[NOW - age_days * DAY], 7 * 24 * 60, 0, End::Caught);
+        cluster.add(name, &[NOW - age_days * DAY], WEEK, 0, End::Caught);
     }
     let target = Arc::new(SlowShard { cluster, delay: 2 * MINUTE, passes: AtomicUsize::new(0) });
-    let begun = Instant::now();
-    let clock = Clock::from_fn(move || NOW + i64::try_from(begun.elapsed().as_millis()).unwrap());
-    let workers = WorkerSet::new(target.clone(), clock, Caps { max_share: 1.0, ..Caps::default() }, MINUTE, HOUR);
+    let workers = start_workers(&target, any_share());
     // The follower requests a full scan at its start.
     let _follower = workers.follow("one");
     sleep(30 * MINUTE).await;
