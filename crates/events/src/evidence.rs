@@ -59,3 +59,13 @@ impl<T> Evidence<T> {
 
 /// Ends the `progress` of a Pulsar cursor that has pending delayed messages.
 pub const DELAYED_SUFFIX: &str = ".delayed";
+
+/// Ends the `progress` of a Pulsar cursor that may have pending delayed messages. It ends with [`DELAYED_SUFFIX`], so
+/// the same protections apply.
+pub const DELAYED_UNKNOWN_SUFFIX: &str = ".unknown.delayed";
+
+/// The time of an offload of which only the existence is known.
+pub const OFFLOAD_TIME_UNKNOWN: i64 = -1;
+
+/// Begins the problem that a scan reports if new ledgers get lower ids than existing ones. Such a scan is stopped.
+pub const LEDGER_IDS_BEHIND: &str = "the cluster's ledger id counter is below its existing ledgers";

@@ -255,6 +255,11 @@ impl Cursor {
     pub fn has_delayed_messages(&self) -> bool {
         self.detail.as_ref().is_some_and(|detail| detail.progress.ends_with(crate::DELAYED_SUFFIX))
     }
+
+    /// Whether [`Cursor::has_delayed_messages`] is only assumed, because the source of the scan does not show them.
+    pub fn are_delayed_messages_unknown(&self) -> bool {
+        self.detail.as_ref().is_some_and(|detail| detail.progress.ends_with(crate::DELAYED_UNKNOWN_SUFFIX))
+    }
 }
 
 /// The details of a cursor that are needed only to evaluate its subscriber.

@@ -4,16 +4,18 @@ use std::borrow::Cow;
 
 use trimtab_events::{
     Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded,
-    Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
+    NOT_READ, Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
 };
 
 use crate::config::{Action, AgeRule, Rule};
 use crate::context::Context;
 use crate::diagnose::{describe_holder, evaluate_segment, explain_overdue, is_segment};
+use crate::needs::could_be_due;
 use crate::pinned::{broker_ttl, check_safe_to_load, expiry_ttl, pin_cursors};
 use crate::policy::Policy;
 use crate::rules::cursors::{self, Slowest};
 use crate::rules::exclude::{self, UNKNOWN, below_min_reclaim, reason};
+use crate::rules::gaps;
 use crate::rules::retention::{self, AfterLoad};
 use crate::wording::{NOTHING_DUE, count};
 
@@ -121,6 +123,12 @@ impl TopicInputs<'_> {
         retention::freed(self.topic, &self.after, self.retention, slowest.map(|s| s.first_kept), self.now_ms)
     }
 
+    /// Fails if one of `ids` may be older than `limit_s`, and its close time is unknown.
+    fn require_close_time(&self, ids: &[i64], limit_s: i64) -> Result<(), exclude::Ruled> {
+        let last = self.after.ledgers.last().filter(|last| ids.last() == Some(&last.id));
+        last.map_or(Ok(()), |last| gaps::require_close_time(last, self.topic.seen.modified_ms, limit_s, self.now_ms))
+    }
+
     /// The ledgers that a trim would free if there were no cursors.
     fn due(&self) -> Vec<i64> {
         self.freed(None)
@@ -175,6 +183,10 @@ fn evaluate(
         check_safe_to_load(topic, &[], policy, context)?;
         apply_rule_limits(&inputs, rule, found)?;
     }
+    match gaps::unknown_offload(list, &found.ledgers, policies.offload_deletion_lag_ms) {
+        Some(why) if !verdict.acts() => return Err((Verdict::Skip, why)),
+        why => found.reasons.extend(why),
+    }
     Ok(verdict)
 }
 
@@ -220,6 +232,9 @@ fn evaluate_broker_rules(
     let slow = slowest(inputs, cursors, None)?;
     let now = inputs.freed(slow);
     let ttl = expiry_ttl(inputs.topic, rule);
+    if let Some(shortest) = ttl.into_iter().chain(broker_ttl(inputs.topic)).min().filter(|_| now.len() < due.len()) {
+        inputs.require_close_time(&due, shortest)?;
+    }
     let pinned = pin_cursors(inputs.topic, policy, context);
     let after_expiry = match ttl {
         Some(ttl) => inputs.freed(slowest(inputs, &pinned, Some(ttl))?),
@@ -233,6 +248,13 @@ fn evaluate_broker_rules(
         exclude::expires_unseen(Verdict::ExpireThenTrim, policies)?;
     }
     found.holder = holder(inputs, slow, &due, &after_expiry);
+    if found.unpinned.len() > after_expiry.len()
+        && let Some(slow) = slowest(inputs, &pinned, ttl)?
+        && policy.topic_holds(context.target, inputs.topic, context.now_ms).reason(Some(&slow.cursor.name)).is_none()
+        && let Some(unknown) = gaps::unknown_delayed_messages(slow.cursor)
+    {
+        return Err(unknown);
+    }
     found.dropped = inputs.after.dropped.clone();
     if after_expiry.len() > now.len() {
         let ttl = ttl.unwrap_or_default();
@@ -305,7 +327,15 @@ fn evaluate_nothing_due(
         found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
         return Ok(Verdict::Keep);
     }
+    if matches!(&inputs.topic.last, LastLedger::Unknown { why } if why != NOT_READ)
+        && could_be_due(inputs.topic, inputs.list, inputs.retention, inputs.now_ms)
+    {
+        require_known_ledgers(inputs)?;
+    }
     if let [only] = inputs.after.ledgers.as_slice() {
+        if inputs.retention.minutes >= 0 && !inputs.topic.terminated {
+            inputs.require_close_time(&[only.id], inputs.retention.minutes.saturating_mul(60))?;
+        }
         let old =
             cursors::old_enough(only.really_closed_ms, inputs.retention.minutes.saturating_mul(60), inputs.now_ms);
         if only.last && !only.open && inputs.retention.minutes >= 0 && old && !inputs.topic.terminated {
@@ -458,6 +488,9 @@ fn apply_rule_limits(
     let at_risk = [&found.ledgers, &found.unpinned]
         .into_iter()
         .fold(&worst_case, |a, b| std::cmp::max_by_key(a, b, |ids| ids.len()));
+    if let Some(seconds) = rule.retention_s {
+        inputs.require_close_time(at_risk, seconds)?;
+    }
     if let Some(id) = rule.retention_s.and_then(|seconds| {
         let at_risk = LedgerSet::new(at_risk);
         let young = |l: &&retention::Ledger| {

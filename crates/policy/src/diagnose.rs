@@ -65,7 +65,9 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
         CursorKind::Dedup => {
             "if deduplication is disabled, the cursor is left over, and a scan with --ask-brokers proposes the trim"
         }
-        CursorKind::Subscription if cursor.has_delayed_messages() => "it has pending delayed messages",
+        CursorKind::Subscription if cursor.has_delayed_messages() && !cursor.are_delayed_messages_unknown() => {
+            "it has pending delayed messages"
+        }
         CursorKind::Subscription if topic.class == TopicClass::User => {
             "if the subscription is abandoned, a rule with stale_after can move it"
         }
@@ -79,8 +81,14 @@ pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: 
     format!("{due} past retention, but cursor {cursor:?} has only acknowledged up to {position}; {next_step}")
 }
 
-/// The verdict for a segment. `None` for other topics, and if its ledgers or retention are unknown.
+/// The verdict for a segment. `None` for other topics, and if its retention is unknown.
 pub(crate) fn evaluate_segment(topic: &LedgerCandidate, now_ms: i64) -> Option<Ruled> {
+    if let Some(why) = topic.ledgers.unknown().filter(|_| topic.subject.ends_with("/*") && is_segment(topic)) {
+        return Some((
+            Verdict::Report,
+            reason(SEGMENT, format!("the ledgers of this scalable topic are unknown: {why}")),
+        ));
+    }
     let overdue = is_segment(topic).then(|| Overdue::of(topic, now_ms))??;
     let unknown = topic.policies.present().and_then(|policies| policies.topic_level_unknown.as_deref());
     Some(if overdue.ids.is_empty() && unknown.is_some_and(|why| why != CHANGE_EVENTS_OPEN) {

@@ -119,7 +119,7 @@ fn has_lagging_subscription(topic: &LedgerCandidate, list: &[LedgerInfo]) -> boo
 }
 
 /// Whether any ledger could be past retention, for any state of the unread last ledger.
-fn could_be_due(
+pub(crate) fn could_be_due(
     topic: &LedgerCandidate,
     list: &[trimtab_events::LedgerInfo],
     retention: Retention,

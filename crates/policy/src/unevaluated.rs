@@ -7,6 +7,7 @@ use crate::rules::exclude::{TOPIC_POLICIES_UNKNOWN, UNKNOWN};
 
 pub(crate) const OWNER_UNKNOWN: &str = "owner-unknown";
 pub(crate) const CONSUMERS_UNKNOWN: &str = "consumers-unknown";
+pub(crate) const NEEDS_METADATA: &str = "needs-metadata";
 pub(crate) const SEGMENT: &str = "segment";
 
 /// If the reasons of a decision mean that its resource was not evaluated: the cause, and a next step that suits any
@@ -45,6 +46,7 @@ fn step_for_code(code: &str) -> Option<&'static str> {
         TOPIC_POLICIES_UNKNOWN => "scan with --ask-brokers, or give a current --topic-policies FILE",
         CONSUMERS_UNKNOWN => "scan with --ask-brokers; if that does not help, check `pulsar-admin topics stats`",
         OWNER_UNKNOWN => "a broker trims its loaded topics; if the data stays, run `pulsar-admin topics trim-topic`",
+        NEEDS_METADATA => "the admin API omits this; scan with --from zk://…, or run `pulsar-admin topics trim-topic`",
         SEGMENT => "a broker trims a scalable topic while it is loaded; if the data stays, connect a client to it",
         "namespace-missing" => "check the configuration store's address, recreate the namespace, or --exclude it",
         "legacy-name" => "migrate the topic to a current name, or --exclude it",

@@ -27,7 +27,7 @@ pub use self::budget::Budget;
 pub use self::gate::Gate;
 pub use self::incremental::Baseline;
 pub use self::leader::{LEADER_SILENCE_MS, Leader};
-pub use self::limits::{check_caps, check_clock_skew, check_shrink};
+pub use self::limits::{check_caps, check_clock_skew, check_ledger_ids, check_shrink};
 pub use self::progress::{MergeResult, Progress, SHARDS_PAGE, ShardResult};
 pub use self::revisits::Revisit;
 pub use self::tally::Tally;

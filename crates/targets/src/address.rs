@@ -44,22 +44,17 @@ impl StoreAddress {
         };
         match scheme.split('+').next().unwrap_or_default().to_ascii_lowercase().as_str() {
             "" | "zk" => {}
-            "http" | "https" | "pulsar" => {
+            "http" | "https" => {
                 return Err(invalid(
-                    "this is a broker's address, and trimtab needs ZooKeeper access; give the broker's \
-                         metadataStoreUrl, such as zk://host:2181, and a web address with --admin",
+                    "this is a broker's address, and a metadata store is needed here; give one such as zk://host:2181",
                 ));
             }
+            "pulsar" => return Err(invalid(&format!("this address is for the binary protocol; {USE_BROKER}"))),
             "rocksdb" | "memory" => {
-                return Err(invalid(
-                    "only the standalone broker can read this store; trim with `pulsar-admin topics \
-                         trim-topic`, or start a new data directory with PULSAR_STANDALONE_USE_ZOOKEEPER=1",
-                ));
+                return Err(invalid(&format!("only the standalone broker can read this store; {USE_BROKER}")));
             }
             "oxia" | "etcd" => {
-                return Err(invalid(
-                    "Oxia and etcd are not supported, only ZooKeeper; trim with `pulsar-admin topics trim-topic`",
-                ));
+                return Err(invalid(&format!("ZooKeeper is the only store that trimtab reads directly; {USE_BROKER}")));
             }
             _ => return Err(invalid(EXPECTED)),
         }
@@ -113,6 +108,7 @@ impl StoreAddress {
     }
 }
 
+const USE_BROKER: &str = "give a broker's web address instead, such as --from http://HOST:8080";
 const EXPECTED: &str = "expected zk://host:port,host:port/chroot";
 
 fn with_port(host: &str) -> Option<String> {
@@ -160,9 +156,9 @@ mod tests {
             ("zk://a:x", "expected"),
             ("a:99999", "expected"),
             ("\"zk:a:1\"", "expected"),
-            ("pulsar+ssl://a:6651", "--admin"),
-            ("oxia://a:6648/broker", "trim-topic"),
-            ("rocksdb://data", "PULSAR_STANDALONE_USE_ZOOKEEPER"),
+            ("pulsar+ssl://a:6651", "--from http://"),
+            ("oxia://a:6648/broker", "--from http://"),
+            ("rocksdb://data", "--from http://"),
         ] {
             assert!(StoreAddress::parse(text).unwrap_err().why.contains(hint), "{text}");
         }

@@ -55,6 +55,7 @@ pub use self::nats::NatsConfig;
 pub use self::notify::NotifyConfig;
 use self::oauth2::OAuth2Config;
 pub use self::pulsar::PulsarConfig;
+pub(crate) use self::pulsar::is_web_address;
 #[doc(hidden)]
 pub use self::reference::reference;
 pub use self::rules::{ProtectText, RuleText};

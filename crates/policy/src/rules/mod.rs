@@ -2,4 +2,5 @@
 
 pub mod cursors;
 pub mod exclude;
+pub(crate) mod gaps;
 pub mod retention;

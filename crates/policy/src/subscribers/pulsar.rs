@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::pinned::check_safe_to_load;
 use crate::policy::Policy;
 use crate::rules::exclude::{self, Ruled, UNKNOWN, reason};
+use crate::rules::gaps;
 use crate::rules::retention::{self, AfterLoad};
 use crate::unevaluated::CONSUMERS_UNKNOWN;
 
@@ -50,6 +51,7 @@ pub(super) fn evaluate(
             exclude::unread(&topic.partition)?;
             let level = policies.subscription_expiration_minutes.map(|setting| setting.level);
             let stale = stale::require_stale(subscriber, level, rule, context)?;
+            cursor.and_then(gaps::unknown_delayed_messages).map_or(Ok(()), Err)?;
             check_abandoned(log, subscriber, policies, rule)?;
             if let Some(rule) = rule.filter(|rule| rule.retains()) {
                 let first_kept = limits::pulsar(topic, list, rule, context.now_ms)?;

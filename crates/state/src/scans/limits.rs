@@ -1,6 +1,6 @@
 //! Checks a finished scan against the safety limits. Each check returns why the scan must be stopped, or `None`.
 
-use trimtab_events::{Proposed, ScanReport};
+use trimtab_events::{LEDGER_IDS_BEHIND, Proposed, ScanReport};
 use trimtab_runtime::values::show_bytes;
 
 use super::Baseline;
@@ -47,13 +47,20 @@ pub fn check_shrink(report: &ScanReport, last_topics: Option<u64>, caps: &Caps) 
     })
 }
 
-/// Checks `max_shrink`, `max_acts`, `max_bytes` and `max_share`.
+/// Finds the problem that rules out every action of a scan, not only those in one shard.
+pub fn check_ledger_ids<'a>(problems: impl IntoIterator<Item = &'a String>) -> Option<String> {
+    problems.into_iter().find_map(|problem| Some(problem[problem.find(LEDGER_IDS_BEHIND)?..].to_owned()))
+}
+
+/// Checks `max_shrink`, `max_acts`, `max_bytes` and `max_share`, and that the scan found the ledger ids in order.
 ///
 /// `user_topics` is the number of user resources that `max_share` refers to, and `last_topics` is the topic count of
 /// the previous scan of the same scope.
 pub fn check_caps(report: &ScanReport, user_topics: u64, last_topics: Option<u64>, caps: &Caps) -> Option<String> {
     let proposed = report.proposed;
-    if let Some(why) = check_shrink(report, last_topics, caps) {
+    if let Some(why) =
+        check_ledger_ids(report.failed_shards.values()).or_else(|| check_shrink(report, last_topics, caps))
+    {
         return Some(why);
     }
     if let Some(excess) = check_totals(proposed, caps) {

@@ -91,6 +91,15 @@ impl ScopeFilter {
         self.topic.as_ref().map(|topic| topic.namespace.as_str()).or(self.namespace.as_deref())
     }
 
+    /// The namespaces to scan, if the scope names them, so that none have to be listed.
+    pub fn named_shards(&self) -> Option<Vec<String>> {
+        let Some(topics) = self.only_topics() else { return Some(vec![self.only_namespace()?.to_owned()]) };
+        let mut shards: Vec<String> = topics.iter().map(|topic| topic.namespace.clone()).collect();
+        shards.dedup();
+        shards.retain(|shard| self.shard(shard));
+        Some(shards)
+    }
+
     /// Whether the scope covers each namespace either completely or not at all.
     pub fn whole_namespaces(&self) -> bool {
         self.topic.is_none() && self.topics.is_empty() && self.filter.is_empty()

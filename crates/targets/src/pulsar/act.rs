@@ -10,19 +10,22 @@ use trimtab_events::{Candidate, Decision, Loaded, Position, Seen, Verdict};
 use super::admin::Admin;
 use super::assemble::DEDUP_CURSOR;
 use super::binary::Binary;
+use super::broker_inventory::BrokerInventory;
 use super::broker_settings::BrokerSettings;
 use super::cache::TtlCache;
 use super::inventory::{Brokers, PulsarInventory};
 use super::metadata::Hole;
 use super::names::TopicName;
 use super::preload::Prepared;
+use super::source::Source;
+use super::subscribers::topic_of_subject;
 use super::subscriptions::{
     ActionResult, Consume, Delete, Outcome, Restore, Skip, Step, Steps, Subscriber, SubscriptionOptions,
     SubscriptionState, Subscriptions, Trim,
 };
 use super::text::counted;
 use super::trim;
-use crate::{Act, Confirmation, Effect, Inventory, LoadGuard, Permit, Record, Skipped, Undo};
+use crate::{Act, Confirmation, Effect, LoadGuard, Permit, Record, Skipped, Undo};
 use trimtab_target_api::Finding;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -45,7 +48,7 @@ impl Default for ActOptions {
 pub struct PulsarAct {
     pub(super) admin: Arc<Admin>,
     pub(super) binary: Arc<Binary>,
-    pub(super) inventory: Arc<PulsarInventory>,
+    pub(super) source: Source,
     subscriptions: Subscriptions,
     /// By namespace.
     pub(super) prepared: TtlCache<Prepared>,
@@ -62,12 +65,26 @@ impl PulsarAct {
         inventory: Arc<PulsarInventory>,
         options: ActOptions,
     ) -> PulsarAct {
+        PulsarAct::with_source(admin, binary, Source::Store(inventory), options)
+    }
+
+    /// As [`PulsarAct::new`], for a cluster whose metadata is read through its brokers.
+    pub fn through_brokers(
+        admin: Arc<Admin>,
+        binary: Arc<Binary>,
+        inventory: Arc<BrokerInventory>,
+        options: ActOptions,
+    ) -> PulsarAct {
+        PulsarAct::with_source(admin, binary, Source::Brokers(inventory), options)
+    }
+
+    fn with_source(admin: Arc<Admin>, binary: Arc<Binary>, source: Source, options: ActOptions) -> PulsarAct {
         let times = SubscriptionOptions { times: options.clone(), ..SubscriptionOptions::default() };
-        let subscriptions = Subscriptions::new(admin.clone(), binary.clone(), inventory.clone(), times);
+        let subscriptions = Subscriptions::with_source(admin.clone(), binary.clone(), source.clone(), times);
         PulsarAct {
             admin,
             binary,
-            inventory,
+            source,
             subscriptions,
             prepared: TtlCache::new(),
             settings: TtlCache::new(),
@@ -88,13 +105,13 @@ impl PulsarAct {
     async fn trim(&self, name: &TopicName, decision: &Decision, seen: &Candidate, effect: &mut Effect) -> Result<()> {
         // The broker expires messages and removes an unused deduplication cursor in the background.
         // The confirmation has taken such a cursor out of `seen`.
-        let has_dedup = self.inventory.stores().stat(&format!("{}/{DEDUP_CURSOR}", name.path())).await?.is_some();
+        let has_dedup = self.source.has_cursor(name, DEDUP_CURSOR).await?;
         let retry = match decision.verdict == Verdict::ExpireThenTrim || has_dedup {
             true => trim::Retry::after_cursor_change(*loaded(seen) == Loaded::Yes),
             false => trim::Retry::Never,
         };
         let planned = &decision.ledgers;
-        let left = trim::trim_and_wait(&self.admin, &self.inventory, &self.options, name, planned, retry).await?;
+        let left = trim::trim_and_wait(&self.admin, &self.source, &self.options, name, planned, retry).await?;
         if let Some(first) = left.first() {
             effect.pending = true;
             effect.notes.push(format!(
@@ -173,11 +190,19 @@ impl PulsarAct {
 
     /// Lets both clients reach the brokers that are registered now. Fails during a metadata migration.
     pub(super) async fn allow_registered(&self) -> Result<Brokers> {
-        self.inventory.stores().check_migration().await?;
-        let brokers = self.inventory.brokers().await?;
+        self.source.check_migration().await?;
+        let brokers = self.source.brokers(None).await?;
         self.admin.allow(&brokers.web).await;
         self.binary.allow(&brokers.binary).await;
         Ok(brokers)
+    }
+
+    /// Runs an action that loads the topic of `subject`. The store's inventory refuses a migrated cluster altogether.
+    async fn load_safely(&self, subject: &str, action: BoxFuture<'_, Result<Effect>>) -> Result<Effect> {
+        match &self.source {
+            Source::Store(_) => action.await,
+            Source::Brokers(brokers) => brokers.guard_ledger_ids(&topic_of_subject(subject)?, action).await,
+        }
     }
 
     /// Unloads the topic unless a client has connected to it.
@@ -275,7 +300,7 @@ impl PulsarAct {
         let resume_at =
             recorded.resume_at.ok_or_else(|| failed("the audit log does not specify the message to resume at"))?;
         self.allow_registered().await?;
-        let current = self.inventory.observe(subject).await?.ok_or_else(|| failed("the topic is gone"))?;
+        let current = self.source.inventory().observe(subject).await?.ok_or_else(|| failed("the topic is gone"))?;
         // The metadata shows this, so the topic need not be loaded.
         let ledgers = current.topic().and_then(|topic| topic.ledgers.present());
         if ledgers.is_some_and(|list| list.iter().all(|info| info.id != resume_at.ledger)) {
@@ -315,7 +340,9 @@ impl Act for PulsarAct {
 
     fn undo<'a>(&'a self, undo: &'a Undo, record: &'a dyn Record, permit: &'a Permit) -> BoxFuture<'a, Result<Effect>> {
         match undo.decision.verdict {
-            Verdict::Consume => self.undo_consume(undo, record, permit).boxed(),
+            Verdict::Consume => {
+                self.load_safely(&undo.decision.subject, self.undo_consume(undo, record, permit).boxed()).boxed()
+            }
             _ => futures::future::ready(Err(undo.impossible())).boxed(),
         }
     }
@@ -327,7 +354,7 @@ impl Act for PulsarAct {
         record: &'a dyn Record,
         permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
-        async move {
+        let action = async move {
             if decision.verdict.on_subscriber() {
                 return self.change_subscription(decision, seen, record, permit).await;
             }
@@ -350,8 +377,8 @@ impl Act for PulsarAct {
                 self.unload(&name, &mut effect).await;
             }
             done.map(|()| effect)
-        }
-        .boxed()
+        };
+        self.load_safely(&decision.subject, action.boxed()).boxed()
     }
 
     fn tidy<'a>(

@@ -6,13 +6,14 @@
 //! Source: the `PersistentTopics` resource of Pulsar 4.2, as captured from a real broker.
 
 mod auth;
+pub(super) mod inventory;
 pub(super) mod queries;
 pub(super) mod reason;
 pub(super) mod topics;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use reqwest::header::HeaderMap;
@@ -100,6 +101,10 @@ pub struct Admin {
     options: AdminOptions,
     credentials: Arc<Credentials>,
     saw_unauthorized: AtomicBool,
+    /// Whether redirects may also go to the brokers that the cluster itself names.
+    discovers_brokers: bool,
+    /// The error of the latest call, if it got no response.
+    unanswered: std::sync::Mutex<Option<TargetError>>,
     release: TtlCache<Option<(u32, u32)>>,
     urls: Vec<Url>,
     allowed: Mutex<Vec<(String, u16)>>,
@@ -176,6 +181,8 @@ impl Admin {
             http,
             credentials: Arc::new(Credentials::fixed(options.token.clone())),
             saw_unauthorized: AtomicBool::new(false),
+            discovers_brokers: false,
+            unanswered: Default::default(),
             release: TtlCache::new(),
             options,
             urls,
@@ -190,6 +197,17 @@ impl Admin {
     #[must_use]
     pub fn with_credentials(self, credentials: Arc<Credentials>) -> Admin {
         Admin { credentials, ..self }
+    }
+
+    /// Also follows redirects to the brokers that the cluster names, for a client without access to the metadata store.
+    #[must_use]
+    pub fn discovering_brokers(self) -> Admin {
+        Admin { discovers_brokers: true, ..self }
+    }
+
+    /// Fails if the latest call got no response.
+    pub(super) fn last_failure(&self) -> Result<()> {
+        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner).clone().map_or(Ok(()), Err)
     }
 
     /// The rate and concurrency limits of this client, which a worker may hold a quota of.
@@ -327,7 +345,10 @@ impl Admin {
                 _ => break,
             }
         }
-        tried.map_err(|e| e.error)
+        let tried = tried.map_err(|e| e.error);
+        let unanswered = tried.as_ref().err().filter(|e| e.class() == Class::Transient).cloned();
+        *self.unanswered.lock().unwrap_or_else(PoisonError::into_inner) = unanswered;
+        tried
     }
 
     async fn call_from(&self, base: &Url, method: &Method, path: &str, what: &str) -> Answered<Answer> {
@@ -335,6 +356,10 @@ impl Admin {
         for _ in 0..=MAX_REDIRECTS {
             let (answer, redirect) = self.send_authenticated(method, &url, what).await?;
             let Some(to) = redirect else { return Ok(answer) };
+            let is_known = may_follow(&url, &to, &self.allowed.lock().await);
+            if !is_known && self.discovers_brokers && Box::pin(self.is_cluster_member(&url, &to)).await {
+                self.allowed.lock().await.extend(host_of(&to));
+            }
             if !may_follow(&url, &to, &self.allowed.lock().await) {
                 let why = format!(
                     "{url} redirects to {}, which is not a known broker or downgrades HTTPS; the redirect was \
@@ -417,13 +442,16 @@ fn host_of(url: &Url) -> Option<(String, u16)> {
     Some((url.host_str()?.to_ascii_lowercase(), url.port_or_known_default()?))
 }
 
-/// The URL of an admin path. `base` is a broker or proxy address, or the URL of an earlier call to it.
+/// The URL of a path below `/admin/v2/`, or of an absolute one. `base` is a broker or proxy address, or the URL of an
+/// earlier call to it.
 fn endpoint(base: &Url, path: &str) -> Url {
     let directory = format!("{}/", base.path());
-    let prefix = directory.split("/admin/v2/").next().unwrap_or_default().trim_end_matches('/');
+    let api = ["/admin/v2/", "/admin/v3/", "/lookup/v2/"].iter().filter_map(|api| directory.find(api)).min();
+    let prefix = directory[..api.unwrap_or(directory.len())].trim_end_matches('/');
+    let api = if path.starts_with('/') { "" } else { "/admin/v2/" };
     let (path, query) = path.split_once('?').map_or((path, None), |(path, query)| (path, Some(query)));
     let mut url = base.clone();
-    url.set_path(&format!("{prefix}/admin/v2/{path}"));
+    url.set_path(&format!("{prefix}{api}{path}"));
     url.set_query(query);
     url
 }
@@ -439,6 +467,7 @@ mod tests {
             ("/admin/v2", ""),
             ("/p", "/p"),
             ("/p/q/", "/p/q"),
+            ("/p/admin/v3/transactions/stats/admin/v2/t", "/p"),
             ("/p/admin/v2/persistent/admin/v2/t?a=1", "/p"),
         ] {
             let url = endpoint(&format!("http://h{base}").parse().unwrap(), "a%2Fb?c=d");

@@ -1,13 +1,15 @@
 //! Builds candidates from metadata nodes. Live scans and snapshots share this code.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use trimtab_events::{
-    Cursor, CursorDetail, CursorKind, DELAYED_SUFFIX, Evidence, LastLedger, LedgerCandidate, Loaded, NOT_READ,
-    Partition, Retention, TopicClass,
+    Cursor, CursorDetail, CursorKind, DELAYED_SUFFIX, DELAYED_UNKNOWN_SUFFIX, Evidence, LastLedger, LedgerCandidate,
+    Loaded, NOT_READ, Partition, Retention, TopicClass,
 };
 
+use super::admin::topics::BrokerCursor;
+use super::inventory::CursorNode;
 use super::metadata;
 use super::names::{self, SegmentName, TopicName};
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
@@ -165,36 +167,53 @@ pub(crate) fn loaded(list_modified_zxid: i64, lock: &Evidence<i64>) -> Loaded {
     }
 }
 
-/// Builds a cursor from its node.
+/// Builds a cursor from the value of its node.
 pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Settings) -> Cursor {
     let name = names::decode(encoded).unwrap_or_else(|| encoded.to_owned());
-    let kind = cursor_kind(&name, settings);
-    let modified_ms = stat.modified_ms;
     match metadata::cursor_info(value) {
-        Ok(info) => Cursor {
-            name,
-            kind,
-            mark_delete: Evidence::Present(info.mark_delete),
-            lower_bound: info.lower_bound(),
-            modified_ms,
-            last_active_ms: info.last_active_ms,
-            detail: Some(CursorDetail {
-                seen: stat.seen(),
-                progress: format!(
-                    "{:x}.{}{}",
-                    stat.created_zxid,
-                    info.digest,
-                    if info.has_delayed_messages() { DELAYED_SUFFIX } else { "" }
-                ),
-                replicated: info.replicated(),
-                idle_since_ms: info.idle_since_ms,
-                told: None,
-            }),
-        },
+        Ok(info) => cursor_of_node(name, &CursorNode { seen: stat.seen(), info }, settings),
         Err(e) => {
+            let (kind, modified_ms) = (cursor_kind(&name, settings), stat.modified_ms);
             let mark_delete = Evidence::Unknown(format!("cannot decode the cursor's node: {e}"));
             Cursor { name, kind, mark_delete, lower_bound: false, modified_ms, last_active_ms: 0, detail: None }
         }
+    }
+}
+
+/// Builds a cursor from its decoded node.
+pub(super) fn cursor_of_node(name: String, CursorNode { seen, info }: &CursorNode, settings: &Settings) -> Cursor {
+    let suffix = if info.has_delayed_messages() { DELAYED_SUFFIX } else { "" };
+    Cursor {
+        kind: cursor_kind(&name, settings),
+        name,
+        mark_delete: Evidence::Present(info.mark_delete),
+        lower_bound: info.lower_bound(),
+        modified_ms: seen.modified_ms,
+        last_active_ms: info.last_active_ms,
+        detail: Some(CursorDetail {
+            seen: *seen,
+            progress: format!("{:x}.{}{suffix}", seen.created_zxid, info.digest),
+            replicated: info.replicated(),
+            idle_since_ms: info.idle_since_ms,
+            told: None,
+        }),
+    }
+}
+
+/// Replaces the stored positions of a loaded topic's subscriptions with those that its broker has reported.
+pub(super) fn apply_broker_cursors(topic: &mut LedgerCandidate, reported: &HashMap<String, BrokerCursor>) {
+    let Evidence::Present(cursors) = &mut topic.cursors else { return };
+    for cursor in cursors.iter_mut().filter(|cursor| cursor.kind == CursorKind::Subscription) {
+        let (Some(reported), Some(detail)) = (reported.get(&cursor.name), &mut cursor.detail) else { continue };
+        if cursor.lower_bound || cursor.mark_delete.present() != Some(&reported.mark_delete) {
+            let digest = metadata::digest_of(reported.mark_delete, &reported.holes);
+            let suffix =
+                [DELAYED_UNKNOWN_SUFFIX, DELAYED_SUFFIX].into_iter().find(|end| detail.progress.ends_with(end));
+            detail.progress = format!("{:x}.{digest}{}", detail.seen.created_zxid, suffix.unwrap_or_default());
+        }
+        detail.told = Some(reported.told);
+        cursor.mark_delete = Evidence::Present(reported.mark_delete);
+        cursor.lower_bound = false;
     }
 }
 

@@ -124,6 +124,16 @@ impl BrokerSettings {
         pairs.filter(|(theirs, ours)| theirs != ours).map(describe).collect()
     }
 
+    /// Differences from the defaults of the broker that a scan through the admin API has read.
+    pub(super) fn other_than_first(&self, first: &Settings) -> Vec<Difference> {
+        let pairs = defaults(&self.applied_to(first)).into_iter().zip(defaults(first));
+        let describe = |((name, _, theirs), (_, _, ours))| Difference {
+            message: format!("{name} is {theirs:?} on {}, but {ours:?} on another broker", self.url),
+            next_step: "retry when all brokers have the same settings".to_owned(),
+        };
+        pairs.filter(|(theirs, ours)| theirs != ours).map(describe).collect()
+    }
+
     /// A local store of another kind or with another chroot. Host names may differ.
     pub(super) fn other_local_store(&self, stores: &Stores) -> Option<Difference> {
         let ((name, theirs), ours) = (self.first_of(&LOCAL_STORE_KEYS)?, stores.local().servers());

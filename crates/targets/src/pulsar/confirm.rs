@@ -17,6 +17,7 @@ use super::names::TopicName;
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use super::preload::Prepared;
 use super::replication::Replication;
+use super::source::Source;
 use crate::{Confirmation, LoadGuard, Record, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -81,6 +82,13 @@ impl PulsarAct {
         let Some((name, read)) = known else {
             return Err(TargetError::new(Class::Invalid, &decision.subject, "not a Pulsar topic with known policies"));
         };
+        if let Source::Brokers(brokers) = &self.source
+            && let Some(refusal) = brokers.ledger_ids.refusal()
+        {
+            let mut confirmation = Confirmation::default();
+            confirmation.refusal = Some(refusal);
+            return Ok(confirmation);
+        }
         let has_dedup_cursor = seen.topic().is_some_and(LedgerCandidate::has_dedup_cursor);
         if decision.verdict == Verdict::Mark && read.topic_level_unknown.is_none() && !has_dedup_cursor {
             return Ok(Confirmation::default());
@@ -110,10 +118,11 @@ impl PulsarAct {
     pub(super) async fn prepare_to_load(&self, name: &TopicName) -> Result<()> {
         let refused = |why| TargetError::new(Class::Refused, format!("loading {}", name.subject()), why);
         let broker = self.broker_settings(None).await.ok();
-        let replication = Replication::new(&self.stored_namespace(&name.namespace).await?, broker.as_deref());
+        let namespace = self.source.namespace_policies(&self.admin, &name.namespace).await?;
+        let replication = Replication::new(&namespace, broker.as_deref());
         replication.check_namespace(name).map_err(refused)?;
         self.prevent_preloading(name).await?;
-        if self.inventory.policy_evidence(&name.namespace, std::slice::from_ref(name)).await? != Contents::Empty {
+        if self.source.policy_evidence(&name.namespace, std::slice::from_ref(name)).await? != Contents::Empty {
             self.check_topic_clusters(name, &replication).await.map_err(refused)?;
         }
         Ok(())
@@ -128,12 +137,6 @@ impl PulsarAct {
             format!("loading deletes a topic whose replication clusters leave out this one, and they are unknown: {e}")
         })?;
         replication.check_topic(name, &clusters)
-    }
-
-    /// The namespace's policies in the store. Null if they are absent or malformed.
-    async fn stored_namespace(&self, namespace: &str) -> Result<Value> {
-        let node = self.inventory.stores().get_synced(&format!("/admin/policies/{namespace}")).await?;
-        Ok(node.and_then(|(value, _)| serde_json::from_slice(&value).ok()).unwrap_or_default())
     }
 
     /// The runtime settings of a broker, or of the first that answers.
@@ -165,7 +168,7 @@ impl Check<'_> {
         }
         self.require_agreement()?;
 
-        let configured = self.act.inventory.settings();
+        let configured = &self.act.source.settings(&self.name.namespace).await?;
         let settings = self.broker.as_ref().map_or_else(|| configured.clone(), |broker| broker.applied_to(configured));
         let own = topic.unwrap_or_else(|| topic_level_of(read));
         let level = TopicLevel::Known(Arc::new([(self.name.base_subject(), own)].into()));
@@ -210,10 +213,13 @@ impl Check<'_> {
         });
         let Some(broker) = self.answered(answer) else { return Ok(()) };
         self.answers.broker = broker.summary();
-        if let Some(difference) = broker.other_local_store(self.act.inventory.stores()) {
+        if let Source::Store(inventory) = &self.act.source
+            && let Some(difference) = broker.other_local_store(inventory.stores())
+        {
             return Err(unconfirmed(difference.to_string()));
         }
-        self.answers.differences.extend(broker.differences(&self.act.inventory).iter().map(ToString::to_string));
+        let differences = self.act.source.differences(&broker, &self.name.namespace).await?;
+        self.answers.differences.extend(differences.iter().map(ToString::to_string));
         self.broker = Some(broker);
         Ok(())
     }
@@ -231,7 +237,7 @@ impl Check<'_> {
     /// Host names prove nothing, since one store can have several. The broker must be registered in the store, or list
     /// the same ledgers for the topic.
     async fn check_local_store(&mut self) -> Step {
-        let PulsarAct { admin, inventory, .. } = self.act;
+        let PulsarAct { admin, source: Source::Store(inventory), .. } = self.act else { return Ok(()) };
         let is_registered = |url: &String| self.registered.iter().any(|known| known == url.trim_end_matches('/'));
         if admin.configured().iter().all(is_registered) {
             return Ok(());
@@ -254,9 +260,10 @@ impl Check<'_> {
 
     /// The namespace's policies: the broker's, or the store's if the broker has none to add.
     async fn read_namespace(&mut self) -> Step<Value> {
-        let (stores, namespace) = (self.act.inventory.stores(), &self.name.namespace);
-        let stored = self.act.stored_namespace(namespace).await?;
-        let same_store = stores.separate_configuration().is_none()
+        let namespace = &self.name.namespace;
+        let stored = self.act.source.namespace_policies(&self.act.admin, namespace).await?;
+        let Source::Store(inventory) = &self.act.source else { return Ok(stored) };
+        let same_store = inventory.stores().separate_configuration().is_none()
             && self.answers.differences.is_empty()
             && self.answers.unanswered.is_empty();
         if same_store && !self.discards {
@@ -286,11 +293,11 @@ impl Check<'_> {
         change_events: &[TopicName],
         replication: &Replication,
     ) -> Step<Option<TopicPolicies>> {
-        let PulsarAct { admin, inventory, .. } = self.act;
+        let PulsarAct { admin, source, .. } = self.act;
         // Most namespaces have no topic policies, which takes at most one request to show instead of eight.
         if !self.discards {
             let topic = std::slice::from_ref(self.name);
-            match (inventory.policy_evidence(&self.name.namespace, topic).await?, change_events) {
+            match (source.policy_evidence(&self.name.namespace, topic).await?, change_events) {
                 (Contents::Empty, _) => return Ok(Some(TopicPolicies::default())),
                 (Contents::Open, [events]) if admin.is_empty(events).await => {
                     return Ok(Some(TopicPolicies::default()));

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use super::act::PulsarAct;
 use super::admin::queries::parse_release;
 use super::broker_settings::differences;
+use super::source::Source;
 use trimtab_target_api::{Class, Result, TargetError};
 use trimtab_target_api::{Finding, ZK_RIGHTS, clock};
 
@@ -27,7 +28,7 @@ impl PulsarAct {
         match self.admin.check_credentials().await {
             // The list of brokers is empty before the first action, and can be outdated later.
             Err(e) if e.class != Class::Refused && self.admin.configured().is_empty() => {
-                self.admin.allow(&self.inventory.brokers().await?.web).await;
+                self.admin.allow(&self.source.brokers(None).await?.web).await;
                 self.admin.check_credentials().await?;
             }
             checked => checked?,
@@ -37,7 +38,10 @@ impl PulsarAct {
 
     /// Runs all broker checks.
     pub(super) async fn check_brokers(&self) -> Vec<Finding> {
-        let registered = match self.inventory.brokers().await {
+        if let Source::Brokers(_) = self.source {
+            return [self.examine_admin_api(&[]).await, self.examine_binary_protocol(&[]).await].concat();
+        }
+        let registered = match self.source.brokers(None).await {
             Ok(brokers) => brokers,
             Err(e) => return vec![Finding::failed("brokers", &e, ZK_RIGHTS)],
         };
@@ -116,7 +120,13 @@ impl PulsarAct {
                     // The Date header has whole seconds.
                     findings.push(clock(format!("clock of {url}"), broker_time + Duration::from_millis(500)));
                 }
-                findings.extend(differences(url, &report.settings, &self.inventory));
+                if let Source::Store(inventory) = &self.source {
+                    findings.extend(differences(url, &report.settings, inventory));
+                }
+            }
+            // The inventory's own checks report what a tenant admin can do.
+            Err(e) if version.is_ok() && e.class == Class::Refused && matches!(self.source, Source::Brokers(_)) => {
+                findings.push(Finding::good(name, "answers"));
             }
             Err(e) if version.is_ok() => findings.push(Finding::failed(name, &e, SUPERUSER_ADVICE)),
             Err(e) => return Err(e),

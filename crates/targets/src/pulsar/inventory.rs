@@ -10,8 +10,8 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio::sync::OnceCell;
 use trimtab_events::{
-    Candidate, Cursor, CursorKind, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, Replication,
-    Scope, Seen, TopicClass, split_subscriber,
+    Candidate, Cursor, Evidence, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, Replication, Scope, Seen,
+    TopicClass, split_subscriber,
 };
 
 use self::ask::AskBrokers;
@@ -156,11 +156,6 @@ impl PulsarInventory {
         Ok(Some(CursorNode { seen: stat.seen(), info }))
     }
 
-    /// Classifies a cursor by its name.
-    pub(super) fn cursor_kind(&self, name: &str) -> CursorKind {
-        assemble::cursor_kind(name, &self.settings)
-    }
-
     /// The path of a ledger's node. `None` if the layout is unknown.
     pub(super) async fn ledger_node(&self, id: i64) -> Result<Option<String>> {
         Ok(self.ledger_path(id).await?.ok())
@@ -302,12 +297,6 @@ impl PulsarInventory {
         name: &TopicName,
         topic: LedgerCandidate,
     ) -> Result<Candidate> {
-        let others = match &topic.partition {
-            Partition::Of { index, count: Evidence::Present(count) } => {
-                (0..*count).filter(|other| other != index).map(|other| name.sibling(other)).collect()
-            }
-            _ => Vec::new(),
-        };
         let reads = |_: &LedgerCandidate| Reads {
             last: self.ask.is_some(),
             cursors: true,
@@ -315,28 +304,17 @@ impl PulsarInventory {
             subscribers: true,
         };
         let read = |name: TopicName| async move { self.read_topic(scan, &name, &reads).await };
-        let others: Vec<Option<LedgerCandidate>> =
-            stream::iter(others).map(read).buffered(CURSOR_WINDOW).try_collect().await?;
-        let subject = topic.subject.clone();
-        let mut group: Vec<LedgerCandidate> = others.into_iter().flatten().chain([topic]).collect();
-        group.sort_by_key(|part| match &part.partition {
-            Partition::Of { index, .. } => *index,
-            Partition::None => 0,
-        });
-        let own = group.iter().find(|part| part.subject == subject);
-        let log = own.map(|own| subscribers::subscribers_of(own, &group, false));
-        log.map(|log| Candidate::Subscriber(Box::new(log))).ok_or_else(|| {
-            TargetError::new(
-                Class::Bug,
-                format!("reading the subscribers of {subject}"),
-                "the topic is missing from the list of its partitions",
-            )
-        })
+        let others: Vec<Option<LedgerCandidate>> = stream::iter(subscribers::other_partitions(name, &topic))
+            .map(read)
+            .buffered(CURSOR_WINDOW)
+            .try_collect()
+            .await?;
+        Ok(subscribers::of_partition(topic, others.into_iter().flatten()))
     }
 }
 
 /// Wraps a topic as a scan item.
-fn topic_item(topic: LedgerCandidate) -> Item {
+pub(super) fn topic_item(topic: LedgerCandidate) -> Item {
     Item::Candidate(Candidate::Ledger(Box::new(topic)))
 }
 
@@ -416,14 +394,8 @@ impl Inventory for PulsarInventory {
             // The requester may have seen a change on a server that is ahead of ours.
             self.stores.sync_all().await?;
             self.stores.check_migration().await?;
-            if let Some(topics) = filter.only_topics() {
-                let mut shards: Vec<String> = topics.iter().map(|topic| topic.namespace.clone()).collect();
-                shards.dedup();
-                shards.retain(|shard| filter.shard(shard));
+            if let Some(shards) = filter.named_shards() {
                 return Ok(shards);
-            }
-            if let Some(one) = filter.only_namespace() {
-                return Ok(vec![one.to_owned()]);
             }
             let tenants = match filter.only_tenant() {
                 Some(tenant) => vec![tenant.to_owned()],
@@ -503,11 +475,7 @@ impl Inventory for PulsarInventory {
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {
         async move {
             let subscriber = split_subscriber(subject);
-            let log = subscriber.as_ref().map_or(subject, |(log, _)| *log);
-            let Some(name) = TopicName::of_subject(log) else {
-                let why = "not a topic name; expected persistent://tenant/namespace/topic";
-                return Err(TargetError::new(Class::Invalid, format!("reading {subject:?}"), why));
-            };
+            let name = subscribers::topic_of_subject(subject)?;
             let scan = self.begin_topic_scan(&name.namespace, std::slice::from_ref(&name)).await?;
             let reads = |_: &LedgerCandidate| Reads { subscribers: subscriber.is_some(), ..Reads::ALL };
             let Some(topic) = self.read_topic(&scan, &name, &reads).await? else { return Ok(None) };

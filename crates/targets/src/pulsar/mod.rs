@@ -1,7 +1,7 @@
-//! Pulsar with its metadata in ZooKeeper.
+//! Pulsar topics and subscriptions.
 //!
-//! Scans read the metadata store directly, because almost every request to a broker loads topics. Actions go through
-//! the broker that owns the topic.
+//! Almost every request to a broker loads topics. Scans therefore read ZooKeeper directly ([`PulsarInventory`]), or use
+//! only the few requests that load none ([`BrokerInventory`]). Actions go through the broker that owns the topic.
 //!
 //! Sources: `MLDataFormats.proto` and `DataFormats.proto` of Pulsar and BookKeeper, and the metadata layout of Pulsar
 //! 4.2.
@@ -12,6 +12,7 @@ mod assemble;
 pub mod auth;
 mod backlog;
 mod binary;
+mod broker_inventory;
 mod broker_settings;
 mod cache;
 mod change_events;
@@ -19,11 +20,13 @@ mod confirm;
 mod doctor;
 mod inventory;
 mod last_ledgers;
+mod ledger_ids;
 pub(crate) mod metadata;
 mod policies;
 mod preload;
 mod replication;
 pub mod snapshot;
+mod source;
 mod subscribers;
 pub mod subscriptions;
 mod system_bundles;
@@ -42,6 +45,7 @@ pub use admin::{Admin, AdminOptions};
 pub use assemble::Settings;
 pub use backlog::{Backlog, LedgerSequence, Place};
 pub use binary::{Binary, BinaryOptions};
+pub use broker_inventory::{BrokerInventory, CANNOT_FOLLOW};
 pub use inventory::ask::AskBrokers;
 pub(crate) use inventory::cluster_identity;
 pub use inventory::{CursorNode, PulsarInventory};

@@ -13,10 +13,10 @@ use super::act::PulsarAct;
 use super::broker_settings::BrokerSettings;
 use super::change_events::Contents;
 use super::names::TopicName;
-use super::system_bundles::{SystemBundles, preload_refusal, shield_one};
+use super::system_bundles::{preload_refusal, shield_one};
 use super::text::counted;
 use super::trim;
-use crate::{Inventory, LoadGuard, Record};
+use crate::{LoadGuard, Record};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Preloading counts as finished after this time without a newly loaded topic.
@@ -52,8 +52,7 @@ impl PulsarAct {
         side_effects: &mut Vec<String>,
     ) -> Result<Prepared> {
         let prepare = async {
-            let system = SystemBundles::new(self.inventory.stores(), namespace, broker);
-            let (mut change_events, exposed) = system.change_events().await?;
+            let (mut change_events, exposed) = self.source.change_events(namespace, broker).await?;
             let states = self.observe_all(exposed.iter().flat_map(|bundle| bundle.topics.clone()).collect()).await?;
             let objection = |name: &TopicName| {
                 let topic = states.get(&name.subject())?;
@@ -67,12 +66,13 @@ impl PulsarAct {
             }
             // Asking for a neighbour's policies would already preload it.
             if let Some(topic) = at_risk.first()
-                && self.inventory.policy_evidence(namespace, &at_risk).await? != Contents::Empty
+                && self.source.policy_evidence(namespace, &at_risk).await? != Contents::Empty
             {
                 let topic = format!("{} (it may have topic policies that delete it on loading)", topic.subject());
                 return Ok(Prepared::Refused(preload_refusal(namespace, &topic)));
             }
-            let system_topics = [change_events.clone(), system.transaction_topics().await?].concat();
+            let system_topics =
+                [change_events.clone(), self.source.transaction_topics(namespace, broker).await?].concat();
             let before: Vec<_> = at_risk.iter().filter_map(|name| states.get(&name.subject())).collect();
             if !before.is_empty() {
                 record.record(json!({ "may_be_preloaded": before })).await?;
@@ -110,7 +110,7 @@ impl PulsarAct {
     }
 
     async fn observe_all(&self, topics: Vec<TopicName>) -> Result<HashMap<String, LedgerCandidate>> {
-        let observe = |name: TopicName| async move { self.inventory.observe(&name.subject()).await };
+        let observe = |name: TopicName| async move { self.source.inventory().observe(&name.subject()).await };
         let seen: Vec<_> = stream::iter(topics).map(observe).buffered(WINDOW).try_collect().await?;
         let topics = seen.iter().flatten().filter_map(Candidate::topic);
         Ok(topics.map(|topic| (topic.subject.clone(), topic.clone())).collect())
@@ -132,10 +132,10 @@ impl PulsarAct {
             let mut loaded = Vec::new();
             for name in std::mem::take(&mut waiting) {
                 let Some(before) = before.get(&name.subject()) else { continue };
-                let is_loaded = match self.inventory.stores().stat(&name.path()).await {
+                let is_loaded = match self.source.seen(&name).await {
                     Ok(None) => continue,
                     // Loading adds a ledger to the list, unless the topic is terminated.
-                    Ok(Some(stat)) if !before.terminated => stat.seen() != before.seen,
+                    Ok(Some(seen)) if !before.terminated => seen != before.seen,
                     _ => quiet > QUIET_PERIOD / 2,
                 };
                 if is_loaded { &mut loaded } else { &mut waiting }.push(name);

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trimtab_events::{
     BROKER_NOT_ASKED, Candidate, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Loaded, Log, NOT_READ,
-    Partition, Policies, Subscriber, SubscriberCandidate, SubscriberClass,
+    Partition, Policies, Subscriber, SubscriberCandidate, SubscriberClass, split_subscriber,
 };
+use trimtab_target_api::{Class, Result, TargetError};
 
 use super::names::TopicName;
 
@@ -93,12 +94,32 @@ fn unasked_subscriptions(group: &[LedgerCandidate]) -> BTreeSet<&str> {
     unasked.map(|cursor| cursor.name.as_str()).collect()
 }
 
+/// The topic that the subject of a decision names, or whose subscription it names.
+pub(super) fn topic_of_subject(subject: &str) -> Result<TopicName> {
+    TopicName::of_subject(split_subscriber(subject).map_or(subject, |(log, _)| log)).ok_or_else(|| {
+        let why = "not a topic name; expected persistent://tenant/namespace/topic";
+        TargetError::new(Class::Invalid, format!("reading {subject:?}"), why)
+    })
+}
+
+/// The other partitions of the topic that `topic` is a partition of.
+pub(super) fn other_partitions(name: &TopicName, topic: &LedgerCandidate) -> Vec<TopicName> {
+    let Partition::Of { index, count: Evidence::Present(count) } = &topic.partition else { return Vec::new() };
+    (0..*count).filter(|other| other != index).map(|other| name.sibling(other)).collect()
+}
+
+/// Builds the subscriber candidate of a topic, given all its other partitions.
+pub(super) fn of_partition(topic: LedgerCandidate, others: impl Iterator<Item = LedgerCandidate>) -> Candidate {
+    let mut group: Vec<LedgerCandidate> = others.chain([topic.clone()]).collect();
+    group.sort_by_key(|part| match &part.partition {
+        Partition::Of { index, .. } => *index,
+        Partition::None => 0,
+    });
+    Candidate::Subscriber(Box::new(subscribers_of(&topic, &group, false)))
+}
+
 /// Builds the subscriber candidate of one topic in a group.
-pub(crate) fn subscribers_of(
-    topic: &LedgerCandidate,
-    group: &[LedgerCandidate],
-    incomplete: bool,
-) -> SubscriberCandidate {
+fn subscribers_of(topic: &LedgerCandidate, group: &[LedgerCandidate], incomplete: bool) -> SubscriberCandidate {
     let cursors = topic.cursors.present().map_or(&[][..], Vec::as_slice);
     let subscribers = cursors.iter().map(|cursor| subscriber(group, topic, cursor, incomplete)).collect();
     let log = Log::Pulsar(Box::new(without_details(topic.clone())));

@@ -25,16 +25,89 @@ pub(super) struct ExposedBundle {
     pub(super) topics: Vec<TopicName>,
 }
 
+/// Whether and how a system topic exists.
+pub(super) enum SystemTopic {
+    Absent,
+    Single,
+    /// The partition count, if it is known.
+    Partitioned(Option<u32>),
+}
+
+/// The facts about a namespace that determine what is preloaded. Reading them opens no topic.
+pub(super) trait NamespaceLayout: Sync {
+    fn system_topic(&self, topic: &TopicName) -> impl Future<Output = Result<SystemTopic>> + Send;
+    /// Null if they are absent or malformed.
+    fn policies(&self, namespace: &str) -> impl Future<Output = Result<Value>> + Send;
+    /// Empty if they are unknown.
+    fn boundaries(&self, namespace: &str) -> impl Future<Output = Result<Vec<u32>>> + Send;
+    fn owned_bundles(&self, namespace: &str) -> impl Future<Output = Result<BTreeSet<String>>> + Send;
+    fn topics(&self, namespace: &str) -> impl Future<Output = Result<Vec<TopicName>>> + Send;
+    fn uses_extensible_load_manager(&self) -> impl Future<Output = Result<bool>> + Send;
+    fn has_run_transactions(&self) -> impl Future<Output = Result<bool>> + Send;
+}
+
+impl NamespaceLayout for Stores {
+    async fn system_topic(&self, topic: &TopicName) -> Result<SystemTopic> {
+        if let Some((value, _)) = self.get(&topic.partitioned_path()).await? {
+            return Ok(SystemTopic::Partitioned(policies::partitions(&value).present().copied()));
+        }
+        Ok(if self.stat(&topic.path()).await?.is_some() { SystemTopic::Single } else { SystemTopic::Absent })
+    }
+
+    async fn policies(&self, namespace: &str) -> Result<Value> {
+        let node = self.get(&format!("/admin/policies/{namespace}")).await?;
+        Ok(node.and_then(|(value, _)| serde_json::from_slice(&value).ok()).unwrap_or_default())
+    }
+
+    async fn boundaries(&self, namespace: &str) -> Result<Vec<u32>> {
+        for root in ["/admin/local-policies", "/admin/policies"] {
+            if let Some((value, _)) = self.get(&format!("{root}/{namespace}")).await? {
+                return Ok(policies::boundaries(&value).unwrap_or_default());
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    async fn owned_bundles(&self, namespace: &str) -> Result<BTreeSet<String>> {
+        Ok(self.children(&format!("/namespace/{namespace}")).await?.into_iter().flatten().collect())
+    }
+
+    async fn topics(&self, namespace: &str) -> Result<Vec<TopicName>> {
+        let parent = format!("{namespace}/persistent");
+        let nodes = self.children(&format!("/managed-ledgers/{parent}")).await?.unwrap_or_default();
+        Ok(nodes.iter().filter_map(|node| TopicName::of_managed_ledger(&format!("{parent}/{node}"))).collect())
+    }
+
+    async fn uses_extensible_load_manager(&self) -> Result<bool> {
+        Stores::uses_extensible_load_manager(self).await
+    }
+
+    async fn has_run_transactions(&self) -> Result<bool> {
+        Ok(self.stat(TRANSACTION_LOG).await?.is_some())
+    }
+}
+
 /// The system topics of one namespace.
-pub(super) struct SystemBundles<'a> {
-    stores: &'a Stores,
+pub(super) struct SystemBundles<'a, L> {
+    layout: &'a L,
     namespace: &'a str,
     broker: Option<&'a BrokerSettings>,
 }
 
-impl<'a> SystemBundles<'a> {
-    pub(super) fn new(stores: &'a Stores, namespace: &'a str, broker: Option<&'a BrokerSettings>) -> Self {
-        SystemBundles { stores, namespace, broker }
+impl<'a, L: NamespaceLayout> SystemBundles<'a, L> {
+    pub(super) fn new(layout: &'a L, namespace: &'a str, broker: Option<&'a BrokerSettings>) -> Self {
+        SystemBundles { layout, namespace, broker }
+    }
+
+    /// The partitions of `__change_events`, in an order in which assigning them preloads no topic. Fails if there is no
+    /// such order.
+    pub(super) async fn change_events_without_preloading(&self) -> Result<Vec<TopicName>> {
+        let (mut partitions, exposed) = self.change_events().await?;
+        if let Some(topic) = shield_one(&mut partitions, exposed, <[_]>::len).first() {
+            let why = preload_refusal(self.namespace, &topic.subject());
+            return Err(TargetError::new(Class::Refused, "no request was sent", why));
+        }
+        Ok(partitions)
     }
 
     /// The partitions of `__change_events`, and the exposed bundles if preloading cannot be ruled out.
@@ -43,16 +116,15 @@ impl<'a> SystemBundles<'a> {
         let count = self.partition_count(&topic).await?;
         let partitions = partitions_of(topic, count.unwrap_or(0));
         // The extensible load manager never preloads.
-        if count.is_some_and(|count| count <= 1) || self.stores.uses_extensible_load_manager().await? {
+        if count.is_some_and(|count| count <= 1) || self.layout.uses_extensible_load_manager().await? {
             return Ok((partitions, Vec::new()));
         }
-        let owned = self.stores.children(&format!("/namespace/{}", self.namespace)).await?;
-        let owned: BTreeSet<String> = owned.into_iter().flatten().collect();
+        let owned = self.layout.owned_bundles(self.namespace).await?;
         // An owner would have created the topic, so the brokers do not use it.
         if count.is_none() && !owned.is_empty() {
             return Ok((partitions, Vec::new()));
         }
-        let boundaries = self.boundaries().await?;
+        let boundaries = self.layout.boundaries(self.namespace).await?;
         let bundle_of = |topic: &TopicName| policies::bundle_of(&boundaries, topic.bundle_hash());
         let mut unowned: BTreeMap<_, _> = partitions.iter().map(|topic| (bundle_of(topic), topic.clone())).collect();
         unowned.retain(|bundle, _| bundle.as_ref().is_none_or(|bundle| !owned.contains(bundle)));
@@ -60,7 +132,9 @@ impl<'a> SystemBundles<'a> {
             return Ok((partitions, Vec::new()));
         }
         let mut exposed = BTreeMap::new();
-        for topic in self.other_topics().await? {
+        for topic in
+            self.layout.topics(self.namespace).await?.into_iter().filter(|topic| !SYSTEM.contains(&topic.base()))
+        {
             let bundle = bundle_of(&topic);
             if count.is_none() || unowned.contains_key(&bundle) {
                 // Without boundaries all topics form one group, which no request is known to assign.
@@ -75,7 +149,7 @@ impl<'a> SystemBundles<'a> {
     pub(super) async fn transaction_topics(&self) -> Result<Vec<TopicName>> {
         let enabled = match self.broker {
             Some(broker) => broker.get("transactionCoordinatorEnabled") == Some("true"),
-            None => self.stores.stat(TRANSACTION_LOG).await?.is_some(),
+            None => self.layout.has_run_transactions().await?,
         };
         let mut topics = Vec::new();
         for name in if enabled { &SYSTEM[1..] } else { &[] } {
@@ -94,19 +168,17 @@ impl<'a> SystemBundles<'a> {
 
     /// The partitions that a system topic has or will be created with. 0 is not partitioned, `None` is unknown.
     async fn partition_count(&self, topic: &TopicName) -> Result<Option<u32>> {
-        if let Some((value, _)) = self.stores.get(&topic.partitioned_path()).await? {
-            return Ok(policies::partitions(&value).present().copied());
-        }
-        if self.stores.stat(&topic.path()).await?.is_some() {
-            return Ok(Some(0));
+        match self.layout.system_topic(topic).await? {
+            SystemTopic::Partitioned(count) => return Ok(count),
+            SystemTopic::Single => return Ok(Some(0)),
+            SystemTopic::Absent => {}
         }
         let setting = |name| self.broker.and_then(|broker| broker.get(name));
         let disabled = |name| setting(name) == Some("false");
         if disabled("systemTopicEnabled") || (topic.local == SYSTEM[0] && disabled("topicLevelPoliciesEnabled")) {
             return Ok(Some(0));
         }
-        let node = self.stores.get(&format!("/admin/policies/{}", self.namespace)).await?;
-        let policies: Value = node.and_then(|(value, _)| serde_json::from_slice(&value).ok()).unwrap_or_default();
+        let policies = self.layout.policies(self.namespace).await?;
         // A broker copies the count from a remote cluster that has the topic.
         if policies["replication_clusters"].as_array().is_some_and(|clusters| clusters.len() > 1) {
             return Ok(None);
@@ -121,23 +193,6 @@ impl<'a> SystemBundles<'a> {
         };
         let partitioned = kind.is_some_and(|kind| kind.eq_ignore_ascii_case("partitioned"));
         Ok(if partitioned { count.and_then(|count| count.try_into().ok()) } else { Some(0) })
-    }
-
-    /// Empty if they are unknown.
-    async fn boundaries(&self) -> Result<Vec<u32>> {
-        for root in ["/admin/local-policies", "/admin/policies"] {
-            if let Some((value, _)) = self.stores.get(&format!("{root}/{}", self.namespace)).await? {
-                return Ok(policies::boundaries(&value).unwrap_or_default());
-            }
-        }
-        Ok(Vec::new())
-    }
-
-    async fn other_topics(&self) -> Result<Vec<TopicName>> {
-        let parent = format!("{}/persistent", self.namespace);
-        let nodes = self.stores.children(&format!("/managed-ledgers/{parent}")).await?.unwrap_or_default();
-        let topics = nodes.iter().filter_map(|node| TopicName::of_managed_ledger(&format!("{parent}/{node}")));
-        Ok(topics.filter(|topic| !SYSTEM.contains(&topic.base())).collect())
     }
 }
 

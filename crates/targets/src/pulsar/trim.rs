@@ -9,11 +9,10 @@ use trimtab_events::{LedgerInfo, Position};
 use super::act::ActOptions;
 use super::admin::Admin;
 use super::admin::topics::TopicStats;
-use super::inventory::PulsarInventory;
-use super::metadata::managed_ledger_info;
 use super::names::TopicName;
+use super::source::Source;
 use super::text::counted;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Result, TargetError};
 
 /// How long an unload waits for the broker to store acknowledgements.
 const CURSOR_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,17 +37,14 @@ impl Retry {
 }
 
 /// The planned ledgers that the topic still lists.
-async fn remaining(inventory: &PulsarInventory, name: &TopicName, planned: &HashSet<i64>) -> Result<Vec<LedgerInfo>> {
-    let Some((value, _)) = inventory.stores().get(&name.path()).await? else { return Ok(Vec::new()) };
-    let list = managed_ledger_info(&value)
-        .map_err(|e| TargetError::new(Class::Invalid, format!("reading {} again", name.subject()), e))?;
-    Ok(list.ledgers.into_iter().filter(|info| planned.contains(&info.id)).collect())
+async fn remaining(source: &Source, name: &TopicName, planned: &HashSet<i64>) -> Result<Vec<LedgerInfo>> {
+    Ok(source.ledgers(name).await?.into_iter().filter(|info| planned.contains(&info.id)).collect())
 }
 
 /// Trims, and waits until the metadata shows that the ledgers are gone. Returns those that remain after the timeout.
 pub(super) async fn trim_and_wait(
     admin: &Admin,
-    inventory: &PulsarInventory,
+    source: &Source,
     times: &ActOptions,
     name: &TopicName,
     ledgers: &[i64],
@@ -58,14 +54,14 @@ pub(super) async fn trim_and_wait(
     let mut wait = times.look_every;
     admin.trim(name).await?;
     loop {
-        let listed = remaining(inventory, name, &planned).await?;
+        let listed = remaining(source, name, &planned).await?;
         if listed.is_empty() || started.elapsed() + wait > times.settle {
             return Ok(listed.iter().map(|info| info.id).collect());
         }
         tokio::time::sleep(wait).await;
         wait = (wait * 2).min(Duration::from_secs(1));
         if retry != Retry::Never
-            && let Some(last) = remaining(inventory, name, &planned).await?.last()
+            && let Some(last) = remaining(source, name, &planned).await?.last()
         {
             if retry == Retry::Reload && started.elapsed() > RELOAD_AFTER && is_acknowledged(admin, name, last).await {
                 wait_for_cursor_ledgers(admin, name).await;

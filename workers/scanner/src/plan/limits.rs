@@ -2,7 +2,7 @@
 
 use trimtab_events::{Plan, PlanNotes, Proposed, ScanRef, ScanReport};
 use trimtab_state::caps::Caps;
-use trimtab_state::scans::check_caps;
+use trimtab_state::scans::{check_caps, check_ledger_ids};
 
 /// The safety limit that `proposed` exceeds, if any. `proposed` may be the whole plan or a part of it.
 pub fn stopped(plan: &Plan, proposed: Proposed, scan: ScanRef, caps: &Caps) -> Option<String> {
@@ -32,5 +32,6 @@ pub fn exceeded_limit(
     } else {
         totals.topics
     };
-    check_caps(&report, notes.user_resources.unwrap_or(resources), None, caps)
+    check_ledger_ids(&plan.problems)
+        .or_else(|| check_caps(&report, notes.user_resources.unwrap_or(resources), None, caps))
 }

@@ -69,6 +69,19 @@ fn would_change(config: &FullConfig, key: &str, value: &str, local: Option<&Stor
 }
 
 fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), String> {
+    // Only brokers read these stores. The address is refused later, unless --from replaces it with a broker's.
+    if ["oxia:", "rocksdb:", "etcd:"]
+        .iter()
+        .any(|scheme| value.trim_start_matches("metadata-store:").starts_with(scheme))
+    {
+        match key {
+            "pulsar.metadata" => config.pulsar.metadata = Some(value.to_owned()),
+            "pulsar.configuration_metadata" => config.configuration_metadata = Some(value.to_owned()),
+            "pulsar.bookkeeper_metadata" => config.bookkeeper_metadata = Some(value.to_owned()),
+            _ => return Err(format!("{value:?} is an address, which this setting does not take")),
+        }
+        return Ok(());
+    }
     let address = || StoreAddress::parse(value).map_err(|e| e.to_string());
     // A store that equals the file's local store must follow --from, which may reach it under another name.
     let is_local = |address: &StoreAddress| local.is_some_and(|local| local.is_same_store(address));

@@ -52,7 +52,7 @@ pub(crate) async fn doctor(context: &Context, args: DoctorArgs) -> anyhow::Resul
         let found = Finding::bad(
             "configuration",
             "no target is configured",
-            "give --from zk://host:port (or hedwig+zk://…, nats://…), or write a configuration with `trimtab \
+            "give --from http://host:8080 (or zk://…, hedwig+zk://…, nats://…), or write a configuration with `trimtab \
                  config init FILE`",
         );
         sections.push(Section { name: "targets".to_owned(), found: vec![found] });
@@ -117,7 +117,7 @@ async fn check_target(config: &FullConfig, system: System) -> Vec<Finding> {
     }];
     found.extend(live.inventory.examine().await);
     found.extend(live.act.examine().await);
-    if matches!(system, System::Pulsar | System::Bookkeeper) {
+    if matches!(system, System::Pulsar | System::Bookkeeper) && !config.pulsar.reads_admin_api() {
         found.extend(bookies::check_bookies(&config).await);
     }
     found

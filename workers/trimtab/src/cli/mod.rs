@@ -68,7 +68,9 @@ pub enum Exit {
 
 /// The message for a plan or scan that exceeded a safety limit.
 fn describe_exceeded_limit(why: &str) -> String {
-    format!("stopped before the first action: {why}. Limits can also be set under [caps] in the configuration")
+    let is_cap = !why.starts_with(trimtab_events::LEDGER_IDS_BEHIND);
+    let hint = if is_cap { ". Limits can also be set under [caps] in the configuration" } else { "" };
+    format!("stopped before the first action: {why}{hint}")
 }
 
 fn print_warnings(warnings: &[String]) {

@@ -95,7 +95,7 @@ impl PlanSession {
     ) -> anyhow::Result<Planner> {
         // The quota comes first: a repeated dry run returned it after the previous scan, and cannot read without it.
         if let Some(live) = live.filter(|_| process.config.has_shared_store()) {
-            process.lease_quotas(live, "plan", process.config.pulsar.ask_brokers).await?;
+            process.lease_quotas(live, "plan", process.config.pulsar.scan_calls_brokers()).await?;
         }
         process.select_cluster(inventory.as_ref(), self.writes_history).await?;
         let mut planner = process.planner(inventory, self.writes_history)?;

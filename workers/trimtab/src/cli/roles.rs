@@ -128,8 +128,8 @@ fn check_arguments(configs: &[FullConfig], args: &RoleArgs, role: Role) -> Resul
 async fn start_scanner(mut process: Process, journal: Option<Arc<Journal>>) -> anyhow::Result<Started> {
     let asks_brokers = process.config.pulsar.ask_brokers;
     let live = process.connect(journal.filter(|_| asks_brokers), true).await?;
-    // With `ask_brokers`, the scanner also needs a quota for broker calls.
-    process.lease_quotas(&live, Role::Scanner.name(), asks_brokers).await?;
+    let calls_brokers = process.config.pulsar.scan_calls_brokers();
+    process.lease_quotas(&live, Role::Scanner.name(), calls_brokers).await?;
     process.start_scanner(&live)?;
     let follow = process.start_follower(&live);
     Ok(Started { process, live: Some(live), follow, executor: None })

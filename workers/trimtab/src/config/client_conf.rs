@@ -133,7 +133,7 @@ fn unquote(value: &str) -> &str {
 }
 
 /// Expands `scheme://a:1,b:2/path` to one URL per host. The scheme may also be repeated for each host.
-fn split_hosts(value: &str) -> Option<Vec<String>> {
+pub(crate) fn split_hosts(value: &str) -> Option<Vec<String>> {
     let (scheme, _) = value.split_once("://")?;
     let prefix = format!("{scheme}://");
     let hosts = value.split([',', ';']).map(|host| host.trim().trim_start_matches(&prefix));

@@ -14,7 +14,8 @@ use super::ZkAccess;
 pub struct PulsarConfig {
     /// Name of the target in events, the audit log and rules. Lower-case letters, digits and `-`.
     pub name: String,
-    /// Address of the cluster's metadata store (the brokers' `metadataStoreUrl`): `zk://host:port,host:port/chroot`.
+    /// Where the cluster's metadata is read: the web address of a broker or proxy, `http(s)://host:port,host:port`, or
+    /// ZooKeeper (the brokers' `metadataStoreUrl`), `zk://host:port,host:port/chroot`.
     pub metadata: Option<String>,
     /// File with `user:password` for ZooKeeper digest authentication.
     pub zk_digest_file: Option<PathBuf>,
@@ -27,7 +28,7 @@ pub struct PulsarConfig {
     /// PEM private key for `zk_cert_file`.
     pub zk_key_file: Option<PathBuf>,
     /// Admin API addresses of brokers: `http(s)://host:port`. If empty, the brokers registered in the metadata are
-    /// used.
+    /// used. Ignored if `metadata` is a web address.
     pub admin: Vec<String>,
     /// Binary protocol addresses of brokers or of a proxy: `pulsar(+ssl)://host:port`. Needed for actions on
     /// subscribers if the brokers' registered addresses are unreachable from this host.
@@ -71,6 +72,12 @@ pub struct PulsarConfig {
     pub ask_brokers: bool,
 }
 
+/// Whether an address has the scheme of a broker's admin API.
+pub(crate) fn is_web_address(address: &str) -> bool {
+    let scheme = address.trim().split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+    matches!(scheme.as_deref(), Some("http" | "https"))
+}
+
 impl Default for PulsarConfig {
     fn default() -> Self {
         PulsarConfig {
@@ -103,6 +110,16 @@ impl Default for PulsarConfig {
 }
 
 impl PulsarConfig {
+    /// Whether the metadata is read through the brokers' admin API.
+    pub(crate) fn reads_admin_api(&self) -> bool {
+        self.metadata.as_deref().is_some_and(is_web_address)
+    }
+
+    /// Whether a scan sends requests to brokers.
+    pub(crate) fn scan_calls_brokers(&self) -> bool {
+        self.ask_brokers || self.reads_admin_api()
+    }
+
     /// The credential and TLS files for ZooKeeper.
     pub fn zk(&self) -> ZkAccess<'_> {
         ZkAccess {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use trimtab_state::sightings::KEPT;
+use trimtab_targets::pulsar::CANNOT_FOLLOW;
 
 use super::{Config, ConfigError, System};
 
@@ -48,6 +49,9 @@ impl Config {
             let why = "follow.enabled is supported only for Pulsar, whose ZooKeeper metadata reports changes; \
                        remove it and set every";
             return Err(ConfigError(why.to_owned()));
+        }
+        if self.follow.enabled && self.pulsar.reads_admin_api() {
+            return Err(ConfigError(format!("follow.enabled (--follow) is set, but {CANNOT_FOLLOW}")));
         }
         if self.follow.interval < Duration::from_millis(100) || self.follow.interval > Duration::from_secs(3600) {
             let interval = self.follow.interval;

@@ -13,6 +13,14 @@ use crate::pulsar::names::{TopicName, percent};
 use crate::pulsar::policies::TopicPolicies;
 use trimtab_target_api::{Class, Result, TargetError};
 
+#[derive(Deserialize)]
+struct RawRetention {
+    #[serde(rename = "retentionTimeInMinutes")]
+    minutes: i64,
+    #[serde(rename = "retentionSizeInMB")]
+    mib: i64,
+}
+
 impl Answer {
     /// The web address of the broker or proxy that answered.
     fn broker(&self) -> String {
@@ -20,7 +28,7 @@ impl Answer {
         url.split_once("/admin/v2/").map_or(url, |(base, _)| base).to_owned()
     }
 
-    fn decode<T: DeserializeOwned>(&self, what: &str) -> Result<T> {
+    pub(super) fn decode<T: DeserializeOwned>(&self, what: &str) -> Result<T> {
         // Brokers send an empty body for a value that is not set.
         let body = if self.body.trim_ascii().is_empty() { b"null" } else { self.body.as_slice() };
         serde_json::from_slice(body).map_err(|e| {
@@ -52,13 +60,6 @@ impl Admin {
 
     /// As [`Admin::topic_policies`], with the address of the broker that answered.
     pub(crate) async fn topic_policies_and_owner(&self, name: &TopicName) -> Result<(TopicPolicies, String)> {
-        #[derive(Deserialize)]
-        struct RawRetention {
-            #[serde(rename = "retentionTimeInMinutes")]
-            minutes: i64,
-            #[serde(rename = "retentionSizeInMB")]
-            mib: i64,
-        }
         // Brokers before 4.2 may lack this policy. A 404 from a newer one comes from a proxy, or the topic is missing.
         let subscription_expiration_minutes = match self.topic_policy(name, "subscriptionExpirationTime").await {
             Err(e) if e.class() == Class::Gone && self.release().await.is_some_and(|release| release < (4, 2)) => None,
@@ -68,6 +69,39 @@ impl Admin {
         let retention = retention.map(|RawRetention { minutes, mib }| Retention { minutes, mib });
         let (ttl_s, owner) = self.topic_policy(name, "messageTTL").await?;
         Ok((TopicPolicies { retention, ttl_s, subscription_expiration_minutes }, owner))
+    }
+
+    /// The policies that apply to a topic at any level except the global one. A broker omits those that it cannot report.
+    pub(crate) async fn applied_policies(&self, name: &TopicName) -> Result<TopicPolicies> {
+        let retention = self.applied_policy(name, "retention").await?;
+        Ok(TopicPolicies {
+            retention: retention.map(|RawRetention { minutes, mib }| Retention { minutes, mib }),
+            ttl_s: self.applied_policy(name, "messageTTL").await?,
+            subscription_expiration_minutes: self.applied_policy(name, "subscriptionExpirationTime").await?,
+        })
+    }
+
+    async fn applied_policy<T: DeserializeOwned>(&self, name: &TopicName, policy: &str) -> Result<Option<T>> {
+        match self.scoped_policy(name, policy, "?applied=true").await {
+            Err(e) if e.class() == Class::Gone => Ok(None),
+            answer => answer.map(|(value, _)| value),
+        }
+    }
+
+    /// Fails unless a Pulsar broker answers at the configured address.
+    pub(crate) async fn check_is_broker(&self) -> Result<()> {
+        let what = format!("reading the version of the broker at {}", self.configured().join(","));
+        let advice = "check that this is a broker's web address, such as http://HOST:8080";
+        let answer = self.call_checked(Method::GET, VERSION, what.clone()).await.map_err(|mut e| {
+            if e.class() != Class::Refused {
+                e.why += &format!("; {advice}");
+            }
+            e
+        })?;
+        match parse_release(&String::from_utf8_lossy(&answer.body)) {
+            Some(_) => Ok(()),
+            None => Err(TargetError::new(Class::Invalid, what, format!("the answer is not a version; {advice}"))),
+        }
     }
 
     /// The replication clusters that a topic sets for itself; empty if it sets none.

@@ -5,14 +5,12 @@ use std::sync::Arc;
 
 use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use trimtab_events::{
-    CHANGE_EVENTS_OPEN, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Loaded, TopicClass,
-};
+use trimtab_events::{CHANGE_EVENTS_OPEN, Cursor, CursorKind, LedgerCandidate, Loaded, TopicClass};
 
 use super::{NamespaceScan, PulsarInventory, topic_item};
-use crate::pulsar::assemble::remove_dedup_cursor;
+use crate::pulsar::assemble::{apply_broker_cursors, remove_dedup_cursor};
 use crate::pulsar::policies::{self, TopicLevel, TopicPolicies};
-use crate::pulsar::system_bundles::{SystemBundles, preload_refusal, shield_one};
+use crate::pulsar::system_bundles::SystemBundles;
 use crate::pulsar::{Admin, BrokerCursor, TopicName};
 use crate::{Item, Reads, ReadsOf};
 use trimtab_target_api::{Class, Result, TargetError};
@@ -93,18 +91,8 @@ impl PulsarInventory {
             self.discover_brokers(ask.as_ref()).await?;
             reported = ask.standing(name).await;
         }
-        let Some(reported) = scan.answered(reported) else { return Ok(()) };
-        let Evidence::Present(cursors) = &mut topic.cursors else { return Ok(()) };
-        for cursor in cursors.iter_mut().filter(|cursor| is_subscription(cursor)) {
-            let (Some(reported), Some(detail)) = (reported.get(&cursor.name), &mut cursor.detail) else { continue };
-            let digest = crate::pulsar::metadata::digest_of(reported.mark_delete, &reported.holes);
-            if cursor.lower_bound || cursor.mark_delete.present() != Some(&reported.mark_delete) {
-                let suffix = if detail.progress.ends_with(DELAYED_SUFFIX) { DELAYED_SUFFIX } else { "" };
-                detail.progress = format!("{:x}.{digest}{suffix}", detail.seen.created_zxid);
-            }
-            detail.told = Some(reported.told);
-            cursor.mark_delete = Evidence::Present(reported.mark_delete);
-            cursor.lower_bound = false;
+        if let Some(reported) = scan.answered(reported) {
+            apply_broker_cursors(topic, &reported);
         }
         Ok(())
     }
@@ -144,11 +132,7 @@ impl PulsarInventory {
             None => None,
         };
         let system = SystemBundles::new(self.stores(), namespace, broker.as_ref());
-        let (mut partitions, exposed) = system.change_events().await?;
-        if let Some(topic) = shield_one(&mut partitions, exposed, <[_]>::len).first() {
-            let why = preload_refusal(namespace, &topic.subject());
-            return Err(TargetError::new(Class::Refused, "no request was sent", why));
-        }
+        let partitions = system.change_events_without_preloading().await?;
         for partition in &partitions {
             match ask.admin() {
                 Some(admin) => admin.assign_bundle(partition).await?,

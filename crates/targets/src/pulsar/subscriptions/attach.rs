@@ -76,10 +76,10 @@ impl Subscriptions {
         if topic.class != TopicClass::User {
             return protected("the topic is not a user topic".to_owned());
         }
-        if self.inventory.cursor_kind(subscription) != CursorKind::Subscription {
+        if self.source.cursor_kind(topic, subscription).await? != CursorKind::Subscription {
             return protected(format!("{subscription:?} is an internal cursor of Pulsar"));
         }
-        let node = self.inventory.cursor(topic, subscription).await?.ok_or(Skip::Gone)?;
+        let node = self.source.cursor(topic, subscription).await?.ok_or(Skip::Gone)?;
         if node.seen.created_zxid != cursor.created_zxid {
             return Err(Skip::MadeAnew.into());
         }
@@ -100,7 +100,7 @@ impl Subscriptions {
         visited: &mut bool,
     ) -> StepResult<Attached> {
         let Subscriber { topic, subscription, .. } = subscriber;
-        let brokers = self.inventory.brokers().await?;
+        let brokers = self.source.brokers(Some(topic)).await?;
         self.admin.allow(&brokers.web).await;
         self.binary.allow(&brokers.binary).await;
         steps.before(Step::Ask).await?;
@@ -134,12 +134,15 @@ impl Subscriptions {
         took: Duration,
     ) -> StepResult<(SubscriptionState, LedgerList)> {
         let Subscriber { topic, subscription, cursor, .. } = subscriber;
-        let node = match self.inventory.cursor(topic, subscription).await? {
+        let node = match self.source.cursor(topic, subscription).await? {
             Some(node) if node.seen.created_zxid == cursor.created_zxid => node,
-            Some(node) if node.info.cursor_properties.iter().any(|(k, v)| k == CREATED_BY && v == attach_id) => {
-                return Err(self.remove_created(subscriber, attachment).await.into());
+            Some(node) => {
+                let creator = self.source.creator(&self.admin, topic, subscription, &node).await?;
+                let is_ours = creator.as_deref() == Some(attach_id);
+                return Err(
+                    if is_ours { self.remove_created(subscriber, attachment).await } else { Skip::MadeAnew }.into()
+                );
             }
-            Some(_) => return Err(Skip::MadeAnew.into()),
             None => return Err(Skip::Gone.into()),
         };
         if took > self.options.prompt {
@@ -153,8 +156,8 @@ impl Subscriptions {
         let what = || subscriber.describe("reading the position of");
         let found = attachment.last_message().await.map_err(|e| action_error(what(), e))?;
         let mark_delete = found.mark_delete.unwrap_or(node.info.mark_delete);
-        let (list, last) = self.inventory.list(topic).await?.ok_or(Skip::Gone)?;
-        let ledgers = LedgerList { ledgers: list.ledgers, last };
+        let (ledgers, last) = self.source.loaded_ledgers(topic).await?.ok_or(Skip::Gone)?;
+        let ledgers = LedgerList { ledgers, last };
         let resume_at = ledgers.sequence().after(mark_delete);
         Ok((SubscriptionState { node, mark_delete, resume_at, last: found.last }, ledgers))
     }
@@ -193,7 +196,7 @@ impl Subscriptions {
         if let Err(e) = attachment.unsubscribe().await {
             return Skip::CreatedAndLeft(e.to_string());
         }
-        match self.inventory.cursor(&subscriber.topic, &subscriber.subscription).await {
+        match self.source.cursor(&subscriber.topic, &subscriber.subscription).await {
             Ok(None) => Skip::CreatedAndRemoved,
             Ok(Some(_)) => {
                 Skip::CreatedAndLeft("a subscription of that name still exists or was created again".to_owned())

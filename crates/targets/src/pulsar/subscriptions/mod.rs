@@ -42,6 +42,7 @@ use super::backlog::{LedgerSequence, Place, entries_of};
 use super::binary::Binary;
 use super::inventory::{CursorNode, PulsarInventory};
 use super::metadata::Hole;
+use super::source::Source;
 use super::trim;
 use super::wire::{LastMessage, WireError};
 use crate::Permit;
@@ -76,7 +77,7 @@ impl Default for SubscriptionOptions {
 pub struct Subscriptions {
     admin: Arc<Admin>,
     binary: Arc<Binary>,
-    inventory: Arc<PulsarInventory>,
+    source: Source,
     options: SubscriptionOptions,
     attach_count: AtomicU64,
 }
@@ -89,7 +90,16 @@ impl Subscriptions {
         inventory: Arc<PulsarInventory>,
         options: SubscriptionOptions,
     ) -> Subscriptions {
-        Subscriptions { admin, binary, inventory, options, attach_count: AtomicU64::new(0) }
+        Subscriptions::with_source(admin, binary, Source::Store(inventory), options)
+    }
+
+    pub(super) fn with_source(
+        admin: Arc<Admin>,
+        binary: Arc<Binary>,
+        source: Source,
+        options: SubscriptionOptions,
+    ) -> Subscriptions {
+        Subscriptions { admin, binary, source, options, attach_count: AtomicU64::new(0) }
     }
 
     /// Acknowledges a subscription's messages up to an entry.
@@ -244,7 +254,7 @@ impl Subscriptions {
             (Ok(_), Trim::These(ledgers)) if !ledgers.is_empty() => {
                 let retry = trim::Retry::after_cursor_change(subscriber.loaded);
                 let left =
-                    trim::trim_and_wait(&self.admin, &self.inventory, &self.options.times, topic, ledgers, retry).await;
+                    trim::trim_and_wait(&self.admin, &self.source, &self.options.times, topic, ledgers, retry).await;
                 left.map(|left| left.is_empty())
             }
             (Ok(_), Trim::Whatever) => self.admin.trim(topic).await.map(|()| true),
@@ -312,7 +322,7 @@ impl Subscriptions {
         let deadline = Instant::now() + times.settle;
         let mut wait = times.look_every;
         loop {
-            let node = self.inventory.cursor(&subscriber.topic, &subscriber.subscription).await;
+            let node = self.source.cursor(&subscriber.topic, &subscriber.subscription).await;
             let same = |node: &CursorNode| node.seen.created_zxid == subscriber.cursor.created_zxid;
             match node {
                 Ok(None) => return,

@@ -17,6 +17,7 @@ const CLUSTER_ACCESS: &[&str] = &[
     "ca_file",
     "allowed_host",
     "metadata_rate",
+    "broker_rate",
     "sessions",
 ];
 const SCHEDULE: &[&str] = &["every", "follow"];

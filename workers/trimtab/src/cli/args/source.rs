@@ -22,8 +22,8 @@ pub enum Kind {
 /// The cluster to read, with its credentials and rate limit.
 #[derive(Debug, Default, Args)]
 pub struct SourceArgs {
-    /// Cluster to read: zk://HOST:PORT,HOST:PORT/CHROOT for Pulsar, hedwig+zk://HOST:PORT for a Hedwig region, or
-    /// nats://HOST:PORT for JetStream
+    /// Cluster to read: http(s)://BROKER:PORT or zk://HOST:PORT,HOST:PORT/CHROOT for Pulsar, hedwig+zk://HOST:PORT for
+    /// a Hedwig region, or nats://HOST:PORT for JetStream
     #[arg(long, value_name = "ADDRESS", help_heading = SOURCE)]
     pub from: Option<String>,
     /// Pulsar's configuration store, if it is separate (configurationMetadataStoreUrl in broker.conf)
@@ -58,6 +58,9 @@ pub struct SourceArgs {
     /// Maximum metadata operations per second, shared by all scanners; 0 disables the limit
     #[arg(long, value_name = "N", help_heading = LIMITS)]
     pub metadata_rate: Option<f64>,
+    /// Maximum requests per second to each Pulsar broker; 0 disables the limit
+    #[arg(long, value_name = "N", help_heading = LIMITS)]
+    pub broker_rate: Option<f64>,
     /// Number of ZooKeeper sessions
     #[arg(long, value_name = "N", help_heading = LIMITS)]
     pub sessions: Option<usize>,
@@ -148,6 +151,7 @@ impl SourceArgs {
         }
         pulsar.allowed_hosts.extend(self.allowed_host.iter().cloned());
         config.limits.metadata_rate = self.metadata_rate.unwrap_or(config.limits.metadata_rate);
+        config.limits.broker_rate = self.broker_rate.unwrap_or(config.limits.broker_rate);
         config.limits.sessions = self.sessions.unwrap_or(config.limits.sessions);
         Ok(())
     }

@@ -46,7 +46,8 @@ impl Target {
 
     fn connection_check(&self, queue: Role) -> Check {
         let config = &self.process.config;
-        let needs_credentials = (config.mode == RunMode::Apply && queue != Role::Scanner) || config.pulsar.ask_brokers;
+        let needs_credentials =
+            (config.mode == RunMode::Apply && queue != Role::Scanner) || config.pulsar.scan_calls_brokers();
         let (state, credentials) = (self.state.subscribe(), Arc::new(OnceLock::new()));
         new_check("target", move || {
             let (state, credentials) = (state.borrow().clone(), credentials.clone());

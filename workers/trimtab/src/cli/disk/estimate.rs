@@ -35,7 +35,10 @@ pub(super) async fn estimate_all(config: &FullConfig) -> anyhow::Result<Vec<Disk
 /// `None`, without a request to any bookie, if it is not running, has no HTTP server or its address is not allowed.
 pub(super) async fn status_of(config: &FullConfig, id: &str) -> anyhow::Result<Option<(BookieStatus, Settings)>> {
     // A report from a snapshot has no metadata address.
-    if config.pulsar.metadata.is_none() || config.bookie_http.host_patterns()?.is_empty() {
+    if config.pulsar.metadata.is_none()
+        || config.pulsar.reads_admin_api()
+        || config.bookie_http.host_patterns()?.is_empty()
+    {
         return Ok(None);
     }
     let cluster = connect_bookies(config).await?;

@@ -3,7 +3,7 @@
 use trimtab_events::{Accounting, PlanNotes};
 use trimtab_scanner::has_read_errors;
 use trimtab_scanner::plan::{Backlogs, PlanSummary};
-use trimtab_state::scans::check_caps;
+use trimtab_state::scans::{check_caps, check_ledger_ids};
 
 use crate::cli::table::{self, Groups};
 use crate::config::{FullConfig, System};
@@ -68,6 +68,7 @@ impl Findings {
 
     /// The check that `apply` makes, with the configured limits. It only informs here.
     pub(crate) fn exceeded_limit(&self, config: &FullConfig) -> Option<String> {
-        check_caps(&self.planned.report, self.planned.user_topics, None, &config.caps)
+        check_ledger_ids(&self.planned.problems)
+            .or_else(|| check_caps(&self.planned.report, self.planned.user_topics, None, &config.caps))
     }
 }

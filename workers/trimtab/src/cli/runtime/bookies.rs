@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use trimtab_targets::bookies::{BookieCluster, BookieHttpOptions};
 
-use super::metadata::{bookkeeper_location, rate_limiter, stores};
+use super::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use super::tls::read_certificates;
 use crate::cli::Usage;
 use crate::config::{FullConfig, System};
@@ -17,6 +17,7 @@ pub(crate) async fn connect_bookies(config: &FullConfig) -> anyhow::Result<Arc<B
     if !matches!(config.system, System::Pulsar | System::Bookkeeper) {
         anyhow::bail!(Usage("bookies are found through a Pulsar cluster; give --from zk://HOST:PORT".to_owned()));
     }
+    require_store(config, "bookies are found through their registrations in BookKeeper's metadata")?;
     let http = &config.bookie_http;
     let certificates = read_certificates("bookkeeper.http", &http.ca_file, &http.cert_file, &http.key_file)?;
     let uses_tls = http.tls || http.ca_file.is_some() || http.cert_file.is_some();

@@ -16,6 +16,14 @@ pub(super) fn rate_limiter(config: &FullConfig) -> anyhow::Result<Arc<RateLimite
     Ok(Arc::new(RateLimiter::new(config.limits.metadata_rate).map_err(|e| Usage(e.to_string()))?))
 }
 
+/// Fails if the cluster is read through its brokers. `why` says what needs more than they show.
+pub(super) fn require_store(config: &FullConfig, why: &str) -> Result<(), Usage> {
+    if !config.pulsar.reads_admin_api() {
+        return Ok(());
+    }
+    Err(Usage(format!("{why}, which a broker's admin API does not show; give ZooKeeper with --from zk://HOST:PORT")))
+}
+
 /// Connects to the stores of the Pulsar cluster.
 pub(super) async fn stores(config: &FullConfig, pace: &Arc<RateLimiter>) -> anyhow::Result<Stores> {
     let (local, access) = (config.pulsar.metadata.as_deref(), config.pulsar.zk());
@@ -38,7 +46,8 @@ pub(super) async fn stores(config: &FullConfig, pace: &Arc<RateLimiter>) -> anyh
 
 /// The BookKeeper store, if one is configured, and the root of the ledgers.
 pub(super) fn bookkeeper_location(config: &FullConfig) -> Result<(Option<StoreAddress>, String), Usage> {
-    let Some(text) = &config.bookkeeper_metadata else { return Ok((None, config.pulsar.ledgers_root.clone())) };
+    let address = config.bookkeeper_metadata.as_ref().filter(|_| !config.pulsar.reads_admin_api());
+    let Some(text) = address else { return Ok((None, config.pulsar.ledgers_root.clone())) };
     let (address, root) = StoreAddress::parse_bookkeeper(text).map_err(|e| Usage(e.to_string()))?;
     Ok((Some(address), root))
 }
@@ -62,8 +71,8 @@ async fn connect(
     pace: Arc<RateLimiter>,
 ) -> anyhow::Result<Zk> {
     let address = address.ok_or_else(|| {
-        let scheme = if system == "pulsar" { "zk" } else { "hedwig+zk" };
-        Usage(format!("no metadata address is configured; give --from {scheme}://host:port, or set {system}.metadata"))
+        let example = if system == "pulsar" { "zk://host:port or http://host:port" } else { "hedwig+zk://host:port" };
+        Usage(format!("no metadata address is configured; give --from {example}, or set {system}.metadata"))
     })?;
     let mut connection = Connection::parse(address).map_err(|e| Usage(e.to_string()))?;
     apply_credentials(&mut connection, access)?;

@@ -12,7 +12,7 @@ use trimtab_targets::snapshot::Contents;
 
 use super::pulsar::PulsarTarget;
 use super::{ConnectedTarget, Target};
-use crate::cli::runtime::metadata::{bookkeeper_location, rate_limiter, stores};
+use crate::cli::runtime::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use crate::cli::runtime::prompt::Prompter;
 use crate::config::{FullConfig, System};
 
@@ -65,6 +65,7 @@ impl Target for BookkeeperTarget {
 
 /// Connects to the metadata of the configured Pulsar cluster's ledgers.
 pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc<LedgerInventory>, Arc<RateLimiter>)> {
+    require_store(config, "finding orphan ledgers needs the list of all ledgers in BookKeeper")?;
     let pace = rate_limiter(config)?;
     // Revalidation uses its own sessions, under the same rate limit.
     let (scan, revalidation) = (stores(config, &pace).await?, stores(config, &pace).await?);

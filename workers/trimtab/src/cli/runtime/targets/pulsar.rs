@@ -14,11 +14,12 @@ use trimtab_events::Retention;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::quota::Limited;
-use trimtab_targets::RateLimiter;
 use trimtab_targets::pulsar::{
-    ActOptions, Admin, AskBrokers, Binary, PulsarAct, PulsarInventory, Settings, check_scope, topic_policies_file,
+    ActOptions, Admin, AskBrokers, Binary, BrokerInventory, PulsarAct, PulsarInventory, Settings, check_scope,
+    topic_policies_file,
 };
 use trimtab_targets::snapshot::Contents;
+use trimtab_targets::{Inventory, RateLimiter};
 
 use self::broker_queries::BrokerQueries;
 use super::{ConnectedTarget, Target};
@@ -27,7 +28,7 @@ use crate::cli::runtime::prompt::{
     Prompter, check_http_url, check_readable, check_zk_address, quote_toml, write_optional_key,
 };
 use crate::cli::{Usage, broker_conf};
-use crate::config::{FullConfig, System};
+use crate::config::{FullConfig, System, is_web_address};
 
 pub(super) struct PulsarTarget;
 
@@ -38,9 +39,12 @@ impl Target for PulsarTarget {
         journal: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         async move {
-            let PulsarClients { inventory, admin, binary, pace } = connect_pulsar(config, journal).await?;
             let options = ActOptions { settle: config.limits.settle, ..ActOptions::default() };
-            let calls: Vec<(_, Arc<dyn Limited>)> = vec![("calls", admin.calls().clone())];
+            if config.pulsar.reads_admin_api() {
+                return connect_through_brokers(config, options).await;
+            }
+            let PulsarClients { inventory, admin, binary, pace } = connect_pulsar(config, journal).await?;
+            let calls = call_limits(&admin);
             let act = Arc::new(PulsarAct::new(admin, binary, inventory.clone(), options));
             Ok(ConnectedTarget { inventory, act, pace, calls })
         }
@@ -80,16 +84,19 @@ impl Target for PulsarTarget {
             Ok(known)
         })?;
         let proposed = known.pulsar.metadata.clone().unwrap_or_else(|| "zk://127.0.0.1:2181".to_owned());
-        let metadata = prompter.ask("Metadata address (zk://host:port,host:port/chroot)?", &proposed, |text| {
-            check_zk_address(text).map(|()| text.to_owned())
+        let question = "Metadata address (zk://host:port,host:port/chroot, or a broker's http://host:port)?";
+        let metadata = prompter.ask(question, &proposed, |text| {
+            if is_web_address(text) { check_http_url(text) } else { check_zk_address(text) }.map(|()| text.to_owned())
         })?;
+        if is_web_address(&metadata) {
+            return write_admin_api_section(prompter, &metadata, out);
+        }
         let digest =
             prompter.ask_optional("File with user:password for ZooKeeper digest authentication?", check_readable)?;
         let admin = prompter.ask_optional(
             "Admin URL of a broker? (none: use the brokers registered in the metadata)",
             check_http_url,
         )?;
-        let token = prompter.ask_optional("File with the authentication token for brokers?", check_readable)?;
         writeln!(out, "[pulsar]\n# The brokers' metadataStoreUrl, including any chroot.")?;
         writeln!(out, "metadata = {}", quote_toml(&metadata))?;
         for (key, address) in
@@ -111,13 +118,7 @@ impl Target for PulsarTarget {
             Some(admin) => writeln!(out, "admin = [{}]", quote_toml(&admin))?,
             None => writeln!(out, "# admin = [\"https://broker:8443\"]")?,
         }
-        write_optional_key(
-            out,
-            "token_file",
-            token.as_deref(),
-            "The token of a tenant admin or a superuser",
-            "/etc/trimtab/token",
-        )?;
+        write_token_file(prompter, out)?;
         writeln!(
             out,
             "# The brokers' defaults, which `trimtab doctor` verifies. A key that is set here overrides --broker-conf."
@@ -141,6 +142,34 @@ impl Target for PulsarTarget {
     }
 }
 
+fn write_admin_api_section(prompter: &mut Prompter<'_>, url: &str, out: &mut String) -> anyhow::Result<()> {
+    writeln!(out, "[pulsar]\n# The web address of a broker or proxy.\nmetadata = {}", quote_toml(url))?;
+    write_token_file(prompter, out)?;
+    Ok(writeln!(out)?)
+}
+
+fn write_token_file(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result<()> {
+    let token = prompter.ask_optional("File with the authentication token for brokers?", check_readable)?;
+    let meaning = "The token of a tenant admin or a superuser";
+    write_optional_key(out, "token_file", token.as_deref(), meaning, "/etc/trimtab/token")?;
+    Ok(())
+}
+
+fn call_limits(admin: &Admin) -> Vec<(&'static str, Arc<dyn Limited>)> {
+    vec![("calls", admin.calls().clone())]
+}
+
+async fn connect_through_brokers(config: &FullConfig, options: ActOptions) -> anyhow::Result<ConnectedTarget> {
+    let pace = metadata::rate_limiter(config)?;
+    let (admin, binary) = brokers::build_clients(config)?;
+    let inventory = Arc::new(BrokerInventory::new(admin.clone(), pulsar_settings(config)?, pace.clone()));
+    // A wrong address fails here, as it does for ZooKeeper.
+    inventory.identity().await?;
+    let calls = call_limits(&admin);
+    let act = Arc::new(PulsarAct::through_brokers(admin, binary, inventory.clone(), options));
+    Ok(ConnectedTarget { inventory, act, pace, calls })
+}
+
 /// The inventory and the broker clients of a Pulsar cluster.
 pub(crate) struct PulsarClients {
     pub(crate) inventory: Arc<PulsarInventory>,
@@ -149,11 +178,12 @@ pub(crate) struct PulsarClients {
     pace: Arc<RateLimiter>,
 }
 
-/// Connects to the configured Pulsar cluster.
+/// Connects to the metadata store of the configured Pulsar cluster.
 pub(crate) async fn connect_pulsar(
     config: &FullConfig,
     journal: Option<Arc<Journal>>,
 ) -> anyhow::Result<PulsarClients> {
+    metadata::require_store(config, "a snapshot needs the raw metadata nodes")?;
     let pace = metadata::rate_limiter(config)?;
     let stores = metadata::stores(config, &pace).await?;
     let (admin, binary) = brokers::build_clients(config)?;

@@ -2,22 +2,27 @@
 
 use std::sync::Arc;
 
+use tracing::warn;
+use trimtab_events::secret::SecretUrl;
 use trimtab_targets::pulsar::auth::{Credentials, OAuth2Options, Secret};
 use trimtab_targets::pulsar::{Admin, AdminOptions, Binary, BinaryOptions};
 
+use crate::cli::Usage;
 use crate::cli::runtime::tls::{read_authorities, read_certificates};
+use crate::config::client_conf::split_hosts;
 use crate::config::{FullConfig, secret};
 
 /// The clients for the admin API and the binary protocol. Neither connects yet.
 pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {
     let pulsar = &config.pulsar;
     let certificates = read_certificates("pulsar", &pulsar.ca_file, &pulsar.cert_file, &pulsar.key_file)?;
-    let https = has_scheme(&pulsar.admin, "https");
+    let urls = web_addresses(config)?;
+    let https = has_scheme(&urls, "https");
     let has_certificate = pulsar.cert_file.is_some();
     let tls = https || has_certificate || pulsar.ca_file.is_some() || has_scheme(&pulsar.service, "pulsar+ssl");
     let credentials = Arc::new(credentials(config)?.tls_only(tls));
     let admin = Admin::new(AdminOptions {
-        urls: pulsar.admin.clone(),
+        urls,
         allowed_hosts: pulsar.allowed_hosts.clone(),
         ca_pem: certificates.ca_pem.clone(),
         identity_pem: certificates.identity_pem.clone(),
@@ -26,6 +31,7 @@ pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, 
         rate: config.limits.broker_rate,
         ..AdminOptions::default()
     })?;
+    let admin = if pulsar.reads_admin_api() { admin.discovering_brokers() } else { admin };
     let binary = Binary::new(BinaryOptions {
         urls: pulsar.service.clone(),
         allowed_hosts: pulsar.allowed_hosts.clone(),
@@ -35,6 +41,25 @@ pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, 
         ..BinaryOptions::default()
     })?;
     Ok((Arc::new(admin.with_credentials(credentials.clone())), Arc::new(binary.with_credentials(credentials))))
+}
+
+/// A cluster that is read through its brokers is also changed through those addresses, so both are the same cluster.
+fn web_addresses(config: &FullConfig) -> Result<Vec<String>, Usage> {
+    let pulsar = &config.pulsar;
+    let Some(address) = pulsar.metadata.as_deref().filter(|_| pulsar.reads_admin_api()) else {
+        return Ok(pulsar.admin.clone());
+    };
+    let urls =
+        split_hosts(address.trim()).filter(|urls| urls.iter().all(|url| !url.contains('?'))).ok_or_else(|| {
+            Usage(format!(
+                "{:?} is not a broker's web address; expected http(s)://host:port, without a user name or a query",
+                SecretUrl::new(address)
+            ))
+        })?;
+    if pulsar.admin.iter().any(|admin| !urls.iter().any(|url| url == admin.trim_end_matches('/'))) {
+        warn!("pulsar.admin (--admin, --client-conf) is ignored; all requests start at {}", urls.join(", "));
+    }
+    Ok(urls)
 }
 
 fn has_scheme(urls: &[String], scheme: &str) -> bool {

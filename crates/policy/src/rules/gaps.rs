@@ -1,0 +1,43 @@
+//! Reports topics as not evaluated where the decision depends on a fact that a broker's admin API omits.
+
+use trimtab_events::{Cursor, LedgerInfo, LedgerSet, OFFLOAD_TIME_UNKNOWN, Reason, Verdict};
+
+use super::cursors::old_enough;
+use super::exclude::{Ruled, reason};
+use super::retention::Ledger;
+use crate::unevaluated::NEEDS_METADATA;
+
+/// Fails if `ledger` may be older than `limit_s`, and its close time is unknown. The last ledger was closed no earlier
+/// than the list was written, at `listed_ms`.
+pub(crate) fn require_close_time(ledger: &Ledger, listed_ms: i64, limit_s: i64, now_ms: i64) -> Result<(), Ruled> {
+    if ledger.last && ledger.really_closed_ms == Some(0) && old_enough(Some(listed_ms), limit_s, now_ms) {
+        let message = format!("the close time of the last ledger, {}, is unknown, and it may be due", ledger.id);
+        return Err((Verdict::Skip, reason(NEEDS_METADATA, message)));
+    }
+    Ok(())
+}
+
+/// The reason for a topic that keeps an offloaded ledger whose copy on the bookies may be due.
+pub(crate) fn unknown_offload(list: &[LedgerInfo], freed: &[i64], lag_ms: i64) -> Option<Reason> {
+    let is_unknown = |info: &&LedgerInfo| info.offload.is_some_and(|copy| copy.offloaded_ms == OFFLOAD_TIME_UNKNOWN);
+    let mut unknown = list.iter().filter(is_unknown).filter(|_| lag_ms >= 0).peekable();
+    unknown.peek()?;
+    let freed = LedgerSet::new(freed);
+    let id = unknown.find(|info| !freed.contains(info.id))?.id;
+    Some(reason(
+        NEEDS_METADATA,
+        format!("ledger {id} is offloaded, and the state of its copy on the bookies is unknown"),
+    ))
+}
+
+/// The verdict for a subscription that would be moved or expired unless it has delayed messages.
+pub(crate) fn unknown_delayed_messages(cursor: &Cursor) -> Option<Ruled> {
+    let message = || {
+        format!(
+            "subscription {:?} may have delayed messages: the brokers use the bucket tracker, or the role is not a \
+             superuser and cannot read that setting",
+            cursor.name
+        )
+    };
+    cursor.are_delayed_messages_unknown().then(|| (Verdict::Skip, reason(NEEDS_METADATA, message())))
+}

@@ -1,0 +1,207 @@
+//! Admin API calls that list and describe topics without loading them.
+
+use std::collections::HashMap;
+
+use reqwest::{Method, StatusCode, Url};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::reason::reason_of;
+use super::{Admin, Answer};
+use crate::pulsar::names::{TopicName, percent};
+use trimtab_target_api::{Class, Result, TargetError};
+
+/// Attempts of a request that a busy broker rejects. The client backs off between them.
+const MAX_ATTEMPTS: usize = 4;
+
+/// Whether the owner of a topic has it loaded.
+pub(in crate::pulsar) enum LoadState {
+    Loaded,
+    Unloaded { owner: Url },
+    Unknown(String),
+}
+
+/// The totals of all ledgers of an unloaded topic, including the last one.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(in crate::pulsar) struct OfflineTotals {
+    pub(in crate::pulsar) storage_size: i64,
+    /// Counts entries, despite its name.
+    pub(in crate::pulsar) total_messages: i64,
+    pub(in crate::pulsar) stat_generated_at: i64,
+}
+
+/// The addresses of a topic's owner.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(in crate::pulsar) struct OwnerAddresses {
+    pub(in crate::pulsar) broker_url: Option<String>,
+    pub(in crate::pulsar) broker_url_tls: Option<String>,
+}
+
+impl Admin {
+    /// Sends a GET request, starting at `broker` if one is given, and repeats it while the broker is busy.
+    async fn get_patiently(&self, broker: Option<&Url>, path: &str, what: &str) -> Result<Answer> {
+        let mut attempts = 0;
+        loop {
+            // Boxed, because the futures of an action nest deeply enough to exhaust a thread's stack.
+            let answer = match broker {
+                Some(broker) => {
+                    Box::pin(self.call_from(broker, &Method::GET, path, what)).await.map_err(|e| e.error)?
+                }
+                None => Box::pin(self.call(Method::GET, path, what)).await?,
+            };
+            attempts += 1;
+            let is_busy = matches!(answer.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+            if !is_busy || attempts == MAX_ATTEMPTS {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// Reads and decodes a resource. `None` if the broker answers 404.
+    pub(in crate::pulsar) async fn find<T: DeserializeOwned>(&self, path: &str, what: &str) -> Result<Option<T>> {
+        let answer = self.get_patiently(None, path, what).await?;
+        if answer.status == StatusCode::NOT_FOUND && is_from_broker(&answer) {
+            return Ok(None);
+        }
+        self.check_status(&answer, what)?;
+        answer.decode(what).map(Some)
+    }
+
+    /// The persistent topics of a namespace, with system topics and single partitions. Empty if it does not exist.
+    pub(in crate::pulsar) async fn list_topics(&self, namespace: &str) -> Result<Vec<String>> {
+        let path = format!("persistent/{namespace}?includeSystemTopic=true");
+        Ok(self.find(&path, &format!("listing the topics of {namespace}")).await?.unwrap_or_default())
+    }
+
+    /// The full names of a namespace's partitioned topics.
+    pub(in crate::pulsar) async fn list_partitioned(&self, namespace: &str) -> Result<Vec<String>> {
+        let path = format!("persistent/{namespace}/partitioned?includeSystemTopic=true");
+        Ok(self.find(&path, &format!("listing the partitioned topics of {namespace}")).await?.unwrap_or_default())
+    }
+
+    /// The local names of a namespace's scalable topics. Brokers before 5.0 have none.
+    pub(in crate::pulsar) async fn list_scalable(&self, namespace: &str) -> Result<Vec<String>> {
+        let what = format!("listing the scalable topics of {namespace}");
+        let answer = self.get_patiently(None, &format!("scalable/{namespace}"), &what).await?;
+        if matches!(answer.status, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) {
+            return Ok(Vec::new());
+        }
+        self.check_status(&answer, &what)?;
+        let prefix = format!("topic://{namespace}/");
+        let names: Vec<String> = answer.decode(&what)?;
+        Ok(names.iter().map(|name| name.strip_prefix(&prefix).unwrap_or(name).to_owned()).collect())
+    }
+
+    /// Reads a topic's `internal-info`. The inner error concerns only this topic, which may not exist.
+    pub(in crate::pulsar) async fn internal_info<T: DeserializeOwned>(&self, name: &TopicName) -> Result<Result<T>> {
+        self.describe_topic(None, name, "internal-info").await
+    }
+
+    /// Has a broker read the topic's last ledger from BookKeeper. The inner error concerns only this topic.
+    pub(in crate::pulsar) async fn offline_totals(
+        &self,
+        owner: &Url,
+        name: &TopicName,
+    ) -> Result<Result<OfflineTotals>> {
+        self.describe_topic(Some(owner), name, "backlog").await
+    }
+
+    async fn describe_topic<T: DeserializeOwned>(
+        &self,
+        broker: Option<&Url>,
+        name: &TopicName,
+        resource: &str,
+    ) -> Result<Result<T>> {
+        let what = format!("reading the {resource} of {}", name.subject());
+        let answer = self.get_patiently(broker, &format!("{}/{resource}", name.admin_path()), &what).await?;
+        match self.check_status(&answer, &what) {
+            Err(e) if is_unavailable(answer.status) => Err(e),
+            checked => Ok(checked.and_then(|()| answer.decode(&what))),
+        }
+    }
+
+    /// Asks the owner whether it has a topic loaded. This is the only request about one topic that neither loads it nor
+    /// needs a superuser; `broker-stats/topics` can be a minute old. It works with transactions disabled.
+    ///
+    /// Source: `TransactionsBase.getExistingPersistentTopicAsync` of Pulsar 4.0 to 5.0.
+    pub(in crate::pulsar) async fn load_state(&self, name: &TopicName) -> Result<LoadState> {
+        let what = format!("asking whether {} is loaded", name.subject());
+        let topic = format!("{}/{}", name.namespace, percent(&name.local));
+        let path = format!("/admin/v3/transactions/transactionBufferInternalStats/{topic}");
+        let answer = self.get_patiently(None, &path, &what).await?;
+        let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let reason = body["reason"].as_str().unwrap_or_default();
+        Ok(match self.check_status(&answer, &what) {
+            Ok(()) if body["snapshotType"].is_string() => LoadState::Loaded,
+            Ok(()) => LoadState::Unknown(format!("{what}: unexpected answer {:?}", reason_of(&answer.body))),
+            Err(e) if is_unavailable(answer.status) => return Err(e),
+            Err(e) if e.class() != Class::Gone => LoadState::Unknown(e.to_string()),
+            Err(_) if reason.strip_prefix("Topic not found ") == Some(&name.subject()) => {
+                LoadState::Unloaded { owner: answer.url }
+            }
+            Err(_) if reason.starts_with("Transaction buffer Snapshot") => LoadState::Loaded,
+            Err(e) => LoadState::Unknown(format!("{e}; this needs Pulsar 4.0 or later, and /admin/v3 on any proxy")),
+        })
+    }
+
+    /// Whether a bundle has an owner. Asking assigns none.
+    pub(in crate::pulsar) async fn is_owned(&self, namespace: &str, bundle: &str) -> Result<bool> {
+        let what = format!("asking whether {namespace}/{bundle} has an owner");
+        let answer = self.get_patiently(None, &format!("non-persistent/{namespace}/{bundle}"), &what).await?;
+        self.check_status(&answer, &what).map(|()| answer.status != StatusCode::NO_CONTENT)
+    }
+
+    /// Looks up the owner of a topic. Unlike a lookup over the binary protocol, this preloads nothing.
+    pub(in crate::pulsar) async fn look_up(&self, name: &TopicName) -> Result<Option<OwnerAddresses>> {
+        let what = format!("looking up the owner of {}", name.subject());
+        self.find(&format!("/lookup/v2/topic/{}", name.admin_path()), &what).await
+    }
+
+    /// The properties of a subscription. Loads the topic.
+    pub(in crate::pulsar) async fn subscription_properties(
+        &self,
+        name: &TopicName,
+        subscription: &str,
+    ) -> Result<HashMap<String, String>> {
+        let path = format!("{}/subscription/{}/properties", name.admin_path(), percent(subscription));
+        let what = format!("reading the properties of the subscription {subscription:?} of {}", name.subject());
+        Ok(self.find::<Option<_>>(&path, &what).await?.flatten().unwrap_or_default())
+    }
+
+    /// Whether the cluster vouches for the target of a redirect that the known broker at `from` has sent.
+    pub(super) async fn is_cluster_member(&self, from: &Url, to: &Url) -> bool {
+        // Only a redirect to the leader or to an owner has this parameter. One to a peer cluster does not add it.
+        if !to.query_pairs().any(|(name, _)| name == "authoritative") {
+            return false;
+        }
+        let (what, list) = ("listing the brokers", super::endpoint(from, "brokers"));
+        let Ok((answer, _)) = self.send_authenticated(&Method::GET, &list, what).await else { return false };
+        match self.check_status(&answer, what).and_then(|()| answer.decode::<Vec<String>>(what)) {
+            Ok(brokers) => brokers.iter().filter_map(|id| id.rsplit_once(':')).any(|(host, port)| {
+                // The list has only one port of each broker, and not the TLS port if both are open.
+                to.host_str().is_some_and(|name| name.eq_ignore_ascii_case(host))
+                    && (to.scheme() == "https" || port.parse().ok() == to.port_or_known_default())
+            }),
+            // A tenant admin may not list brokers, so the redirect is the cluster's only statement about them.
+            Err(_) => matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
+        }
+    }
+
+    /// The error for a 404 that must not be read as "nothing there".
+    pub(in crate::pulsar) fn not_found(what: &str) -> TargetError {
+        TargetError::new(Class::Gone, what, "the broker answers 404 Not Found; check that the address is a broker's")
+    }
+}
+
+/// A broker explains a 404 in JSON. A proxy or a wrong path does not, and says nothing about the resource.
+fn is_from_broker(answer: &Answer) -> bool {
+    serde_json::from_slice::<Value>(&answer.body).is_ok_and(|body| body["reason"].is_string())
+}
+
+/// Whether the status concerns the broker or a proxy, and not the resource.
+fn is_unavailable(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 429 | 502..=504)
+}

@@ -1,0 +1,192 @@
+//! Reads one topic without loading it.
+
+use trimtab_events::{
+    CursorKind, DELAYED_UNKNOWN_SUFFIX, Evidence, LastLedger, LedgerCandidate, Loaded, NOT_READ, Partition, Seen,
+    TopicClass,
+};
+
+use super::namespace::ListedNamespace;
+use super::stored::StoredTopic;
+use super::{BrokerInventory, last_ledger};
+use crate::ReadsOf;
+use crate::pulsar::admin::inventory::LoadState;
+use crate::pulsar::assemble::{self, Settings};
+use crate::pulsar::names::TopicName;
+use crate::pulsar::policies::{self, TopicLevel};
+use trimtab_target_api::{Class, Result, TargetError};
+
+/// The result of a read that reached a working broker.
+pub(super) enum Found<T> {
+    Topic(T),
+    Deleted,
+    /// The broker cannot read this topic's metadata.
+    Unreadable(TargetError),
+}
+
+impl<T> Found<T> {
+    /// For callers that cannot go on without the topic.
+    pub(super) fn required(self) -> Result<Option<T>> {
+        match self {
+            Found::Topic(topic) => Ok(Some(topic)),
+            Found::Deleted => Ok(None),
+            Found::Unreadable(e) => Err(e),
+        }
+    }
+}
+
+impl BrokerInventory {
+    /// Reads the current metadata of a topic. `None` if the topic does not exist.
+    pub(in crate::pulsar) async fn stored(&self, name: &TopicName) -> Result<Option<StoredTopic>> {
+        let namespace = self.namespace(&name.namespace).await?;
+        if namespace.policies == Evidence::Absent {
+            return Ok(None);
+        }
+        self.prepare(&namespace).await?;
+        self.read_stored(name).await?.required()
+    }
+
+    async fn read_stored(&self, name: &TopicName) -> Result<Found<StoredTopic>> {
+        self.pace.acquire().await;
+        let mut stored = self.admin.internal_info(name).await?;
+        if stored.as_ref().is_err_and(|e| matches!(e.class(), Class::Transient | Class::Gone)) {
+            // A broker answers 500 for a missing topic, and for a cursor that is deleted during the request.
+            if !self.admin.list_topics(&name.namespace).await?.contains(&name.subject()) {
+                return Ok(Found::Deleted);
+            }
+            stored = self.admin.internal_info(name).await?;
+        }
+        stored.iter().for_each(|stored| self.ledger_ids.inspect(name, stored));
+        Ok(stored.map_or_else(Found::Unreadable, Found::Topic))
+    }
+
+    /// Reads a topic, with the optional parts that `reads` requests.
+    pub(super) async fn read_topic(
+        &self,
+        namespace: &ListedNamespace,
+        name: &TopicName,
+        reads: ReadsOf<'_>,
+    ) -> Result<Found<LedgerCandidate>> {
+        let prepared = self.prepare(namespace).await?;
+        let stored = match self.read_stored(name).await? {
+            Found::Topic(stored) => stored,
+            Found::Deleted => return Ok(Found::Deleted),
+            Found::Unreadable(e) => return Ok(Found::Unreadable(e)),
+        };
+        let mut topic = assemble_topic(namespace, name, &stored, &prepared.settings);
+        if let Partition::Of { count, .. } = &mut topic.partition {
+            let (partitions, shadow) = namespace.partitioned_metadata(name).await?;
+            (*count, topic.shadow) = (partitions, topic.shadow || shadow);
+        }
+        let level = namespace.topic_level(name, prepared).await;
+        topic.policies = policies::effective(&namespace.policies, &level, name, &prepared.settings);
+        if name.class == TopicClass::User && !stored.list.ledgers.is_empty() && reads(&topic).last {
+            (topic.last, topic.loaded) = self.read_last_ledger(name, &stored).await?;
+        }
+        let has_subscription = topic.cursors.present().into_iter().flatten().any(|cursor| cursor.kind.expires());
+        if topic.loaded == Loaded::Yes && has_subscription && reads(&topic).subscribers {
+            match self.admin.read_cursors(name).await {
+                Ok(reported) => assemble::apply_broker_cursors(&mut topic, &reported),
+                // Without an answer the subscriptions stay unknown, and are kept.
+                Err(e) => namespace.record_failure(e),
+            }
+        }
+        Ok(Found::Topic(topic))
+    }
+
+    async fn read_last_ledger(&self, name: &TopicName, stored: &StoredTopic) -> Result<(LastLedger, Loaded)> {
+        self.pace.acquire().await;
+        let owner = match self.admin.load_state(name).await? {
+            LoadState::Loaded => return Ok((LastLedger::Open, Loaded::Yes)),
+            LoadState::Unknown(why) => return Ok((LastLedger::Unknown { why: why.clone() }, Loaded::Unknown { why })),
+            LoadState::Unloaded { owner } => owner,
+        };
+        let last = match last_ledger::from_metadata(stored) {
+            Some(last) => last,
+            None => {
+                self.pace.acquire().await;
+                // The owner drops its cached totals when it loads the topic. Other brokers keep theirs for 10 minutes.
+                match self.admin.offline_totals(&owner, name).await? {
+                    Ok(totals) => last_ledger::from_totals(stored, &totals),
+                    Err(e) => LastLedger::Unknown { why: e.to_string() },
+                }
+            }
+        };
+        let loaded = if last == LastLedger::Open { Loaded::LeftOver } else { Loaded::No };
+        Ok((last, loaded))
+    }
+
+    /// Reads a topic for a scan, without a deduplication cursor that its broker would delete.
+    pub(super) async fn scan_topic(
+        &self,
+        namespace: &ListedNamespace,
+        name: &TopicName,
+        reads: ReadsOf<'_>,
+    ) -> Result<Option<LedgerCandidate>> {
+        let mut topic = match self.read_topic(namespace, name, reads).await {
+            Ok(Found::Topic(topic)) => topic,
+            Ok(Found::Deleted) => return Ok(None),
+            Err(e) if e.class() == Class::Transient => return Err(e),
+            Ok(Found::Unreadable(e)) | Err(e) => return Ok(Some(unreadable_topic(namespace, name, &e.to_string()))),
+        };
+        if matches!(topic.loaded, Loaded::No | Loaded::LeftOver) && topic.has_dedup_cursor() {
+            match self.admin.deduplicates(name).await {
+                Ok(true) => {}
+                Ok(false) => assemble::remove_dedup_cursor(&mut topic),
+                Err(e) => namespace.record_failure(e),
+            }
+        }
+        Ok(Some(topic))
+    }
+}
+
+/// A topic of which only the name is known.
+pub(super) fn unreadable_topic(namespace: &ListedNamespace, name: &TopicName, why: &str) -> LedgerCandidate {
+    let no_policies = TopicLevel::Known(Default::default());
+    let policies = policies::effective(&namespace.policies, &no_policies, name, &Settings::default());
+    LedgerCandidate { policies, ..unread_topic(name, why) }
+}
+
+pub(super) fn unread_topic(name: &TopicName, why: &str) -> LedgerCandidate {
+    LedgerCandidate {
+        subject: name.subject(),
+        class: name.class,
+        seen: Seen { version: -1, created_zxid: 0, modified_zxid: 0, modified_ms: 0 },
+        partition: name.partition.map_or(Partition::None, |index| Partition::Of { index, count: Evidence::not_read() }),
+        ledgers: Evidence::Unknown(why.to_owned()),
+        last: LastLedger::Unknown { why: NOT_READ.to_owned() },
+        loaded: Loaded::Unknown { why: NOT_READ.to_owned() },
+        cursors: Evidence::Unknown(why.to_owned()),
+        terminated: false,
+        shadow: false,
+        policies: Evidence::Unknown(why.to_owned()),
+    }
+}
+
+fn assemble_topic(
+    namespace: &ListedNamespace,
+    name: &TopicName,
+    stored: &StoredTopic,
+    settings: &Settings,
+) -> LedgerCandidate {
+    // The bucket tracker records delayed messages in cursor properties, which the API omits.
+    let tracker = namespace.broker.as_ref().and_then(|broker| broker.get("delayedDeliveryTrackerFactoryClassName"));
+    let may_have_buckets = !tracker.is_some_and(|class| class.contains("InMemory"));
+    let mut cursors: Vec<_> =
+        stored.cursors.iter().map(|(name, node)| assemble::cursor_of_node(name.clone(), node, settings)).collect();
+    for cursor in cursors.iter_mut().filter(|cursor| cursor.kind.expires()) {
+        // A subscription of a converted topic spans all segments.
+        if namespace.scalable.contains(name.base()) {
+            cursor.kind = CursorKind::System;
+        } else if let Some(detail) = cursor.detail.as_mut().filter(|_| may_have_buckets) {
+            detail.progress += DELAYED_UNKNOWN_SUFFIX;
+        }
+    }
+    LedgerCandidate {
+        seen: stored.seen,
+        ledgers: Evidence::Present(stored.list.ledgers.clone()),
+        cursors: if cursors.is_empty() { Evidence::Absent } else { Evidence::Present(cursors) },
+        terminated: stored.list.terminated,
+        shadow: stored.list.shadow,
+        ..unread_topic(name, NOT_READ)
+    }
+}
