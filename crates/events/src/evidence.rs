@@ -64,8 +64,11 @@ pub const DELAYED_SUFFIX: &str = ".delayed";
 /// the same protections apply.
 pub const DELAYED_UNKNOWN_SUFFIX: &str = ".unknown.delayed";
 
-/// The time of an offload of which only the existence is known.
-pub const OFFLOAD_TIME_UNKNOWN: i64 = -1;
+/// Stands for a time that the metadata has, but that a broker's admin API omits.
+pub const TIME_OMITTED: i64 = -2;
+
+/// Begins the cause of an unknown last ledger if a broker was asked about it.
+pub const NOT_REPORTED: &str = "not reported by the broker";
 
 /// Begins the problem that a scan reports if new ledgers get lower ids than existing ones. Such a scan is stopped.
 pub const LEDGER_IDS_BEHIND: &str = "the cluster's ledger id counter is below its existing ledgers";

@@ -46,8 +46,8 @@ pub use disk::{
 pub use disk_event::PublishedDiskReport;
 pub use envelope::{Event, MAX_EVENT_BYTES, Trace};
 pub use evidence::{
-    CHANGE_EVENTS_OPEN, DELAYED_SUFFIX, DELAYED_UNKNOWN_SUFFIX, Evidence, LEDGER_IDS_BEHIND, NOT_READ,
-    OFFLOAD_TIME_UNKNOWN,
+    CHANGE_EVENTS_OPEN, DELAYED_SUFFIX, DELAYED_UNKNOWN_SUFFIX, Evidence, LEDGER_IDS_BEHIND, NOT_READ, NOT_REPORTED,
+    TIME_OMITTED,
 };
 pub use ids::{SHARDS, decision_id, event_id, key_of, shard_of};
 pub use jetstream::{

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use trimtab_events::{
     Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded,
-    NOT_READ, Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
+    NOT_REPORTED, Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
 };
 
 use crate::config::{Action, AgeRule, Rule};
@@ -327,7 +327,7 @@ fn evaluate_nothing_due(
         found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
         return Ok(Verdict::Keep);
     }
-    if matches!(&inputs.topic.last, LastLedger::Unknown { why } if why != NOT_READ)
+    if matches!(&inputs.topic.last, LastLedger::Unknown { why } if why.starts_with(NOT_REPORTED))
         && could_be_due(inputs.topic, inputs.list, inputs.retention, inputs.now_ms)
     {
         require_known_ledgers(inputs)?;
@@ -488,6 +488,9 @@ fn apply_rule_limits(
     let at_risk = [&found.ledgers, &found.unpinned]
         .into_iter()
         .fold(&worst_case, |a, b| std::cmp::max_by_key(a, b, |ids| ids.len()));
+    if rule.retains() {
+        gaps::require_last_size(&inputs.topic.last, inputs.retention)?;
+    }
     if let Some(seconds) = rule.retention_s {
         inputs.require_close_time(at_risk, seconds)?;
     }

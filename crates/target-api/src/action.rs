@@ -101,6 +101,8 @@ impl Skipped {
     pub const UNCONFIRMED: &str = "unconfirmed";
     /// Reason code: the action could make a broker load a topic that must stay unloaded.
     pub const PRELOAD: &str = "preload";
+    /// Reason code: new ledgers get lower ids than existing ones, so no topic may be loaded.
+    pub const LEDGER_IDS: &str = "ledger-ids";
 }
 
 /// Returns why a topic must not be loaded as a side effect of an action, or `None` if it may be.

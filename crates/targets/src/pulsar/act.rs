@@ -198,10 +198,15 @@ impl PulsarAct {
     }
 
     /// Runs an action that loads the topic of `subject`. The store's inventory refuses a migrated cluster altogether.
-    async fn load_safely(&self, subject: &str, action: BoxFuture<'_, Result<Effect>>) -> Result<Effect> {
+    async fn load_safely(
+        &self,
+        subject: &str,
+        is_loaded: bool,
+        action: BoxFuture<'_, Result<Effect>>,
+    ) -> Result<Effect> {
         match &self.source {
             Source::Store(_) => action.await,
-            Source::Brokers(brokers) => brokers.guard_ledger_ids(&topic_of_subject(subject)?, action).await,
+            Source::Brokers(brokers) => brokers.guard_ledger_ids(&topic_of_subject(subject)?, is_loaded, action).await,
         }
     }
 
@@ -341,7 +346,7 @@ impl Act for PulsarAct {
     fn undo<'a>(&'a self, undo: &'a Undo, record: &'a dyn Record, permit: &'a Permit) -> BoxFuture<'a, Result<Effect>> {
         match undo.decision.verdict {
             Verdict::Consume => {
-                self.load_safely(&undo.decision.subject, self.undo_consume(undo, record, permit).boxed()).boxed()
+                self.load_safely(&undo.decision.subject, false, self.undo_consume(undo, record, permit).boxed()).boxed()
             }
             _ => futures::future::ready(Err(undo.impossible())).boxed(),
         }
@@ -378,7 +383,7 @@ impl Act for PulsarAct {
             }
             done.map(|()| effect)
         };
-        self.load_safely(&decision.subject, action.boxed()).boxed()
+        self.load_safely(&decision.subject, *loaded(seen) == Loaded::Yes, action.boxed()).boxed()
     }
 
     fn tidy<'a>(
@@ -387,16 +392,17 @@ impl Act for PulsarAct {
         seen: &'a Candidate,
         _permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
-        async move {
-            let mut effect = Effect::default();
-            // If the last ledger is closed, the topic is not loaded, and a request about it would load it.
-            if *loaded(seen) != Loaded::No {
-                let name = self.resolve_topic(decision).await?;
-                self.prepare_to_load(&name).await?;
-                self.unload(&name, &mut effect).await;
-            }
-            Ok(effect)
+        // If the last ledger is closed, the topic is not loaded, and a request about it would load it.
+        if *loaded(seen) == Loaded::No {
+            return futures::future::ok(Effect::default()).boxed();
         }
-        .boxed()
+        let unload = async move {
+            let mut effect = Effect::default();
+            let name = self.resolve_topic(decision).await?;
+            self.prepare_to_load(&name).await?;
+            self.unload(&name, &mut effect).await;
+            Ok(effect)
+        };
+        self.load_safely(&decision.subject, *loaded(seen) == Loaded::Yes, unload.boxed()).boxed()
     }
 }

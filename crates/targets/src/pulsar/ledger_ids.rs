@@ -14,9 +14,6 @@ use super::names::TopicName;
 use crate::{Effect, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
 
-/// The reason code of an action that is skipped because of the counter.
-const RULE: &str = "ledger-ids";
-
 /// What this process knows about the counter.
 #[derive(Default)]
 pub(super) struct LedgerIdGuard {
@@ -92,24 +89,28 @@ impl LedgerIdGuard {
 
     /// The refusal of any action, once the target is stopped.
     pub(super) fn refusal(&self) -> Option<Skipped> {
-        self.stop_reason().map(|says| Skipped { rule: RULE, says, alive: false })
+        self.stop_reason().map(|says| Skipped { rule: Skipped::LEDGER_IDS, says, alive: false })
     }
 }
 
 impl BrokerInventory {
-    /// Runs an action that loads a topic. It runs alone until the counter is known to be above the topic's ledgers.
+    /// Runs an action on a topic. If it loads the topic, it runs alone until
+    /// the counter is known to be above the topic's ledgers.
     pub(super) async fn guard_ledger_ids(
         &self,
         name: &TopicName,
+        is_loaded: bool,
         action: impl Future<Output = Result<Effect>>,
     ) -> Result<Effect> {
         let guard = &self.ledger_ids;
-        let Some(before) = self.stored(name).await? else {
-            return Err(TargetError::new(Class::Gone, format!("loading {}", name.subject()), "the topic is gone"));
+        let read = async || {
+            let gone = || TargetError::new(Class::Gone, format!("loading {}", name.subject()), "the topic is gone");
+            self.stored(name).await?.ok_or_else(gone)
         };
-        let mut turn = None;
-        if !guard.is_above(name, &before) {
+        let (mut before, mut turn) = (read().await?, None);
+        if !is_loaded && !guard.is_above(name, &before) {
             turn = Some(guard.trial.lock().await);
+            before = read().await?;
             // The action that held the lock may have answered the question.
             turn.take_if(|_| guard.is_above(name, &before));
         }

@@ -18,7 +18,7 @@ pub struct Limits {
     pub sessions: usize,
     /// Maximum requests in flight per ZooKeeper session.
     pub window: usize,
-    /// Maximum calls started per second on each broker, shared by all executors of a cluster. 0 means unlimited.
+    /// Maximum calls started per second on each broker, shared by all workers of a cluster. 0 means unlimited.
     pub broker_rate: f64,
     /// Maximum calls in flight on each broker, shared by all executors of a cluster. At least 1 is always allowed.
     pub broker_concurrency: usize,

@@ -1,12 +1,16 @@
 //! Derives the state of an unloaded topic's last ledger, which the ledger list does not record.
 
-use trimtab_events::LastLedger;
+use trimtab_events::{LastLedger, NOT_REPORTED, TIME_OMITTED};
 
 use super::stored::StoredTopic;
 use crate::pulsar::admin::inventory::OfflineTotals;
 
 /// Totals that are this much older than the metadata still count as newer, because two clocks are compared.
 const CLOCK_TOLERANCE_MS: i64 = 1_000;
+
+pub(super) fn unknown(why: &str) -> LastLedger {
+    LastLedger::Unknown { why: format!("{NOT_REPORTED}: {why}") }
+}
 
 /// The state, if the metadata alone determines it.
 pub(super) fn from_metadata(topic: &StoredTopic) -> Option<LastLedger> {
@@ -15,13 +19,12 @@ pub(super) fn from_metadata(topic: &StoredTopic) -> Option<LastLedger> {
         return Some(LastLedger::Closed { entries, bytes, closed_ms: last.closed_ms });
     }
     // A broker that unloads a topic closes its cursor ledgers. One that fails leaves them open, like the last ledger.
-    let has_failed = topic.unloaded_ms().is_none() && topic.cursors.values().any(|cursor| cursor.info.lower_bound());
+    let has_failed = topic.cursors.values().any(|cursor| cursor.info.lower_bound());
     has_failed.then_some(LastLedger::Open)
 }
 
-/// Subtracts the earlier ledgers from the topic's totals. The close time is 0 (unknown) unless a cursor shows it.
+/// Subtracts the earlier ledgers from the topic's totals. The close time is unknown unless a cursor shows it.
 pub(super) fn from_totals(topic: &StoredTopic, totals: &OfflineTotals) -> LastLedger {
-    let unknown = |why: &str| LastLedger::Unknown { why: why.to_owned() };
     let Some((last, before)) = topic.list.ledgers.split_last() else { return LastLedger::Missing };
     if totals.stat_generated_at.saturating_add(CLOCK_TOLERANCE_MS) < topic.modified_ms() {
         return unknown("the broker has cached a size from before the topic's last change; scan again in 10 minutes");
@@ -33,5 +36,11 @@ pub(super) fn from_totals(topic: &StoredTopic, totals: &OfflineTotals) -> LastLe
     if entries < 0 || bytes < 0 || positions.any(|at| at.ledger == last.id && at.entry >= entries) {
         return unknown("the broker reports a size that contradicts the topic's metadata; scan again");
     }
-    LastLedger::Closed { entries, bytes, closed_ms: topic.unloaded_ms().unwrap_or(0) }
+    // The rules expect the previous ledger to stay as the final one, but Pulsar 5.0 frees it.
+    if entries == 0 && topic.list.terminated && !before.is_empty() {
+        return unknown("which ledger a trim keeps, because the topic was terminated on an empty one");
+    }
+    // A broker that fails to open the ledger may report it as empty too, so the rules must not rely on that.
+    let closed_ms = topic.unloaded_ms().filter(|_| entries > 0).unwrap_or(TIME_OMITTED);
+    LastLedger::Closed { entries, bytes, closed_ms }
 }

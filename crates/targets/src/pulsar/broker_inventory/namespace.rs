@@ -43,7 +43,6 @@ pub(in crate::pulsar) struct ListedNamespace {
 
 /// What is known once `__change_events` may be opened.
 pub(in crate::pulsar) struct Prepared {
-    change_events: Vec<TopicName>,
     pub(in crate::pulsar) may_have_topic_policies: bool,
     pub(in crate::pulsar) settings: Settings,
 }
@@ -99,21 +98,22 @@ impl BrokerInventory {
         };
         let prepared = namespace.prepared.get_or_try_init(first).await?.as_ref().map_err(TargetError::clone)?;
         // A bundle can lose its owner during a long scan.
-        self.assigned.get(&namespace.name, Box::pin(self.assign(&prepared.change_events))).await?;
+        self.assigned.get(&namespace.name, Box::pin(async { self.assign(namespace).await.map(drop) })).await?;
         Ok(prepared)
     }
 
-    async fn assign(&self, partitions: &[TopicName]) -> Result<()> {
-        for partition in partitions {
+    /// Returns the partitions of `__change_events`.
+    async fn assign(&self, namespace: &ListedNamespace) -> Result<Vec<TopicName>> {
+        let system = SystemBundles::new(namespace, &namespace.name, namespace.broker.as_deref());
+        let partitions = system.change_events_without_preloading().await?;
+        for partition in &partitions {
             self.admin.assign_bundle(partition).await?;
         }
-        Ok(())
+        Ok(partitions)
     }
 
     async fn prepare_first(&self, namespace: &ListedNamespace) -> Result<Prepared> {
-        let system = SystemBundles::new(namespace, &namespace.name, namespace.broker.as_deref());
-        let change_events = system.change_events_without_preloading().await?;
-        self.assign(&change_events).await?;
+        let change_events = self.assign(namespace).await?;
         self.assigned.get(&namespace.name, async { Ok(()) }).await?;
         // Where the topic is absent, the brokers may keep topic policies in their metadata store.
         let exists = namespace.topics.iter().any(|topic| topic.base() == SYSTEM[0]);
@@ -124,18 +124,26 @@ impl BrokerInventory {
         }
         let settings = match &namespace.broker {
             Some(broker) => broker.applied_to(&self.configured),
-            None => self.read_defaults(&namespace.name).await?,
+            None => self.read_defaults(namespace).await?,
         };
-        Ok(Prepared { change_events, may_have_topic_policies: !is_empty, settings })
+        Ok(Prepared { may_have_topic_policies: !is_empty, settings })
     }
 
     /// The defaults that a tenant admin can read: those that apply to a topic without policies of its own.
-    async fn read_defaults(&self, namespace: &str) -> Result<Settings> {
-        let topic = TopicName::of_subject(&format!("{namespace}/{}", SYSTEM[0]));
+    async fn read_defaults(&self, namespace: &ListedNamespace) -> Result<Settings> {
+        let topic = TopicName::of_subject(&format!("{}/{}", namespace.name, SYSTEM[0]));
         let applied = match topic {
             Some(topic) => self.admin.applied_policies(&topic).await?,
             None => TopicPolicies::default(),
         };
+        let is_unset = |key: &str| namespace.raw_policies[key].is_null();
+        if (applied.retention.is_none() && is_unset("retention_policies"))
+            || (applied.ttl_s.is_none() && is_unset("message_ttl_in_seconds"))
+        {
+            let what = format!("reading the brokers' default retention and TTL for {}", namespace.name);
+            let why = "the broker does not show them to this role; use a superuser, or set both on the namespace";
+            return Err(TargetError::new(Class::Refused, what, why));
+        }
         let configured = self.configured.clone();
         let default_retention: Retention = applied.retention.unwrap_or(configured.default_retention);
         Ok(Settings {

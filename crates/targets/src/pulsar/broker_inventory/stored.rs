@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trimtab_events::{LedgerInfo, OFFLOAD_TIME_UNKNOWN, Offload, Position, Seen};
+use trimtab_events::{LedgerInfo, Offload, Position, Seen, TIME_OMITTED};
 
 use crate::pulsar::inventory::CursorNode;
 use crate::pulsar::metadata::{CursorInfo, Hole, ManagedLedger, SHADOW_SOURCE, digest_of};
@@ -122,7 +122,7 @@ impl TryFrom<RawTopic> for StoredTopic {
             offload: raw.is_offloaded.then_some(Offload {
                 complete: false,
                 bookkeeper_deleted: false,
-                offloaded_ms: OFFLOAD_TIME_UNKNOWN,
+                offloaded_ms: TIME_OMITTED,
             }),
         };
         let list = ManagedLedger {
@@ -165,11 +165,11 @@ impl StoredTopic {
 
     /// When the topic was unloaded, which rewrites every cursor without its cursor ledger. Only for an unloaded topic.
     pub(super) fn unloaded_ms(&self) -> Option<i64> {
-        let rewritten = |cursor: &&CursorNode| {
+        let rewritten = |cursor: &CursorNode| {
             let Seen { created_zxid: created_ms, modified_ms, .. } = cursor.seen;
             !cursor.info.lower_bound() && modified_ms > created_ms && modified_ms >= self.seen.modified_ms
         };
-        self.cursors.values().filter(rewritten).map(|cursor| cursor.seen.modified_ms).max()
+        self.cursors.values().all(rewritten).then(|| self.modified_ms()).filter(|_| !self.cursors.is_empty())
     }
 
     /// The highest ledger id.

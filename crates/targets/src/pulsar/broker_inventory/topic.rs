@@ -50,6 +50,7 @@ impl BrokerInventory {
         let mut stored = self.admin.internal_info(name).await?;
         if stored.as_ref().is_err_and(|e| matches!(e.class(), Class::Transient | Class::Gone)) {
             // A broker answers 500 for a missing topic, and for a cursor that is deleted during the request.
+            self.pace.acquire().await;
             if !self.admin.list_topics(&name.namespace).await?.contains(&name.subject()) {
                 return Ok(Found::Deleted);
             }
@@ -97,7 +98,7 @@ impl BrokerInventory {
         self.pace.acquire().await;
         let owner = match self.admin.load_state(name).await? {
             LoadState::Loaded => return Ok((LastLedger::Open, Loaded::Yes)),
-            LoadState::Unknown(why) => return Ok((LastLedger::Unknown { why: why.clone() }, Loaded::Unknown { why })),
+            LoadState::Unknown(why) => return Ok((last_ledger::unknown(&why), Loaded::Unknown { why })),
             LoadState::Unloaded { owner } => owner,
         };
         let last = match last_ledger::from_metadata(stored) {
@@ -107,7 +108,7 @@ impl BrokerInventory {
                 // The owner drops its cached totals when it loads the topic. Other brokers keep theirs for 10 minutes.
                 match self.admin.offline_totals(&owner, name).await? {
                     Ok(totals) => last_ledger::from_totals(stored, &totals),
-                    Err(e) => LastLedger::Unknown { why: e.to_string() },
+                    Err(e) => last_ledger::unknown(&e.to_string()),
                 }
             }
         };
