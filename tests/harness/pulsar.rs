@@ -17,6 +17,7 @@
 
 mod config;
 mod install;
+pub mod standalone;
 pub(crate) mod stock;
 mod version;
 

@@ -8,6 +8,7 @@ mod orphans;
 mod pipeline;
 mod recovery;
 mod rig_smoke;
+mod standalone;
 mod stock;
 
 use proptest::test_runner::{Config, FileFailurePersistence};

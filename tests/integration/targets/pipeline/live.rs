@@ -208,7 +208,8 @@ fn documented_commands_work(from: &str, admin: &str) {
         runner.substitute("/tmp/kafka/unclean-small", &log_dir).substitute("2027-02-01T", "2999-02-01T")
     };
     runner().run_all(&quickstart("Orphan ledgers of BookKeeper"));
-    runner().run_all(&quickstart("Pulsar"));
+    // The page states that its commands also accept ZooKeeper's address. `standalone` runs them as written.
+    runner().substitute("http://HOST:8080", from).run_all(&quickstart("Pulsar"));
     let timeline = run(state, &["audit", "show", topic]).exits(0);
     assert!(timeline.out.contains("freed"), "{timeline:?}");
     let listed = run(state, &["audit", "list", "--output", "json"]).exits(0);

@@ -2,5 +2,5 @@
 
 mod comparison;
 mod extended;
-mod fixture;
+pub(crate) mod fixture;
 mod scenario;
