@@ -12,6 +12,9 @@ use crate::stock::fixture::{Cli, Plan};
 /// The ledgers with messages that each seeded topic has.
 pub const LEDGERS: usize = 3;
 
+/// At the default rate limits, most of a test's time would be spent waiting.
+pub const FAST: &str = "[limits]\nbroker_rate = 500\nmetadata_rate = 500\n";
+
 /// `internal-info` by topic.
 pub type Stored = BTreeMap<String, Value>;
 
@@ -27,8 +30,9 @@ impl Fixture {
         Self { rig, topics: Vec::new() }
     }
 
-    pub fn cli(&self) -> Cli {
-        Cli::new(&["--from", &self.rig.web()])
+    /// A new state directory, with [`FAST`] and `rules` as the configuration.
+    pub fn cli(&self, rules: &str) -> Cli {
+        Cli::new(&["--from", &self.rig.web()]).with_file("--config", &format!("{FAST}{rules}"))
     }
 
     /// Creates a namespace with infinite retention, so that the broker trims nothing during seeding.

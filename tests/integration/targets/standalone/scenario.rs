@@ -7,8 +7,8 @@ use trimtab_tests::doc_runner::DocCommandRunner;
 use trimtab_tests::eventually;
 use trimtab_tests::pulsar::standalone::StandaloneRig;
 
-use super::fixture::{Fixture, LEDGERS, ledgers, planned};
-use crate::stock::fixture::{Cli, Plan, subject};
+use super::fixture::{FAST, Fixture, LEDGERS, ledgers, planned};
+use crate::stock::fixture::{Cli, Plan, is_skipped, subject};
 
 const DUE: [&str; 5] =
     ["trim/a+b c", "trim/due", "trim/no-subscription", "trim/parts-partition-0", "trim/parts-partition-1"];
@@ -32,7 +32,7 @@ grace = "0s"
 fn the_standalone_changes_exactly_as_planned() {
     let mut fixture = Fixture::new(StandaloneRig::start().unwrap());
     seed(&mut fixture);
-    let cli = fixture.cli();
+    let cli = fixture.cli("");
     cli.protect("trim/protected");
 
     let before = fixture.stored();
@@ -128,12 +128,12 @@ fn plan_expiry(fixture: &Fixture, cli: &Cli, topic: &str) -> Plan {
 }
 
 fn namespace_ttl_expires_a_backlog(fixture: &Fixture) {
-    let cli = fixture.cli();
+    let cli = fixture.cli("");
     fixture.apply_exactly(&cli, &plan_expiry(fixture, &cli, "ttl/expired"));
 }
 
 fn stale_subscription_is_moved(fixture: &Fixture) {
-    let (cli, before) = (fixture.cli().with_file("--config", STALE_RULE), fixture.stored());
+    let (cli, before) = (fixture.cli(STALE_RULE), fixture.stored());
     let first = *ledgers(&before["stale/abandoned"]).first().unwrap();
     let scan = || (cli.run(&["run", "--apply", "--namespace", "shop/stale"]).exits(0), fixture.info("stale/abandoned"));
     assert_eq!(scan().1, before["stale/abandoned"], "one scan cannot show that a subscription is idle");
@@ -145,14 +145,16 @@ fn stale_subscription_is_moved(fixture: &Fixture) {
 
 /// Uses an expired backlog, which the broker itself checks only every 5 minutes.
 fn loaded_topic_is_skipped(fixture: &Fixture) {
-    let (cli, topic) = (fixture.cli(), "busy/loaded");
+    let (cli, topic) = (fixture.cli(""), "busy/loaded");
     let plan = plan_expiry(fixture, &cli, topic);
     fixture.rig.produce(&format!("shop/{topic}")).unwrap();
     assert!(fixture.loaded().contains(&topic.to_owned()));
 
     let outcome = &cli.apply(&plan)[topic];
     assert_eq!((outcome.status, outcome.freed_bytes), (Status::Skipped, 0), "{outcome:?}");
+    assert!(is_skipped(outcome, "loaded", ""), "{outcome:?}");
     let plan = cli.plan(&["--namespace", "shop/busy"]);
+    assert_eq!(item(&plan, topic)["reasons"][0]["rule"], "loaded", "{}", plan.document);
     assert!(plan.actions.is_empty(), "{}", plan.document);
     assert!(fixture.loaded().contains(&topic.to_owned()));
 }
@@ -161,7 +163,8 @@ fn loaded_topic_is_skipped(fixture: &Fixture) {
 fn quick_start_frees_a_topic(fixture: &Fixture) {
     let (state, before) = (tempfile::tempdir().unwrap(), fixture.stored());
     // Exit code 4: the topics of `split` may be reported as not evaluated.
-    let runner = DocCommandRunner::new(state.path()).allow(&[4]).substitute("http://HOST:8080", &fixture.rig.web());
+    let runner =
+        DocCommandRunner::new(state.path()).allow(&[4]).config(FAST).substitute("http://HOST:8080", &fixture.rig.web());
     runner.substitute("TOPIC", &subject("docs/due")).run_all(&quickstart("Pulsar"));
     let after = fixture.stored();
     assert!(!ledgers(&after["docs/due"]).contains(ledgers(&before["docs/due"]).first().unwrap()));

@@ -13,7 +13,7 @@ fn tenant_admin_trims_with_the_tenant_option() {
     fixture.create_topic("orders/backlog", &["slow"], &[]);
     fixture.unload_all();
     fixture.remove_retention("orders");
-    let cli_of = |role| fixture.cli().with_file("--token-file", &fixture.rig.token(role).unwrap());
+    let cli_of = |role| fixture.cli("").with_file("--token-file", &fixture.rig.token(role).unwrap());
     let (cli, before) = (cli_of("shop-admin"), fixture.stored());
 
     let refused = cli.run(&["plan"]);
