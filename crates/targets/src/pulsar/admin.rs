@@ -391,7 +391,7 @@ impl Admin {
     }
 
     async fn call_checked(&self, method: Method, path: &str, what: String) -> Result<Answer> {
-        let answer = self.call(method, path, &what).await?;
+        let answer = self.call_or_repeat(method, path, &what).await?;
         self.check_status(&answer, &what)?;
         Ok(answer)
     }

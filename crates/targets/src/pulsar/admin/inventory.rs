@@ -60,6 +60,14 @@ impl Admin {
         }
     }
 
+    /// Sends a request. A scan through the brokers depends on all its reads, so it repeats those that are rejected.
+    pub(super) async fn call_or_repeat(&self, method: Method, path: &str, what: &str) -> Result<Answer> {
+        if self.discovers_brokers && method == Method::GET {
+            return self.get_patiently(None, path, what).await;
+        }
+        Box::pin(self.call(method, path, what)).await
+    }
+
     /// Reads and decodes a resource. `None` if the broker answers 404.
     pub(in crate::pulsar) async fn find<T: DeserializeOwned>(&self, path: &str, what: &str) -> Result<Option<T>> {
         let answer = self.get_patiently(None, path, what).await?;

@@ -144,7 +144,7 @@ impl Admin {
     ) -> Result<(Option<T>, String)> {
         let what = format!("reading the {policy} policy of {}", name.base_subject());
         let path = format!("persistent/{}/{}/{policy}{query}", name.namespace, percent(name.base()));
-        let answer = self.call(Method::GET, &path, &what).await?;
+        let answer = self.call_or_repeat(Method::GET, &path, &what).await?;
         if answer.status == StatusCode::METHOD_NOT_ALLOWED {
             if String::from_utf8_lossy(&answer.body).contains("policies is disabled") {
                 return Ok((None, answer.broker()));
