@@ -20,6 +20,7 @@ pub mod http;
 pub mod jaeger;
 pub mod java;
 pub mod kafka;
+pub mod mock_broker;
 pub mod nats;
 pub mod otlp;
 pub mod ports;

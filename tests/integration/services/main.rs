@@ -15,6 +15,7 @@ mod faults;
 mod metrics;
 mod nats_cli;
 mod protections;
+mod pulsar_admin_api;
 mod pulsar_auth;
 mod pulsar_confirm;
 mod pulsar_metadata;

@@ -1,0 +1,7 @@
+//! Pulsar through a broker's address alone, against a mock broker: the answers that a real one does not give on demand.
+
+mod answers;
+mod commands;
+mod fixture;
+mod ledger_ids;
+mod requests;
