@@ -1,6 +1,7 @@
 //! Benchmarks that print ratios to a baseline measured on the same machine in the same minutes. `docs/benchmarks.md`
 //! describes each one and lists its results. They are not tests: no figure makes a run fail.
 
+mod admin_api;
 mod attach;
 mod audit_log;
 mod console;
@@ -24,6 +25,9 @@ use anyhow::{Result, bail};
 const USAGE: &str = "usage: bench COMMAND [NAME=VALUE...]
 
   scan      topics=20000 rounds=5   a scan of a real ZooKeeper against sequential reads
+  admin-api binary=FILE topics=2000 rounds=1 parts=speed,memory
+                                    a plan through a real broker against a loop over internalStats, and its memory
+                                    with 10 times the topics on a mock broker
   limiter   seconds=60 limit=200    operations counted at ZooKeeper, with one scanner process and with two
   snapshot  rounds=3 small=100000 large=1000000 folder=DIR
                                     a plan from a generated snapshot against gzip -dc
@@ -79,6 +83,7 @@ fn main() -> Result<()> {
     measure::print_environment();
     match command.as_str() {
         "scan" => scan::run(&options),
+        "admin-api" => admin_api::run(&options),
         "limiter" => limiter::run(&options),
         "snapshot" => snapshot::run(&options),
         "audit-log" => audit_log::run(&options),
