@@ -19,7 +19,7 @@ use crate::measure::{self, Usage, mib};
 const NAMESPACE: &str = "bench/data";
 const RETENTION_DAYS: i64 = 7;
 /// Threads that create or unload topics. Those steps are not timed.
-const SEEDERS: usize = 3;
+const SEEDERS: usize = 8;
 const MOCK_TOPICS_PER_NAMESPACE: u64 = 1_000;
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -115,22 +115,21 @@ impl Bench {
 
 /// Starts a broker with unloaded topics that have one message each.
 fn start_seeded_broker(names: &[String]) -> Result<PulsarRig> {
-    // Pulsar's defaults. The rig's values would add work for each loaded topic, and so slow down the baseline.
-    let builder = PulsarRig::builder()
-        .setting("transactionCoordinatorEnabled", "false")
-        .setting("retentionCheckIntervalInSeconds", "120");
-    let rig = builder.heap_mb(Part::Broker, 1536).start()?;
+    // Pulsar's default. The rig's interval would add work for each loaded topic, and so slow down the baseline.
+    let builder = PulsarRig::builder().setting("retentionCheckIntervalInSeconds", "120");
+    let mut rig = builder.heap_mb(Part::Broker, 1536).start()?;
     rig.rest("PUT", "tenants/bench", Some(&json!({ "allowedClusters": [CLUSTER] }).to_string()))?.ok()?;
     let policies = json!({
         "replication_clusters": [CLUSTER],
         "retention_policies": { "retentionTimeInMinutes": RETENTION_DAYS * 24 * 60, "retentionSizeInMB": -1 },
     });
     rig.rest("PUT", &format!("namespaces/{NAMESPACE}"), Some(&policies.to_string()))?.ok()?;
-    let mut clients = (0..SEEDERS).map(|_| rig.client()).collect::<Result<Vec<_>>>()?;
-    run_concurrently(names.chunks(names.len().div_ceil(SEEDERS)).zip(&mut clients), |(names, client)| {
-        names.iter().try_for_each(|name| client.run(&format!("produce persistent://{name} 1 100")).map(drop))
-    })?;
-    unload_all(&rig, names)?;
+    let produce = |(at, name)| format!("bg {} produce persistent://{name} 1 100", at % SEEDERS);
+    let commands: Vec<String> = names.iter().enumerate().map(produce).collect();
+    rig.client()?.run_all(commands.iter().map(String::as_str).chain(["join"]))?;
+    // The rig's client needs transactions, but they are off by default and make loading slower.
+    rig.set("transactionCoordinatorEnabled", "false");
+    rig.restart(Part::Broker)?;
     Ok(rig)
 }
 
