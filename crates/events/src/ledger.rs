@@ -212,6 +212,20 @@ pub enum LastLedger {
     Open,
 }
 
+impl LastLedger {
+    const OMITTED: &str = "brokers before Pulsar 5.0 cannot safely report the last ledger of an unloaded topic";
+
+    /// The last ledger of an unloaded topic whose broker must not be asked about it.
+    pub fn omitted() -> LastLedger {
+        LastLedger::Unknown { why: LastLedger::OMITTED.to_owned() }
+    }
+
+    /// Whether this is [`LastLedger::omitted`].
+    pub fn is_omitted(&self) -> bool {
+        matches!(self, LastLedger::Unknown { why } if why == LastLedger::OMITTED)
+    }
+}
+
 /// Whether a broker has the topic loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "is", rename_all = "snake_case", deny_unknown_fields)]

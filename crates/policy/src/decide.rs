@@ -144,6 +144,9 @@ fn evaluate(
     if let Some(ruled) = evaluate_segment(topic, context.now_ms) {
         return Err(ruled);
     }
+    if topic.last.is_omitted() {
+        return evaluate_without_last_ledger(topic, policy, context, found);
+    }
     let (policies, list) = exclude::readable(topic)?;
     if let Some(reason) = policy.protected(context.target, topic, context.now_ms) {
         return Err((Verdict::Keep, reason));
@@ -188,6 +191,28 @@ fn evaluate(
         why => found.reasons.extend(why),
     }
     Ok(verdict)
+}
+
+/// Decides only if the action is the same for every state of the last ledger.
+fn evaluate_without_last_ledger(
+    topic: &LedgerCandidate,
+    policy: &Policy,
+    context: &Context<'_>,
+    found: &mut Findings,
+) -> Result<Verdict, exclude::Ruled> {
+    let assuming = |last| {
+        let mut found = Findings::default();
+        (evaluate(&LedgerCandidate { last, ..topic.clone() }, policy, context, &mut found), found)
+    };
+    let action = |(result, found): &(Result<Verdict, exclude::Ruled>, Findings)| {
+        result.as_ref().ok().filter(|verdict| verdict.acts()).map(|verdict| (*verdict, found.ledgers.clone()))
+    };
+    let open = assuming(LastLedger::Open);
+    if gaps::extreme_last_ledgers(topic).into_iter().any(|last| action(&assuming(last)) != action(&open)) {
+        return Err(gaps::omitted_last_ledger());
+    }
+    *found = open.1;
+    open.0
 }
 
 fn unknown(message: impl Into<String>) -> exclude::Ruled {

@@ -1,6 +1,8 @@
 //! Reports topics as not evaluated where the decision depends on a fact that a broker's admin API omits.
 
-use trimtab_events::{Cursor, LedgerInfo, LedgerSet, OFFLOAD_TIME_UNKNOWN, Reason, Verdict};
+use trimtab_events::{
+    Cursor, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, OFFLOAD_TIME_UNKNOWN, Reason, Verdict,
+};
 
 use super::cursors::old_enough;
 use super::exclude::{Ruled, reason};
@@ -40,4 +42,20 @@ pub(crate) fn unknown_delayed_messages(cursor: &Cursor) -> Option<Ruled> {
         )
     };
     cursor.are_delayed_messages_unknown().then(|| (Verdict::Skip, reason(NEEDS_METADATA, message())))
+}
+
+/// The closed last ledgers that change a trim the most: an empty one, and a large one that ends at the furthest cursor.
+pub(crate) fn extreme_last_ledgers(topic: &LedgerCandidate) -> [LastLedger; 2] {
+    let last_id = topic.ledgers.present().and_then(|list| list.last()).map(|info| info.id);
+    let positions = topic.cursors.present().into_iter().flatten().filter_map(|cursor| cursor.mark_delete.present());
+    let furthest = positions.filter(|at| Some(at.ledger) == last_id).map(|at| at.entry).fold(0, i64::max);
+    // It was closed no earlier than the list was written.
+    let closed = |entries, bytes| LastLedger::Closed { entries, bytes, closed_ms: topic.seen.modified_ms };
+    [closed(0, 0), closed(furthest.saturating_add(1), i64::MAX / 2)]
+}
+
+/// The verdict for a topic whose action depends on a last ledger that its broker does not report.
+pub(crate) fn omitted_last_ledger() -> Ruled {
+    let message = "what a trim frees depends on the last ledger, whose size only Pulsar 5.0 and later report safely";
+    (Verdict::Skip, reason(NEEDS_METADATA, message))
 }

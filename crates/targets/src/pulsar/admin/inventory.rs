@@ -7,6 +7,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::auth::VERSION;
+use super::queries::parse_release;
 use super::reason::reason_of;
 use super::{Admin, Answer};
 use crate::pulsar::names::{TopicName, percent};
@@ -98,6 +100,20 @@ impl Admin {
     /// Reads a topic's `internal-info`. The inner error concerns only this topic, which may not exist.
     pub(in crate::pulsar) async fn internal_info<T: DeserializeOwned>(&self, name: &TopicName) -> Result<Result<T>> {
         self.describe_topic(None, name, "internal-info").await
+    }
+
+    /// Whether `owner` may be asked for [`Admin::offline_totals`]. Before 5.0, that request blocks one of the broker's
+    /// managed ledger threads for 60 s if the topic has a cursor, and so stalls other topics.
+    ///
+    /// Source: `ManagedLedgerFactoryImpl.calculateCursorBacklogs` of Pulsar 4.2 and 5.0.
+    pub(in crate::pulsar) async fn can_report_offline_totals(&self, owner: &Url) -> Result<bool> {
+        let read = async {
+            let answer = self.get_patiently(Some(owner), VERSION, "reading the broker's version").await?;
+            Ok(parse_release(&String::from_utf8_lossy(&answer.body)).filter(|_| answer.status.is_success()))
+        };
+        // During an upgrade, the brokers run different releases.
+        let release = self.release.get(&owner.origin().ascii_serialization(), Box::pin(read)).await?;
+        Ok(release.is_some_and(|(major, _)| major >= 5))
     }
 
     /// Has a broker read the topic's last ledger from BookKeeper. The inner error concerns only this topic.

@@ -102,6 +102,7 @@ impl BrokerInventory {
         };
         let last = match last_ledger::from_metadata(stored) {
             Some(last) => last,
+            None if !self.admin.can_report_offline_totals(&owner).await? => LastLedger::omitted(),
             None => {
                 self.pace.acquire().await;
                 // The owner drops its cached totals when it loads the topic. Other brokers keep theirs for 10 minutes.
