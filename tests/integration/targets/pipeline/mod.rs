@@ -1,6 +1,7 @@
 //! The whole pipeline on a real Pulsar cluster: scan, decide, execute and audit. Exactly the ledgers that the seeded
 //! cluster declares as due are freed.
 
+mod admin_api;
 mod console;
 mod kills;
 mod live;
