@@ -208,10 +208,12 @@ fn evaluate_without_last_ledger(
         result.as_ref().ok().filter(|verdict| verdict.acts()).map(|verdict| (*verdict, found.ledgers.clone()))
     };
     let open = assuming(LastLedger::Open);
-    if gaps::extreme_last_ledgers(topic).into_iter().any(|last| action(&assuming(last)) != action(&open)) {
+    let [empty, large] = gaps::extreme_last_ledgers(topic).map(assuming);
+    if action(&empty) != action(&open) || action(&large) != action(&open) {
         return Err(gaps::omitted_last_ledger());
     }
-    *found = open.1;
+    // Loading removes the last ledger if it turns out to be empty.
+    *found = Findings { dropped: empty.1.dropped, ..open.1 };
     open.0
 }
 

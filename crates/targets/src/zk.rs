@@ -262,7 +262,7 @@ impl Zk {
                              server's certificate, and whether the server requires a client certificate \
                              (zk_cert_file)"
                     }
-                    None => "",
+                    None => "; check the address, and start it with http:// if it is a broker's",
                 };
                 Err(TargetError::new(Class::Transient, what(), format!("no server answered within {seconds} s{hint}")))
             }

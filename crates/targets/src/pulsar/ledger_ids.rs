@@ -122,6 +122,7 @@ impl BrokerInventory {
         // If this read fails, nothing is learned, and the next action runs alone too.
         if let Ok(Some(after)) = self.stored(name).await {
             guard.compare(name, &before, &after, started);
+            effect.iter_mut().for_each(|effect| effect.freed_bytes = before.freed_bytes(&after));
         }
         if let Ok(effect) = &mut effect {
             effect.notes.extend(guard.stop_reason());

@@ -172,6 +172,14 @@ impl StoredTopic {
         self.cursors.values().all(rewritten).then(|| self.modified_ms()).filter(|_| !self.cursors.is_empty())
     }
 
+    /// The size of the ledgers that a later list lacks, if there are any and this list records all their sizes. The
+    /// totals of the two lists would not show it, because loading adds the size of the last ledger.
+    pub(in crate::pulsar) fn freed_bytes(&self, later: &StoredTopic) -> Option<i64> {
+        let is_gone = |info: &&LedgerInfo| later.list.ledgers.binary_search_by_key(&info.id, |kept| kept.id).is_err();
+        let bytes: Option<i64> = self.list.ledgers.iter().filter(is_gone).map(|info| info.bytes).sum();
+        bytes.filter(|bytes| *bytes > 0)
+    }
+
     /// The highest ledger id.
     pub(in crate::pulsar) fn highest_id(&self) -> Option<i64> {
         self.list.ledgers.last().map(|info| info.id)

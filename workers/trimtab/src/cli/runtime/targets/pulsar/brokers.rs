@@ -56,6 +56,8 @@ fn web_addresses(config: &FullConfig) -> Result<Vec<String>, Usage> {
                 SecretUrl::new(address)
             ))
         })?;
+    // These addresses identify the cluster, so both spellings must give the same.
+    let urls: Vec<_> = urls.iter().map(|url| url.trim_end_matches("/admin/v2").to_owned()).collect();
     if pulsar.admin.iter().any(|admin| !urls.iter().any(|url| url == admin.trim_end_matches('/'))) {
         warn!("pulsar.admin (--admin, --client-conf) is ignored; all requests start at {}", urls.join(", "));
     }
