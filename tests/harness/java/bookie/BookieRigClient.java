@@ -53,6 +53,8 @@ public final class BookieRigClient {
     private final String uri;
     private final Map<Long, LedgerHandle> open = new HashMap<>();
     private BookKeeper bookkeeper;
+    /** A separate client for reads, so that it can be replaced without closing the open ledgers. */
+    private BookKeeper reader;
     private ZooKeeper zk;
 
     private BookieRigClient(String[] args) {
@@ -194,12 +196,18 @@ public final class BookieRigClient {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(60);
         while (true) {
             CompletableFuture<Answer> future = new CompletableFuture<>();
-            bookkeeper().getClientCtx().getBookieClient().readEntry(bookie, id, entry, (code, l, e, buffer, context) ->
+            if (reader == null) {
+                reader = connect();
+            }
+            reader.getClientCtx().getBookieClient().readEntry(bookie, id, entry, (code, l, e, buffer, context) ->
                     future.complete(new Answer(code, code == BKException.Code.OK ? ByteBufUtil.getBytes(buffer) : null)),
                     null, 0);
             Answer answer = future.get();
             if (answer.code == BKException.Code.BookieHandleNotAvailableException
                     || answer.code == BKException.Code.TimeoutException) {
+                // A client caches the bookies' registrations, and may miss the new one of a restarted bookie.
+                reader.close();
+                reader = null;
                 pauseUntil(deadline, BKException.create(answer.code));
             } else if (answer.bytes == null || answer.bytes.length <= ENTRY_HEADER) {
                 return null;
@@ -233,11 +241,15 @@ public final class BookieRigClient {
 
     private BookKeeper bookkeeper() throws Exception {
         if (bookkeeper == null) {
-            ClientConfiguration conf = new ClientConfiguration().setMetadataServiceUri(uri).setZkTimeout(60_000);
-            // A busy machine must not cause an ensemble change.
-            bookkeeper = new BookKeeper(conf.setAddEntryTimeout(60).setReadEntryTimeout(30));
+            bookkeeper = connect();
         }
         return bookkeeper;
+    }
+
+    private BookKeeper connect() throws Exception {
+        ClientConfiguration conf = new ClientConfiguration().setMetadataServiceUri(uri).setZkTimeout(60_000);
+        // A busy machine must not cause an ensemble change.
+        return new BookKeeper(conf.setAddEntryTimeout(60).setReadEntryTimeout(30));
     }
 
     private ZooKeeper zk() throws Exception {
