@@ -49,7 +49,8 @@ public final class ShiftedClock implements ClassFileTransformer {
 
     @Override
     public byte[] transform(ClassLoader loader, String name, Class<?> before, ProtectionDomain domain, byte[] code) {
-        if (name == null || name.startsWith("java/lang/")) {
+        // An idle ForkJoinPool thread parks until a time on the kernel's clock, and would spin if that time had passed.
+        if (name == null || name.startsWith("java/lang/") || name.equals("java/util/concurrent/ForkJoinPool")) {
             return null;
         }
         List<Call> calls = name.equals("java/time/Clock") ? List.of(system, instants) : List.of(system);
