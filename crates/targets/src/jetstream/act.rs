@@ -28,6 +28,7 @@ use tokio::sync::Mutex;
 use trimtab_events::{Candidate, Consume, Decision, JetStreamStream, Log, Position, SubscriberCandidate, Verdict};
 
 use super::admin::{ClientTraffic, ConsumerAdmin};
+use super::freed::{self, StreamSize};
 use super::inventory::JetStreamInventory;
 use super::names::StreamName;
 use super::purge;
@@ -291,7 +292,11 @@ impl JetStreamAct {
             return Err(e);
         }
         effect.aim = Some(Position::of_sequence(end));
-        effect.freed_bytes = self.measure_freed_bytes(admin, &before).await;
+        let size = |stream: JetStreamStream| StreamSize { messages: stream.messages, bytes: stream.bytes };
+        let read_size = || async move { admin.stream_info().await.ok().map(size) };
+        let freed = freed::measure(size(before), self.times.settle, read_size).await;
+        effect.freed_bytes = freed.bytes;
+        effect.notes.extend(freed.note(action.decision.bytes, self.times.settle));
         if verdict != Verdict::DeleteSubscription {
             effect.left_at = read_position(admin, subject.as_deref()).await;
         }
@@ -341,26 +346,6 @@ impl JetStreamAct {
             }
         }
         Ok(Ok((stream, filter)))
-    }
-
-    /// The bytes that the stream freed, as far as it reports them within the timeout.
-    async fn measure_freed_bytes(&self, admin: &ConsumerAdmin<'_>, before: &JetStreamStream) -> Option<i64> {
-        let started = Instant::now();
-        let mut wait = Duration::from_millis(10);
-        let mut last: Option<JetStreamStream> = None;
-        loop {
-            let now = admin.stream_info().await.ok();
-            let settled = |now: &JetStreamStream| {
-                now.messages < before.messages && last.as_ref().is_some_and(|last| last.messages == now.messages)
-            };
-            if started.elapsed() > self.times.settle || now.as_ref().is_some_and(settled) {
-                let bytes = before.bytes.saturating_sub(now.or(last)?.bytes);
-                return Some(i64::try_from(bytes).unwrap_or(i64::MAX));
-            }
-            last = now.or(last);
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(Duration::from_millis(200));
-        }
     }
 
     /// Lifts the pauses that this action set, given by consumer and end time. A pause that cannot be lifted expires.

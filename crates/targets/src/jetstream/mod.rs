@@ -10,6 +10,7 @@ mod admin;
 mod api;
 mod copies;
 mod fingerprint;
+mod freed;
 #[doc(hidden)]
 pub mod internal;
 mod inventory;
