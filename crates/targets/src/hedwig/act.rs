@@ -196,7 +196,10 @@ pub fn collection(now: &Ledgers, expected: &[i64], since: Duration, interval: Du
     "the subscriber's position is unknown: hub {hub} delivered no message within {} s, although the metadata shows a \
      backlog; nothing was changed; if this repeats, check the hub and its bookies{}",
     .waited.as_secs_f32(),
-    .filter.as_ref().map_or_else(String::new, |class| format!(", and whether the filter {class} rejects every message"))
+    .filter.as_ref().map_or_else(String::new, |class| format!(
+        ", and whether the filter {class} rejects every message; in that case, consume or unsubscribe with the \
+         subscriber's own client"
+    ))
 )]
 pub(super) struct SilentHub {
     hub: HubAddress,
