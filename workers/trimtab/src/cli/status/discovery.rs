@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_nats::{Client, Message, StatusCode};
+use async_nats::{Client, Message, PublishError, StatusCode, SubscribeError};
 use futures::future::try_join_all;
 use futures::{Stream, StreamExt};
 use serde::Deserialize;
@@ -17,6 +17,22 @@ use crate::micro::{self, ADVERTISED, Advertised};
 const SERVICES: [&str; 7] = ["run", "scanner", "decider", "executor", "audit", "console", "recovery"];
 /// The wait for a reply that is known to be due. Readiness checks can take 2 s.
 const DUE_REPLY: Duration = Duration::from_secs(4);
+
+/// Why the running processes are unknown.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DiscoveryError {
+    #[error("cannot subscribe to the replies: {0}")]
+    Subscribe(#[from] SubscribeError),
+    #[error("cannot send the request: {0}")]
+    Publish(#[from] PublishError),
+    #[error("invalid reply to {subject}: {source}")]
+    InvalidReply { subject: String, source: serde_json::Error },
+    #[error(
+        "no reply to {subject} within {} s; a process is not responding, or this NATS user may not send the request",
+        .waited.as_secs()
+    )]
+    NoReply { subject: String, waited: Duration },
+}
 
 /// How many replies a request gets.
 #[derive(Clone, Copy)]
@@ -51,12 +67,12 @@ struct StatusReply {
 }
 
 /// Fails unless every service has either replied or is known to have no process.
-pub(super) async fn find_workers(client: &Client, patience: Patience) -> Result<Vec<Worker>, String> {
+pub(super) async fn find_workers(client: &Client, patience: Patience) -> Result<Vec<Worker>, DiscoveryError> {
     let services = try_join_all(SERVICES.map(|role| find_service(client, role, patience))).await?;
     Ok(services.into_iter().flatten().collect())
 }
 
-async fn find_service(client: &Client, role: &str, patience: Patience) -> Result<Vec<Worker>, String> {
+async fn find_service(client: &Client, role: &str, patience: Patience) -> Result<Vec<Worker>, DiscoveryError> {
     let services: Vec<ServiceInfo> =
         request_all(client, format!("$SRV.INFO.trimtab-{role}"), Replies::Unknown(patience)).await?;
     if services.is_empty() {
@@ -87,10 +103,10 @@ async fn request_all<T: DeserializeOwned>(
     client: &Client,
     subject: String,
     replies: Replies,
-) -> Result<Vec<T>, String> {
+) -> Result<Vec<T>, DiscoveryError> {
     let inbox = client.new_inbox();
-    let subscription = client.subscribe(inbox.clone()).await.map_err(|e| e.to_string())?;
-    client.publish_with_reply(subject.clone(), inbox, "".into()).await.map_err(|e| e.to_string())?;
+    let subscription = client.subscribe(inbox.clone()).await?;
+    client.publish_with_reply(subject.clone(), inbox, "".into()).await?;
     collect_replies(subscription, &subject, replies).await
 }
 
@@ -98,7 +114,7 @@ async fn collect_replies<T: DeserializeOwned>(
     mut messages: impl Stream<Item = Message> + Unpin,
     subject: &str,
     expected: Replies,
-) -> Result<Vec<T>, String> {
+) -> Result<Vec<T>, DiscoveryError> {
     let (mut replies, due) = (Vec::new(), response_timeout(DUE_REPLY));
     loop {
         let wait = match expected {
@@ -110,14 +126,12 @@ async fn collect_replies<T: DeserializeOwned>(
             Ok(Some(reply)) if reply.status == Some(StatusCode::NO_RESPONDERS) => break,
             Ok(Some(reply)) => {
                 let parsed = serde_json::from_slice(&reply.payload);
-                replies.push(parsed.map_err(|e| format!("invalid reply to {subject}: {e}"))?);
+                replies.push(
+                    parsed.map_err(|source| DiscoveryError::InvalidReply { subject: subject.to_owned(), source })?,
+                );
             }
             _ if replies.is_empty() => {
-                return Err(format!(
-                    "no reply to {subject} within {} s; a process is not responding, or this NATS user may not send \
-                     the request",
-                    due.as_secs()
-                ));
+                return Err(DiscoveryError::NoReply { subject: subject.to_owned(), waited: due });
             }
             _ => break,
         }
@@ -138,6 +152,6 @@ mod tests {
         });
         let replies = Box::pin(replies.chain(futures::stream::pending()));
         let found = collect_replies::<u64>(replies, "request", Replies::Unknown(Patience::Thorough)).await;
-        assert_eq!(found, Ok(vec![0, 1_900]));
+        assert_eq!(found.unwrap(), [0, 1_900]);
     }
 }
