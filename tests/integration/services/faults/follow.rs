@@ -30,7 +30,6 @@ use trimtab_tests::proxy::zk::{Op, ZkProxy};
 use super::fixture::Fixture;
 
 const TARGET: &str = "pulsar";
-const TOPICS: usize = 4_000;
 /// Retention of the seeded topics.
 const WEEK_MS: i64 = 7 * 24 * 3_600_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -193,7 +192,13 @@ fn list(ids: &[i64], closed_ms: i64) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs ZooKeeper"]
 async fn follow_rescans_only_changed_or_due_topics() {
-    let mut fixture = Fixture::new("follow", TOPICS);
+    check_following(2).await;
+}
+
+/// Follows `namespaces` namespaces of 1,000 topics each. It needs at least two.
+async fn check_following(namespaces: usize) {
+    let topics = namespaces * 1000;
+    let mut fixture = Fixture::new("follow", topics);
     let proxy = ZkProxy::start(&fixture.rig.zk()).unwrap();
     let caps = Caps { max_share: 1.0, max_acts: 1_000_000, ..Caps::default() };
     let ahead_ms = Arc::new(AtomicI64::new(0));
@@ -217,7 +222,7 @@ async fn follow_rescans_only_changed_or_due_topics() {
         workers.bus.depth(Role::Decider).await.unwrap(),
         |depth| *depth == 0
     );
-    assert_eq!(workers.proposals().len(), TOPICS / 8 * 6, "6 of every 8 topics are due");
+    assert_eq!(workers.proposals().len(), topics / 8 * 6, "6 of every 8 topics are due");
     // The 7th of every 8 topics is within its retention.
     let young = |number: usize| number * 8 + 6;
     let write = |fixture: &Fixture, number: usize, closed_ms: i64| {
@@ -226,7 +231,7 @@ async fn follow_rescans_only_changed_or_due_topics() {
 
     // 1 topic in 1,000 changes, as in a ledger rollover. Each becomes due, so all its nodes are read.
     proxy.record().clear();
-    let changed: Vec<usize> = (0..TOPICS / 1000).map(|namespace| young(namespace * 125)).collect();
+    let changed: Vec<usize> = (0..namespaces).map(|namespace| young(namespace * 125)).collect();
     for number in &changed {
         write(&fixture, *number, now_ms() - 2 * WEEK_MS);
     }
@@ -238,7 +243,7 @@ async fn follow_rescans_only_changed_or_due_topics() {
     assert_eq!(workers.full_scans(), 1);
     let followed = proxy.record().operations();
     println!(
-        "BENCH follow: {followed} metadata operations after {} of {TOPICS} topics changed, a full scan takes {full_scan_operations}: {:.2} %",
+        "BENCH follow: {followed} metadata operations after {} of {topics} topics changed, a full scan takes {full_scan_operations}: {:.2} %",
         changed.len(),
         followed as f64 * 100.0 / full_scan_operations as f64
     );
@@ -266,8 +271,8 @@ async fn follow_rescans_only_changed_or_due_topics() {
     // A change of namespace policies affects all topics of the namespace.
     let minute = br#"{"bundles":{"boundaries":["0x00000000","0xffffffff"],"numBundles":1},
         "retention_policies":{"retentionTimeInMinutes":1,"retentionSizeInMB":-1}}"#;
-    fixture.put("/admin/policies/follow/n0003", minute);
-    let in_namespace = (375..500).map(young);
+    fixture.put("/admin/policies/follow/n0001", minute);
+    let in_namespace = (125..250).map(young);
     eventually!(
         async "the young topics are proposed",
         workers.proposals(),
@@ -319,4 +324,12 @@ async fn follow_rescans_only_changed_or_due_topics() {
     assert!(new.is_empty(), "{new:?}");
     assert_eq!((state.check(), second.is_finished()), (Ok(()), false));
     workers.end().await;
+}
+
+mod soak {
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    #[ignore = "needs ZooKeeper"]
+    async fn follow_rescans_only_changed_or_due_topics() {
+        super::check_following(4).await;
+    }
 }

@@ -4,29 +4,25 @@ use std::path::Path;
 use std::process::Command;
 
 use trimtab_tests::kafka::Loader;
-use trimtab_tests::subtests::{Subtest, run_concurrently};
+use trimtab_tests::subtests;
+use trimtab_tests::subtests::run_concurrently;
 
 use super::{broker, failing_writes, kafka, volumes};
 
-type Scenario = (&'static str, fn(&Loader));
-
-/// These run concurrently, each on its own log dirs.
-const SCENARIOS: &[Scenario] = &[
-    ("killed broker", broker::broker_killed_under_load_skips_recovery_and_continues_its_transactions),
-    ("every kind of data", kafka::every_kind_of_data_is_recovered_as_by_kafka),
-    ("damaged logs", kafka::damaged_logs_are_recovered_as_by_kafka),
-    ("damaged indexes and snapshots", kafka::damaged_indexes_and_snapshots_are_recovered_as_by_kafka),
-    ("checkpoints, leftovers and names", kafka::checkpoints_leftovers_and_names_are_handled_as_by_kafka),
-    ("idle producers", kafka::idle_producers_expire_as_in_kafka),
-    ("random damage", kafka::random_damage_is_recovered_as_by_kafka),
-    ("time limit", kafka::kafka_finishes_a_recovery_stopped_by_the_time_limit),
-    ("failing writes", failing_writes::failure_at_any_write_does_not_change_what_kafka_loads),
-];
-
 fn run_scenarios(small_disk: Option<&Path>) {
     let loader = &Loader::start().unwrap();
-    let subtest = |&(name, scenario): &Scenario| -> Subtest<'_> { (name.into(), Box::new(move || scenario(loader))) };
-    let mut subtests: Vec<_> = SCENARIOS.iter().map(subtest).collect();
+    // Each of these uses its own log directories.
+    let mut subtests = subtests![
+        broker::broker_killed_under_load_skips_recovery_and_continues_its_transactions(loader),
+        kafka::every_kind_of_data_is_recovered_as_by_kafka(loader),
+        kafka::damaged_logs_are_recovered_as_by_kafka(loader),
+        kafka::damaged_indexes_and_snapshots_are_recovered_as_by_kafka(loader),
+        kafka::checkpoints_leftovers_and_names_are_handled_as_by_kafka(loader),
+        kafka::idle_producers_expire_as_in_kafka(loader),
+        kafka::random_damage_is_recovered_as_by_kafka(loader),
+        kafka::kafka_finishes_a_recovery_stopped_by_the_time_limit(loader),
+        failing_writes::failure_at_any_write_does_not_change_what_kafka_loads(loader),
+    ];
     if let Some(disk) = small_disk {
         let on_disk = move || {
             volumes::a_mount_point_keeps_cut_data_in_files_that_kafka_ignores(loader, disk);
