@@ -225,7 +225,8 @@ async fn total_messages(fixture: &Fixture, scenarios: &[Scenario]) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nats-server"]
 async fn active_readers_receive_the_same_messages_as_without_trimtab() {
-    compare_streams(0..5).await;
+    // Seed 9 has a purge on every server version.
+    compare_streams([0, 1, 2, 3, 4, 9]).await;
 }
 
 mod soak {
@@ -239,8 +240,8 @@ mod soak {
     }
 }
 
-async fn compare_streams(seeds: std::ops::Range<u64>) {
-    let scenarios: Vec<Scenario> = seeds.map(Scenario::random).collect();
+async fn compare_streams(seeds: impl IntoIterator<Item = u64>) {
+    let scenarios: Vec<Scenario> = seeds.into_iter().map(Scenario::random).collect();
     let (control, treated) = tokio::join!(Fixture::new(), Fixture::new());
     let built = scenarios.iter().map(|one| async { tokio::join!(one.build(&control), one.build(&treated)) });
     let in_flight: Vec<_> = futures::stream::iter(built).buffered(8).collect().await;
