@@ -25,9 +25,16 @@ use std::time::Instant;
 /// A subtest's name and body.
 pub type Subtest<'a> = (String, Box<dyn FnOnce() + Send + 'a>);
 
-/// Turns function calls into a list of [`Subtest`]s. Each is named after its function.
+/// Turns function calls into a list of [`Subtest`]s. Each is named after its function. For async functions, start the
+/// list with `on runtime:`, where `runtime` is a Tokio runtime.
 #[macro_export]
 macro_rules! subtests {
+    (on $runtime:ident: $($($name:ident)::+ ($($argument:expr),* $(,)?)),+ $(,)?) => {
+        vec![$((
+            [$(stringify!($name)),+].join("::"),
+            Box::new(|| $runtime.block_on($($name)::+($($argument),*))) as Box<dyn FnOnce() + Send + '_>,
+        )),+]
+    };
     ($($($name:ident)::+ ($($argument:expr),* $(,)?)),+ $(,)?) => {
         vec![$((
             [$(stringify!($name)),+].join("::"),

@@ -21,6 +21,8 @@ use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats;
 use trimtab_tests::time::let_pass_async;
 
+mod soak;
+
 /// The conformance checks whose result a stall can change, because they race an ack timeout or a lease.
 const TIMED_CHECKS: [&str; 11] = [
     "unacknowledged_event_is_redelivered",
@@ -777,50 +779,4 @@ async fn nats_lease_lasts_for_the_ttl_of_its_holder() {
         let_pass_async(Duration::from_secs(1)).await;
     }
     store.renew(&mut lease, "a").await.expect("still held");
-}
-
-mod soak {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn in_process_bus_conforms() {
-        conformance::bus(&InProcessRig).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn sqlite_store_conforms() {
-        conformance::store(&SqliteRig::new()).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "needs nats-server"]
-    async fn nats_bus_conforms() {
-        conformance::bus(&NatsRig::default()).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "needs nats-server"]
-    async fn nats_store_conforms() {
-        conformance::store(&NatsRig::default()).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "needs nats-server"]
-    async fn nats_server_kill_loses_no_events() {
-        check_server_kills(4_000).await;
-    }
-
-    /// The consumer does not wait for its pull request to expire.
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "needs nats-server"]
-    async fn nats_waiting_consumer_resumes_promptly_after_restart() {
-        let took = resume_after_restart().await;
-        assert!(took < Duration::from_secs(6), "took {took:?}");
-    }
-
-    #[tokio::test(flavor = "multi_thread")]
-    #[ignore = "needs nats-server"]
-    async fn nats_closed_connections_leave_no_consumers() {
-        assert_first_delivery(&close_connections(50).await).await;
-    }
 }
