@@ -490,7 +490,7 @@ impl HedwigClient {
         self.0.process()
     }
 
-    /// Reads a topic's metadata.
+    /// Reads a topic's metadata. It fails until a hub has owned the topic, so publish a message first.
     pub fn show(&mut self, topic: &str) -> Result<TopicMetadata> {
         self.show_at(TOPICS, topic)
     }

@@ -71,10 +71,10 @@ fn install_java_systems() -> Result<()> {
 }
 
 fn install_go_programs() -> Result<()> {
-    println!("export NATS_SERVER='{}'", cache::nats_server()?.display());
-    println!("export NATS_CLI='{}'", cache::nats_cli()?.display());
+    println!("nats-server: {}", cache::nats_server()?.display());
+    println!("nats: {}", cache::nats_cli()?.display());
     match cache::jaeger()? {
-        Some(jaeger) => println!("export JAEGER='{}'", jaeger.display()),
+        Some(jaeger) => println!("jaeger: {}", jaeger.display()),
         None => eprintln!("Traces are checked without Jaeger. `tests/run --jaeger` builds it."),
     }
     Ok(())
@@ -83,7 +83,7 @@ fn install_go_programs() -> Result<()> {
 fn install_packaged_tools() -> Result<()> {
     cache::prometheus()?;
     trimtab_tests::browser::axe()?;
-    println!("export DOCKER_COMPOSE='{}'", cache::docker_compose()?.display());
+    println!("docker-compose: {}", cache::docker_compose()?.display());
     Ok(())
 }
 
