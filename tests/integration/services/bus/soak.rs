@@ -1,6 +1,11 @@
 //! The bus tests that depend on timing or volume.
 
-use super::*;
+use std::time::Duration;
+
+use trimtab_bus::conformance;
+
+use super::conformance::{InProcessRig, NatsRig, SqliteRig};
+use super::delivery::{assert_first_delivery, check_server_kills, close_connections, resume_after_restart};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_process_bus_conforms() {
