@@ -29,17 +29,14 @@ pub type Subtest<'a> = (String, Box<dyn FnOnce() + Send + 'a>);
 /// list with `on runtime:`, where `runtime` is a Tokio runtime.
 #[macro_export]
 macro_rules! subtests {
+    (@named $($name:ident)::+, $call:expr) => {
+        ([$(stringify!($name)),+].join("::"), Box::new(|| $call) as Box<dyn FnOnce() + Send + '_>)
+    };
     (on $runtime:ident: $($($name:ident)::+ ($($argument:expr),* $(,)?)),+ $(,)?) => {
-        vec![$((
-            [$(stringify!($name)),+].join("::"),
-            Box::new(|| $runtime.block_on($($name)::+($($argument),*))) as Box<dyn FnOnce() + Send + '_>,
-        )),+]
+        vec![$($crate::subtests!(@named $($name)::+, $runtime.block_on($($name)::+($($argument),*)))),+]
     };
     ($($($name:ident)::+ ($($argument:expr),* $(,)?)),+ $(,)?) => {
-        vec![$((
-            [$(stringify!($name)),+].join("::"),
-            Box::new(|| $($name)::+($($argument),*)) as Box<dyn FnOnce() + Send + '_>,
-        )),+]
+        vec![$($crate::subtests!(@named $($name)::+, $($name)::+($($argument),*))),+]
     };
 }
 

@@ -73,7 +73,7 @@ async fn start_fixture(rig: &HedwigRig) -> Fixture {
 
 /// What the real subscriber does during an action.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Interference {
+enum Interference {
     ComesOnline,
     TakesSixty,
     Unsubscribes,
@@ -146,7 +146,19 @@ async fn run_with_interference(
     triggered
 }
 
-pub(crate) fn interfere_at_every_step(rig: &HedwigRig, interference: Interference) {
+pub(crate) fn subscriber_comes_online_at_every_step(rig: &HedwigRig) {
+    interfere_at_every_step(rig, Interference::ComesOnline);
+}
+
+pub(crate) fn subscriber_consumes_at_every_step(rig: &HedwigRig) {
+    interfere_at_every_step(rig, Interference::TakesSixty);
+}
+
+pub(crate) fn subscriber_unsubscribes_at_every_step(rig: &HedwigRig) {
+    interfere_at_every_step(rig, Interference::Unsubscribes);
+}
+
+fn interfere_at_every_step(rig: &HedwigRig, interference: Interference) {
     Runtime::new().unwrap().block_on(async {
         let fixture = start_fixture(rig).await;
         let (mut step, mut held) = (0, 0);

@@ -4,8 +4,7 @@ use trimtab_tests::hedwig::{HedwigRig, Part};
 use trimtab_tests::subtests;
 use trimtab_tests::subtests::run_concurrently;
 
-use super::steps::{Interference, interfere_at_every_step};
-use super::{actions, hubs, scenario, silence};
+use super::{actions, hubs, scenario, silence, steps};
 
 #[test]
 #[ignore = "needs Hedwig"]
@@ -20,9 +19,9 @@ fn actions_on_a_real_region() {
         actions::uncertain_cases_are_kept(&rig),
         actions::missing_collection_is_reported(&rig),
         silence::subscriber_of_a_silent_hub_is_unknown_and_kept(&rig),
-        interfere_at_every_step(&rig, Interference::ComesOnline),
-        interfere_at_every_step(&rig, Interference::TakesSixty),
-        interfere_at_every_step(&rig, Interference::Unsubscribes),
+        steps::subscriber_comes_online_at_every_step(&rig),
+        steps::subscriber_consumes_at_every_step(&rig),
+        steps::subscriber_unsubscribes_at_every_step(&rig),
     ]);
     // No client stayed attached during a hub's collection, which can make the hub lose a topic.
     assert!(!rig.log_has(Part::Hub1, "Invalid RangeScan") && !rig.log_has(Part::Hub2, "Invalid RangeScan"));
