@@ -19,6 +19,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use trimtab_bus::Role;
 use trimtab_events::{Body, Event};
+use trimtab_target_api::internal::response_timeout;
 
 pub use self::consumer::run;
 pub use self::failure::Failure;
@@ -46,7 +47,7 @@ pub trait Worker: Send + Sync + 'static {
     /// How long running handlers may continue after shutdown starts. They are then cancelled, and their events are
     /// redelivered.
     fn grace(&self) -> Duration {
-        Duration::from_secs(25)
+        response_timeout(Duration::from_secs(25))
     }
 
     /// Handles one validated event.

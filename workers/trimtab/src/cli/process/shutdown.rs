@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use tracing::warn;
+use trimtab_target_api::internal::response_timeout;
 
 use super::Process;
 
@@ -16,7 +17,7 @@ impl Process {
     /// Stops all workers and waits up to [`DRAIN_TIMEOUT`] for the work in flight.
     pub(crate) async fn shut_down(self) {
         self.stop.cancel();
-        let drained = tokio::time::timeout(DRAIN_TIMEOUT, async {
+        let drained = tokio::time::timeout(response_timeout(DRAIN_TIMEOUT), async {
             self.tasks.close();
             self.tasks.wait().await;
             // The work in flight needed the quotas until now.
