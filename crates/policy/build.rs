@@ -1,7 +1,7 @@
 //! Enables the mutation switches only if the `mutants` feature is on and the profile does not inherit from `release`.
 //!
 //! The feature alone would reach `--release --all-features`. `debug_assertions` cannot tell the profiles apart, because
-//! the simulation profile disables them.
+//! the test profiles disable them too.
 
 use std::env::var_os;
 

@@ -8,6 +8,7 @@ use axum::extract::State as Extracted;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, response::IntoResponse};
+use futures::FutureExt;
 use futures::StreamExt;
 use tracing::{Instrument, info, warn};
 use trimtab_bus::Published;
@@ -319,7 +320,8 @@ pub(super) async fn approve(
                 warn!(error = %e, "cannot notify open pages that the approved plan has finished");
             }
         }
-        .instrument(span),
+        .instrument(span)
+        .boxed(),
     );
     Ok(console.redirect_to("/acts?done=approved").into_response())
 }

@@ -36,6 +36,7 @@ use axum::http::StatusCode;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use futures::FutureExt;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -185,7 +186,7 @@ impl Console {
             parts.clock.clone(),
         )?);
         let stop = parts.stop.clone();
-        tokio::spawn(plan_runner.clone().run(parts.every, stop.clone()));
+        tokio::spawn(plan_runner.clone().run(parts.every, stop.clone()).boxed());
         let console = Console {
             parts,
             terms: Terms::of(system),
@@ -204,7 +205,7 @@ impl Console {
             disks: std::sync::OnceLock::new(),
         };
         let console = Arc::new(console);
-        tokio::spawn(live::follow_recoveries(console.clone(), stop));
+        tokio::spawn(live::follow_recoveries(console.clone(), stop).boxed());
         Ok(console)
     }
 

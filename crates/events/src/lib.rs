@@ -15,6 +15,8 @@ mod disk_event;
 mod envelope;
 mod evidence;
 mod ids;
+#[doc(hidden)]
+pub mod internal;
 mod jetstream;
 mod jetstream_readers;
 mod ledger;

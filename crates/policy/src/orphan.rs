@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use trimtab_events::internal::CURSOR_LEDGER;
 use trimtab_events::{
     Decision, DeleteOrphan, Evidence, GuardKind, LedgerContent, LedgerOwner, LedgerStage, Marks, OrphanCandidate,
     Reason, ReferenceKind, TopicClass, Verdict, decision_id,
@@ -104,8 +105,6 @@ fn evaluate(
 
 /// The reason code and message, if the scan read all metadata and still cannot allow a deletion.
 fn report_only(ledger: &OrphanCandidate) -> Option<(&'static str, &str)> {
-    // The scan stores this as unknown references, so a worker that does not know the code also keeps the ledger.
-    const CURSOR_LEDGER: &str = "cursor-ledger";
     ledger.report_only().or_else(|| {
         let (code, message) = ledger.references.unknown()?.split_once(": ")?;
         (code == CURSOR_LEDGER).then_some((CURSOR_LEDGER, message))

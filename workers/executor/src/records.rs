@@ -4,9 +4,9 @@
 //! field as absent, so a record from another version cannot keep the executor from starting, and an action is still
 //! recognised by its ids when the rest of its record is unreadable.
 
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::Serialize;
 use serde_json::Value;
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Candidate, Decision, Outcome, ScanRef, TopicState};
 
 /// Identifies an action. The same decision in a later scan is a different action.
@@ -36,33 +36,23 @@ pub(crate) struct EvidenceBody {
 }
 
 /// The fields of a recorded intent that are needed to verify an interrupted action.
-#[derive(Default, Deserialize)]
-#[serde(default)]
 pub(crate) struct StoredIntent {
-    #[serde(deserialize_with = "value_or_default")]
     pub(crate) decision: Option<Decision>,
-    #[serde(deserialize_with = "value_or_default")]
     pub(crate) before: Option<TopicState>,
 }
 
 impl StoredIntent {
     pub(crate) fn read(body: &Value) -> StoredIntent {
-        read_object(body)
+        StoredIntent {
+            decision: Decision::from_json_value(&body["decision"]).ok(),
+            before: TopicState::from_json_value(&body["before"]).ok(),
+        }
     }
 }
 
 /// Reads a whole outcome. `None` if it is malformed.
 pub(crate) fn read_outcome(body: Value) -> Option<Outcome> {
-    serde_json::from_value(body).ok()
-}
-
-/// Accepts only a JSON object: serde would also fill a struct from an array, by position.
-fn read_object<T: DeserializeOwned + Default>(value: &Value) -> T {
-    if value.is_object() { T::deserialize(value).unwrap_or_default() } else { T::default() }
-}
-
-fn value_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(field: D) -> Result<T, D::Error> {
-    Ok(serde_json::from_value(Value::deserialize(field)?).unwrap_or_default())
+    Outcome::from_json_value(&body).ok()
 }
 
 #[cfg(test)]

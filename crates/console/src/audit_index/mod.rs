@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Bytes;
+use futures::FutureExt;
 use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -207,8 +208,8 @@ impl AuditIndex {
     ) -> Result<Arc<AuditIndex>, Failure> {
         std::fs::create_dir_all(directory).map_err(|e| index_failure(format!("{}: {e}", directory.display())))?;
         let index = Arc::new(AuditIndex::open(&directory.join("record.index"), audit, clock)?);
-        tokio::spawn(index.clone().follow(stop.clone()));
-        tokio::spawn(index.clone().verify_periodically(stop.clone()));
+        tokio::spawn(index.clone().follow(stop.clone()).boxed());
+        tokio::spawn(index.clone().verify_periodically(stop.clone()).boxed());
         Ok(index)
     }
 

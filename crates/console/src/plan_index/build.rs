@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
 
 use rusqlite::{Connection, params};
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef};
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::group_of_item;
@@ -71,7 +72,7 @@ impl PlanIndex {
             let mut body = all.prepare("INSERT INTO bodies VALUES (?1, ?2)").map_err(index_failure)?;
             for (id, line) in (1_i64..).zip(lines) {
                 let line = line.map_err(index_failure)?;
-                let item: PlanItem = serde_json::from_str(&line).map_err(index_failure)?;
+                let item = PlanItem::from_json(&line).map_err(index_failure)?;
                 let hash = item.decision.as_ref().map(hash_decision).transpose()?;
                 let (held, holder) =
                     item.holder.as_ref().map_or((0, ""), |holder| (holder.bytes, holder.cursor.as_str()));

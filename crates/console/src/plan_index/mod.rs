@@ -18,6 +18,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use maud::Markup;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef, StorageTotals};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
@@ -144,7 +145,7 @@ impl PlanIndex {
                 .map_err(index_failure)
         })?;
         let Some((item, json)) = found else { return Ok(None) };
-        Ok(Some((item, serde_json::from_str(&json).map_err(index_failure)?)))
+        Ok(Some((item, PlanItem::from_json(&json).map_err(index_failure)?)))
     }
 
     /// Finds the number of the item for a resource.

@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 
 use rusqlite::{Connection, params};
 use sha2::{Digest, Sha256};
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Decision, PlanItem, Proposed, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
@@ -133,7 +134,7 @@ impl PlanIndex {
                 .map_err(index_failure)?;
             query.query_row([id], |row| Ok((row.get(0)?, row.get(1)?))).map_err(index_failure)
         })?;
-        let item: PlanItem = serde_json::from_str(&json).map_err(index_failure)?;
+        let item = PlanItem::from_json(&json).map_err(index_failure)?;
         let decision = item.decision.ok_or_else(|| index_failure("an executable item has no decision"))?;
         match hash_decision(&decision)?.as_slice() == hash {
             true => Ok(decision),

@@ -37,8 +37,11 @@ impl Console {
     ) -> Result<T, Failure> {
         let _permit =
             self.blocking_permits.acquire().await.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?;
-        let done = tokio::task::spawn_blocking(work).await;
-        done.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?
+        let (sender, result) = tokio::sync::oneshot::channel();
+        // Boxed, because Tokio compiles its task code again for each type of closure and result.
+        let task: Box<dyn FnOnce() + Send> = Box::new(move || drop(sender.send(work())));
+        tokio::task::spawn_blocking(task).await.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?;
+        result.await.map_err(|e| Failure::new(trimtab_target_api::Class::Bug, e))?
     }
 
     /// Verifies the whole audit log. The result is in the status of its files.

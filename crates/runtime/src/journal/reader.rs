@@ -161,8 +161,8 @@ impl Tail {
     fn read_segment(
         &mut self,
         Segment { mut file, offset, length, .. }: Segment,
-        wants_more: &impl Fn(&Tail) -> bool,
-        each: &mut impl FnMut(Record, RecordPosition),
+        wants_more: &dyn Fn(&Tail) -> bool,
+        each: &mut dyn FnMut(Record, RecordPosition),
     ) -> Result<bool, JournalError> {
         let already_read = self.position.offset - offset;
         if length < already_read {

@@ -2,6 +2,7 @@
 //! configuration in the audit log. Removed messages cannot be restored, so the consumer gets only those that remain.
 
 use serde_json::{Map, Value};
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Consume, Decision, JetStreamStream, Log, SubscriberCandidate, Verdict};
 
 use super::act::JetStreamAct;
@@ -129,7 +130,7 @@ async fn recreate(
 }
 
 fn stream_created_ns(evidence: &Value) -> Option<i64> {
-    let log: SubscriberCandidate = serde_json::from_value(evidence.clone()).ok()?;
+    let log = SubscriberCandidate::from_json_value(evidence).ok()?;
     let Log::JetStream(stream) = log.log else { return None };
     Some(stream.created_ns)
 }

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use clap::parser::ValueSource;
 use futures::StreamExt;
 use tracing::Instrument;
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, StorageTotals, show_ledgers};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
@@ -22,16 +23,17 @@ use super::{Context, Exit, Usage, runtime, table};
 use crate::config::{FullConfig, RunMode, System, show_bytes};
 
 pub(super) fn load_plan(file: &Path) -> anyhow::Result<PlanDocument> {
-    let text = std::fs::read(file).with_context(|| format!("cannot read the plan {}", file.display()))?;
-    let version: serde_json::Value =
-        serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan file: {e}", file.display())))?;
+    let bytes = std::fs::read(file).with_context(|| format!("cannot read the plan {}", file.display()))?;
+    let invalid = |e: &dyn std::error::Error| Usage(format!("{} is not a plan file: {e}", file.display()));
+    let version: serde_json::Value = serde_json::from_slice(&bytes).map_err(|e| invalid(&e))?;
     let major = |version: &str| version.split('.').next().unwrap_or_default().to_owned();
     let format = version["format_version"].as_str().unwrap_or_default();
     if major(format) != major(PLAN_FORMAT) {
         let why = format!("{} has plan format {format:?}, but this version reads format {PLAN_FORMAT}", file.display());
         anyhow::bail!(Usage(why));
     }
-    Ok(serde_json::from_slice(&text).map_err(|e| Usage(format!("{} is not a plan file: {e}", file.display())))?)
+    let text = str::from_utf8(&bytes).map_err(|e| invalid(&e))?;
+    Ok(PlanDocument::from_json(text).map_err(|e| invalid(&e))?)
 }
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures::FutureExt;
 use trimtab_bus::Role;
 use trimtab_console::{Console, Grade, PlanDispatcher, new_token};
 use trimtab_events::Scope;
@@ -154,7 +155,7 @@ fn subscribe_to_outcomes(process: &Process, console: &Arc<Console>) -> anyhow::R
     }
     let trusted = Trusted::new(keys.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
     let (stop, feed) = (process.stop.clone(), console.clone().follow_outcomes(nats.clone(), trusted));
-    process.status_tasks.spawn(async move { stop.run_until_cancelled(feed).await });
+    process.status_tasks.spawn(async move { stop.run_until_cancelled(feed).await }.boxed());
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::sync::Semaphore;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_targets::{Act, Class};
@@ -27,12 +28,15 @@ impl CredentialsCheck {
     pub(super) async fn run(self: Arc<Self>) -> Result<(), String> {
         if let Ok(permit) = self.probing.clone().try_acquire_owned() {
             let (check, (done, finished)) = (self.clone(), tokio::sync::oneshot::channel());
-            tokio::spawn(async move {
-                check.probe().await;
-                let _ = done.send(());
-                tokio::time::sleep(MIN_INTERVAL).await;
-                drop(permit);
-            });
+            tokio::spawn(
+                async move {
+                    check.probe().await;
+                    let _ = done.send(());
+                    tokio::time::sleep(MIN_INTERVAL).await;
+                    drop(permit);
+                }
+                .boxed(),
+            );
             let _ = tokio::time::timeout(response_timeout(WAIT), finished).await;
         }
         self.result.lock().unwrap_or_else(PoisonError::into_inner).clone()

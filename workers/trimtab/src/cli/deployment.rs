@@ -8,6 +8,7 @@ mod status;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::sync::watch;
 use tracing::{Instrument, info, info_span, warn};
 use trimtab_executor::Executor;
@@ -111,7 +112,7 @@ impl Deployment {
                     stop.cancel();
                 }
             };
-            self.root.tasks.spawn(starting.instrument(span));
+            self.root.tasks.spawn(starting.instrument(span).boxed());
         }
         Ok(())
     }

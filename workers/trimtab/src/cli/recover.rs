@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use futures::FutureExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use trimtab_recovery::{DirProgress, Outcome, Stop, check_outside_log_dirs};
@@ -60,7 +61,7 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
             token: None,
             console: None,
         };
-        tokio::spawn(http::serve(listener, served, ended.clone()));
+        tokio::spawn(http::serve(listener, served, ended.clone()).boxed());
     }
     let workers = match &args.nats {
         Some(url) => Workers::connect(context, &args, &options, url).await?,
@@ -68,7 +69,7 @@ pub(crate) async fn run(context: &Context, args: RecoverArgs) -> Result<Exit> {
     };
     let over = workers.as_ref().map(Workers::over_bus);
     let segments = Arc::new(SegmentVerifier::new(options.threads, over, metrics.clone()));
-    let listening = tokio::spawn(segments.clone().listen(ended.clone()));
+    let listening = tokio::spawn(segments.clone().listen(ended.clone()).boxed());
     let run = Run {
         id: uuid::Uuid::now_v7(),
         host: runtime::host_name(),
@@ -162,12 +163,15 @@ fn stop_on_signals(stop: &Stop) {
         return;
     };
     let stop = stop.clone();
-    tokio::spawn(async move {
-        tokio::select! {
-            _ = term.recv() => {}
-            _ = int.recv() => {}
+    tokio::spawn(
+        async move {
+            tokio::select! {
+                _ = term.recv() => {}
+                _ = int.recv() => {}
+            }
+            stop.cancel();
+            tracing::warn!("received a signal; recovery stops at its next read");
         }
-        stop.cancel();
-        tracing::warn!("received a signal; recovery stops at its next read");
-    });
+        .boxed(),
+    );
 }

@@ -1,5 +1,6 @@
 //! SIGTERM and SIGINT, for the commands that stop gracefully.
 
+use futures::FutureExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -9,13 +10,16 @@ use super::Exit;
 /// Cancels `stop` on SIGINT or SIGTERM. A second signal exits immediately. The handlers exist when this returns.
 pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    tokio::spawn(async move {
-        tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-        stop.cancel();
-        info!("stopping: finishing the work in flight; send the signal again to exit immediately");
-        tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-        std::process::exit(130);
-    });
+    tokio::spawn(
+        async move {
+            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
+            stop.cancel();
+            info!("stopping: finishing the work in flight; send the signal again to exit immediately");
+            tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
+            std::process::exit(130);
+        }
+        .boxed(),
+    );
     Ok(())
 }
 

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
-use trimtab_events::{Candidate, Decision, Loaded, Outcome, Status, Verdict};
+use trimtab_events::internal::FromJson;
+use trimtab_events::{Candidate, Decision, Loaded, Outcome, Status, TopicState, Verdict};
 use trimtab_executor::compaction;
 use trimtab_policy::{Context as PolicyContext, PROTECTED, Policy, PolicyConfig, decide, forbids_loading};
 use trimtab_runtime::clock::Clock;
@@ -158,8 +159,8 @@ fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, 
             is_compaction |= compaction::is_compaction_record(&record);
             match record.kind {
                 RecordKind::Intent => {
-                    let decision = serde_json::from_value::<Decision>(record.body["decision"].clone());
-                    let before = serde_json::from_value(record.body["before"].clone()).ok();
+                    let decision = Decision::from_json_value(&record.body["decision"]);
+                    let before = TopicState::from_json_value(&record.body["before"]).ok();
                     let evidence = vec![record.body["evidence"].clone()];
                     undo = decision.ok().map(|decision| Undo { decision, before, after: None, evidence });
                     outcome = None;
@@ -170,7 +171,7 @@ fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, 
                         undo.evidence.push(record.body["evidence"].clone());
                     }
                 }
-                RecordKind::Outcome => outcome = serde_json::from_value::<Outcome>(record.body).ok(),
+                RecordKind::Outcome => outcome = Outcome::from_json_value(&record.body).ok(),
                 _ => {}
             }
         })?;

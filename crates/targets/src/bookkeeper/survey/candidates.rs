@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use rusqlite::{OptionalExtension, params};
+use trimtab_events::internal::CURSOR_LEDGER;
 use trimtab_events::{
     Ceiling, Evidence, Guard, GuardKind, LedgerReference, Missing, NamespaceState, OrphanCandidate, OwnedKind,
     ReferenceKind, Seen, SurveyReport, TargetClock, ledger_subject,
@@ -13,10 +14,6 @@ use crate::bookkeeper::owner::Ownership;
 
 /// The most incomplete namespaces that the report lists. The report must fit into one event.
 const MAX_INCOMPLETE: usize = 500;
-
-/// The policy's reason code for a possible reference in a cursor ledger. It is stored like a report-only code, but is
-/// not one of [`OrphanCandidate::report_only`]: those ledgers are known to be unreferenced in this cluster.
-const CURSOR_LEDGER: &str = "cursor-ledger";
 
 impl Survey {
     /// Passes each unreferenced ledger to `each` in ID order, until it returns false.

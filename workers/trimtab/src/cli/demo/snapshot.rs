@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 use futures::future::{self, BoxFuture, FutureExt};
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Candidate, Decision, Outcome, Scope};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Journal, RecordKind};
@@ -117,7 +118,7 @@ fn read_outcomes(journal: &Journal) -> anyhow::Result<Vec<Outcome>> {
     let mut outcomes = Vec::new();
     journal::read(journal.path(), |record| {
         if record.kind == RecordKind::Outcome {
-            outcomes.push(serde_json::from_value(record.body));
+            outcomes.push(Outcome::from_json_value(&record.body));
         }
     })?;
     outcomes.into_iter().collect::<Result<_, _>>().context("the demo's audit log has an invalid outcome")

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use trimtab_bus::Role;
 use trimtab_events::Scope;
 use trimtab_runtime::journal::Journal;
@@ -86,11 +87,14 @@ impl Deployment {
     pub(crate) fn start_triggers(&self, scope: &Scope) {
         for target in self.targets.clone() {
             let (scope, stop) = (scope.clone(), self.root.stop.clone());
-            self.root.tasks.spawn(async move {
-                let Some(started) = stop.run_until_cancelled(target.started()).await else { return };
-                let process = &started.process;
-                process.triggers().timer(process.timer_every(), scope, process.scans.clone(), stop).await;
-            });
+            self.root.tasks.spawn(
+                async move {
+                    let Some(started) = stop.run_until_cancelled(target.started()).await else { return };
+                    let process = &started.process;
+                    process.triggers().timer(process.timer_every(), scope, process.scans.clone(), stop).await;
+                }
+                .boxed(),
+            );
         }
         #[cfg(feature = "nats")]
         self.answer_scan_requests();
@@ -102,7 +106,7 @@ impl Deployment {
 
         let Some(nats) = &self.root.backends.nats else { return };
         let answer = |subject: String, triggers| {
-            self.root.tasks.spawn(answer_requests_on(nats.client(), subject, triggers, self.root.stop.clone()));
+            self.root.tasks.spawn(answer_requests_on(nats.client(), subject, triggers, self.root.stop.clone()).boxed());
         };
         answer(REQUEST_SUBJECT.to_owned(), self.targets.iter().map(|target| target.process.triggers()).collect());
         for target in self.targets.iter().filter(|target| target.process.config.named.is_some()) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
+use futures::FutureExt;
 use tracing::warn;
 use trimtab_console::{ConsoleGroup, GroupParts, GroupTarget};
 
@@ -34,7 +35,7 @@ impl Deployment {
         })?;
         for target in &self.targets {
             let (stop, joining) = (root.stop.clone(), join_when_started(target.clone(), group.clone(), join.clone()));
-            root.status_tasks.spawn(async move { stop.run_until_cancelled(joining).await });
+            root.status_tasks.spawn(async move { stop.run_until_cancelled(joining).await }.boxed());
         }
         Ok(Some(group.routes()))
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
+use futures::FutureExt;
 use tracing::info;
 use trimtab_bus::Role;
 use trimtab_runtime::journal::Journal;
@@ -57,13 +58,13 @@ impl Deployment {
         if let Some(address) = root.config.http.listen {
             self.start_http_server(address, &status, registry, checks, console).await?;
         }
-        root.status_tasks.spawn(systemd);
+        root.status_tasks.spawn(systemd.boxed());
         Ok(())
     }
 
     fn spawn_until_ended(&self, task: impl Future<Output = ()> + Send + 'static) {
         let ended = self.root.ended.clone();
-        self.root.status_tasks.spawn(async move { ended.run_until_cancelled(task).await });
+        self.root.status_tasks.spawn(async move { ended.run_until_cancelled(task).await }.boxed());
     }
 
     fn poll_gauges(&self, target: &Target, status: &ProcessStatus, checks: Vec<Check>) {
@@ -111,7 +112,7 @@ impl Deployment {
         let bus_check = Vec::from_iter(checks.iter().find(|check| check.name == "bus").cloned());
         let service = crate::micro::Status { role: status.name, instance, target, checks };
         let serving = crate::micro::register(nats.client(), service, Some(advertised), root.ended.clone()).await;
-        root.status_tasks.spawn(serving);
+        root.status_tasks.spawn(serving.boxed());
         // The server does not confirm subscriptions, but it has processed them when it answers a later request.
         http::judge(&bus_check).await;
     }
@@ -152,7 +153,7 @@ impl Deployment {
         let served = Served { registry, checks, token, triggers: None, wishes: None, console: None };
         let router = http::routes_for_targets(served, hooks.collect());
         let router = console.into_iter().fold(router, Router::merge);
-        root.status_tasks.spawn(http::serve_router(listener, router, root.ended.clone()));
+        root.status_tasks.spawn(http::serve_router(listener, router, root.ended.clone()).boxed());
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tracing::warn;
 use trimtab_state::quota::{Limited, Paced, Quota};
 
@@ -35,12 +36,15 @@ impl Process {
             let quota = Arc::new(quota);
             self.quotas.push(quota.clone());
             let stop = self.stop_quotas.clone();
-            self.quota_tasks.spawn(async move {
-                tokio::select! { () = stop.cancelled() => {}, () = quota.run_heartbeats() => {} }
-                if let Err(e) = quota.leave().await {
-                    warn!(error = %e, "cannot release a rate limit quota; it expires in 10 s");
+            self.quota_tasks.spawn(
+                async move {
+                    tokio::select! { () = stop.cancelled() => {}, () = quota.run_heartbeats() => {} }
+                    if let Err(e) = quota.leave().await {
+                        warn!(error = %e, "cannot release a rate limit quota; it expires in 10 s");
+                    }
                 }
-            });
+                .boxed(),
+            );
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::FutureExt;
 use tracing::warn;
 use trimtab_audit::Audit;
 use trimtab_audit::notify::Notifier;
@@ -40,7 +41,7 @@ impl Process {
     pub(crate) fn start(&self, worker: Arc<dyn worker::Worker>, at_once: usize) {
         let options = LoopOptions { at_once, exit_when_idle: self.exit_when_idle, ..LoopOptions::default() };
         let bus: Arc<dyn Bus> = self.backends.bus.clone();
-        self.tasks.spawn(worker::run(worker, bus, options, self.metrics.clone(), self.stop.clone()));
+        self.tasks.spawn(worker::run(worker, bus, options, self.metrics.clone(), self.stop.clone()).boxed());
     }
 
     pub(crate) fn start_scanner(&self, live: &ConnectedTarget) -> anyhow::Result<()> {
@@ -81,7 +82,7 @@ impl Process {
         };
         let follower = Follower::with_metrics(parts, FollowMetrics::for_target(self.config.section_name()));
         let state = follower.state();
-        self.tasks.spawn(follower.run(self.stop.clone()));
+        self.tasks.spawn(follower.run(self.stop.clone()).boxed());
         Some(state)
     }
 

@@ -1,6 +1,7 @@
 //! Prints the reasons for each item of a plan, for `plan --explain`.
 
 use anyhow::Context as _;
+use trimtab_events::internal::FromJson;
 use trimtab_events::{Holder, ImpliedReader, PlanItem, show_ledgers};
 use trimtab_runtime::clock::{ago, timestamp};
 use trimtab_scanner::plan::Spool;
@@ -22,7 +23,7 @@ pub(crate) fn print_explanations(spool: &mut Spool, now_ms: i64, truncate: bool,
             println!("… and {} more; --output json shows all", count - LISTED as u64);
             break;
         }
-        let item: PlanItem = serde_json::from_str(&line?)?;
+        let item = PlanItem::from_json(&line?)?;
         println!("{:<16} {}", item.verdict, item.subject);
         if !item.ledgers.is_empty() {
             println!(

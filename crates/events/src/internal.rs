@@ -1,0 +1,35 @@
+//! Items that trimtab's crates share. They are unsupported and can change in any release.
+
+use serde_json::Value;
+
+use crate::{Decision, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState};
+
+/// The reason code for a possible reference in a cursor ledger. A scan stores it as unknown references, so a worker
+/// that does not know the code also keeps the ledger. It is not a code of
+/// [`OrphanCandidate::report_only`](crate::OrphanCandidate::report_only): those ledgers are known to be unreferenced.
+pub const CURSOR_LEDGER: &str = "cursor-ledger";
+
+/// Parses a large document with the deserializers of the event bodies. A direct call of `serde_json` would compile them
+/// again, for each crate and each kind of input.
+pub trait FromJson: Sized {
+    /// Parses JSON text.
+    fn from_json(text: &str) -> serde_json::Result<Self>;
+
+    /// Converts a value by way of its text. Use it only where speed does not matter.
+    fn from_json_value(value: &Value) -> serde_json::Result<Self> {
+        Self::from_json(&value.to_string())
+    }
+}
+
+macro_rules! impl_from_json {
+    ($($document:ty),+) => {$(
+        impl FromJson for $document {
+            #[inline(never)]
+            fn from_json(text: &str) -> serde_json::Result<Self> {
+                serde_json::from_str(text)
+            }
+        }
+    )+};
+}
+
+impl_from_json!(Decision, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState);
