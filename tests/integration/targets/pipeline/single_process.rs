@@ -6,6 +6,7 @@ use serde_json::Value;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{Entry, Journal, RecordKind};
 use trimtab_tests::eventually;
+use trimtab_tests::seeded_cluster::SeededCluster;
 use trimtab_tests::trimtab::run;
 
 use super::fixture::Fixture;
@@ -28,6 +29,8 @@ pub(super) fn plans_and_stopped_runs_change_nothing(fixture: &Fixture) {
 /// `rewritten` are not compared, because a subtest has changed what is due.
 pub(super) fn single_process_frees_exactly_the_due_ledgers(fixture: &Fixture, rewritten: &[&str]) {
     const TRIMMED: &str = "persistent://attic/week/boundary";
+    // Its verdict is `start-clock`.
+    const UNCLOSED: &str = "persistent://attic/week/tiny";
     let folder = tempfile::tempdir().unwrap();
     let state = folder.path();
     let trimtab = |args: &[&str]| run(state, &[args, &fixture.source()].concat()).exits(0);
@@ -36,6 +39,10 @@ pub(super) fn single_process_frees_exactly_the_due_ledgers(fixture: &Fixture, re
     for lists in [&mut seeded, &mut before] {
         lists.retain(|topic, _| !rewritten.contains(&topic.as_str()));
     }
+
+    let first_ledger_closed_ms =
+        || fixture.client().listed(&SeededCluster::managed_ledger(UNCLOSED)).unwrap()[0].closed_ms;
+    assert_eq!(first_ledger_closed_ms(), 0);
 
     let ran = trimtab(&["run", "--apply", "--max-share", "1"]);
     assert!(ran.out.contains("; deleted ") && ran.out.contains("Storage freed: logical"), "{ran:?}");
@@ -50,6 +57,7 @@ pub(super) fn single_process_frees_exactly_the_due_ledgers(fixture: &Fixture, re
     let done: BTreeSet<&str> =
         outcomes.iter().filter(|a| a["status"] == "done").map(|a| a["subject"].as_str().unwrap()).collect();
     assert_eq!(done.len() as u64, actions, "{outcomes:#?}");
+    assert!(done.contains(UNCLOSED) && first_ledger_closed_ms() > 0, "retention has not started: {outcomes:#?}");
     let freed: u64 = outcomes.iter().map(|a| a["freed"].as_u64().unwrap()).sum();
     let gone: usize = before.keys().map(|topic| lost(&before, &after, topic).len()).sum();
     assert!(freed >= gone as u64, "{freed} of {gone}");
