@@ -25,23 +25,30 @@ use_pip_tool() {
   PATH=$directory/bin:$PATH
 }
 
-# Builds in the cache, so that a fresh clone reuses compiled dependencies. The lock is held until the calling script exits.
+# Continues in the cache's copy of the checkout, so that even a fresh clone compiles only what differs from the last run.
+# The lock is held until the calling script exits.
+checkout=""
 use_build_cache() {
   [[ -z ${CARGO_TARGET_DIR:-} ]] || return 0
-  export CARGO_TARGET_DIR=$cache/target CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+  if [[ ! -e .git ]]; then
+    export CARGO_TARGET_DIR=$PWD/target
+    return
+  fi
+  export CARGO_TARGET_DIR=$cache/build
   exec 9>"$cache/locks/target"
   if ! flock --nonblock 9; then
     echo "Another test run uses $CARGO_TARGET_DIR. Waiting for it; set CARGO_TARGET_DIR to build elsewhere." >&2
     # Short waits let a signal end the script.
     until flock --timeout 1 9; do :; done
   fi
-  # Cargo compares modification times, so it would accept our crates as built from another checkout.
-  mkdir -p target
-  [[ -s target/checkout-id ]] || echo "$(date +%s%N)-$$" >target/checkout-id
-  local checkout
-  checkout="$PWD $(<target/checkout-id)"
-  if [[ $(cat "$cache/last-checkout" 2>/dev/null) != "$checkout" ]]; then
-    cargo clean --quiet --locked --workspace
-    echo "$checkout" >"$cache/last-checkout"
-  fi
+  # Cargo compares paths and modification times, which differ between checkouts of the same files.
+  tests/harness/mirror "$cache/checkout"
+  touch "$cache/mirrored"
+  checkout=$PWD
+  cd "$cache/checkout" || exit
+}
+
+# Copies the files that tests wrote, such as regenerated documentation, from the cache to the checkout.
+copy_back_written_files() {
+  [[ -z $checkout ]] || find . -type f -newer "$cache/mirrored" -exec cp --parents --target-directory "$checkout" {} +
 }

@@ -11,6 +11,7 @@ mod fuzz;
 mod layering;
 mod policy;
 mod released_api;
+mod run_mirror;
 mod run_report;
 mod schemas;
 mod snapshots;
