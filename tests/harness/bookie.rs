@@ -25,18 +25,17 @@ mod settings;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
 pub use self::server::{Bookie, Pass};
 pub use self::settings::{BookieOptions, LOG_SIZE_LIMIT};
-use crate::cache;
 use crate::java::{JavaClient, Shift, flags};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 use crate::pulsar::{POM, four_letter_command};
+use crate::{cache, class_archive};
 
 const METRICS_POM: &str = include_str!("java/bookie/pom.xml");
 const CLIENT: (&str, &str) = ("BookieRigClient.java", include_str!("java/bookie/BookieRigClient.java"));
@@ -68,7 +67,8 @@ impl BookieRig {
     pub fn start_with_root(root: &str, bookies: impl IntoIterator<Item = BookieOptions>) -> Result<BookieRig> {
         let folder =
             tempfile::Builder::new().prefix("trimtab-bookies-").tempdir().context("creating the rig's directory")?;
-        let jvm = Jvm { classpath: classpath()?, folder: folder.path().to_owned() };
+        let archive_flag = class_archive::flag("java", &cache::maven_classpath("pulsar", POM)?)?;
+        let jvm = Jvm { classpath: classpath()?, archive_flag, folder: folder.path().to_owned() };
         fs::create_dir(folder.path().join("tmp"))?;
         fs::write(folder.path().join("log4j2.xml"), LOG4J)?;
         let zookeeper_port = Port::take()?;
@@ -148,12 +148,14 @@ pub fn classpath() -> Result<String> {
 /// What the JVMs of one rig share.
 struct Jvm {
     classpath: String,
+    archive_flag: String,
     folder: PathBuf,
 }
 
 impl Jvm {
     fn spec(&self, name: &str, main: &str, args: &[&str]) -> Spec {
         let mut all = flags(256, Shift::NONE, Path::new(""));
+        all.push(self.archive_flag.clone());
         all.push(format!("-Dlog4j2.configurationFile={}", self.folder.join("log4j2.xml").display()));
         all.push(format!("-Djava.io.tmpdir={}", self.folder.join("tmp").display()));
         // The data is disposable, so tests need not wait for the disk.
@@ -174,6 +176,6 @@ fn start_zookeeper(jvm: &Jvm, port: &Port) -> Result<Process> {
     let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
     let mut process = Process::start(&jvm.spec("zookeeper", main, &["zookeeper.cfg"]))?;
     let is_ready = || four_letter_command(&port.address(), "srvr").is_ok_and(|response| response.contains("Zxid"));
-    process.wait_until(Duration::from_secs(60), is_ready)?;
+    process.wait_until(is_ready)?;
     Ok(process)
 }

@@ -5,7 +5,6 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use base64::Engine;
@@ -109,7 +108,7 @@ impl Driver {
             Process::start(&spec).context("starting chromedriver (Debian packages chromium and chromium-driver)")?;
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client =
-            reqwest::Client::builder().timeout(Duration::from_secs(120)).build().context("creating the HTTP client")?;
+            reqwest::Client::builder().timeout(eventually::LIMIT).build().context("creating the HTTP client")?;
         let base = format!("http://{}", port.address());
         let driver = Driver { base, client, _process: process, _port: port, dir };
         let status = format!("{}/status", driver.base);
@@ -123,9 +122,8 @@ impl Driver {
     /// If the browser does not start.
     pub async fn open(&self, options: SessionOptions) -> Result<Session<'_>> {
         let profile = tempfile::tempdir_in(self.dir.path()).context("creating a browser profile")?.keep();
-        let args = vec![
+        let mut args = vec![
             "--headless".to_owned(),
-            "--no-sandbox".to_owned(),
             "--disable-gpu".to_owned(),
             "--disable-quic".to_owned(),
             "--disable-dev-shm-usage".to_owned(),
@@ -134,9 +132,15 @@ impl Driver {
             "--disable-component-update".to_owned(),
             "--disable-sync".to_owned(),
             "--hide-scrollbars".to_owned(),
+            // Each of these starts renderers or frames that no test uses.
+            "--disable-features=BackForwardCache,RenderDocument,SpareRendererForSitePerProcess,WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI,PreloadTopChromeWebUI".to_owned(),
             format!("--user-data-dir={}", profile.display()),
             format!("--window-size={},{}", options.width, options.height),
         ];
+        if rustix::process::geteuid().is_root() {
+            // Chromium's sandbox does not start as root.
+            args.push("--no-sandbox".to_owned());
+        }
         let mut chrome_options = json!({"args": args});
         if options.no_script {
             chrome_options["prefs"] = json!({"profile.managed_default_content_settings.javascript": 2});
@@ -144,7 +148,7 @@ impl Driver {
         if let Some(binary) = std::env::var_os("CHROMIUM") {
             chrome_options["binary"] = json!(binary.to_string_lossy());
         }
-        let capabilities = json!({"capabilities": {"alwaysMatch": {"browserName": "chrome", "goog:chromeOptions": chrome_options, "unhandledPromptBehavior": "ignore"}}});
+        let capabilities = json!({"capabilities": {"alwaysMatch": {"browserName": "chrome", "goog:chromeOptions": chrome_options, "unhandledPromptBehavior": "ignore", "timeouts": {"script": null}}}});
         let answer = self.call("POST", "/session", Some(capabilities)).await?;
         let id = answer["sessionId"].as_str().context("the response has no session id")?.to_owned();
         let session = Session { driver: self, id };

@@ -320,7 +320,9 @@ fn go_tool(program: &str, version: &str, package: &str) -> Result<PathBuf> {
         |folder| folder.join(program).is_file(),
         |folder| {
             let mut go = Command::new("go");
-            go.arg("install").arg(format!("{package}@{version}")).env("GOBIN", folder).env("GOFLAGS", "");
+            // Debug information and the compiler's garbage collection slow the build.
+            go.args(["install", "-gcflags=all=-dwarf=false", "-ldflags=-w"]).env("GOGC", "400");
+            go.arg(format!("{package}@{version}")).env("GOBIN", folder).env("GOFLAGS", "");
             run(&mut go, NEED_GO).with_context(|| format!("building {program} {version}"))?;
             Ok(())
         },

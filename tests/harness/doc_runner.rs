@@ -5,7 +5,6 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::eventually::LIMIT;
 use crate::http;
 use crate::ports::Port;
 use crate::process::Process;
@@ -157,7 +156,7 @@ impl DocCommandRunner {
         let mut process = start(&name, &self.state, &args, &env).expect("starting the command");
         let livez = format!("http://{address}/livez");
         let is_live = || http::request("GET", &livez, None, None).is_ok_and(|reply| reply.status == 200);
-        process.wait_until(LIMIT, is_live).unwrap_or_else(|e| panic!("{args:?}: {e}"));
+        process.wait_until(is_live).unwrap_or_else(|e| panic!("{args:?}: {e}"));
         self.background.push(process);
         self.ports.push(port);
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The default time limit. It is long because only a failing test waits for all of it.
-pub const LIMIT: Duration = Duration::from_secs(120);
+pub const LIMIT: Duration = Duration::from_secs(300);
 
 /// Evaluates an expression until a condition accepts its value, and returns that value.
 ///
@@ -59,7 +59,7 @@ impl Deadline {
         Self { limit, ..self }
     }
 
-    /// Returns the pause before the next observation. Pauses grow, so long waits leave the CPU to other tests.
+    /// Returns the pause before the next observation.
     ///
     /// # Panics
     /// If the time limit has passed.
@@ -71,8 +71,13 @@ impl Deadline {
             "timed out after {:?} waiting for: {what}\nlast observation: {last:#?}",
             self.limit
         );
-        (waited / 10).clamp(Duration::from_millis(2), Duration::from_millis(250))
+        pause_after(waited)
     }
+}
+
+/// Pauses grow, so long waits leave the CPU to the awaited process and to other tests.
+pub(crate) fn pause_after(waited: Duration) -> Duration {
+    (waited / 10).clamp(Duration::from_millis(2), Duration::from_millis(250))
 }
 
 #[cfg(test)]

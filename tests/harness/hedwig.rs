@@ -21,7 +21,6 @@ use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
@@ -368,7 +367,7 @@ impl HedwigRig {
             }
         };
         let mut process = Process::start(&self.java(name, heap_mb, main, &args))?;
-        process.wait_until(Duration::from_secs(90), || match part {
+        process.wait_until(|| match part {
             Part::ZooKeeper => four_letter_command(&address, "srvr").is_ok_and(|response| response.contains("Zxid")),
             _ => TcpStream::connect(&address).is_ok(),
         })?;

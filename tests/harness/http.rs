@@ -42,7 +42,7 @@ impl Reply {
 pub fn request(method: &str, url: &str, token: Option<&str>, json: Option<&str>) -> Result<Reply> {
     let mut url = url.to_owned();
     for _ in 0..5 {
-        let reply = once(method, &url, token, json, Duration::from_secs(90))?;
+        let reply = once(method, &url, token, json, crate::eventually::LIMIT)?;
         match reply.header("location") {
             Some(next) if (301..=308).contains(&reply.status) => url = next.to_owned(),
             _ => return Ok(reply),

@@ -53,7 +53,7 @@ impl Jaeger {
             log: folder.path().join("jaeger.log"),
         })?;
         let services = format!("http://{}/api/services", query.address());
-        process.wait_until(Duration::from_secs(60), || {
+        process.wait_until(|| {
             once("GET", &services, None, None, Duration::from_secs(2)).is_ok_and(|reply| reply.status == 200)
         })?;
         Ok(Some(Jaeger { otlp, query, _process: process, _folder: folder }))

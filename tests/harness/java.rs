@@ -42,9 +42,20 @@ impl Shift {
     }
 }
 
-/// Flags that save CPU time in a short-lived JVM: no optimising compiler and no bytecode verification.
-pub(crate) const FAST_START: [&str; 3] =
-    ["-XX:TieredStopAtLevel=1", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"];
+/// Flags that save CPU time in a short-lived JVM.
+pub(crate) const FAST_START: [&str; 8] = [
+    // No optimising compiler, and no compilation of code that only runs during the start.
+    "-XX:TieredStopAtLevel=1",
+    "-XX:CompileThresholdScaling=3",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+    // Loading classes would otherwise trigger full collections.
+    "-XX:MetaspaceSize=256m",
+    "-XX:+UseTransparentHugePages",
+    // A warning about huge pages or a class archive must not mix with a client's answers.
+    "-Xlog:disable",
+    "-Xlog:all=warning:stderr",
+];
 
 /// The flags of every JVM: fast start, small heap, and access to the JDK packages that BookKeeper and Netty use.
 pub(crate) fn flags(heap_mb: u32, shift: Shift, agent: &Path) -> Vec<String> {
@@ -175,7 +186,7 @@ impl JavaClient {
                 }
             }
         });
-        Ok(Self { process, stdin, answers, timeout: Duration::from_secs(180) })
+        Ok(Self { process, stdin, answers, timeout: crate::eventually::LIMIT })
     }
 
     /// Runs a command and returns its output. `java/pulsar/RigClient.java` describes the commands. Arguments that may

@@ -10,6 +10,7 @@
 pub mod bookie;
 pub mod browser;
 pub mod cache;
+pub mod class_archive;
 pub mod doc_commands;
 pub mod doc_runner;
 pub mod eventually;

@@ -135,7 +135,7 @@ impl NatsRig {
             log: folder.join("disk.log"),
             folder: folder.clone(),
         })?;
-        disk.wait_until(Duration::from_secs(20), || folder.join("mounted").exists())?;
+        disk.wait_until(|| folder.join("mounted").exists())?;
         self.disk = Some(disk);
         Ok(())
     }
@@ -281,7 +281,7 @@ impl NatsRig {
         }
         for &index in indexes {
             let url = format!("{}/healthz", self.monitor(index));
-            self.process(index)?.wait_until(Duration::from_secs(40), || {
+            self.process(index)?.wait_until(|| {
                 http::once("GET", &url, None, None, Duration::from_secs(2)).is_ok_and(|reply| reply.status == 200)
             })?;
         }

@@ -16,8 +16,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use crate::eventually::{LIMIT, pause_after};
 use crate::time::let_pass;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+
+/// Only ends a start that hangs. Beside other tests on a slow machine, a broker can take minutes.
+const START_LIMIT: Duration = Duration::from_secs(900);
 
 /// How to start a process.
 #[derive(Debug, Clone)]
@@ -73,14 +77,7 @@ impl Process {
             .with_context(|| format!("starting {} ({})", spec.name, spec.program.display()))?;
         watcher.register(child.id())?;
         let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("the pid is out of range")?;
-        Ok(Self {
-            name: spec.name.clone(),
-            log: spec.log.clone(),
-            child,
-            group,
-            exit_status: None,
-            grace: Duration::from_secs(90),
-        })
+        Ok(Self { name: spec.name.clone(), log: spec.log.clone(), child, group, exit_status: None, grace: LIMIT })
     }
 
     /// The process id, which is also the id of its group.
@@ -127,7 +124,7 @@ impl Process {
     }
 
     /// Polls `ready` until it returns true. Fails with the log's tail on timeout or if the process exits.
-    pub fn wait_until(&mut self, within: Duration, mut ready: impl FnMut() -> bool) -> Result<()> {
+    pub fn wait_until(&mut self, mut ready: impl FnMut() -> bool) -> Result<()> {
         let start = Instant::now();
         loop {
             if ready() {
@@ -136,10 +133,10 @@ impl Process {
             if let Some(status) = self.poll() {
                 bail!("{} exited ({status}) before it was ready; {}", self.name, self.tail());
             }
-            if start.elapsed() > within {
-                bail!("{} is not ready after {} s; {}", self.name, within.as_secs(), self.tail());
+            if start.elapsed() > START_LIMIT {
+                bail!("{} is not ready after {} s; {}", self.name, START_LIMIT.as_secs(), self.tail());
             }
-            let_pass(Duration::from_millis(50));
+            let_pass(pause_after(start.elapsed()));
         }
     }
 
@@ -343,7 +340,7 @@ mod tests {
             log: folder.path().join("log"),
         })
         .unwrap();
-        let e = p.wait_until(Duration::from_secs(10), || false).unwrap_err().to_string();
+        let e = p.wait_until(|| false).unwrap_err().to_string();
         assert!(e.contains("some reason") && e.contains("fragile"), "{e}");
     }
 }

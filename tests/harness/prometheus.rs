@@ -52,7 +52,7 @@ impl Prometheus {
             log: folder.path().join("prometheus.log"),
         })?;
         let ready = format!("http://{}/-/ready", port.address());
-        process.wait_until(LIMIT, || once("GET", &ready, None, None, LIMIT).is_ok_and(|reply| reply.status == 200))?;
+        process.wait_until(|| once("GET", &ready, None, None, LIMIT).is_ok_and(|reply| reply.status == 200))?;
         Ok(Prometheus { port, _process: process, _folder: folder })
     }
 

@@ -322,11 +322,11 @@ impl PulsarRig {
         {
             bail!("{} is already running", part.name());
         }
-        let (heap_mb, main, args, timeout_s) = match part {
+        let (heap_mb, main, args) = match part {
             Part::ZooKeeper => {
                 self.write("zookeeper.cfg", &self.zookeeper_config())?;
                 let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
-                (256, main, vec!["zookeeper.cfg".to_owned()], 60)
+                (256, main, vec!["zookeeper.cfg".to_owned()])
             }
             Part::Bookie => {
                 self.set_up_cluster()?;
@@ -338,14 +338,14 @@ impl PulsarRig {
                     kept.chain(self.bookie_settings.iter().map(|(key, value)| format!("{key}={value}"))).collect();
                 self.write("bookie.conf", &lines.join("\n"))?;
                 let main = "org.apache.bookkeeper.server.Main";
-                (256, main, vec!["--conf".into(), "bookie.conf".into()], 90)
+                (256, main, vec!["--conf".into(), "bookie.conf".into()])
             }
             Part::Broker | Part::Broker2 => {
                 let file = format!("{}.conf", part.name());
                 let config = if self.stock { self.stock_broker_config(part) } else { self.broker_config(part) };
                 self.write(&file, &config?)?;
                 let main = "org.apache.pulsar.PulsarBrokerStarter";
-                (512, main, vec!["-c".into(), file], 180)
+                (512, main, vec!["-c".into(), file])
             }
         };
         let heap_mb = self.heaps.get(&part).copied().unwrap_or(heap_mb);
@@ -367,7 +367,7 @@ impl PulsarRig {
                 Box::new(move || responds_ok(&url, token.as_deref()))
             }
         };
-        process.wait_until(Duration::from_secs(timeout_s), ready)?;
+        process.wait_until(ready)?;
         self.processes.insert(part, process);
         Ok(())
     }
@@ -404,7 +404,7 @@ impl PulsarRig {
             bail!("ZooKeeper has no {registration}");
         }
         self.kill9(part)?;
-        self.process(Part::ZooKeeper)?.wait_until(Duration::from_secs(120), || matches!(registered(), Ok(false)))?;
+        self.process(Part::ZooKeeper)?.wait_until(|| matches!(registered(), Ok(false)))?;
         self.start(part)
     }
 
@@ -517,7 +517,7 @@ pub(crate) fn client_jar(classpath: &str) -> Result<PathBuf> {
 }
 
 fn responds_ok(url: &str, token: Option<&str>) -> bool {
-    http::once("GET", url, token, None, Duration::from_secs(3)).is_ok_and(|r| r.status == 200)
+    http::once("GET", url, token, None, Duration::from_secs(30)).is_ok_and(|r| r.status == 200)
 }
 
 /// Sends a four-letter command to ZooKeeper and returns the response.

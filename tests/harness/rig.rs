@@ -50,7 +50,10 @@ fn show_pulsar(rig: &PulsarRig) -> Result<()> {
 
 /// Fills the cache and prints the programs' paths. The jobs run concurrently, so that downloads overlap with builds.
 fn install() -> Result<()> {
-    let jobs: [fn() -> Result<()>; 3] = [install_java_systems, install_go_programs, install_packaged_tools];
+    run_jobs([install_java_systems, install_go_programs, install_packaged_tools])
+}
+
+fn run_jobs<const N: usize>(jobs: [fn() -> Result<()>; N]) -> Result<()> {
     std::thread::scope(|scope| {
         let threads = jobs.map(|job| scope.spawn(job));
         threads
@@ -59,15 +62,16 @@ fn install() -> Result<()> {
     })
 }
 
-/// One job, because Maven's local repository does not support concurrent writers.
+/// One job, because Maven's local repository does not support concurrent writers. Only one of the two seeds
+/// still needs a download.
 fn install_java_systems() -> Result<()> {
     trimtab_tests::pulsar::install()?;
     trimtab_tests::zookeeper::certificates()?;
     trimtab_tests::bookie::install()?;
     trimtab_tests::hedwig::install()?;
     trimtab_tests::kafka::classpath()?;
-    StockCluster::seeded()?;
-    SeededCluster::seeded().map(drop)
+    run_jobs([|| StockCluster::seeded().map(drop), || SeededCluster::seeded().map(drop)])?;
+    trimtab_tests::class_archive::build_recorded()
 }
 
 fn install_go_programs() -> Result<()> {

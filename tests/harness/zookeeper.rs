@@ -7,12 +7,11 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
-use crate::cache;
-use crate::eventually::LIMIT;
 use crate::java::{FAST_START, JavaClient, Shift, clock_agent, flags};
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 use crate::pulsar::{POM, client_jar, four_letter_command};
+use crate::{cache, class_archive};
 
 /// The name and password of the SASL user of [`ZooKeeperRig`].
 pub const SASL_USER: (&str, &str) = ("scanner", "sasl-secret");
@@ -80,6 +79,7 @@ impl ZooKeeperRig {
     fn boot(&mut self) -> Result<()> {
         let classpath = cache::maven_classpath("pulsar", POM)?;
         let mut args = flags(128, Shift::NONE, &clock_agent(&classpath)?);
+        args.push(class_archive::flag("java", &classpath)?);
         let folder = self.folder.path();
         args.push(format!("-Djava.security.auth.login.config={}", folder.join("jaas.conf").display()));
         args.push("-Dzookeeper.forceSync=no".into());
@@ -94,9 +94,7 @@ impl ZooKeeperRig {
             log: folder.join("log"),
         })?;
         let address = self.plain();
-        process.wait_until(LIMIT, || {
-            four_letter_command(&address, "srvr").is_ok_and(|response| response.contains("Zxid"))
-        })?;
+        process.wait_until(|| four_letter_command(&address, "srvr").is_ok_and(|response| response.contains("Zxid")))?;
         self.process = Some(process);
         Ok(())
     }
@@ -106,6 +104,7 @@ impl ZooKeeperRig {
         let classpath = cache::maven_classpath("pulsar", POM)?;
         let jar = client_jar(&classpath)?;
         let mut args = flags(128, Shift::NONE, &clock_agent(&classpath)?);
+        args.push(class_archive::flag("java", &classpath)?);
         let unused_broker = "pulsar://127.0.0.1:1".to_owned();
         args.extend([
             "-cp".into(),

@@ -172,7 +172,7 @@ impl Bookie {
             true => http::once("GET", &url, None, None, Duration::from_secs(3)).is_ok_and(|reply| reply.status == 200),
             false => std::net::TcpStream::connect(&address).is_ok(),
         };
-        self.process()?.wait_until(Duration::from_secs(120), is_ready)
+        self.process()?.wait_until(is_ready)
     }
 
     // ---- HTTP

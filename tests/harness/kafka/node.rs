@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
@@ -146,9 +145,7 @@ impl KafkaRig {
         let spec = self.release.java("broker", &self.folder, self.heap_mb, "kafka.Kafka", &args)?;
         let mut process = Process::start(&spec)?;
         let started = if uses_zookeeper { "] started (KafkaServer)" } else { "Kafka Server started" };
-        process.wait_until(Duration::from_secs(300), || {
-            fs::read_to_string(&log).is_ok_and(|text| text.contains(started))
-        })?;
+        process.wait_until(|| fs::read_to_string(&log).is_ok_and(|text| text.contains(started)))?;
         self.process = Some(process);
         Ok(())
     }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::cache;
 use crate::process::Spec;
+use crate::{cache, class_archive};
 
 pub(super) const CLIENT: &str = include_str!("../java/kafka/KafkaClient.java");
 const SOURCES: [(&str, &str); 2] =
@@ -60,14 +60,13 @@ impl Release {
             "-Djava.net.preferIPv4Stack=true".to_owned(),
             format!("-D{logging_property}=file:{}", logging_file.display()),
             format!("-Drig.level={level}"),
-            "-cp".to_owned(),
-            classpath,
-            class.to_owned(),
         ];
         // Benchmarks are release builds and compare against Kafka, so they keep the optimising compiler.
         if cfg!(debug_assertions) {
-            all.splice(..0, crate::java::FAST_START.map(str::to_owned));
+            all.extend(crate::java::FAST_START.map(str::to_owned));
+            all.push(class_archive::flag("java", &classpath)?);
         }
+        all.extend(["-cp".to_owned(), classpath, class.to_owned()]);
         all.extend_from_slice(args);
         Ok(Spec {
             name: name.to_owned(),

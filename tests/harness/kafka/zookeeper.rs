@@ -1,7 +1,6 @@
 //! The ZooKeeper server that ships with Kafka 2.8.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tempfile::TempDir;
@@ -31,9 +30,8 @@ impl ZooKeeper {
         fs::write(folder.path().join("zookeeper.cfg"), config)?;
         let (main, args) = ("org.apache.zookeeper.server.ZooKeeperServerMain", ["./zookeeper.cfg".to_owned()]);
         let mut process = Process::start(&Release::V2_8.java("zookeeper", folder.path(), 128, main, &args)?)?;
-        process.wait_until(Duration::from_secs(120), || {
-            four_letter_command(&port.address(), "srvr").is_ok_and(|answer| answer.contains("Zxid"))
-        })?;
+        process
+            .wait_until(|| four_letter_command(&port.address(), "srvr").is_ok_and(|answer| answer.contains("Zxid")))?;
         Ok(Self { _process: process, port, _folder: folder })
     }
 

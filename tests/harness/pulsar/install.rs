@@ -7,9 +7,9 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::{CLUSTER, OFFLOADER, PulsarRig, Runtime};
-use crate::cache;
 use crate::java::{flags, self_signed};
 use crate::process::Spec;
+use crate::{cache, class_archive};
 
 impl PulsarRig {
     /// Updates the cluster's metadata with this rig's addresses, because the ports change after a restore.
@@ -74,6 +74,7 @@ impl PulsarRig {
         if name == "client" || name == "set-up" {
             all.push("-Drig.level=warn".into());
         }
+        all.push(class_archive::flag(&runtime.java, &runtime.classpath)?);
         all.extend(["-cp".into(), runtime.classpath.clone(), main.into()]);
         all.extend(args.iter().cloned());
         Ok(Spec {

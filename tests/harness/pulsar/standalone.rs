@@ -1,7 +1,6 @@
 //! `pulsar standalone` 5.0 on loopback: a broker, a bookie and RocksDB metadata in one JVM.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
@@ -137,7 +136,6 @@ fn start_process(base: &PulsarRig) -> Result<Process> {
     let token = superuser_token(base)?;
     // The first start creates `public/default` last. After a restart, that namespace exists before the broker is ready.
     let responds = |path: &&str| responds_ok(&format!("{}/admin/v2/{path}", base.web()), token.as_deref());
-    process
-        .wait_until(Duration::from_secs(180), || ["brokers/ready", "namespaces/public/default"].iter().all(responds))?;
+    process.wait_until(|| ["brokers/ready", "namespaces/public/default"].iter().all(responds))?;
     Ok(process)
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 
-use crate::eventually::LIMIT;
+use crate::class_archive;
 use crate::java::{Shift, clock_agent, flags};
 use crate::ports::Port;
 use crate::process::{Process, Spec, tail};
@@ -44,7 +44,7 @@ impl PrivateServer {
 
 fn boot(directory: &Path, port: &Port, clock: Shift) -> Result<Process> {
     let mut process = Process::start(&configure(directory, port, clock)?)?;
-    process.wait_until(LIMIT, || is_ready(&port.address()))?;
+    process.wait_until(|| is_ready(&port.address()))?;
     Ok(process)
 }
 
@@ -95,6 +95,7 @@ fn configure(directory: &Path, port: &Port, clock: Shift) -> Result<Spec> {
     let classpath = cache::maven_classpath("pulsar", POM)?;
     // A shared server keeps the nodes of finished tests.
     let mut args = flags(1024, clock, &clock_agent(&classpath)?);
+    args.push(class_archive::flag("java", &classpath)?);
     // The data is disposable, so tests need not wait for the disk.
     args.push("-Dzookeeper.forceSync=no".into());
     let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";

@@ -136,7 +136,7 @@ impl ConsoleProcess {
             folder: state.to_owned(),
             log: state.join("trimtab.log"),
         })?;
-        process.wait_until(Duration::from_secs(30), || TcpStream::connect(address).is_ok())?;
+        process.wait_until(|| TcpStream::connect(address).is_ok())?;
         Ok(ConsoleProcess { process, address, _port: port })
     }
 
@@ -273,7 +273,7 @@ fn measure_size(options: &Options, items: u64, folder: &Path) -> Result<Measurem
             .and_then(|mut b| b.get("/api/v1/plan"))
             .is_ok_and(|response| response.status == 200)
     };
-    console.process.wait_until(TIMEOUT, has_plan)?;
+    console.process.wait_until(has_plan)?;
     let mut connection = HttpConnection::open(address)?;
     let plan = connection.json("/api/v1/plan")?;
     ensure!(plan["total"]["items"].as_u64() == Some(items), "expected {items} items with an action: {}", plan["total"]);

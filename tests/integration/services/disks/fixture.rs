@@ -8,7 +8,7 @@ use serde_json::Value;
 use trimtab_tests::http::{Reply, once};
 use trimtab_tests::ports::Port;
 
-pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = trimtab_tests::eventually::LIMIT;
 
 pub(super) fn repository_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)

@@ -17,7 +17,7 @@ use trimtab_tests::trimtab::{binary, run, start};
 use super::{alerts, expressions, metric_of, root};
 
 /// Longer than any step takes on the slowest machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = trimtab_tests::eventually::LIMIT;
 
 const RULES: &str = r#"
 [caps]
@@ -72,9 +72,7 @@ fn prometheus_values_match_the_audit_log() {
     let mut process =
         start("run", directory.path(), &args, &[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint), often]).unwrap();
     let page = || once("GET", &format!("http://{address}/metrics"), None, None, TIMEOUT).unwrap().ok().unwrap().body;
-    process
-        .wait_until(TIMEOUT, || once("GET", &format!("http://{address}/livez"), None, None, TIMEOUT).is_ok())
-        .unwrap();
+    process.wait_until(|| once("GET", &format!("http://{address}/livez"), None, None, TIMEOUT).is_ok()).unwrap();
 
     let rules = root().join("deploy/prometheus/rules.yml");
     let prometheus = Prometheus::start("trimtab", &address, &rules).unwrap();

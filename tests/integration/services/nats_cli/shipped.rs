@@ -73,7 +73,7 @@ impl ShippedServer {
         let runs = || std::fs::read_to_string(&log).unwrap_or_default().matches("\"running\"").count();
         let before = runs();
         let mut process = start(name, &self.state_dir(name), args, &env).expect("started");
-        process.wait_until(super::TIMEOUT, || runs() > before).expect("process is running");
+        process.wait_until(|| runs() > before).expect("process is running");
         process
     }
 

@@ -6,7 +6,7 @@ use trimtab_tests::http::request;
 use trimtab_tests::ports::Port;
 use trimtab_tests::trimtab::{spawn, start};
 
-use super::{Fixture, TIMEOUT};
+use super::Fixture;
 
 const TOPIC: &str = "jetstream://$G/ORDERS";
 /// The statuses of an accepted scan, trim and protection.
@@ -18,7 +18,7 @@ fn call_webhooks(fixture: &Fixture, env: &[(&str, &str)], (name, value): (&str, 
     let (from, address) = (fixture.nats.url(), port.address());
     let args = ["run", "--apply", "--every", "1h", "--from", &from, "--http", &address];
     let mut process = start("run", state.path(), &args, env).unwrap();
-    process.wait_until(TIMEOUT, || request("GET", &format!("http://{address}/livez"), None, None).is_ok()).unwrap();
+    process.wait_until(|| request("GET", &format!("http://{address}/livez"), None, None).is_ok()).unwrap();
     let client = reqwest::blocking::Client::builder().redirect(reqwest::redirect::Policy::none()).build().unwrap();
     let calls = [
         ("scans", json!({})),

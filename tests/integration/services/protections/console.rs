@@ -7,7 +7,7 @@ use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
 use trimtab_tests::trimtab::start;
 
-use super::cli::{Cli, TIMEOUT};
+use super::cli::Cli;
 
 pub(crate) struct Console {
     process: Process,
@@ -22,9 +22,7 @@ impl Console {
         let args = [args, &["--http", &address, "--config", &config]].concat();
         let mut process = start("console", &cli.state(), &args, &[]).unwrap();
         let url = format!("http://{address}/api/v1/plan");
-        process
-            .wait_until(TIMEOUT, || request("GET", &url, None, None).is_ok_and(|reply| reply.status == 200))
-            .unwrap();
+        process.wait_until(|| request("GET", &url, None, None).is_ok_and(|reply| reply.status == 200)).unwrap();
         Console { process, port }
     }
 
@@ -62,7 +60,7 @@ impl Console {
             let limits = request("GET", &url, None, None).unwrap().json().unwrap();
             limits["scans"].as_array().unwrap().iter().any(|scan| scan["id"] == id && scan["state"] == "finished")
         };
-        self.process.wait_until(TIMEOUT, finished).unwrap();
+        self.process.wait_until(finished).unwrap();
     }
 
     pub(crate) fn protect(&self, name: &str) {

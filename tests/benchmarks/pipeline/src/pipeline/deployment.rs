@@ -14,8 +14,6 @@ use uuid::Uuid;
 
 use crate::measure;
 
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// The settings that differ from the defaults.
 fn changed_settings(actions: u64) -> String {
     format!(
@@ -61,8 +59,7 @@ impl Deployment {
         this.start_worker("scanner", &[])?;
         for (_, worker) in &mut this.workers {
             let log = worker.log().to_owned();
-            worker
-                .wait_until(START_TIMEOUT, || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("running")))?;
+            worker.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains("running")))?;
         }
         Ok(this)
     }
