@@ -11,6 +11,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::cache;
+use crate::java::Shift;
 
 const DIRECTORY: &str = "class-archives";
 const ARCHIVE: &str = "classes.jsa";
@@ -34,6 +35,11 @@ pub(crate) fn flag(java: impl AsRef<Path>, classpath: &str) -> Result<String> {
     } else {
         format!("-XX:DumpLoadedClassList={}/%p", directory.join(RECORDS).display())
     })
+}
+
+/// Like [`flag`], but a JVM with a shifted clock only records. JDK 17 can crash if an agent rewrites archived classes.
+pub(crate) fn flag_with_clock(java: impl AsRef<Path>, classpath: &str, clock: Shift) -> Result<Option<String>> {
+    Ok(Some(flag(java, classpath)?).filter(|flag| clock == Shift::NONE || !flag.ends_with(ARCHIVE)))
 }
 
 /// Builds an archive for each class path that has records. A failure only warns, because the JVMs work without one.
