@@ -92,7 +92,7 @@ async fn running_workers_follow_a_split_and_receive_only_their_target() {
         for target in ["west", "east"] {
             west.publish(&event_of(role, target, "1")).await.unwrap();
         }
-        assert_eq!(west.depth(role).await.unwrap(), 1);
+        eventually!(async "one queued event", west.depth(role).await.unwrap(), |depth| *depth == 1);
     }
     assert_eq!(timeout(LIMIT, waiting).await.unwrap().unwrap().unwrap().event.unwrap().id, "east-1");
     assert_eq!(take(&*east, Role::Decider).await, "east-1");
@@ -171,7 +171,8 @@ async fn interrupted_split_keeps_events_and_the_pause() {
     let bus = connect(settings(&nats, &[], true)).await;
     bus.join(Role::Scanner, &names(&["late"]), true).await.unwrap();
     bare.verify().await.unwrap();
-    assert_eq!(queues(&bus, Role::Executor).await, "executor-east=2 executor-gone=1 executor-late=0");
+    let expected = "executor-east=2 executor-gone=1 executor-late=0";
+    eventually!(async expected, queues(&bus, Role::Executor).await, |queues| queues == expected);
     for (role, expected) in [(Role::Executor, PAUSE_END.parse().ok()), (Role::Decider, None)] {
         let pauses: Vec<_> = bus.queues(role).await.unwrap().iter().map(|queue| queue.paused_until).collect();
         assert_eq!(pauses, [expected; 3]);
@@ -210,7 +211,8 @@ async fn split_needs_an_administrator_and_enough_consumers() {
     old.join(Role::Executor, &names(&["east"]), true).await.expect("the first target can restart");
     admin.publish(&event_of(Role::Executor, "east", "1")).await.unwrap();
     let east = old.for_target("east");
-    assert_eq!(east.depth(Role::Executor).await.unwrap(), 1);
+    // The server can confirm a message before its consumers count it.
+    eventually!(async "one queued event", east.depth(Role::Executor).await.unwrap(), |depth| *depth == 1);
     assert_eq!(take(&*east, Role::Executor).await, "east-1");
 }
 

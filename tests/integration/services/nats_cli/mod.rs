@@ -195,7 +195,7 @@ fn dead_letters_can_be_listed_shown_retried_and_dropped() {
     assert!(table.lines().count() == 3 && table.contains("decider"), "{table}");
     // A retry is queued immediately despite deduplication, and is dead-lettered again.
     let _ = run(fixture.state(), &["dead", "retry", &number(&letters[0]), "--nats", &url]).exits(0);
-    assert_eq!(fixture.runtime.block_on(bus.depth(Role::Decider)).unwrap(), 1);
+    eventually!("one queued event", fixture.runtime.block_on(bus.depth(Role::Decider)).unwrap(), |depth| *depth == 1);
     let _ = run(fixture.state(), &decide).exits(0);
     let again = fixture.dead_letters();
     assert_eq!((again.len(), &again[0], &again[1]["event"]), (2, &letters[1], &letters[0]["event"]));
