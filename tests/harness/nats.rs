@@ -13,6 +13,9 @@ use crate::http;
 use crate::ports::Port;
 use crate::process::{Process, Spec};
 
+/// What nats-server logs if it cannot reopen a replica.
+const BROKEN_STORE: &str = "error creating store for stream";
+
 /// Configures a [`NatsRig`].
 #[derive(Debug, Clone)]
 pub struct Builder {
@@ -241,7 +244,7 @@ impl NatsRig {
     /// store the node copies the streams from its peers.
     pub fn rejoin(&mut self, index: usize) -> Result<()> {
         match self.start(index) {
-            Err(e) if e.to_string().contains("error creating store for stream") => {
+            Err(e) if e.to_string().contains(BROKEN_STORE) => {
                 let log = fs::read_to_string(self.process(index)?.log())?;
                 let cause = log.lines().rfind(|line| line.contains("Stream create failed"));
                 eprintln!("replacing the store of nats-server {index}: {cause:?}");
@@ -281,9 +284,21 @@ impl NatsRig {
         }
         for &index in indexes {
             let url = format!("{}/healthz", self.monitor(index));
-            self.process(index)?.wait_until(|| {
-                http::once("GET", &url, None, None, Duration::from_secs(2)).is_ok_and(|reply| reply.status == 200)
+            let (process, mut is_broken) = (self.process(index)?, false);
+            let log = process.log().to_owned();
+            let mut earlier = None;
+            process.wait_until(|| {
+                if http::once("GET", &url, None, None, Duration::from_secs(2)).is_ok_and(|reply| reply.status == 200) {
+                    return true;
+                }
+                // Each failed health check logs its cause. The log also has the lines of earlier starts.
+                let failures = fs::read_to_string(&log).unwrap_or_default().matches(BROKEN_STORE).count();
+                is_broken = failures > *earlier.get_or_insert(failures);
+                is_broken
             })?;
+            if is_broken {
+                bail!("nats-server {index} reports {BROKEN_STORE:?}; {}", process.tail());
+            }
         }
         Ok(())
     }
