@@ -67,7 +67,7 @@ impl BookieRig {
     pub fn start_with_root(root: &str, bookies: impl IntoIterator<Item = BookieOptions>) -> Result<BookieRig> {
         let folder =
             tempfile::Builder::new().prefix("trimtab-bookies-").tempdir().context("creating the rig's directory")?;
-        let archive_flag = class_archive::flag("java", &cache::maven_classpath("pulsar", POM)?)?;
+        let archive_flag = class_archive::flag("java", &cache::maven_classpath("pulsar", POM)?, Shift::NONE)?;
         let jvm = Jvm { classpath: classpath()?, archive_flag, folder: folder.path().to_owned() };
         fs::create_dir(folder.path().join("tmp"))?;
         fs::write(folder.path().join("log4j2.xml"), LOG4J)?;
@@ -148,14 +148,14 @@ pub fn classpath() -> Result<String> {
 /// What the JVMs of one rig share.
 struct Jvm {
     classpath: String,
-    archive_flag: String,
+    archive_flag: Option<String>,
     folder: PathBuf,
 }
 
 impl Jvm {
     fn spec(&self, name: &str, main: &str, args: &[&str]) -> Spec {
         let mut all = flags(256, Shift::NONE, Path::new(""));
-        all.push(self.archive_flag.clone());
+        all.extend(self.archive_flag.clone());
         all.push(format!("-Dlog4j2.configurationFile={}", self.folder.join("log4j2.xml").display()));
         all.push(format!("-Djava.io.tmpdir={}", self.folder.join("tmp").display()));
         // The data is disposable, so tests need not wait for the disk.

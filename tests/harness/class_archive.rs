@@ -17,8 +17,8 @@ const DIRECTORY: &str = "class-archives";
 const ARCHIVE: &str = "classes.jsa";
 const RECORDS: &str = "records";
 
-/// The flag for a JVM whose class path starts with `classpath`.
-pub(crate) fn flag(java: impl AsRef<Path>, classpath: &str) -> Result<String> {
+/// The flag, if any, for a JVM whose class path starts with `classpath`.
+pub(crate) fn flag(java: impl AsRef<Path>, classpath: &str, clock: Shift) -> Result<Option<String>> {
     let java = java.as_ref().to_string_lossy();
     let directory = cache::entry(
         &format!("{DIRECTORY}/{}", cache::key([&*java, classpath])),
@@ -31,15 +31,11 @@ pub(crate) fn flag(java: impl AsRef<Path>, classpath: &str) -> Result<String> {
     )?;
     let archive = directory.join(ARCHIVE);
     Ok(if archive.is_file() {
-        format!("-XX:SharedArchiveFile={}", archive.display())
+        // JDK 17 can crash if the clock agent rewrites archived classes.
+        (clock == Shift::NONE).then(|| format!("-XX:SharedArchiveFile={}", archive.display()))
     } else {
-        format!("-XX:DumpLoadedClassList={}/%p", directory.join(RECORDS).display())
+        Some(format!("-XX:DumpLoadedClassList={}/%p", directory.join(RECORDS).display()))
     })
-}
-
-/// Like [`flag`], but a JVM with a shifted clock only records. JDK 17 can crash if an agent rewrites archived classes.
-pub(crate) fn flag_with_clock(java: impl AsRef<Path>, classpath: &str, clock: Shift) -> Result<Option<String>> {
-    Ok(Some(flag(java, classpath)?).filter(|flag| clock == Shift::NONE || !flag.ends_with(ARCHIVE)))
 }
 
 /// Builds an archive for each class path that has records. A failure only warns, because the JVMs work without one.

@@ -79,7 +79,7 @@ impl ZooKeeperRig {
     fn boot(&mut self) -> Result<()> {
         let classpath = cache::maven_classpath("pulsar", POM)?;
         let mut args = flags(128, Shift::NONE, &clock_agent(&classpath)?);
-        args.push(class_archive::flag("java", &classpath)?);
+        args.extend(class_archive::flag("java", &classpath, Shift::NONE)?);
         let folder = self.folder.path();
         args.push(format!("-Djava.security.auth.login.config={}", folder.join("jaas.conf").display()));
         args.push("-Dzookeeper.forceSync=no".into());
@@ -104,7 +104,7 @@ impl ZooKeeperRig {
         let classpath = cache::maven_classpath("pulsar", POM)?;
         let jar = client_jar(&classpath)?;
         let mut args = flags(128, Shift::NONE, &clock_agent(&classpath)?);
-        args.push(class_archive::flag("java", &classpath)?);
+        args.extend(class_archive::flag("java", &classpath, Shift::NONE)?);
         let unused_broker = "pulsar://127.0.0.1:1".to_owned();
         args.extend([
             "-cp".into(),

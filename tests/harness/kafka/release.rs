@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use crate::java::Shift;
 use crate::process::Spec;
 use crate::{cache, class_archive};
 
@@ -64,7 +65,7 @@ impl Release {
         // Benchmarks are release builds and compare against Kafka, so they keep the optimising compiler.
         if cfg!(debug_assertions) {
             all.extend(crate::java::FAST_START.map(str::to_owned));
-            all.push(class_archive::flag("java", &classpath)?);
+            all.extend(class_archive::flag("java", &classpath, Shift::NONE)?);
         }
         all.extend(["-cp".to_owned(), classpath, class.to_owned()]);
         all.extend_from_slice(args);

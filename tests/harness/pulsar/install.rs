@@ -74,7 +74,7 @@ impl PulsarRig {
         if name == "client" || name == "set-up" {
             all.push("-Drig.level=warn".into());
         }
-        all.extend(class_archive::flag_with_clock(&runtime.java, &runtime.classpath, self.clock)?);
+        all.extend(class_archive::flag(&runtime.java, &runtime.classpath, self.clock)?);
         all.extend(["-cp".into(), runtime.classpath.clone(), main.into()]);
         all.extend(args.iter().cloned());
         Ok(Spec {

@@ -95,7 +95,7 @@ fn configure(directory: &Path, port: &Port, clock: Shift) -> Result<Spec> {
     let classpath = cache::maven_classpath("pulsar", POM)?;
     // A shared server keeps the nodes of finished tests.
     let mut args = flags(1024, clock, &clock_agent(&classpath)?);
-    args.extend(class_archive::flag_with_clock("java", &classpath, clock)?);
+    args.extend(class_archive::flag("java", &classpath, clock)?);
     // The data is disposable, so tests need not wait for the disk.
     args.push("-Dzookeeper.forceSync=no".into());
     let main = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
