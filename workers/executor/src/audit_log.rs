@@ -22,7 +22,7 @@ impl Executor {
 
     /// The latest outcome of an action. `None` if there is none or it is malformed.
     pub(crate) async fn read_last_outcome(&self, key: &str) -> Result<Option<Outcome>, Failure> {
-        Ok(self.parts.journal.read_last_outcome(key).await?.and_then(|record| read_outcome(record.body)))
+        Ok(self.parts.journal.read_last_outcome(key).await?.and_then(|record| read_outcome(&record.body)))
     }
 
     /// Writes the intent to disk. The action must not start unless this succeeds.

@@ -51,8 +51,8 @@ impl StoredIntent {
 }
 
 /// Reads a whole outcome. `None` if it is malformed.
-pub(crate) fn read_outcome(body: Value) -> Option<Outcome> {
-    Outcome::from_json_value(&body).ok()
+pub(crate) fn read_outcome(body: &Value) -> Option<Outcome> {
+    Outcome::from_json_value(body).ok()
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
     #[tokio::test]
     async fn released_outcome_is_read() {
         let body = example("outcome.done");
-        let outcome = read_outcome(body.clone()).unwrap();
+        let outcome = read_outcome(&body).unwrap();
         let (journal, _directory) = log_with(RecordKind::Outcome, &body).await;
         let found = journal.read_last_outcome(&format!("{}/{}", outcome.decision, outcome.scan.id)).await.unwrap();
         assert_eq!(found.unwrap().body, body);
@@ -211,6 +211,6 @@ mod tests {
             let finished = journal.list_finished_actions(scan).await.unwrap();
             assert_eq!(finished, [format!("{decision}/{scan}")].into(), "{body}");
         }
-        assert_eq!(read_outcome(json!({ "decision": "a", "scan": { "id": "b" } })), None);
+        assert_eq!(read_outcome(&json!({ "decision": "a", "scan": { "id": "b" } })), None);
     }
 }
