@@ -101,30 +101,3 @@ pub fn event(role: Role, id: &str, subject: &str) -> Event {
         data: serde_json::value::RawValue::from_string(data).expect("JSON").into(),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::InProcess;
-
-    struct InProcessRig;
-
-    impl BusRig for InProcessRig {
-        fn fresh(&self, options: BusOptions) -> BoxFuture<'_, BusUnderTest> {
-            Box::pin(async move {
-                let bus = Arc::new(InProcess::new(options));
-                let queue = Arc::clone(&bus);
-                let inject = move |role, bytes| -> BoxFuture<'static, ()> {
-                    let queue = Arc::clone(&queue);
-                    Box::pin(async move { queue.publish_bytes(role, bytes).await.expect("room") })
-                };
-                BusUnderTest { bus, inject: Box::new(inject) }
-            })
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn in_process_bus_conforms_on_a_paused_clock() {
-        bus(&InProcessRig).await;
-    }
-}

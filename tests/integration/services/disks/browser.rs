@@ -5,10 +5,11 @@ use serde_json::{Value, json};
 use trimtab_events::Event;
 use trimtab_tests::browser::{Driver, Session, SessionOptions, axe};
 use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::trimtab::{run, start};
 
-use super::fixture::{BookieFiles, ConsoleAddress, TIMEOUT, as_strs, repository_file};
+use super::fixture::{BookieFiles, ConsoleAddress, as_strs, repository_file};
 use super::large_cluster::{self, BOOKIES, HOSTILE, INSTANCE_ID};
 use crate::console::browser::{DESKTOP, PHONE, picture};
 
@@ -36,7 +37,7 @@ async fn reports_reach_subscribers_metrics_and_the_page() {
     client.request("$JS.API.INFO", "".into()).await.unwrap();
 
     let first = publish();
-    let message = tokio::time::timeout(TIMEOUT, subscription.next()).await.unwrap().unwrap();
+    let message = tokio::time::timeout(LIMIT, subscription.next()).await.unwrap().unwrap();
     let event: Value = serde_json::from_slice(&message.payload).unwrap();
     assert_matches_schema("event.v1.json", &event);
     assert_matches_schema(event["dataschema"].as_str().unwrap().trim_start_matches("schemas/"), &event["data"]);

@@ -2,13 +2,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::http::{Reply, once};
 use trimtab_tests::ports::Port;
-
-pub(super) const TIMEOUT: Duration = trimtab_tests::eventually::LIMIT;
 
 pub(super) fn repository_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
@@ -70,7 +68,7 @@ impl ConsoleAddress {
 
     /// `None` if the console does not answer.
     pub(super) fn get(&self, path: &str) -> Option<Reply> {
-        tokio::task::block_in_place(|| once("GET", &self.url(path), None, None, TIMEOUT).ok())
+        tokio::task::block_in_place(|| once("GET", &self.url(path), None, None, LIMIT).ok())
     }
 
     pub(super) fn disks(&self) -> Value {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::http::once;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::otlp::Receiver;
@@ -15,9 +16,6 @@ use trimtab_tests::time::let_pass_async;
 use trimtab_tests::trimtab::{binary, run, start};
 
 use super::{alerts, expressions, metric_of, root};
-
-/// Longer than any step takes on the slowest machine.
-const TIMEOUT: Duration = trimtab_tests::eventually::LIMIT;
 
 const RULES: &str = r#"
 [caps]
@@ -71,8 +69,8 @@ fn prometheus_values_match_the_audit_log() {
     let (endpoint, often) = (otlp.url(), ("OTEL_METRIC_EXPORT_INTERVAL", "500"));
     let mut process =
         start("run", directory.path(), &args, &[("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint), often]).unwrap();
-    let page = || once("GET", &format!("http://{address}/metrics"), None, None, TIMEOUT).unwrap().ok().unwrap().body;
-    process.wait_until(|| once("GET", &format!("http://{address}/livez"), None, None, TIMEOUT).is_ok()).unwrap();
+    let page = || once("GET", &format!("http://{address}/metrics"), None, None, LIMIT).unwrap().ok().unwrap().body;
+    process.wait_until(|| once("GET", &format!("http://{address}/livez"), None, None, LIMIT).is_ok()).unwrap();
 
     let rules = root().join("deploy/prometheus/rules.yml");
     let prometheus = Prometheus::start("trimtab", &address, &rules).unwrap();

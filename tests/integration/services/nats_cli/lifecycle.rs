@@ -9,12 +9,12 @@ use futures::StreamExt;
 use serde_json::Value;
 use trimtab_tests::cache;
 use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::http;
 use trimtab_tests::ports::Port;
 use trimtab_tests::process::Process;
 use trimtab_tests::trimtab::REAL_TIMEOUTS;
 
-use super::TIMEOUT;
 use super::forged::Deployment;
 use super::shipped::new_key;
 
@@ -58,7 +58,7 @@ impl Pipeline {
 
     fn get(&self, role: &str, path: &str) -> Option<(u16, String)> {
         let url = format!("http://{}{path}", self.ports[role].address());
-        let reply = http::once("GET", &url, None, None, TIMEOUT).ok()?;
+        let reply = http::once("GET", &url, None, None, LIMIT).ok()?;
         Some((reply.status, reply.body))
     }
 
@@ -77,7 +77,7 @@ async fn collect_replies(client: &Client, subject: &str, count: usize) -> Vec<Va
     client.publish_with_reply(subject.to_owned(), inbox, Vec::new().into()).await.expect("sent");
     let mut all = Vec::new();
     while all.len() < count {
-        let next = tokio::time::timeout(TIMEOUT, replies.next()).await;
+        let next = tokio::time::timeout(LIMIT, replies.next()).await;
         let next =
             next.unwrap_or_else(|_| panic!("{subject}: expected {count} replies, got {all:?}")).expect("a message");
         all.push(serde_json::from_slice(&next.payload).expect("JSON"));
@@ -286,7 +286,7 @@ fn systemd_is_notified_of_readiness_and_liveness() {
             let _ = sender.send(String::from_utf8_lossy(&buffer[..length]).into_owned());
         }
     });
-    let receive = || notifications.recv_timeout(TIMEOUT).expect("a notification arrives");
+    let receive = || notifications.recv_timeout(LIMIT).expect("a notification arrives");
     let seed = fixture.seed();
     let (address, port) = (path.display().to_string(), Port::take().expect("a port"));
     // The watchdog is notified at half this interval.

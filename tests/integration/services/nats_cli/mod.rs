@@ -19,12 +19,10 @@ use tokio::runtime::Runtime;
 use trimtab_bus::conformance::event;
 use trimtab_bus::{Bus, JetStream, NatsOptions, Published, Role};
 use trimtab_tests::eventually;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::time::let_pass;
 use trimtab_tests::trimtab::{run, start};
-
-/// Longer than any step takes on the slowest machine.
-const TIMEOUT: Duration = trimtab_tests::eventually::LIMIT;
 
 struct Fixture {
     nats: NatsRig,
@@ -242,7 +240,7 @@ fn bury_dead_letters_event_with_exhausted_deliveries() {
                     message.expect("a message").ack_with(nak).await.expect("nak sent");
                     deliveries += 1;
                 }
-                advisory = tokio::time::timeout(TIMEOUT, exhausted.next()) => {
+                advisory = tokio::time::timeout(LIMIT, exhausted.next()) => {
                     advisory.expect("the server stops delivering");
                     break deliveries;
                 }
@@ -316,7 +314,7 @@ mod soak {
                 let begun = Instant::now();
                 let args = ["decider", "--nats", &url, "--seed-file", &seed];
                 let mut worker = start(&format!("worker-{round}"), fixture.state(), &args, &[]).unwrap();
-                let settled = async { tokio::time::timeout(TIMEOUT, settled.next()).await };
+                let settled = async { tokio::time::timeout(LIMIT, settled.next()).await };
                 fixture.runtime.block_on(settled).expect("acknowledged in time").expect("an acknowledgement");
                 let took = begun.elapsed().as_millis();
                 worker.kill9().unwrap();

@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use serde_json::{Value, json};
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::ROLES;
 
 use super::shipped::ShippedServer;
@@ -253,7 +254,7 @@ impl RawConnection {
     fn open(shipped: &ShippedServer, role: &str) -> RawConnection {
         let address = shipped.rig.url().trim_start_matches("nats://").to_owned();
         let mut stream = BufReader::new(TcpStream::connect(address).expect("connected"));
-        stream.get_ref().set_read_timeout(Some(super::TIMEOUT)).expect("set");
+        stream.get_ref().set_read_timeout(Some(LIMIT)).expect("set");
         let mut line = String::new();
         let _ = stream.read_line(&mut line).expect("read");
         let info: Value = serde_json::from_str(line.strip_prefix("INFO ").expect("INFO")).expect("JSON");

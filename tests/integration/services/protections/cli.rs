@@ -11,9 +11,6 @@ use trimtab_tests::nats::NatsRig;
 use trimtab_tests::time::let_pass;
 use trimtab_tests::trimtab::{CommandOutput, run};
 
-/// Only a failing test waits this long.
-pub(crate) const TIMEOUT: Duration = trimtab_tests::eventually::LIMIT;
-
 /// Disables the share limit, since most test resources are due.
 pub(crate) const ANY_SHARE: &str = "[caps]\nmax_share = 1.0\n";
 

@@ -7,9 +7,10 @@ use async_nats::{Client, ConnectOptions, Subscriber};
 use futures::{FutureExt, StreamExt};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
+use trimtab_tests::eventually::LIMIT;
 use trimtab_tests::nats::NatsRig;
 
-use super::cli::{ANY_SHARE, TIMEOUT};
+use super::cli::ANY_SHARE;
 
 /// Messages in each seeded stream.
 pub(crate) const MESSAGES: u64 = 5;
@@ -46,7 +47,7 @@ pub(crate) struct Account {
 
 impl Account {
     pub(crate) fn connect(server: &NatsRig, options: ConnectOptions) -> Account {
-        let client = RUNTIME.block_on(options.request_timeout(Some(TIMEOUT)).connect(server.url())).unwrap();
+        let client = RUNTIME.block_on(options.request_timeout(Some(LIMIT)).connect(server.url())).unwrap();
         Account { client, requests: None }
     }
 
