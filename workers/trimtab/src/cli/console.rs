@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+#[cfg(feature = "nats")]
 use futures::FutureExt;
 use trimtab_bus::Role;
 use trimtab_console::{Console, Grade, PlanDispatcher, new_token};

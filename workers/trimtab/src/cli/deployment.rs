@@ -81,6 +81,7 @@ impl Deployment {
         Deployment { targets: configs.into_iter().map(target).collect(), root, failure: Arc::default() }
     }
 
+    #[cfg(feature = "nats")]
     fn names(&self) -> Vec<String> {
         self.targets.iter().map(|target| target.name().to_owned()).collect()
     }

@@ -9,7 +9,9 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::Trusted;
 
 use super::Deployment;
+#[cfg(feature = "nats")]
 use crate::cli::runtime::targets::target_for;
+#[cfg(feature = "nats")]
 use crate::config::{FullConfig, System};
 
 /// How long joining the bus continues after a signal. It can split the bus, which should not be left unfinished.
@@ -58,6 +60,7 @@ impl Deployment {
 
     /// The targets that a separate decider serves if its configuration has no `[targets]`. It needs no address, so it
     /// may have been started without the `--from` or `--kind` that selects the scanner's system.
+    #[cfg(feature = "nats")]
     pub(super) fn any_target_names(&self) -> Option<Vec<String>> {
         let config = &self.root.config;
         if config.has_fixed_system() {
@@ -74,7 +77,7 @@ impl Deployment {
         Some(served.flat_map(|(_, group)| group.iter().map(|system| config.target_of(*system))).collect())
     }
 
-    /// Makes a separate decider take the events of all of [`Deployment::any_target_names`].
+    /// Makes a separate decider take the events of all of `any_target_names`.
     pub(crate) fn serve_any_target(&mut self) {
         #[cfg(feature = "nats")]
         if let (Some([first, more @ ..]), Some(nats)) = (self.any_target_names().as_deref(), &self.root.backends.nats) {
