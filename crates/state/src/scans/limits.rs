@@ -40,7 +40,7 @@ pub fn check_shrink(report: &ScanReport, last_topics: Option<u64>, caps: &Caps) 
             "the number of {logs} fell from {last} to {} since the previous scan, by {}, more than the limit of {} \
              (max_shrink); the listing may be incomplete; if the {logs} were really deleted, use --max-shrink {} once",
             report.topics,
-            percent(shrink),
+            above_limit(percent(shrink), &percent(caps.max_shrink)),
             percent(caps.max_shrink),
             sufficient_limit(shrink)
         )
@@ -109,9 +109,15 @@ fn check_totals(proposed: Proposed, caps: &Caps) -> Option<String> {
     }
     (proposed.bytes > caps.max_bytes).then(|| {
         let size = |bytes: u64| show_bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
-        let (bytes, limit) = (size(proposed.bytes), size(caps.max_bytes));
+        let limit = size(caps.max_bytes);
+        let bytes = above_limit(size(proposed.bytes), &limit);
         format!("the actions would delete {bytes}, more than the limit of {limit} (max_bytes)")
     })
+}
+
+/// Shows an amount that exceeds `limit`, even if both round to the same text.
+fn above_limit(amount: String, limit: &str) -> String {
+    if amount == limit { format!("just over {amount}") } else { amount }
 }
 
 /// The fractions of the scanned resources and bytes that the proposed actions affect.
@@ -127,12 +133,14 @@ impl Shares {
 
     /// Describes the larger share as exceeding `max_share`. `total` is the number of resources.
     fn describe(&self, report: &ScanReport, total: u64, caps: &Caps) -> String {
+        let limit = percent(caps.max_share);
+        let share = above_limit(percent(self.bytes.max(self.resources)), &limit);
         let effect = if self.bytes >= self.resources {
-            format!("delete {} of the scanned bytes", percent(self.bytes))
+            format!("delete {share} of the scanned bytes")
         } else {
-            format!("affect {} of the {} ({total} scanned)", percent(self.resources), Nouns::of(report).resources)
+            format!("affect {share} of the {} ({total} scanned)", Nouns::of(report).resources)
         };
-        format!("the actions would {effect}, more than the limit of {} (max_share)", percent(caps.max_share))
+        format!("the actions would {effect}, more than the limit of {limit} (max_share)")
     }
 }
 
@@ -202,6 +210,13 @@ mod tests {
         let survey = Some(SurveyReport { ledgers: 5, ..SurveyReport::default() });
         let why = check_caps(&ScanReport { survey, ..report("pulsar", 3, 0) }, 0, None, &caps).unwrap();
         assert!(why.contains("60.0 % of the ledgers (5 scanned)"), "{why}");
+    }
+
+    #[test]
+    fn share_that_rounds_to_the_limit_is_shown_as_larger() {
+        let why =
+            check_caps(&report("pulsar", 1, 500), 28, None, &Caps { max_share: 0.4999, ..Caps::default() }).unwrap();
+        assert!(why.contains("just over 50.0 % of the scanned bytes, more than the limit of 50.0 %"), "{why}");
     }
 
     #[test]
