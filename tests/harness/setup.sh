@@ -9,7 +9,7 @@ export TRIMTAB_TEST_CACHE=$cache
 # Exported, so that the time of tests/run includes the lints of .ci/run.
 export TRIMTAB_TEST_STARTED=${TRIMTAB_TEST_STARTED:-$(date +%s)}
 elapsed() { echo $(($(date +%s) - TRIMTAB_TEST_STARTED)); }
-step() { printf '\n== %s (after %d s)\n' "$1" "$(elapsed)"; }
+step() { printf '\n== %s (after %d s)\n' "$1" "$(elapsed)" >&2; }
 
 # Usage: use_pip_tool PROGRAM PACKAGE VERSION. Installs a prebuilt program into the cache and puts it first on PATH.
 use_pip_tool() {
