@@ -133,7 +133,7 @@ impl Record for NoRecord {
 
 /// Creates the streams `from..to` (`S0000` and so on), each with `each` consumers and 3 unconsumed messages.
 async fn create_streams(rig: &NatsRig, from: u64, to: u64, each: u64) -> Result<()> {
-    let client = async_nats::connect(rig.url()).await?;
+    let client = async_nats::connect(rig.urls()).await?;
     for stream in from..to {
         let name = format!("S{stream:04}");
         let config = json!({
@@ -201,7 +201,7 @@ impl Fixture {
         });
         let account = Account::open(wire(connection), dial, None, None).await?;
         let inventory = Arc::new(JetStreamInventory::new(vec![account], Arc::new(RateLimiter::new(0.0)?))?);
-        Ok(Fixture { client: async_nats::connect(rig.url()).await?, inventory })
+        Ok(Fixture { client: async_nats::connect(rig.urls()).await?, inventory })
     }
 
     /// Creates a stream whose messages one consumer retains, moves that consumer and returns the race window.
