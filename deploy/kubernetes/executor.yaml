@@ -38,7 +38,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trimtab
-          image: registry.example/trimtab:0.1.0
+          image: registry.example/trimtab:0.2.0
           args:
             - "executor"
             - "--apply"
