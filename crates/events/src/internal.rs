@@ -1,5 +1,7 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+pub mod input;
+
 use serde_json::Value;
 
 use crate::{Decision, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState};
