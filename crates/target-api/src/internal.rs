@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub use crate::identity::{identity_of_urls, is_same_cluster};
+
 /// How long this process waits for a peer that normally responds at once, given the shipped limit.
 ///
 /// With the `test-timers` feature, `TRIMTAB_TEST_TIMEOUT_FACTOR` multiplies the limit, so that a stall of a busy test

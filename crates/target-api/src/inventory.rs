@@ -7,6 +7,7 @@ use trimtab_events::{Candidate, LedgerCandidate, Replication, Scope, SurveyRepor
 
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
+use crate::identity::is_same_cluster;
 use crate::replication::replication_of_orphan;
 
 /// A part of a target that is scanned and resumed as a unit. For Pulsar, a namespace (`tenant/namespace`).
@@ -64,7 +65,8 @@ pub trait Inventory: Send + Sync {
 
     /// Whether an earlier fingerprint was taken from this cluster.
     fn has_fingerprint<'a>(&'a self, fingerprint: &'a [String]) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move { Ok(self.fingerprint().await?.iter().any(|token| fingerprint.contains(token))) })
+        let is_known = |token: &String| fingerprint.iter().any(|known| is_same_cluster(known, token));
+        Box::pin(async move { Ok(self.fingerprint().await?.iter().any(is_known)) })
     }
 
     /// Other names of the target's top-level resources.

@@ -8,6 +8,7 @@ mod compat;
 mod error;
 pub mod filter;
 mod finding;
+mod identity;
 #[doc(hidden)]
 pub mod internal;
 mod inventory;

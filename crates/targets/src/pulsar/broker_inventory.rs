@@ -201,9 +201,7 @@ impl Inventory for BrokerInventory {
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         async move {
             self.admin.check_is_broker().await?;
-            let mut urls = self.admin.configured();
-            urls.sort();
-            Ok(format!("pulsar at {}", urls.join(",")))
+            Ok(trimtab_target_api::internal::identity_of_urls(self.admin.configured()))
         }
         .boxed()
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use trimtab_target_api::internal::is_same_cluster;
 
 use crate::journal::{RecordKind, RecordPosition, key_of_recovery};
 
@@ -59,7 +60,7 @@ impl OpenIntent {
     /// False only if the intent is known to be for another target or cluster. Release 0.1.0 recorded no cluster.
     pub fn belongs_to(&self, target: &str, cluster: Option<&str>) -> bool {
         self.target.as_deref().is_none_or(|recorded| recorded == target)
-            && self.cluster.as_deref().zip(cluster).is_none_or(|(recorded, own)| recorded == own)
+            && self.cluster.as_deref().zip(cluster).is_none_or(|(recorded, own)| is_same_cluster(recorded, own))
     }
 
     pub(super) fn position(&self) -> RecordPosition {

@@ -1,0 +1,37 @@
+//! Compares the identities of clusters.
+
+/// The start of the identity of a Pulsar cluster that is known only by its web addresses.
+const BY_URL: &str = "pulsar at ";
+
+/// The identity of the Pulsar cluster at these web addresses.
+pub fn identity_of_urls(mut urls: Vec<String>) -> String {
+    urls.sort();
+    format!("{BY_URL}{}", urls.join(","))
+}
+
+/// Whether two results of [`Inventory::identity`](crate::Inventory::identity) name one cluster. Lists of web addresses
+/// do if they have an address in common.
+pub fn is_same_cluster(one: &str, other: &str) -> bool {
+    one == other || urls(one).any(|url| urls(other).any(|known| known == url))
+}
+
+fn urls(identity: &str) -> impl Iterator<Item = &str> {
+    identity.strip_prefix(BY_URL).into_iter().flat_map(|list| list.split(',')).map(|url| url.trim_end_matches('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_lists_name_one_cluster_only_if_they_overlap() {
+        for (one, other, same) in [
+            ("pulsar at http://b:80", "pulsar at http://a:80,http://b:80/", true),
+            ("pulsar at http://b:80", "pulsar at http://b:8080", false),
+            ("jetstream east, A", "jetstream west, A", false),
+            ("pulsar 1@2", "pulsar 1@2", true),
+        ] {
+            assert_eq!([is_same_cluster(one, other), is_same_cluster(other, one)], [same; 2], "{one} and {other}");
+        }
+    }
+}
