@@ -137,7 +137,7 @@ impl FullConfig {
         }
         config.check()?;
         config.audit.check()?;
-        config.bus_limits.check()?;
+        config.bus_limits().check()?;
         config.bookie_http.check()?;
         config.bus_domain.as_deref().map(check_domain).transpose()?;
         Ok(config)
@@ -175,6 +175,22 @@ impl FullConfig {
             is_selected: false,
             explicit,
         })
+    }
+
+    /// Applies `--nats`, if it is given.
+    pub(crate) fn override_bus(&mut self, url: Option<&str>) {
+        self.nats.url = url.map(Into::into).or(self.nats.url.take());
+    }
+
+    /// The template for links to traces, without credentials: everyone who reads the audit log or the console sees it.
+    pub(crate) fn trace_link(&self) -> Option<String> {
+        let link = self.telemetry.trace_link.as_deref()?;
+        Some(trimtab_events::secret::redact_urls(link).replacen("://***@", "://", 1))
+    }
+
+    /// The sizes of the bus, completed from its profile.
+    pub(crate) fn bus_limits(&self) -> BusLimits {
+        self.bus_limits
     }
 
     /// Whether a resource name can belong to this target.

@@ -21,7 +21,7 @@ pub struct BusArgs {
 
 impl BusArgs {
     pub(crate) fn apply(&self, config: &mut FullConfig) {
-        override_with(&mut config.nats.url, &self.nats);
+        config.override_bus(self.nats.as_deref());
         override_with(&mut config.http.listen, &self.http);
     }
 }

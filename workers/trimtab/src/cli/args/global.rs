@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use trimtab_events::secret::redact_urls;
 
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
@@ -134,10 +133,7 @@ impl Global {
         config.check_credentials()?;
         config.load_nats_contexts()?;
         config.nats_flags = self.nats_connection.load()?;
-        // The link is shown to everyone who reads the audit log or the console.
-        if let Some(link) = &mut config.telemetry.trace_link {
-            *link = redact_urls(link).replacen("://***@", "://", 1);
-        }
+        config.telemetry.trace_link = config.trace_link();
         if let Some(dir) = &self.state_dir {
             config.state_dir = Some(dir.clone());
         }
