@@ -5,8 +5,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Accounting, Decision, Holder, Proposed, Reason, Scope, StorageTotals, SurveyReport, Verdict};
 
-/// The version of the plan format. Minor versions are compatible, and readers refuse an unknown major version.
-pub const PLAN_FORMAT: &str = "1.0";
+/// The version of the plan format. Readers refuse an unknown major version, and accept any minor version.
+///
+/// Put a new fact into [`PlanNotes::annotations`], or into a [`Reason`] of its item, if a reader can safely ignore it.
+/// A fact that restricts actions needs a field of its own, written only where it applies, which older readers refuse.
+pub const PLAN_FORMAT: &str = "1.1";
 
 /// The decisions of one dry run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -80,6 +83,9 @@ pub struct PlanNotes {
     /// release 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageTotals>,
+    /// Facts that never affect which actions run, by name. A reader ignores those that it does not know.
+    #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
+    pub annotations: serde_json::Map<String, serde_json::Value>,
 }
 
 /// The totals of a plan.

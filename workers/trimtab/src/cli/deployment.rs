@@ -3,7 +3,11 @@
 mod bus;
 mod checks;
 mod console;
+mod kind;
+mod lifecycle;
 mod status;
+mod watchdog;
+mod workers;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,11 +15,16 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::sync::watch;
 use tracing::{Instrument, info, info_span, warn};
+use trimtab_events::Scope;
 use trimtab_executor::Executor;
 use trimtab_runtime::retry::Delays;
 use trimtab_scanner::follow::FollowState;
 
+pub(crate) use self::console::ConsoleOptions;
+pub(crate) use self::kind::ProcessKind;
 pub(crate) use self::status::ProcessStatus;
+pub(crate) use self::watchdog::watch_start_up;
+pub(crate) use self::workers::LocalWorkers;
 use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
 use super::signals::unless_stopped;
@@ -73,7 +82,8 @@ impl Deployment {
         Ok(Deployment::new(Process::open_store(configs[0].clone(), access).await?, configs))
     }
 
-    fn new(root: Process, configs: Vec<FullConfig>) -> Deployment {
+    /// The targets of `configs`, on the bus and the store of `root`.
+    pub(crate) fn new(root: Process, configs: Vec<FullConfig>) -> Deployment {
         let target = |config| Target {
             process: root.for_target(config),
             state: watch::Sender::new(Err("not connected yet".to_owned())),
@@ -84,6 +94,11 @@ impl Deployment {
     #[cfg(feature = "nats")]
     fn names(&self) -> Vec<String> {
         self.targets.iter().map(|target| target.name().to_owned()).collect()
+    }
+
+    /// Binds the executors to the exclusions of `scope`.
+    pub(crate) fn exclude(&mut self, scope: &Scope) {
+        self.targets.iter_mut().for_each(|target| target.process.exclusions.clone_from(&scope.exclude));
     }
 
     /// Whether the command works on more than one target.
@@ -133,11 +148,14 @@ impl Target {
         self.process.config.target()
     }
 
-    /// Makes one attempt to start the target.
+    /// Makes one attempt to start the target, unless it has started.
     pub(crate) async fn start<Fut>(&self, start: impl Fn(Process) -> Fut) -> anyhow::Result<Arc<Started>>
     where
         Fut: Future<Output = anyhow::Result<Started>>,
     {
+        if let Ok(started) = &*self.state.borrow() {
+            return Ok(started.clone());
+        }
         let (process, quotas) = self.process.with_own_quotas();
         let result = start(process).await.map(Arc::new);
         if result.is_ok() {

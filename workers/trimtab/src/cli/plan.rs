@@ -1,20 +1,25 @@
 //! `plan`: scans a cluster or a snapshot, and prints or saves the proposed actions.
 
-mod several;
+mod command;
+mod files;
+mod output;
+mod reader;
 mod target_plan;
 
-use std::io::BufWriter;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use trimtab_events::Scope;
 
+pub(super) use self::command::ApplyCommand;
+use self::files::{file_of, retire};
+pub(super) use self::reader::read_plan;
 use self::target_plan::{PlanInput, TargetPlan};
 use super::args::PlanArgs;
-use super::planning::{self, PlanSession};
+use super::planning::{PlanSession, TargetRow, open_evidence_log};
 use super::selection::{snapshot_target, targets_in_scope};
-use super::snapshot::open_snapshot;
 use super::{Context, Exit};
-use crate::config::{FullConfig, System};
+use crate::config::FullConfig;
 
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {
     let mut configs = context.global.configs()?;
@@ -29,57 +34,49 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     if let Some(topic) = args.explain.as_deref().filter(|topic| !topic.is_empty()) {
         scope.topic = Some(topic.to_owned());
     }
-    match targets_in_scope(configs, &scope)?.as_slice() {
-        [config] => plan_one(context, &args, config, &scope).await,
-        configs => several::plan_all(context, &args, configs, &scope).await,
-    }
+    plan_targets(context, &args, &targets_in_scope(configs, &scope)?, &scope).await
 }
 
-async fn plan_one(context: &Context, args: &PlanArgs, config: &FullConfig, scope: &Scope) -> anyhow::Result<Exit> {
-    config.check()?;
-    let input = match &args.snapshot {
-        Some(file) => {
-            let (inventory, taken_ms) = open_snapshot(config, file, args.now.map(|now| now.0))?;
-            PlanInput::snapshot(inventory, taken_ms).await?
+/// Plans the targets concurrently. One of several is printed as soon as it is ready, and its failure stops no other.
+async fn plan_targets(
+    context: &Context,
+    args: &PlanArgs,
+    configs: &[FullConfig],
+    scope: &Scope,
+) -> anyhow::Result<Exit> {
+    let several = configs.len() > 1;
+    let mut files = Vec::new();
+    for config in configs {
+        if several {
+            config.check().with_context(|| format!("target {}", config.target()))?;
+            files.push(args.out.as_deref().map(|out| file_of(out, config.target())).transpose()?);
+        } else {
+            config.check()?;
+            files.push(args.out.clone());
         }
-        None => PlanInput::connect(config, planning::open_evidence_log(std::slice::from_ref(config))?.as_ref()).await?,
+    }
+    let opened = async {
+        let evidence_log = if args.snapshot.is_none() { open_evidence_log(configs)? } else { None };
+        anyhow::Ok((evidence_log, PlanSession::open(&configs[0], args.remember).await?))
     };
-    let session = PlanSession::open(config, args.remember).await?;
-    let plan = TargetPlan::create(&session, config, &input, args, scope, true).await;
-    session.close().await;
-    let mut plan = plan?;
-    plan.findings.print_warnings("");
-    if let Some(file) = &args.out {
-        plan.save(file)?;
-    }
-    if context.json() {
-        plan.write(&mut BufWriter::new(std::io::stdout().lock())).context("cannot write the plan")?;
-    } else {
-        plan.print(args, config, "")?;
-        print_next_step(&plan, args, config)?;
-    }
-    Ok(plan.exit(args))
-}
-
-fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &FullConfig) -> anyhow::Result<()> {
-    match (&args.out, &args.snapshot) {
-        (Some(file), _) => println!("Saved the plan. To execute it: {}", super::apply::command_line(file, config)?),
-        (None, Some(_)) => {
-            let scheme = if config.system == System::Hedwig { "hedwig+zk" } else { "zk" };
-            print_unsaved(false, args);
-            println!("To plan on a live cluster (reads metadata only): trimtab plan --from {scheme}://HOST:2181");
+    let retire_all = |_: &_| files.iter().flatten().filter(|_| several).for_each(|file| retire(file));
+    let (evidence_log, session) = opened.await.inspect_err(retire_all)?;
+    let create = async |config: &FullConfig, file: &Option<PathBuf>| {
+        let input = PlanInput::open(config, args, evidence_log.as_ref()).await?;
+        let mut plan = TargetPlan::create(&session, config, &input, args, scope, !several).await?;
+        file.iter().try_for_each(|file| plan.save(file))?;
+        if several { output::print_section(context, args, config, plan) } else { Ok(plan) }
+    };
+    let plans = configs.iter().zip(&files).map(async |(config, file)| match create(config, file).await {
+        Ok(plan) => Ok((TargetRow::planned(config, &plan.findings, plan.exit(args)), Some(plan))),
+        Err(e) if several => {
+            let row = TargetRow::failed(config, &e);
+            file.iter().for_each(|file| retire(file));
+            Ok((row, None))
         }
-        (None, None) => print_unsaved(plan.findings.groups.has_actions(), args),
-    }
-    Ok(())
-}
-
-fn print_unsaved(has_actions: bool, args: &PlanArgs) {
-    if has_actions {
-        println!("Nothing was changed. Save the plan with -o FILE, then execute it with `trimtab apply FILE`.");
-    } else if args.explain.is_none() {
-        println!("Nothing was changed. To see the reasons, add --explain.");
-    } else {
-        println!("Nothing was changed.");
-    }
+        Err(e) => Err(e),
+    });
+    let ended = futures::future::try_join_all(plans).await;
+    session.close().await;
+    output::print_result(context, args, configs, &files, ended?)
 }

@@ -8,7 +8,7 @@ use trimtab_runtime::journal::Journal;
 use trimtab_runtime::sign::{Signer, Trusted};
 
 use super::args::RoleArgs;
-use super::deployment::{Deployment, ProcessStatus, Started};
+use super::deployment::{Deployment, ProcessKind, Started, watch_start_up};
 use super::process::Process;
 use super::{Context, Exit, Usage, runtime};
 use crate::config::{FullConfig, RunMode};
@@ -35,36 +35,25 @@ fn trusted_keys(keys: &[String], role: &str, signers: &str) -> anyhow::Result<Tr
 
 /// Runs a role until it receives a stop signal.
 pub(crate) async fn run(context: &Context, args: RoleArgs, role: Role) -> anyhow::Result<Exit> {
+    let watchdog = watch_start_up(&context.stop, Exit::Done, None);
     let configs = args.configs(&context.global, role)?;
+    drop(watchdog);
     check_arguments(&configs, &args, role)?;
     let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
-    let mut deployment = Deployment::open(context, configs, instance).await?;
-    deployment.targets.iter_mut().for_each(|target| target.process.exit_when_idle = args.exit_when_idle);
-    deployment.root.exit_when_idle = args.exit_when_idle;
-    if role == Role::Decider {
-        deployment.serve_any_target();
-    }
-    let started = start_role(context, &deployment, &args, role).await;
-    if started.is_ok() {
-        tracing::info!(role = role.name(), instance = deployment.root.instance, "running");
-        deployment.root.stop.cancelled().await;
-    }
-    // Also after a failed start: workers may be running, and quotas must be released.
-    deployment.shut_down().await?;
-    started.map(|()| Exit::Done)
+    let start = async |deployment: &mut Deployment| {
+        deployment.targets.iter_mut().for_each(|target| target.process.exit_when_idle = args.exit_when_idle);
+        deployment.root.exit_when_idle = args.exit_when_idle;
+        if role == Role::Decider {
+            deployment.serve_any_target();
+        }
+        start_role(context, deployment, &args, role).await
+    };
+    Deployment::serve(context, configs, instance, ProcessKind::Worker(role), start).await
 }
 
 async fn start_role(context: &Context, deployment: &Deployment, args: &RoleArgs, role: Role) -> anyhow::Result<()> {
     let file = format!("{}-{}", role.name(), args.name.as_deref().unwrap_or("main"));
-    let mut status = ProcessStatus {
-        name: role.name(),
-        queue: role,
-        store: role != Role::Decider,
-        connects: matches!(role, Role::Scanner | Role::Executor),
-        scans: role == Role::Scanner,
-        journal: None,
-        signing_keys: Vec::new(),
-    };
+    let mut status = ProcessKind::Worker(role).status();
     let root = &deployment.root;
     let open_audit_log = || runtime::open_audit_log(&root.config, &file, root.clock.clone());
     match role {

@@ -7,6 +7,7 @@ mod workers;
 use trimtab_events::{Accounting, StorageTotals};
 
 use super::args::RunArgs;
+use super::deployment::watch_start_up;
 use super::selection::targets_in_scope;
 use super::signals::partial_if_interrupted;
 use super::{Context, Exit, Usage};
@@ -14,7 +15,9 @@ use crate::config::{FullConfig, RunMode};
 
 pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit> {
     let scope = args.scope.scope();
+    let watchdog = watch_start_up(&context.stop, interrupted_exit(args.every.is_some() || args.follow), None);
     let configs = targets_in_scope(args.configs(&context.global)?, &scope)?;
+    drop(watchdog);
     let (mode, follows) = (configs[0].mode, configs.iter().any(|config| config.follow.enabled));
     if follows && mode != RunMode::Apply {
         anyhow::bail!(Usage("--follow requires --apply; a dry run always performs a full scan".to_owned()));
@@ -38,6 +41,11 @@ pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit
         RunMode::Apply => workers::run_workers(context, configs, scope, repeats).await,
     };
     if repeats { result } else { partial_if_interrupted(result) }
+}
+
+/// The exit code after a signal: a single scan has not done its work.
+fn interrupted_exit(repeats: bool) -> Exit {
+    if repeats { Exit::Done } else { Exit::Partial }
 }
 
 fn is_scheduled(config: &FullConfig) -> bool {

@@ -11,13 +11,13 @@ use trimtab_events::internal::FromJson;
 use trimtab_events::{Candidate, Decision, Outcome, Scope};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Journal, RecordKind};
-use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::values::show_bytes;
 use trimtab_scanner::once::RunResult;
 use trimtab_target_api::{Act, Class, Effect, Permit, RateLimiter, Record, TargetError};
 use trimtab_targets::pulsar::snapshot::Snapshot;
 
 use super::print_step;
+use crate::cli::deployment::{Deployment, LocalWorkers};
 use crate::cli::process::Process;
 use crate::cli::runtime::{self, ConnectedTarget};
 use crate::cli::table;
@@ -50,13 +50,14 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
     print_step("Part 1: a dry run on a bundled snapshot of a Pulsar cluster. No server is contacted.");
     println!("  The real scanner, decider, executor and audit worker exchange events on the embedded bus.\n");
     let (config, live) = unpack(directory)?;
-    let mut process = Process::open(config, "demo".to_owned()).await?;
+    let mut process = Process::open(config.clone(), "demo".to_owned()).await?;
     let started = Instant::now();
     process.clock = Clock::from_fn(move || TAKEN_MS + i64::try_from(started.elapsed().as_millis()).unwrap_or(0));
-    let journal = runtime::open_audit_log(&process.config, "executor", process.clock.clone())?;
-    let result = run_pipeline(&process, &live, &journal).await;
-    process.shut_down().await;
-    let gate = match result? {
+    let deployment = Deployment::new(process, vec![config]);
+    let result = run_pipeline(&deployment, live).await;
+    deployment.shut_down().await?;
+    let (result, journal) = result?;
+    let gate = match result {
         RunResult::Through { gate, .. } => gate,
         RunResult::Stopped { why, .. } => bail!("a safety limit stopped the demo scan: {why}"),
         RunResult::Interrupted => bail!("the demo scan was interrupted"),
@@ -103,14 +104,10 @@ fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, ConnectedTarget)> {
     Ok((config, live))
 }
 
-async fn run_pipeline(process: &Process, live: &ConnectedTarget, journal: &Arc<Journal>) -> anyhow::Result<RunResult> {
-    let (decider, executor) = (Signer::ephemeral(), Signer::ephemeral());
-    let (deciders, executors) = (Trusted::new([decider.public_key()])?, Trusted::new([executor.public_key()])?);
-    process.start_scanner(live)?;
-    process.start_decider(decider)?;
-    process.start_executor(live, journal.clone(), deciders, executor).await?;
-    process.start_audit(journal.clone(), false, executors)?;
-    Ok(process.single_scan().run(Scope::default()).await?)
+async fn run_pipeline(deployment: &Deployment, live: ConnectedTarget) -> anyhow::Result<(RunResult, Arc<Journal>)> {
+    let workers = LocalWorkers::prepare(deployment).await?;
+    let started = workers.clone().start(deployment.targets[0].process.clone(), live).await?;
+    Ok((started.process.single_scan().run(Scope::default()).await?, workers.journal))
 }
 
 /// Reading the audit log also verifies its hash chain.

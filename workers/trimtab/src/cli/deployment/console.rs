@@ -1,4 +1,4 @@
-//! Starts the web console of a process with several targets.
+//! Starts the web console of a process.
 
 use std::sync::Arc;
 
@@ -6,20 +6,34 @@ use axum::Router;
 use futures::FutureExt;
 use tracing::warn;
 use trimtab_console::{ConsoleGroup, GroupParts, GroupTarget};
+use trimtab_events::Scope;
+use trimtab_runtime::journal::Journal;
 
-use super::{Deployment, Started, Target};
+use super::{Deployment, Target};
+use crate::cli::process::PlanSource;
 use crate::cli::runtime;
 use crate::cli::text::describe_error;
 
+/// What the consoles of all targets share.
+#[derive(Clone)]
+pub(crate) struct ConsoleOptions {
+    pub(crate) scope: Scope,
+    /// The audit log for the requests of users.
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) source: PlanSource,
+}
+
 impl Deployment {
-    /// Returns the console's routes, if the process has an HTTP server. `join` is called for each target once it has
-    /// started; until then the console shows why it has not.
-    pub(crate) fn start_console_group<F>(&self, join: F) -> anyhow::Result<Option<Router>>
-    where
-        F: Fn(&Started, &ConsoleGroup) -> anyhow::Result<()> + Clone + Send + 'static,
-    {
+    /// Returns the console's routes, if the process has an HTTP server. Call it after [`Deployment::start_targets`].
+    ///
+    /// The pages of a single target are at the root. Each of several has its own prefix, and shows why it has not
+    /// started until it has.
+    pub(crate) async fn start_console(&self, options: ConsoleOptions) -> anyhow::Result<Option<Router>> {
         let root = &self.root;
         let Some(access) = root.console_access()? else { return Ok(None) };
+        if let [only] = self.targets.as_slice() {
+            return Ok(Some(trimtab_console::routes(only.started().await.start_console(&options, access, None)?)));
+        }
         let describe = |Target { process, .. }: &Target| GroupTarget {
             name: process.config.target().to_owned(),
             system: process.config.system,
@@ -34,20 +48,17 @@ impl Deployment {
             stop: root.stop.clone(),
         })?;
         for target in &self.targets {
-            let (stop, joining) = (root.stop.clone(), join_when_started(target.clone(), group.clone(), join.clone()));
+            let (stop, joining) =
+                (root.stop.clone(), join_when_started(target.clone(), group.clone(), options.clone()));
             root.status_tasks.spawn(async move { stop.run_until_cancelled(joining).await }.boxed());
         }
         Ok(Some(group.routes()))
     }
 }
 
-async fn join_when_started(
-    target: Target,
-    group: Arc<ConsoleGroup>,
-    join: impl Fn(&Started, &ConsoleGroup) -> anyhow::Result<()>,
-) {
+async fn join_when_started(target: Target, group: Arc<ConsoleGroup>, options: ConsoleOptions) {
     let started = target.started_reporting(|cause| group.set_unavailable(target.name(), cause)).await;
-    if let Err(e) = join(&started, &group) {
+    if let Err(e) = started.start_console(&options, group.access(), Some(&group)) {
         let cause = format!("cannot start its console: {}; fix that and restart trimtab", describe_error(&e));
         warn!(name = target.name(), cause, "the console cannot show a target");
         group.set_unavailable(target.name(), &cause);

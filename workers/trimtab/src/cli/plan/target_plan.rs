@@ -14,6 +14,7 @@ use trimtab_targets::Inventory;
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::{self, Findings, PlanSession, ScanRequest};
 use crate::cli::runtime::{self, ConnectedTarget};
+use crate::cli::snapshot::open_snapshot;
 use crate::cli::text::count;
 use crate::cli::{Exit, table};
 use crate::config::FullConfig;
@@ -29,14 +30,18 @@ pub(super) struct PlanInput {
 }
 
 impl PlanInput {
-    pub(super) async fn connect(config: &FullConfig, evidence_log: Option<&Arc<Journal>>) -> anyhow::Result<PlanInput> {
+    pub(super) async fn open(
+        config: &FullConfig,
+        args: &PlanArgs,
+        evidence_log: Option<&Arc<Journal>>,
+    ) -> anyhow::Result<PlanInput> {
+        if let Some(file) = &args.snapshot {
+            let (inventory, taken_ms) = open_snapshot(config, file, args.now.map(|now| now.0))?;
+            return Ok(PlanInput { identity: inventory.identity().await?, inventory, live: None, taken_ms });
+        }
         let live = planning::connect(config, evidence_log).await?;
         let identity = live.inventory.identity().await?;
         Ok(PlanInput { inventory: live.inventory.clone(), live: Some(live), taken_ms: None, identity })
-    }
-
-    pub(super) async fn snapshot(inventory: Arc<dyn Inventory>, taken_ms: Option<i64>) -> anyhow::Result<PlanInput> {
-        Ok(PlanInput { identity: inventory.identity().await?, inventory, live: None, taken_ms })
     }
 }
 

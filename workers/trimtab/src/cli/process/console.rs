@@ -1,56 +1,50 @@
 //! Starts the web console of a process.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
+#[cfg(feature = "nats")]
+use futures::FutureExt;
 use trimtab_console::{Access, Console, ConsoleGroup, ConsoleParts, PlanDispatcher};
-use trimtab_events::Scope;
 use trimtab_recovery_worker::{FOLDER, ProgressStore};
-use trimtab_runtime::journal::Journal;
-use trimtab_scanner::plan::Planner;
+#[cfg(feature = "nats")]
+use trimtab_runtime::sign::Trusted;
+use trimtab_targets::Inventory;
 
 use super::Process;
-use crate::cli::{Usage, runtime};
+use crate::cli::deployment::{ConsoleOptions, Started};
+use crate::cli::{Usage, roles, runtime};
+use crate::config::RunMode;
 
 /// The source of a console's plans.
-pub(crate) struct PlanSource {
-    /// Creates the plans.
-    pub(crate) planner: Option<Planner>,
-    /// The time from which ages are counted, if it is not the present.
-    pub(crate) now_ms: Option<i64>,
-    /// The interval between plans.
-    pub(crate) every: Option<Duration>,
+#[derive(Clone)]
+pub(crate) enum PlanSource {
+    /// The connected target.
+    Live,
+    /// The connected target, whose history and outcomes the workers of this process record.
+    BesideScanner,
+    /// Ages count from `taken_ms`, if it is known.
+    Snapshot { inventory: Arc<dyn Inventory>, taken_ms: Option<i64> },
 }
 
 impl Process {
-    /// Starts the console, if the process has an HTTP server.
-    pub(crate) fn start_console(
-        &self,
-        source: PlanSource,
-        scope: Scope,
-        journal: Arc<Journal>,
-        hands: PlanDispatcher,
-    ) -> anyhow::Result<Option<Arc<Console>>> {
-        let Some(access) = self.console_access()? else { return Ok(None) };
-        let parts = self.console_parts(access, source, scope, journal, hands)?;
-        let console = match self.config.has_other_targets() {
-            true => Console::start_filtered(self.config.system, self.config.cluster(), parts),
-            false => Console::start_for(self.config.system, parts),
-        };
-        Ok(Some(self.with_disks(console?)))
-    }
-
-    /// Starts the console of this target as a part of `group`.
-    pub(crate) fn join_console(
-        &self,
-        group: &ConsoleGroup,
-        source: PlanSource,
-        scope: Scope,
-        journal: Arc<Journal>,
-        hands: PlanDispatcher,
-    ) -> anyhow::Result<Arc<Console>> {
-        Ok(self.with_disks(group.join(self.console_parts(group.access(), source, scope, journal, hands)?)?))
+    /// Sends approved plans to executors over NATS, or returns the reason why plans cannot be approved.
+    pub(crate) fn remote_dispatcher(&self) -> anyhow::Result<PlanDispatcher> {
+        let config = &self.config;
+        if !config.has_shared_store() {
+            let why = "this console is in dry-run mode; restart it with --apply to approve plans here, or stop it (it \
+                   locks the state directory) and run `trimtab apply` with the plan file";
+            return Ok(PlanDispatcher::None(why.to_owned()));
+        }
+        if config.mode != RunMode::Apply
+            || config.keys.seed_file.as_deref().is_none_or(|file: &Path| file.as_os_str().is_empty())
+        {
+            let why = "this console has no signing key that executors trust; start it with --apply and --seed-file, or run \
+                   `trimtab apply` with the plan file on the host that has the state directory";
+            return Ok(PlanDispatcher::None(why.to_owned()));
+        }
+        let signer = Box::new(roles::signer(config, "console")?);
+        Ok(PlanDispatcher::Signed { signer, out: self.publisher(), instance: self.instance.clone() })
     }
 
     pub(crate) fn console_directory(&self) -> anyhow::Result<PathBuf> {
@@ -68,46 +62,90 @@ impl Process {
         }
         Ok(Some(Access::new(&self.config.console, listen, self.clock.clone()).map_err(Usage)?))
     }
+}
 
-    fn console_parts(
+impl Started {
+    /// Starts the console of this target, alone or as a part of `group`.
+    pub(crate) fn start_console(
         &self,
+        options: &ConsoleOptions,
         access: Access,
-        source: PlanSource,
-        scope: Scope,
-        journal: Arc<Journal>,
-        hands: PlanDispatcher,
-    ) -> anyhow::Result<ConsoleParts> {
-        let state = self.config.state_dir()?;
-        Ok(ConsoleParts {
-            target: self.config.target().to_owned(),
-            planner: source.planner,
-            scope,
-            now_ms: source.now_ms,
-            every: source.every,
-            folder: self.console_directory()?,
-            audit: runtime::audit_directory(&self.config)?,
-            scans: self.scans.clone(),
-            activity: self.activity(),
-            recoveries: match self.config.nats.url {
-                Some(_) => ProgressStore::Store(self.backends.store.clone()),
-                None => ProgressStore::Folder(state.join(FOLDER)),
-            },
-            bus: self.backends.bus.clone(),
-            journal,
-            hands,
-            caps: self.config.caps,
-            trace_link: self.config.telemetry.trace_link.clone(),
-            access,
-            clock: self.clock.clone(),
-            stop: self.stop.clone(),
-            tasks: self.tasks.clone(),
-        })
-    }
-
-    fn with_disks(&self, console: Arc<Console>) -> Arc<Console> {
-        if let Some(disks) = self.disks() {
+        group: Option<&ConsoleGroup>,
+    ) -> anyhow::Result<Arc<Console>> {
+        let (config, parts) = (&self.process.config, self.console_parts(options, access)?);
+        let console = match group {
+            Some(group) => group.join(parts),
+            None if config.has_other_targets() => Console::start_filtered(config.system, config.cluster(), parts),
+            None => Console::start_for(config.system, parts),
+        }?;
+        if let Some(disks) = self.process.disks() {
             console.show_disks(disks);
         }
-        console
+        #[cfg(feature = "nats")]
+        if !matches!(options.source, PlanSource::BesideScanner) {
+            subscribe_to_outcomes(&self.process, &console)?;
+        }
+        Ok(console)
     }
+
+    fn dispatcher(&self) -> anyhow::Result<PlanDispatcher> {
+        let (out, at_once) = (self.process.publisher(), self.process.config.limits.acts_at_once);
+        match self.executor.clone() {
+            Some(executor) => Ok(PlanDispatcher::Executor { executor, out, at_once }),
+            None if self.live.is_some() => self.process.remote_dispatcher(),
+            None => {
+                let why = "a plan from a snapshot cannot be approved; start the console with --from";
+                Ok(PlanDispatcher::None(why.to_owned()))
+            }
+        }
+    }
+
+    fn console_parts(&self, options: &ConsoleOptions, access: Access) -> anyhow::Result<ConsoleParts> {
+        let process = &self.process;
+        let state = process.config.state_dir()?;
+        let (inventory, now_ms, every) = match &options.source {
+            PlanSource::Snapshot { inventory, taken_ms } => (Some(inventory), *taken_ms, None),
+            _ => (self.live.as_ref().map(|live| &live.inventory), None, process.config.every),
+        };
+        let remember = matches!(options.source, PlanSource::Live) && !process.config.has_shared_store();
+        Ok(ConsoleParts {
+            target: process.config.target().to_owned(),
+            planner: inventory.map(|inventory| process.planner(inventory.clone(), remember)).transpose()?,
+            scope: options.scope.clone(),
+            now_ms,
+            every,
+            folder: process.console_directory()?,
+            audit: runtime::audit_directory(&process.config)?,
+            scans: process.scans.clone(),
+            activity: process.activity(),
+            recoveries: match process.config.nats.url {
+                Some(_) => ProgressStore::Store(process.backends.store.clone()),
+                None => ProgressStore::Folder(state.join(FOLDER)),
+            },
+            bus: process.backends.bus.clone(),
+            journal: options.journal.clone(),
+            hands: self.dispatcher()?,
+            caps: process.config.caps,
+            trace_link: process.config.telemetry.trace_link.clone(),
+            access,
+            clock: process.clock.clone(),
+            stop: process.stop.clone(),
+            tasks: process.tasks.clone(),
+        })
+    }
+}
+
+/// Feeds the console with the outcomes on NATS that a trusted executor signed.
+#[cfg(feature = "nats")]
+fn subscribe_to_outcomes(process: &Process, console: &Arc<Console>) -> anyhow::Result<()> {
+    let Some(nats) = &process.backends.nats else { return Ok(()) };
+    let keys = &process.config.keys.trusted_executors;
+    if keys.is_empty() {
+        console.set_feed_error("no executor is trusted; start the console with --trust-executor KEY for each executor");
+        return Ok(());
+    }
+    let trusted = Trusted::new(keys.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
+    let (stop, feed) = (process.stop.clone(), console.clone().follow_outcomes(nats.clone(), trusted));
+    process.status_tasks.spawn(async move { stop.run_until_cancelled(feed).await }.boxed());
+    Ok(())
 }

@@ -1,51 +1,25 @@
 //! `run` without `--apply`: scans without publishing events, so that no executor elsewhere can act on the result.
 
-use futures::future::join_all;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
 use serde_json::json;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use trimtab_events::Scope;
 use trimtab_runtime::clock::Clock;
+use trimtab_runtime::journal::Journal;
 
-use super::{WithStorage, with_notes};
+use super::{WithStorage, interrupted_exit, with_notes};
+use crate::cli::deployment::watch_start_up;
 use crate::cli::planning::{self, Findings, PlanSession, ScanRequest, TargetRow, Total};
 use crate::cli::runtime::ConnectedTarget;
-use crate::cli::signals::{Interrupted, unless_stopped};
+use crate::cli::signals::unless_stopped;
 use crate::cli::{Context, Exit};
 use crate::config::FullConfig;
 
 const NEXT_STEP: &str = "Dry run: nothing was changed. To execute actions, add --apply.";
 
-pub(super) async fn dry_run(context: &Context, configs: &[FullConfig], scope: &Scope) -> anyhow::Result<Exit> {
-    match configs {
-        [config] => scan_one(context, config, scope, &context.stop).await,
-        configs => scan_all(context, configs, scope, &context.stop).await,
-    }
-}
-
-async fn scan_one(
-    context: &Context,
-    config: &FullConfig,
-    scope: &Scope,
-    stop: &CancellationToken,
-) -> anyhow::Result<Exit> {
-    let evidence_log = planning::open_evidence_log(std::slice::from_ref(config))?;
-    let live = unless_stopped(stop, planning::connect(config, evidence_log.as_ref())).await?;
-    loop {
-        // Opened for each scan, so that other commands can use the state directory in between.
-        let session = PlanSession::open(config, true).await?;
-        let scanned = session.scan(request(config, &live, scope, true)).await;
-        session.close().await;
-        let exit = print_findings(context, config, &scanned?.0, "")?;
-        if !context.json() {
-            println!("{NEXT_STEP}");
-        }
-        let Some(every) = config.every else { return Ok(exit) };
-        tokio::select! { () = stop.cancelled() => return Ok(exit), () = tokio::time::sleep(every) => {} }
-    }
-}
-
-/// One of several targets.
+/// A target and its schedule.
 struct Scheduled<'a> {
     config: &'a FullConfig,
     /// `None` until a connection succeeds.
@@ -55,44 +29,31 @@ struct Scheduled<'a> {
 }
 
 /// Scans the targets that are due concurrently, and then prints the latest result of every target.
-async fn scan_all(
-    context: &Context,
-    configs: &[FullConfig],
-    scope: &Scope,
-    stop: &CancellationToken,
-) -> anyhow::Result<Exit> {
+pub(super) async fn dry_run(context: &Context, configs: &[FullConfig], scope: &Scope) -> anyhow::Result<Exit> {
+    let (stop, several) = (&context.stop, configs.len() > 1);
+    let _watchdog = watch_start_up(stop, interrupted_exit(configs[0].every.is_some()), None);
     let evidence_log = planning::open_evidence_log(configs)?;
     let start = Instant::now();
     let mut targets: Vec<_> = configs.iter().map(|config| Scheduled { config, live: None, due: Some(start) }).collect();
     let mut rows: Vec<TargetRow> = Vec::new();
     loop {
-        let session = PlanSession::open(&configs[0], true).await?;
-        let scan = async |target: &mut Scheduled<'_>| {
-            let config = target.config;
-            let live = match &mut target.live {
-                Some(live) => live,
-                none => none.insert(unless_stopped(stop, planning::connect(config, evidence_log.as_ref())).await?),
-            };
-            let (findings, _) = session.scan(request(config, live, scope, false)).await?;
-            if !context.json() {
-                planning::print_target_heading(config);
-            }
-            let exit = print_findings(context, config, &findings, &format!("target {}: ", config.target()))?;
-            anyhow::Ok(TargetRow::planned(config, &findings, exit))
-        };
+        // Opened for each round, so that other commands can use the state directory in between.
+        let session = unless_stopped(stop, PlanSession::open(&configs[0], true)).await?;
         let now = Instant::now();
         let mut due: Vec<_> = targets.iter_mut().filter(|target| target.due.is_some_and(|due| due <= now)).collect();
-        let scanned = join_all(due.iter_mut().map(async |target| match scan(target).await {
-            Err(e) if e.is::<Interrupted>() => Err(e),
-            result => Ok(result.unwrap_or_else(|e| TargetRow::failed(target.config, &e))),
-        }))
-        .await;
+        let scans = due.iter_mut().map(async |target| {
+            let findings = target.scan(&session, evidence_log.as_ref(), scope, !several).await;
+            match findings.and_then(|findings| print_findings(context, target.config, &findings, several)) {
+                Err(e) if several => Ok(TargetRow::failed(target.config, &e)),
+                row => row,
+            }
+        });
+        let scanned = unless_stopped(stop, try_join_all(scans)).await;
         session.close().await;
-        let scanned = scanned.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
         // From one instant, so that targets with the same interval stay in the same round.
         let ended = Instant::now();
         due.iter_mut().for_each(|target| target.due = target.config.every.map(|every| ended + every));
-        for row in scanned {
+        for row in scanned? {
             if let (Err(cause), true) = (&row.result, context.json()) {
                 println!("{}", json!({ "target": row.name, "error": cause }));
             }
@@ -102,31 +63,53 @@ async fn scan_all(
             }
         }
         let total = Total::of(&rows);
-        if context.json() {
-            println!("{}", json!({ "total": total }));
-        } else {
-            planning::print_totals(&rows, &total);
-            println!("\n{NEXT_STEP}");
+        match (context.json(), several) {
+            (true, true) => println!("{}", json!({ "total": total })),
+            (true, false) => {}
+            (false, true) => {
+                planning::print_totals(&rows, &total);
+                println!("\n{NEXT_STEP}");
+            }
+            (false, false) => println!("{NEXT_STEP}"),
         }
         let Some(next) = targets.iter().filter_map(|target| target.due).min() else { return Ok(total.exit) };
         tokio::select! { () = stop.cancelled() => return Ok(total.exit), () = tokio::time::sleep_until(next) => {} }
     }
 }
 
-fn request<'a>(
-    config: &'a FullConfig,
-    live: &'a ConnectedTarget,
-    scope: &'a Scope,
-    shows_progress: bool,
-) -> ScanRequest<'a> {
-    let (inventory, now_ms) = (live.inventory.clone(), Clock::system().now_ms());
-    ScanRequest { config, inventory, live: Some(live), scope, now_ms, explain: false, spool: None, shows_progress }
+impl Scheduled<'_> {
+    async fn scan(
+        &mut self,
+        session: &PlanSession,
+        evidence_log: Option<&Arc<Journal>>,
+        scope: &Scope,
+        shows_progress: bool,
+    ) -> anyhow::Result<Findings> {
+        let config = self.config;
+        let live = match &mut self.live {
+            Some(live) => live,
+            none => none.insert(planning::connect(config, evidence_log).await?),
+        };
+        let (inventory, live, now_ms) = (live.inventory.clone(), Some(&*live), Clock::system().now_ms());
+        let request =
+            ScanRequest { config, inventory, live, scope, now_ms, explain: false, spool: None, shows_progress };
+        Ok(session.scan(request).await?.0)
+    }
 }
 
-/// Prints the result of one scan, and returns its exit code. `prefix` starts the lines on standard error.
-fn print_findings(context: &Context, config: &FullConfig, findings: &Findings, prefix: &str) -> anyhow::Result<Exit> {
-    findings.print_warnings(prefix);
-    findings.print_problems(prefix);
+/// Prints the result of one scan, with the target's name if there are `several`.
+fn print_findings(
+    context: &Context,
+    config: &FullConfig,
+    findings: &Findings,
+    several: bool,
+) -> anyhow::Result<TargetRow> {
+    if several && !context.json() {
+        planning::print_target_heading(config);
+    }
+    let prefix = if several { format!("target {}: ", config.target()) } else { String::new() };
+    findings.print_warnings(&prefix);
+    findings.print_problems(&prefix);
     if context.json() {
         let result = WithStorage { result: &findings.planned.report, storage: findings.notes.storage };
         println!("{}", with_notes(&result, &findings.notes.warnings, Some(&findings.accounting))?);
@@ -136,5 +119,5 @@ fn print_findings(context: &Context, config: &FullConfig, findings: &Findings, p
         findings.print_totals(config);
         findings.print_limit_warning(config);
     }
-    Ok(if findings.has_read_errors() { Exit::Partial } else { Exit::Done })
+    Ok(TargetRow::planned(config, findings, if findings.has_read_errors() { Exit::Partial } else { Exit::Done }))
 }

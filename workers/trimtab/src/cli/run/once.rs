@@ -4,7 +4,7 @@ use trimtab_events::{Scope, StorageTotals};
 use trimtab_scanner::once::{RunResult, RunStatus};
 
 use super::{WithStorage, with_notes};
-use crate::cli::deployment::{Deployment, Started, Target};
+use crate::cli::deployment::{Deployment, LocalWorkers, Target, watch_start_up};
 use crate::cli::process::Process;
 use crate::cli::progress::show_stored_during;
 use crate::cli::selection::combined_exit;
@@ -12,41 +12,43 @@ use crate::cli::text::{count, describe_error};
 use crate::cli::{Context, Exit, describe_exceeded_limit, is_usage_error, table};
 use crate::config::System;
 
-/// Runs one scan, waits for its actions and prints their outcomes.
-pub(super) async fn run_once(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
-    let once = process.single_scan();
-    let ran = show_stored_during(once.run(scope), &process.scans, &process.config, None).await?;
-    print_result(context, process, &ran, None).await
-}
-
-/// Starts and scans all targets concurrently, and prints the result of each as it ends.
-pub(super) async fn run_each_once<Fut: Future<Output = anyhow::Result<Started>>>(
+/// Scans the targets concurrently, waits for their actions, and prints the result of each as it ends.
+pub(super) async fn run_once(
     context: &Context,
     deployment: &Deployment,
-    start: impl Fn(Process) -> Fut,
+    workers: LocalWorkers,
     scope: &Scope,
 ) -> anyhow::Result<Exit> {
-    let output = tokio::sync::Mutex::new(());
+    let (output, several) = (tokio::sync::Mutex::new(()), deployment.has_several());
     let run = async |target: &Target| {
-        let starting = deployment.root.stop.run_until_cancelled(target.start(&start));
-        let (process, ran) = match starting.await.transpose()? {
-            Some(started) => (started.process.clone(), started.process.single_scan().run(scope.clone()).await?),
-            None => (target.process.clone(), RunResult::Interrupted),
+        let watchdog = watch_start_up(&context.stop, Exit::Partial, Some(&deployment.root));
+        let starting = target.start(|process| workers.clone().connect(process));
+        let started = deployment.root.stop.run_until_cancelled(starting).await.transpose()?;
+        drop(watchdog);
+        let process = started.as_ref().map_or(&target.process, |started| &started.process);
+        let once = process.single_scan();
+        let ran = match started {
+            None => RunResult::Interrupted,
+            Some(_) if several => once.run(scope.clone()).await?,
+            Some(_) => show_stored_during(once.run(scope.clone()), &process.scans, &process.config, None).await?,
         };
         let _output = output.lock().await;
-        print_result(context, &process, &ran, Some(target.name())).await
+        print_result(context, process, &ran, several.then(|| target.name())).await
     };
-    let exits = deployment.targets.iter().map(async |target| {
-        run(target).await.unwrap_or_else(|e: anyhow::Error| {
-            let (name, error) = (target.name(), describe_error(&e));
-            eprintln!("trimtab: target {name}: {error}");
-            if context.json() {
-                println!("{}", serde_json::json!({ "target": name, "error": error }));
-            }
-            if is_usage_error(&e) { Exit::Usage } else { Exit::Failed }
-        })
+    let exits = deployment.targets.iter().map(async |target| match run(target).await {
+        Err(e) if several => Ok(print_failure(context, target.name(), &e)),
+        exit => exit,
     });
-    Ok(combined_exit(&futures::future::join_all(exits).await))
+    Ok(combined_exit(&futures::future::try_join_all(exits).await?))
+}
+
+fn print_failure(context: &Context, target: &str, error: &anyhow::Error) -> Exit {
+    let cause = describe_error(error);
+    eprintln!("trimtab: target {target}: {cause}");
+    if context.json() {
+        println!("{}", serde_json::json!({ "target": target, "error": cause }));
+    }
+    if is_usage_error(error) { Exit::Usage } else { Exit::Failed }
 }
 
 /// `target` is set if the command has several.

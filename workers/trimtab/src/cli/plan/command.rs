@@ -1,0 +1,58 @@
+//! The `apply` command for a plan that this process saved.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+use clap::parser::ValueSource;
+
+use crate::cli::runtime;
+use crate::config::{FullConfig, System};
+
+/// Every option of this process that `apply` accepts too, without the credentials in URLs.
+pub(crate) struct ApplyCommand {
+    options: Vec<String>,
+}
+
+impl ApplyCommand {
+    /// The command for the current directory.
+    pub(crate) fn as_typed(config: &FullConfig) -> anyhow::Result<ApplyCommand> {
+        let mut root = crate::cli::command();
+        root.build();
+        let matches = root.clone().try_get_matches()?;
+        let (_, given) = matches.subcommand().context("the command line has no command")?;
+        let mut words = Vec::new();
+        for option in root.find_subcommand("apply").into_iter().flat_map(clap::Command::get_arguments) {
+            let id = option.get_id().as_str();
+            let typed =
+                given.ids().any(|known| known == id) && given.value_source(id) != Some(ValueSource::DefaultValue);
+            let Some(name) = option.get_long().filter(|_| typed) else { continue };
+            for value in given.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy()) {
+                words.push(format!("--{name}"));
+                if option.get_action().takes_values() {
+                    words.push(if name == "nats" || value.contains("://") {
+                        runtime::without_credentials(&value)
+                    } else {
+                        value.into_owned()
+                    });
+                }
+            }
+        }
+        // A snapshot does not record the address of its cluster.
+        match config.system {
+            System::Hedwig if config.hedwig.metadata.is_none() => {
+                words.extend(["--from".into(), "hedwig+zk://HOST:2181".into()])
+            }
+            System::Pulsar | System::Bookkeeper if config.pulsar.metadata.is_none() => {
+                words.extend(["--from".into(), "zk://HOST:2181".into()])
+            }
+            _ => {}
+        }
+        Ok(ApplyCommand { options: words })
+    }
+
+    /// The command for `file`, quoted for a shell.
+    pub(crate) fn line(&self, file: &Path) -> Result<String, shlex::QuoteError> {
+        let options = self.options.iter().map(String::as_str);
+        shlex::try_join(["trimtab", "apply", &file.to_string_lossy()].into_iter().chain(options))
+    }
+}

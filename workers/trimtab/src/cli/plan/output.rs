@@ -1,0 +1,132 @@
+//! The output of `plan`: one plan, or a section for each target and their total.
+
+use std::io::{BufWriter, Write};
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use serde_json::json;
+
+use super::ApplyCommand;
+use super::target_plan::TargetPlan;
+use crate::cli::args::PlanArgs;
+use crate::cli::planning::{TargetRow, Total, print_target_heading, print_totals};
+use crate::cli::{Context, Exit};
+use crate::config::{FullConfig, System};
+
+/// Prints the plan of the only target, or the total of several. The lists have an entry for each target.
+pub(super) fn print_result(
+    context: &Context,
+    args: &PlanArgs,
+    configs: &[FullConfig],
+    files: &[Option<PathBuf>],
+    ended: Vec<(TargetRow, Option<TargetPlan>)>,
+) -> anyhow::Result<Exit> {
+    let (rows, mut plans): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
+    let total = Total::of(&rows);
+    if let [Some(plan)] = plans.as_mut_slice() {
+        return print_only_plan(context, args, &configs[0], plan).map(|()| total.exit);
+    }
+    if context.json() {
+        write_json(&rows, &mut plans, files, &total).context("cannot write the plans")?;
+        return Ok(total.exit);
+    }
+    print_totals(&rows, &total);
+    if total.exit == Exit::Failed {
+        return Ok(total.exit);
+    }
+    println!();
+    if args.out.is_none() {
+        print_unsaved(plans.iter().flatten().any(|plan| plan.findings.groups.has_actions()), args);
+    }
+    for ((config, plan), file) in configs.iter().zip(&plans).zip(files) {
+        if let (Some(_), Some(file)) = (plan, file) {
+            println!(
+                "Saved the plan for {}. To execute it: {}",
+                config.target(),
+                ApplyCommand::as_typed(config)?.line(file)?
+            );
+        }
+    }
+    Ok(total.exit)
+}
+
+fn print_only_plan(
+    context: &Context,
+    args: &PlanArgs,
+    config: &FullConfig,
+    plan: &mut TargetPlan,
+) -> anyhow::Result<()> {
+    plan.findings.print_warnings("");
+    if context.json() {
+        return plan.write(&mut BufWriter::new(std::io::stdout().lock())).context("cannot write the plan");
+    }
+    plan.print(args, config, "")?;
+    print_next_step(plan, args, config)
+}
+
+fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &FullConfig) -> anyhow::Result<()> {
+    match (&args.out, &args.snapshot) {
+        (Some(file), _) => println!("Saved the plan. To execute it: {}", ApplyCommand::as_typed(config)?.line(file)?),
+        (None, Some(_)) => {
+            let scheme = if config.system == System::Hedwig { "hedwig+zk" } else { "zk" };
+            print_unsaved(false, args);
+            println!("To plan on a live cluster (reads metadata only): trimtab plan --from {scheme}://HOST:2181");
+        }
+        (None, None) => print_unsaved(plan.findings.groups.has_actions(), args),
+    }
+    Ok(())
+}
+
+fn print_unsaved(has_actions: bool, args: &PlanArgs) {
+    if has_actions {
+        println!("Nothing was changed. Save the plan with -o FILE, then execute it with `trimtab apply FILE`.");
+    } else if args.explain.is_none() {
+        println!("Nothing was changed. To see the reasons, add --explain.");
+    } else {
+        println!("Nothing was changed.");
+    }
+}
+
+/// Prints the plan of one of several targets.
+pub(super) fn print_section(
+    context: &Context,
+    args: &PlanArgs,
+    config: &FullConfig,
+    mut plan: TargetPlan,
+) -> anyhow::Result<TargetPlan> {
+    let prefix = format!("target {}: ", config.target());
+    plan.findings.print_warnings(&prefix);
+    if !context.json() {
+        print_target_heading(config);
+        plan.print(args, config, &prefix)?;
+    }
+    Ok(plan)
+}
+
+/// Writes one document. The items of each plan are streamed from its spool.
+fn write_json(
+    rows: &[TargetRow],
+    plans: &mut [Option<TargetPlan>],
+    files: &[Option<PathBuf>],
+    total: &Total,
+) -> std::io::Result<()> {
+    let mut out = BufWriter::new(std::io::stdout().lock());
+    write!(out, r#"{{"total":{},"targets":["#, json!(total))?;
+    for (index, ((row, plan), file)) in rows.iter().zip(plans).zip(files).enumerate() {
+        let separator = if index == 0 { "" } else { "," };
+        write!(out, "{separator}\n{{\"target\":{},\"system\":{}", json!(row.name), json!(row.system))?;
+        if let Err(cause) = &row.result {
+            write!(out, r#","error":{}"#, json!(cause))?;
+        }
+        if let Some(plan) = plan {
+            if let Some(file) = file {
+                write!(out, r#","file":{}"#, json!(file.to_string_lossy()))?;
+            }
+            write!(out, r#","plan":"#)?;
+            plan.write(&mut out)?;
+        }
+        write!(out, "}}")?;
+    }
+    writeln!(out, "\n]}}")?;
+    out.flush()
+}
