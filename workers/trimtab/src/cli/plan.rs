@@ -25,7 +25,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
     let mut configs = context.global.configs()?;
     args.source.apply_all(&mut configs)?;
     for config in &mut configs {
-        config.nats.url = args.nats.clone().or(config.nats.url.take());
+        config.override_bus(args.nats.as_deref());
     }
     if let Some(file) = &args.snapshot {
         super::detect::detect_snapshot(snapshot_target(&mut configs)?, file)?;

@@ -126,7 +126,7 @@ impl Started {
             journal: options.journal.clone(),
             hands: self.dispatcher()?,
             caps: process.config.caps,
-            trace_link: process.config.telemetry.trace_link.clone(),
+            trace_link: process.config.trace_link(),
             access,
             clock: process.clock.clone(),
             stop: process.stop.clone(),
