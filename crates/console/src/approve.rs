@@ -14,6 +14,7 @@ use tracing::{Instrument, info, warn};
 use trimtab_bus::Published;
 use trimtab_events::{Event, Proposed};
 use trimtab_target_api::Class;
+use trimtab_target_api::internal::is_same_cluster;
 use uuid::Uuid;
 
 use super::access::User;
@@ -195,6 +196,12 @@ impl Console {
         if let PlanDispatcher::None(why) = &self.parts.hands {
             return blocker(why.clone());
         }
+        if self.parts.stop.is_cancelled() {
+            return blocker("the console is shutting down; approve a new plan after it has restarted".to_owned());
+        }
+        if let Err(e) = self.parts.activity.load_protections().await {
+            return blocker(e.to_string());
+        }
         if let Some((name, why)) = self.audit_index.damaged() {
             return blocker(format!(
                 "the audit log failed verification ({name}: {why}). Find out who changed the file, move it away \
@@ -265,7 +272,7 @@ pub(super) async fn approve(
         )));
     }
     if let Some(identity) = console.plan_runner.identity().await?
-        && index.head.cluster != identity
+        && !is_same_cluster(&index.head.cluster, &identity)
     {
         let cluster = &index.head.cluster;
         return Err(conflict(&format!(
@@ -338,6 +345,10 @@ impl Console {
             PlanDispatcher::Signed { signer, out, instance } => {
                 let source = source("console", instance);
                 for some in ids.chunks(BATCH_SIZE) {
+                    if self.parts.stop.is_cancelled() {
+                        self.count_unrecorded(index, "not begun", some.len() as u64);
+                        continue;
+                    }
                     let sent = self.send(index, some, signer, &source, out).await;
                     if let Err(e) = sent {
                         warn!(error = %e, "cannot send decisions of an approved plan to the executors");
@@ -369,6 +380,9 @@ impl Console {
                 _ => return Ok(false),
             }
             let decision = self.decision(index, id).await?;
+            if self.parts.stop.is_cancelled() {
+                return Ok(false);
+            }
             execute(executor, &decision, out).await.map(|_| true)
         };
         match carried.await {

@@ -1,7 +1,7 @@
 //! Handlers for forms. Each change is written to the audit log with the user's name before it takes effect, and uses
 //! the same code as the command line.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use axum::Extension;
 use axum::extract::{Form, FromRequest, Request, State};
@@ -9,10 +9,13 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use trimtab_bus::Published;
 use trimtab_events::Protection;
+use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use super::access::User;
 use super::audit_index::TargetFilter;
+use super::plan_index::PlanIndex;
+use super::plan_store::Choice;
 use super::site::Site;
 use super::{Console, HttpError, pages};
 use trimtab_runtime::journal::{Entry, RecordKind};
@@ -120,15 +123,30 @@ pub(super) async fn choose(
     fields: Fields,
 ) -> FormResult {
     let plan = fields.required("plan")?;
-    let Some(index) = console.plan_runner.latest().filter(|index| index.scan.id.to_string() == plan) else {
-        return Err(HttpError::new(
-            StatusCode::CONFLICT,
-            "a newer plan has replaced the one you reviewed; reload the plan",
-        ));
-    };
-    let (shown, ticked, name) = (fields.numbers("shown"), fields.numbers("ticked"), user.name.clone());
-    console.blocking(move || index.choose(&shown, &ticked, &name)).await?;
-    Ok(fields.redirect_back(&console, "/plan"))
+    let index = console.plan_runner.latest().filter(|index| index.scan.id.to_string() == plan);
+    let (runner, back) = (console.plan_runner.clone(), fields.redirect_back(&console, "/plan"));
+    let choices = console.blocking(move || read_choices(&fields, index.as_deref())).await?;
+    console.blocking(move || runner.choose(choices, &user.name)).await?;
+    Ok(back)
+}
+
+/// `index` is the plan that the form shows, unless a newer one has replaced it.
+fn read_choices(fields: &Fields, index: Option<&PlanIndex>) -> Result<Vec<Choice>, Failure> {
+    let replaced = || Failure::new(Class::Gone, "a newer plan has replaced the one you reviewed; reload the plan");
+    let (shown, ticked, was_ticked) = (fields.numbers("shown"), fields.numbers("ticked"), fields.numbers("was-ticked"));
+    let mut choices = Vec::from_iter(fields.optional("include").map(|name| Choice::Include(name.to_owned())));
+    if index.is_none() && shown.is_empty() && choices.is_empty() {
+        return Err(replaced());
+    }
+    // An untouched checkbox must not undo an exclusion that was made in another tab.
+    for id in shown.into_iter().filter(|id| !(ticked.contains(id) && was_ticked.contains(id))) {
+        let subject = match index {
+            Some(index) => index.item(id)?.filter(|(item, _)| item.acts).map(|(item, _)| item.subject),
+            None => Some(fields.optional(&format!("name-{id}")).ok_or_else(replaced)?.to_owned()),
+        };
+        choices.extend(subject.map(if ticked.contains(&id) { Choice::Include } else { Choice::Exclude }));
+    }
+    Ok(choices)
 }
 
 /// Confirms a scan that a safety limit or a user stopped.
@@ -207,6 +225,10 @@ pub(super) async fn protect(
         ProtectionService::new(console.parts.activity.clone(), console.parts.journal.clone())
             .apply(&protection, remove)
             .await?;
+    }
+    if !remove {
+        let warning = console.check_protection(&protection.subject).await;
+        console.protection_warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(user.name, warning);
     }
     let done = if remove { "unprotected" } else { "protected" };
     Ok(console.redirect_to(&format!("/marks?done={done}")))

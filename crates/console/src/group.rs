@@ -20,6 +20,8 @@ use trimtab_target_api::Class;
 
 use crate::access::{Access, User};
 use crate::audit_index::{AuditIndex, TargetFilter};
+use crate::internal::PlanOrigin;
+use crate::plan_store::PlanStore;
 use crate::site::{self, Site};
 use crate::{Console, ConsoleParts, HttpError, api, pages};
 
@@ -115,14 +117,23 @@ impl ConsoleGroup {
     ///
     /// # Errors
     /// When the target is not in the group, or its directory cannot be used.
-    pub fn join(&self, mut parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
+    pub fn join(&self, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
+        self.join_with(parts, None)
+    }
+
+    pub(crate) fn join_with(
+        &self,
+        parts: ConsoleParts,
+        origin: Option<Arc<dyn PlanOrigin>>,
+    ) -> Result<Arc<Console>, Failure> {
         let member = self
             .member(&parts.target)
             .ok_or_else(|| Failure::new(Class::Invalid, format!("the console has no target {:?}", parts.target)))?;
         let GroupTarget { name, system, cluster } = member.target.clone();
-        parts.folder = self.folder.join("targets").join(&name);
+        let plans = PlanStore::open(&self.folder, &self.folder.join("targets").join(&name), &name)?;
         let filter = Some(TargetFilter { target: name, cluster });
-        let console = Console::start_with(system, parts, member.site.clone(), self.audit_index.clone(), filter)?;
+        let console =
+            Console::start_with(system, parts, member.site.clone(), self.audit_index.clone(), filter, plans, origin)?;
         *member.joined() = Ok((console.clone(), crate::target_routes(console.clone())));
         Ok(console)
     }

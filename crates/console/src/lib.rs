@@ -5,6 +5,8 @@
 //! audit log in the state directory (`audit_index`), the state store, and the dead letters of the bus. `views` collects
 //! it for both the `pages` and the read-only `api`. Requests that change state are handled in `commands` and `approve`,
 //! which call the same code as the command line. A [`ConsoleGroup`] serves the consoles of several targets together.
+//!
+//! The hidden module `internal` is unsupported.
 
 mod access;
 mod api;
@@ -14,11 +16,15 @@ mod commands;
 mod compat;
 pub mod config;
 mod group;
+#[doc(hidden)]
+pub mod internal;
 mod live;
 mod outcome_feed;
 mod pages;
 mod plan_index;
+mod plan_store;
 mod planner;
+mod protection_check;
 mod recovery_progress;
 mod site;
 mod terms;
@@ -26,6 +32,7 @@ mod timeline;
 mod treemap;
 mod views;
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +60,8 @@ pub use approve::PlanDispatcher;
 pub use group::{ConsoleGroup, GroupParts, GroupTarget};
 
 use audit_index::{AuditIndex, TargetFilter};
+use internal::PlanOrigin;
+use plan_store::PlanStore;
 use planner::PlanRunner;
 use site::Site;
 use terms::Terms;
@@ -122,6 +131,8 @@ pub struct Console {
     /// Set if the target is one of several, which share the audit index, the store and the bus.
     filter: Option<TargetFilter>,
     last_approval: approve::State,
+    /// The warning about the protection that each user added last.
+    protection_warnings: std::sync::Mutex<HashMap<String, Option<String>>>,
     site: Arc<Site>,
     blocking_permits: Semaphore,
     watchers: Arc<Semaphore>,
@@ -152,7 +163,7 @@ impl Console {
     /// # Errors
     /// When the console's directory cannot be used.
     pub fn start_for(system: System, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
-        Console::start_alone(system, parts, None)
+        Console::start_alone(system, parts, None, None)
     }
 
     /// [`Console::start_for`] on a store that has other targets too. Their scans, actions and dead letters are not
@@ -161,14 +172,20 @@ impl Console {
     /// # Errors
     /// When the console's directory cannot be used.
     pub fn start_filtered(system: System, cluster: &str, parts: ConsoleParts) -> Result<Arc<Console>, Failure> {
-        let filter = TargetFilter { target: parts.target.clone(), cluster: cluster.to_owned() };
-        Console::start_alone(system, parts, Some(filter))
+        Console::start_alone(system, parts, Some(cluster), None)
     }
 
-    fn start_alone(system: System, parts: ConsoleParts, filter: Option<TargetFilter>) -> Result<Arc<Console>, Failure> {
+    fn start_alone(
+        system: System,
+        parts: ConsoleParts,
+        cluster: Option<&str>,
+        origin: Option<Arc<dyn PlanOrigin>>,
+    ) -> Result<Arc<Console>, Failure> {
+        let filter = cluster.map(|cluster| TargetFilter { target: parts.target.clone(), cluster: cluster.to_owned() });
         let index = AuditIndex::start(&parts.folder, parts.audit.clone(), parts.clock.clone(), &parts.stop)?;
         let site = Site::new(parts.access.clone(), Some(&parts.target), Vec::new());
-        Console::start_with(system, parts, site, index, filter)
+        let plans = PlanStore::open(&parts.folder, &parts.folder, &parts.target)?;
+        Console::start_with(system, parts, site, index, filter, plans, origin)
     }
 
     fn start_with(
@@ -177,14 +194,17 @@ impl Console {
         site: Arc<Site>,
         audit_index: Arc<AuditIndex>,
         filter: Option<TargetFilter>,
+        plans: PlanStore,
+        origin: Option<Arc<dyn PlanOrigin>>,
     ) -> Result<Arc<Console>, Failure> {
         let plan_runner = Arc::new(PlanRunner::new(
             parts.planner.take(),
             parts.scope.clone(),
             parts.now_ms,
-            parts.folder.clone(),
+            plans,
+            origin,
             parts.clock.clone(),
-        )?);
+        ));
         let stop = parts.stop.clone();
         tokio::spawn(plan_runner.clone().run(parts.every, stop.clone()).boxed());
         let console = Console {
@@ -194,6 +214,7 @@ impl Console {
             audit_index,
             filter,
             last_approval: approve::State::default(),
+            protection_warnings: std::sync::Mutex::default(),
             site,
             blocking_permits: Semaphore::new(MAX_BLOCKING_READS),
             watchers: Arc::new(Semaphore::new(MAX_WATCHERS)),
@@ -233,6 +254,7 @@ fn target_routes(console: Arc<Console>) -> Router {
         .route("/plan/item/{id}", get(pages::item))
         .route("/plan/choose", post(commands::choose))
         .route("/plan/approve", get(pages::approve).post(approve::approve))
+        .route("/plan/file", get(pages::download))
         .route("/story", get(pages::timeline))
         .route("/acts", get(pages::acts))
         .route("/disks", get(pages::disks))

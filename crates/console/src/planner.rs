@@ -1,25 +1,24 @@
 //! Creates plans as `trimtab plan` does: at startup, at an interval and on request.
 
-use std::io::BufWriter;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use trimtab_events::{PlanDocument, ScanRef, Scope};
-use trimtab_target_api::Class;
+use trimtab_events::{ScanRef, Scope};
+use trimtab_state::cluster::read_fingerprint;
+use trimtab_target_api::{Class, Inventory};
 use uuid::Uuid;
 
-use super::plan_index::PlanIndex;
+use super::internal::PlanOrigin;
+use super::plan_index::{PlanIndex, SelectedItems, Selection};
+use super::plan_store::{Choice, Exclusions, PlanStore, io_failure};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::{Planner, Spool};
-
-/// The number of plan files that are kept.
-const KEPT_PLANS: usize = 5;
 
 /// The progress of planning.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -38,7 +37,9 @@ pub(super) struct PlanRunner {
     scope: Scope,
     /// Overrides the time from which ages are measured, for example with the time of a snapshot.
     now_ms: Option<i64>,
-    folder: PathBuf,
+    /// Locked while the selection or the latest plan changes, so that a new plan misses no exclusion.
+    store: Mutex<PlanStore>,
+    pub(super) origin: Option<Arc<dyn PlanOrigin>>,
     clock: Clock,
     present: RwLock<Option<Arc<PlanIndex>>>,
     state: Mutex<PlanningState>,
@@ -48,31 +49,54 @@ pub(super) struct PlanRunner {
     pub(super) first_run: CancellationToken,
 }
 
-fn io_failure(path: &Path) -> impl Fn(std::io::Error) -> Failure + '_ {
-    move |e| Failure::new(Class::Transient, format!("{}: {e}", path.display()))
+/// The latest plan and its selection at one moment.
+pub(super) struct Review {
+    pub(super) index: Arc<PlanIndex>,
+    pub(super) selection: Selection,
+    pub(super) items: SelectedItems,
+    /// The exclusions of resources that have no action in this plan.
+    pub(super) other_exclusions: Exclusions,
+    /// The plan file with exactly this selection.
+    pub(super) file: Result<PathBuf, Failure>,
 }
 
 impl PlanRunner {
-    /// Creates a runner that writes plans to `folder`. Without a planner it creates no plans.
-    ///
-    /// # Errors
-    /// When the directory cannot be created.
+    /// Without a planner, the runner creates no plans.
     pub(super) fn new(
         planner: Option<Planner>,
         scope: Scope,
         now_ms: Option<i64>,
-        folder: PathBuf,
+        store: PlanStore,
+        origin: Option<Arc<dyn PlanOrigin>>,
         clock: Clock,
-    ) -> Result<PlanRunner, Failure> {
-        std::fs::create_dir_all(&folder).map_err(io_failure(&folder))?;
-        let state = Mutex::default();
-        let (present, items, requested) = (RwLock::default(), AtomicU64::new(0), Notify::new());
-        let first_run = CancellationToken::new();
-        let plan_runner =
-            PlanRunner { planner, scope, now_ms, folder, clock, present, state, items, requested, first_run };
-        // Remove the indexes that a killed process left behind.
-        plan_runner.files("index").iter().for_each(|index| PlanIndex::remove(index));
-        Ok(plan_runner)
+    ) -> PlanRunner {
+        let (state, present, items, requested, first_run) = Default::default();
+        let store = Mutex::new(store);
+        PlanRunner { planner, scope, now_ms, store, origin, clock, present, state, items, requested, first_run }
+    }
+
+    fn store(&self) -> MutexGuard<'_, PlanStore> {
+        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the selection of the latest plan and of all later ones. Blocks.
+    pub(super) fn choose(&self, choices: Vec<Choice>, user: &str) -> Result<(), Failure> {
+        let store = self.store();
+        let exclusions = store.choose(choices, user)?;
+        self.latest().map_or(Ok(()), |index| index.exclude(&exclusions))
+    }
+
+    /// Reads the selection, with up to `most` items of each group, and saves its file. Blocks.
+    pub(super) fn review(&self, most: usize) -> Result<Option<Review>, Failure> {
+        let store = self.store();
+        let Some(index) = self.latest() else { return Ok(None) };
+        let (selection, items) = index.selection_with_items(most)?;
+        let other_exclusions = index.without_action(store.exclusions()?)?;
+        Ok(Some(Review { file: store.save(&index, &selection), index, selection, items, other_exclusions }))
+    }
+
+    pub(super) fn inventory(&self) -> Option<&dyn Inventory> {
+        self.planner.as_ref().map(|planner| planner.inventory.as_ref())
     }
 
     /// The latest plan.
@@ -167,49 +191,25 @@ impl PlanRunner {
         let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
         let now_ms = self.now_ms.unwrap_or_else(|| self.clock.now_ms());
         let identity = planner.inventory.identity().await?;
+        let fingerprint = read_fingerprint(planner.inventory.as_ref()).await?;
         let mut spool = Spool::new()?;
         self.items.store(0, Ordering::Relaxed);
         let mut each = |item| {
             spool.push(&item);
             self.items.fetch_add(1, Ordering::Relaxed);
         };
-        let (planned, notes, _) = planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
+        let (planned, mut notes, _) = planner.plan_with_notes(scan, &self.scope, now_ms, false, &mut each).await?;
         notes.warnings.iter().for_each(|warning| warn!("{warning}"));
-        let head = PlanDocument { notes, plan: planner.head(identity, self.scope.clone(), now_ms, &planned) };
-        let file = self.folder.join(format!("plan-{}.json", scan.id));
-        // Write to a temporary name so that a plan file is never partial.
-        let partial = self.folder.join("plan.new");
-        let out = std::fs::File::create(&partial).map_err(io_failure(&partial))?;
-        spool.write_document(&head, &mut BufWriter::new(&out)).map_err(io_failure(&partial))?;
-        out.sync_all().and_then(|()| std::fs::rename(&partial, &file)).map_err(io_failure(&file))?;
-        let mut index = {
-            let lines = spool.lines().map_err(io_failure(&file))?;
-            PlanIndex::build(&file.with_extension("index"), file.clone(), head.plan, scan, lines)?
-        };
-        index.notes = head.notes;
+        let path = self.store().index_path(scan.id);
+        self.origin.iter().try_for_each(|origin| origin.record(&mut notes, &fingerprint)).map_err(io_failure(&path))?;
+        let head = planner.head(identity, self.scope.clone(), now_ms, &planned);
+        let mut index = PlanIndex::build(&path, head, scan, spool.lines().map_err(io_failure(&path))?)?;
+        index.notes = notes;
+        let store = self.store();
+        index.exclude(&store.exclusions()?)?;
+        store.save(&index, &index.selection()?)?;
         info!(plan = %scan.id, items = self.items.load(Ordering::Relaxed), "the console created a plan");
         *self.present.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(index));
-        self.remove_old_plans();
         Ok(())
-    }
-
-    /// Removes old plan files. An index removes its own files when it is dropped.
-    fn remove_old_plans(&self) {
-        let mut plans = self.files("json");
-        // The names contain version 7 UUIDs, which sort by time.
-        plans.sort();
-        let gone = plans.len().saturating_sub(KEPT_PLANS);
-        for plan in &plans[..gone] {
-            let _ = std::fs::remove_file(plan);
-        }
-    }
-
-    fn files(&self, end: &str) -> Vec<PathBuf> {
-        let Ok(entries) = std::fs::read_dir(&self.folder) else { return Vec::new() };
-        let is = |path: &PathBuf| {
-            path.extension().is_some_and(|e| e == end)
-                && path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("plan-"))
-        };
-        entries.flatten().map(|entry| entry.path()).filter(is).collect()
     }
 }

@@ -215,7 +215,12 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             Vec::new(),
         )],
         RecordKind::Protect => {
-            let change = if body["remove"] == true { "removed the protection" } else { "added a protection" };
+            let change = match body["resolution"].as_str() {
+                Some("accept") => "accepted the store",
+                Some("import") => "imported protections",
+                _ if body["remove"] == true => "removed the protection",
+                _ => "added a protection",
+            };
             let says = format!("{} {change}", text(&body["by"]));
             vec![step(*at_ms, "protected", says, facts(body, &[("until_ms", "until")]), Vec::new())]
         }

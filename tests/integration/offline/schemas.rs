@@ -110,6 +110,8 @@ fn every_event_belongs_to_a_queue() {
 /// Collects the JSON pointers of all objects, except maps with arbitrary keys.
 fn collect_objects(value: &Value, at: &str, out: &mut Vec<String>) {
     match value {
+        // These parts of a plan only inform, and can grow.
+        _ if ["/annotations", "/accounting", "/storage"].contains(&at) => {}
         Value::Object(fields) => {
             let is_map = ["inputs", "verdicts", "failed_shards", "references", "incomplete", "named", "kept"]
                 .iter()

@@ -5,12 +5,15 @@ use axum::extract::{Query, State};
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 
+use super::plan::left_out_cause;
+use super::plan_file::file_section;
 use super::storage::storage_figures;
 use super::{ConsoleState, EmptyQuery, PageResult, Terms, count, format_time, resource_size, tag};
-use crate::HttpError;
 use crate::access::{Grade, User};
 use crate::approve::{Obstacles, totals};
 use crate::plan_index::{Item, SelectedItems, Selection};
+use crate::planner::Review;
+use crate::{Console, HttpError};
 
 /// The maximum number of items per group on the page.
 const MAX_LISTED: usize = 100;
@@ -23,13 +26,13 @@ pub(crate) async fn approve(
     Query(_): Query<EmptyQuery>,
 ) -> PageResult {
     let base = console.base();
-    let index = console.plan_runner.latest().ok_or_else(HttpError::no_plan)?;
-    let of = index.clone();
-    let (selection, named) = console.blocking(move || of.selection_with_items(MAX_LISTED)).await?;
-    let Obstacles { blocker, limit } = console.obstacles(&index, &selection).await?;
+    let runner = console.plan_runner.clone();
+    let review = console.blocking(move || runner.review(MAX_LISTED)).await?.ok_or_else(HttpError::no_plan)?;
+    let Review { index, selection, items: named, .. } = &review;
+    let Obstacles { blocker, limit } = console.obstacles(index, selection).await?;
     let (acts, ledgers, freed) = totals(selection.proposed);
     let (id, terms) = (index.scan.id.to_string(), console.terms);
-    let mut question = confirmation_text(&selection, &named, terms);
+    let mut question = confirmation_text(selection, named, terms);
     let target = console.filter.as_ref().map(|filter| &filter.target);
     if let Some(target) = target {
         question = format!("Target {target}: {question}");
@@ -73,10 +76,12 @@ pub(crate) async fn approve(
                 "protected resources are skipped. Your approval is written to the audit log before the first action."
             }
         }
+        @if !selection.ids.is_empty() { (file_section(&console, &review)) }
         (item_table(base, "Actions", &named.acts, acts, "/plan?acts=true"))
         @let marked = format!("/plan?verdict={}", Verdict::Mark.name());
         (item_table(base, "Marked as stale, with no action in this plan", &named.marks, selection.marks, &marked))
         (item_table(base, "Excluded", &named.left_out, selection.left_out, "/plan?acts=true"))
+        (other_exclusions(&console, &user, &review))
         section class="card" {
             h2 { "Plan details" }
             dl class="facts" {
@@ -86,11 +91,33 @@ pub(crate) async fn approve(
                 dt { "Policy" } dd { code { (index.head.policy) } }
                 dt { "Plan" } dd { code { (id) } }
                 dt { "Digest" } dd { code { (selection.digest) } }
-                dt { "File" } dd { code { (index.file.display()) } }
             }
         }
     };
     Ok(console.site.page(Some(&user), "/plan", "Approve this plan", None, body))
+}
+
+/// The exclusions without a checkbox. Those that keep a listed action out come first.
+fn other_exclusions(console: &Console, user: &User, review: &Review) -> Markup {
+    let (plan, back) = (review.index.scan.id.to_string(), format!("{}/plan/approve", console.base()));
+    let mut all = Vec::from_iter(&review.other_exclusions);
+    all.sort_by_cached_key(|(name, _)| {
+        review.items.left_out.iter().all(|item| item.left_out_with.as_ref() != Some(name))
+    });
+    html! {
+        @if !all.is_empty() {
+            section class="card" {
+                h2 { "Excluded earlier, with no action in this plan: " (all.len()) }
+                @for (name, by) in all.iter().take(MAX_LISTED) {
+                    div class="row spread" {
+                        p { code { (name) } ", by " (by) }
+                        @let fields = [("plan", plan.as_str()), ("include", name), ("back", &back)];
+                        (console.button(user, "/plan/choose", &fields, "Include again", None))
+                    }
+                }
+            }
+        }
+    }
 }
 
 /// The text of the confirmation dialog, which names as many items as fit.
@@ -132,6 +159,7 @@ fn item_table(base: &str, title: &str, items: &[Item], all: u64, list: &str) -> 
                             tr {
                                 td class="name" data-label="Name" {
                                     a href=(format!("{base}/plan/item/{}", item.id)) { (item.subject) }
+                                    (left_out_cause(item.left_out_with.as_deref()))
                                 }
                                 td data-label="Verdict" { (tag(&item.verdict)) }
                                 td class="n" data-label="Frees" { (resource_size(&item.subject, item.bytes)) }

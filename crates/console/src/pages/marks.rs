@@ -1,5 +1,7 @@
 //! Stale subscribers in their grace period, and protections.
 
+use std::sync::PoisonError;
+
 use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
@@ -18,7 +20,11 @@ pub(crate) async fn marks(
     let base = console.base();
     let found = console.marks().await?;
     let (now, terms) = (console.parts.clock.now_ms(), console.terms);
+    let warning = console.protection_warnings.lock().unwrap_or_else(PoisonError::into_inner).get(&user.name).cloned();
     let body = html! {
+        @if let Some(warning) = warning.flatten().filter(|_| query.done.as_deref() == Some("protected")) {
+            p class="note warn" role="alert" { (warning) "." }
+        }
         h1 { "Grace periods and protections" }
         section class="card" {
             h2 { "Marked as stale" }

@@ -11,6 +11,7 @@ mod login;
 mod marks;
 mod overview;
 mod plan;
+mod plan_file;
 mod recovery;
 mod storage;
 mod targets;
@@ -46,6 +47,7 @@ pub(super) use login::{log_in, login};
 pub(super) use marks::marks;
 pub(super) use overview::overview;
 pub(super) use plan::plan;
+pub(super) use plan_file::download;
 pub(super) use recovery::{recovery, recovery_cards};
 pub(super) use targets::targets;
 pub(super) use timeline::timeline;
@@ -143,7 +145,7 @@ fn format_time(ms: i64) -> Markup {
 }
 
 /// Percent-encodes everything except the unreserved characters of RFC 3986.
-fn percent_encode(text: &str) -> String {
+pub(super) fn percent_encode(text: &str) -> String {
     const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, ENCODED).to_string()
 }

@@ -126,7 +126,11 @@ pub(crate) async fn plan(
                     (console.site.form(&user))
                     input type="hidden" name="plan" value=(plan_id);
                     (table)
-                    p class="quiet small" { "Unchecked items are excluded from the plan for all users." }
+                    p class="quiet small" {
+                        "Unchecked items stay excluded from this console's plans, for all users. Scheduled scans and "
+                        code { "trimtab plan" } " ignore that: to keep a resource everywhere, "
+                        a href={ (base) "/marks" } { "protect" } " it."
+                    }
                     div class="row" data-ticks { button name="back" value=(here) { "Save selection" } }
                 }
             } @else { (table) }
@@ -143,12 +147,18 @@ pub(crate) async fn plan(
     Ok(console.site.page(Some(&user), "/plan", "Plan", query.done.as_deref(), body))
 }
 
+pub(super) fn left_out_cause(excluded: Option<&str>) -> Markup {
+    html! { @if let Some(name) = excluded { div class="quiet small" { "Would affect the excluded " (name) } } }
+}
+
 fn item_row(base: &str, item: &ItemView, selectable: bool, terms: Terms) -> Markup {
     html! {
         tr {
             @if selectable {
                 td data-label="Include" {
-                    @if item.acts {
+                    @if item.acts && item.left_out_with.is_none() {
+                        input type="hidden" name={ "name-" (item.id) } value=(item.subject);
+                        @if !item.left_out { input type="hidden" name="was-ticked" value=(item.id); }
                         input type="hidden" name="shown" value=(item.id);
                         input type="checkbox" name="ticked" value=(item.id) checked[!item.left_out]
                             aria-label=(format!("Include {}", item.subject));
@@ -158,6 +168,7 @@ fn item_row(base: &str, item: &ItemView, selectable: bool, terms: Terms) -> Mark
             td class="name" data-label="Name" {
                 a href=(format!("{base}/plan/item/{}", item.id)) { (item.subject) }
                 @if item.left_out { " " span class="tag warn" { "excluded" } }
+                (left_out_cause(item.left_out_with.as_deref()))
             }
             td data-label="Verdict" { (tag(&item.verdict)) }
             td class="n" data-label="Frees" {

@@ -1,6 +1,6 @@
 //! Creates the index of a plan.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Mutex, OnceLock};
 
 use rusqlite::{Connection, params};
@@ -26,7 +26,7 @@ const TABLES: &str = "
     );
     CREATE TABLE bodies (id INTEGER PRIMARY KEY, json TEXT NOT NULL);
     CREATE TABLE storage (id INTEGER PRIMARY KEY, alone TEXT NOT NULL, after_trim TEXT, topic TEXT);
-    CREATE TABLE left_out (id INTEGER PRIMARY KEY, who TEXT NOT NULL);
+    CREATE TABLE left_out (id INTEGER PRIMARY KEY, cause TEXT);
 ";
 
 const INDEXES: &str = "
@@ -51,7 +51,6 @@ impl PlanIndex {
     /// When the index cannot be written or a line is not a plan item.
     pub(crate) fn build(
         path: &Path,
-        file: PathBuf,
         head: Plan,
         scan: ScanRef,
         lines: impl Iterator<Item = std::io::Result<String>>,
@@ -118,7 +117,6 @@ impl PlanIndex {
             head,
             notes: PlanNotes::default(),
             scan,
-            file,
             summary,
             shown,
             selected_storage: Mutex::default(),

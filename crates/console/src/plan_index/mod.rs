@@ -1,11 +1,13 @@
 //! A SQLite index of one plan. It provides totals and paged lists whose cost does not depend on the page, the filter or
-//! the size of the plan. The index is a disposable cache of the plan file.
+//! the size of the plan. The index is disposable.
 //!
 //! Items fall into a few categories (the `sort` column): a verdict, whether the item is executed, and the rule of its
 //! first reason. A filter selects some categories, optionally within one namespace. Each category has an index ordered
 //! by size, and a page merges the heads of those lists.
 
 mod build;
+mod exclusions;
+mod export;
 mod paging;
 mod selection;
 mod storage;
@@ -29,7 +31,7 @@ pub(crate) use totals::{Summary, Totals};
 
 /// The columns that `read_item` reads, in order.
 const COLUMNS: &str = "items.id, subject, namespace, kind, verdict, acts, reason, says, ledgers, bytes, held, holder, \
-                       left_out.id IS NOT NULL";
+                       left_out.id IS NOT NULL, left_out.cause";
 
 /// The maximum number of idle connections.
 const MAX_IDLE_CONNECTIONS: usize = 8;
@@ -62,6 +64,8 @@ pub(crate) struct Item {
     pub(crate) holder: String,
     /// Whether a user excluded the item from the plan.
     pub(crate) left_out: bool,
+    /// The excluded resource that this action would affect, if that is why it is left out.
+    pub(crate) left_out_with: Option<String>,
 }
 
 /// A combination of the filterable properties other than the namespace. A plan of any size has few of them.
@@ -82,8 +86,6 @@ pub(crate) struct PlanIndex {
     pub(crate) notes: PlanNotes,
     /// The scan reference that the plan's decisions carry.
     pub(crate) scan: ScanRef,
-    /// The plan file, for `trimtab apply`.
-    pub(crate) file: PathBuf,
     pub(crate) summary: Summary,
     /// The rendered summary, cached on first use.
     pub(crate) shown: OnceLock<Markup>,
@@ -140,7 +142,7 @@ impl PlanIndex {
         let found = self.with_connection(|db| {
             let mut query = db.prepare_cached(&sql).map_err(index_failure)?;
             query
-                .query_row([id], |row| Ok((read_item(row)?, row.get::<_, String>(13)?)))
+                .query_row([id], |row| Ok((read_item(row)?, row.get::<_, String>(14)?)))
                 .optional()
                 .map_err(index_failure)
         })?;
@@ -176,6 +178,7 @@ fn read_item(row: &rusqlite::Row<'_>) -> rusqlite::Result<Item> {
         held: row.get(10)?,
         holder: row.get(11)?,
         left_out: row.get(12)?,
+        left_out_with: row.get(13)?,
     })
 }
 

@@ -1,15 +1,13 @@
 //! The items that an approval covers, and the digest that identifies them.
 
-use std::sync::PoisonError;
-
-use rusqlite::{Connection, params};
+use rusqlite::Connection;
 use sha2::{Digest, Sha256};
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Decision, PlanItem, Proposed, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
-use super::{COLUMNS, Item, PlanIndex, index_failure, read_item, storage};
+use super::{COLUMNS, Item, PlanIndex, index_failure, read_item};
 
 /// What a user would approve: all executable items that are not excluded, identified by a digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,29 +35,6 @@ pub(crate) struct SelectedItems {
 }
 
 impl PlanIndex {
-    /// Excludes the `shown` items that are not `ticked` and includes the others. Ignores items that are not executed.
-    ///
-    /// # Errors
-    /// When the index cannot be written.
-    pub(crate) fn choose(&self, shown: &[i64], ticked: &[i64], user: &str) -> Result<(), Failure> {
-        self.with_connection(|db| {
-            let all = db.unchecked_transaction().map_err(index_failure)?;
-            for id in shown {
-                let sql = match ticked.contains(id) {
-                    true => "DELETE FROM left_out WHERE id = ?1 AND ?2 <> ''",
-                    false => "INSERT OR IGNORE INTO left_out SELECT id, ?2 FROM items WHERE id = ?1 AND acts",
-                };
-                all.execute(sql, params![id, user]).map_err(index_failure)?;
-            }
-            let selected = storage::sum_selected(&all)?;
-            // Locked across the commit, so that concurrent changes are stored in the order of their transactions.
-            let mut cached = self.selected_storage.lock().unwrap_or_else(PoisonError::into_inner);
-            all.commit().map_err(index_failure)?;
-            *cached = Some(selected);
-            Ok(())
-        })
-    }
-
     /// The selection that an approval would cover now.
     ///
     /// # Errors

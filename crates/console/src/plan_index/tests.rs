@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use serde_json::{Value, json};
-use trimtab_events::{PLAN_FORMAT, PlanTotals, STORAGE, STORAGE_AFTER_TRIM, Scope};
+use trimtab_events::{PLAN_FORMAT, PlanTotals, STORAGE, STORAGE_AFTER_TRIM, Scope, subscriber_subject};
 use uuid::Uuid;
 
 use super::paging::MAX_SEARCHED;
@@ -57,7 +57,7 @@ fn plan_of(path: &Path, items: impl Iterator<Item = Value>) -> PlanIndex {
         items: Vec::new(),
     };
     let lines = items.map(|item| Ok(item.to_string()));
-    PlanIndex::build(path, path.with_extension("json"), head, ScanRef { id: Uuid::nil(), fence: 0 }, lines).unwrap()
+    PlanIndex::build(path, head, ScanRef { id: Uuid::nil(), fence: 0 }, lines).unwrap()
 }
 
 /// Every combination of some filter values.
@@ -199,9 +199,62 @@ fn move_frees_the_ledgers_of_an_excluded_trim() {
     });
     let folder = tempfile::tempdir().unwrap();
     let mut index = plan_of(&folder.path().join("plan.index"), [trim, consume].into_iter());
-    index.notes.storage = Some(StorageTotals::default());
+    index.notes.storage = Some(index.with_connection(storage::sum_selected).unwrap());
     for (selected, bytes) in [(&[1, 2][..], 400), (&[2], 400), (&[1], 100), (&[], 0)] {
-        index.choose(&[1, 2], selected, "user").unwrap();
+        let excluded = [1, 2].into_iter().filter(|id| !selected.contains(id));
+        index
+            .exclude(&excluded.map(|id| (index.item(id).unwrap().unwrap().0.subject, String::new())).collect())
+            .unwrap();
         assert_eq!(index.selected_storage().unwrap().logical.bytes, Some(bytes), "{selected:?}");
+    }
+}
+
+/// An action on `log`, or on the first of `together`, which frees data jointly with the others.
+fn action(log: &str, verdict: &str, together: &[&str]) -> Value {
+    let mut action = item(0);
+    let subject = together.first().map_or(log.to_owned(), |name| subscriber_subject(log, name));
+    for (field, value) in [("subject", subject.as_str()), ("verdict", verdict)] {
+        (action[field], action["decision"][field]) = (value.into(), value.into());
+    }
+    let (position, history) =
+        (json!({ "ledger": 1, "entry": 1 }), json!({ "since_ms": 1, "last_ms": 1, "sightings": 3 }));
+    let stale =
+        Vec::from_iter(together.iter().map(|name| json!({ "subscription": name, "progress": "", "history": history })));
+    action["decision"]["consume"] = json!({
+        "log": log, "subscription": "", "from": position, "to": position, "messages": 1, "grace_s": 0, "stale": stale,
+    });
+    action
+}
+
+#[test]
+fn action_that_would_affect_an_excluded_resource_is_left_out() {
+    let (topic, stream) = ("persistent://a/b/t", "jetstream://$G/S");
+    let actions = [
+        action(topic, "expire-then-trim", &[]),
+        action(topic, "consume", &["old"]),
+        action(topic, "mark", &["new"]),
+        action("persistent://a/b/t2", "trim", &[]),
+        action(stream, "purge", &[]),
+        action(stream, "purge", &["a ü", "b"]),
+        action(stream, "purge", &["b", "a ü", "c"]),
+        action(stream, "purge", &["c", "b"]),
+        action(stream, "purge", &["alone"]),
+    ];
+    let directory = tempfile::tempdir().unwrap();
+    let index = plan_of(&directory.path().join("plan.index"), actions.into_iter());
+    for (excluded, left_out) in [
+        (topic.to_owned(), &[1, 2][..]),
+        (subscriber_subject(topic, "old"), &[1, 2]),
+        (subscriber_subject(topic, "not in this plan"), &[1, 2]),
+        (stream.to_owned(), &[5, 6, 7, 8, 9]),
+        (subscriber_subject(stream, "a ü"), &[6, 7, 8]),
+        (subscriber_subject(stream, "alone"), &[9]),
+    ] {
+        index.exclude(&[(excluded.clone(), String::new())].into()).unwrap();
+        assert_eq!(
+            index.selection().unwrap().ids,
+            Vec::from_iter((1..=9).filter(|id| !left_out.contains(id))),
+            "{excluded}"
+        );
     }
 }

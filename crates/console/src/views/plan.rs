@@ -133,12 +133,29 @@ pub(crate) struct ItemView {
     pub(crate) holder: String,
     /// Whether a user excluded the item from the plan.
     pub(crate) left_out: bool,
+    /// The excluded resource that this action would affect, if that is why it is left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) left_out_with: Option<String>,
 }
 
 impl From<Item> for ItemView {
     fn from(item: Item) -> ItemView {
-        let Item { id, subject, namespace, kind, verdict, acts, reason, says, ledgers, bytes, held, holder, left_out } =
-            item;
+        let Item {
+            id,
+            subject,
+            namespace,
+            kind,
+            verdict,
+            acts,
+            reason,
+            says,
+            ledgers,
+            bytes,
+            held,
+            holder,
+            left_out,
+            ..
+        } = item;
         let held_bytes = held;
         ItemView {
             id,
@@ -154,6 +171,7 @@ impl From<Item> for ItemView {
             held_bytes,
             holder,
             left_out,
+            left_out_with: item.left_out_with,
         }
     }
 }

@@ -8,6 +8,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use trimtab_tests::eventually;
 use trimtab_tests::nats::NatsRig;
 use trimtab_tests::ports::Port;
+use trimtab_tests::proxy::Proxy;
+use trimtab_tests::streams::StreamServer;
 use trimtab_tests::trimtab::{Running, spawn};
 
 use super::shipped::new_key;
@@ -93,5 +95,30 @@ fn signal_ends_the_wait_for_a_silent_target() {
         let running = spawn_line(state.path(), &line, &keys, &[("TRIMTAB_LIMITS__BROKER_TIMEOUT", "10min")]);
         let (running, _connection) = wait_for(running, &line, || broker.accept().ok());
         assert_stops(running, Signal::TERM, &line, code);
+    }
+}
+
+#[test]
+fn signal_ends_a_start_up_that_is_blocked_on_a_file() {
+    let (state, port) = (tempfile::tempdir().unwrap(), Port::take().unwrap());
+    let snapshot = state.path().join("snapshot");
+    rustix::fs::mkfifoat(CWD, &snapshot, Mode::RWXU).unwrap();
+    let line = format!("console --snapshot {} --http {}", snapshot.display(), port.address());
+    let open = || rustix::fs::open(&snapshot, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty()).ok();
+    let (running, _writer) = wait_for(spawn_line(state.path(), &line, &Default::default(), &[]), &line, open);
+    assert_stops(running, Signal::TERM, &line, 0);
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn signal_ends_the_scan_of_a_dry_run() {
+    let server = StreamServer::start(1);
+    for (command, code) in [("run", 4), ("run --every 1h", 0)] {
+        let proxy = Proxy::plain(server.rig.url().trim_start_matches("nats://")).unwrap();
+        let (state, held) = (tempfile::tempdir().unwrap(), proxy.hold_request(&["$JS.API.STREAM."]));
+        let line = format!("{command} --from nats://{}", proxy.address());
+        let running = spawn_line(state.path(), &line, &Default::default(), &[]);
+        let _held = held.wait();
+        assert_stops(running, Signal::INT, &line, code);
     }
 }

@@ -1,5 +1,7 @@
 //! The console for real JetStream servers that have the same stream names, one of which is down at first.
 
+mod selection;
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -98,7 +100,7 @@ impl Served {
                 for rest in content.split(attribute).skip(1) {
                     let link = rest.split('"').next().unwrap().replace("&amp;", "&");
                     assert!(link.starts_with(&base), "{path} leads to {link}");
-                    if attribute != "action=\"" && seen.insert(link.clone()) {
+                    if attribute != "action=\"" && !link.contains("/plan/file") && seen.insert(link.clone()) {
                         open.push(link);
                     }
                 }

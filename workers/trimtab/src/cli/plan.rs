@@ -2,6 +2,7 @@
 
 mod command;
 mod files;
+mod origin;
 mod output;
 mod reader;
 mod target_plan;
@@ -11,8 +12,8 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use trimtab_events::Scope;
 
-pub(super) use self::command::ApplyCommand;
 use self::files::{file_of, retire};
+pub(super) use self::origin::ConsoleOrigin;
 pub(super) use self::reader::read_plan;
 use self::target_plan::{PlanInput, TargetPlan};
 use super::args::PlanArgs;

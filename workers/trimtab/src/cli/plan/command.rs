@@ -1,6 +1,6 @@
 //! The `apply` command for a plan that this process saved.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::parser::ValueSource;
@@ -16,6 +16,15 @@ pub(crate) struct ApplyCommand {
 impl ApplyCommand {
     /// The command for the current directory.
     pub(crate) fn as_typed(config: &FullConfig) -> anyhow::Result<ApplyCommand> {
+        ApplyCommand::new(config, Path::new(""))
+    }
+
+    /// The command for any directory.
+    pub(crate) fn with_absolute_paths(config: &FullConfig) -> anyhow::Result<ApplyCommand> {
+        ApplyCommand::new(config, &std::env::current_dir().unwrap_or_default())
+    }
+
+    fn new(config: &FullConfig, directory: &Path) -> anyhow::Result<ApplyCommand> {
         let mut root = crate::cli::command();
         root.build();
         let matches = root.clone().try_get_matches()?;
@@ -31,6 +40,8 @@ impl ApplyCommand {
                 if option.get_action().takes_values() {
                     words.push(if name == "nats" || value.contains("://") {
                         runtime::without_credentials(&value)
+                    } else if given.try_get_one::<PathBuf>(id).is_ok() && !value.starts_with('~') {
+                        directory.join(&*value).display().to_string()
                     } else {
                         value.into_owned()
                     });

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use serde_json::json;
 
-use super::ApplyCommand;
+use super::command::ApplyCommand;
 use super::target_plan::TargetPlan;
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::{TargetRow, Total, print_target_heading, print_totals};

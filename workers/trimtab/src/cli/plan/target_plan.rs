@@ -11,9 +11,10 @@ use trimtab_runtime::journal::Journal;
 use trimtab_scanner::plan::Spool;
 use trimtab_targets::Inventory;
 
+use super::origin::record_origin;
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::{self, Findings, PlanSession, ScanRequest};
-use crate::cli::runtime::{self, ConnectedTarget};
+use crate::cli::runtime::ConnectedTarget;
 use crate::cli::snapshot::open_snapshot;
 use crate::cli::text::count;
 use crate::cli::{Exit, table};
@@ -75,13 +76,7 @@ impl TargetPlan {
         };
         let (findings, planner) = session.scan(request).await?;
         let mut notes = findings.notes.clone();
-        notes.nats_store = config.nats.url.is_some();
-        if let Some(directory) = config.state_dir().ok().filter(|_| args.out.is_some() && !notes.nats_store) {
-            notes.state_dir = Some(std::path::absolute(directory)?.display().to_string());
-        }
-        if runtime::unique_identity(config, &findings.fingerprint).is_none() {
-            notes.fingerprint.clone_from(&findings.fingerprint);
-        }
+        record_origin(&mut notes, config, &findings.fingerprint, args.out.is_some())?;
         let plan = planner.head(input.identity.clone(), scope.clone(), now_ms, &findings.planned);
         Ok(TargetPlan { findings, head: PlanDocument { notes, plan }, spool })
     }

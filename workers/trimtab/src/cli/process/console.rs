@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 #[cfg(feature = "nats")]
 use futures::FutureExt;
-use trimtab_console::{Access, Console, ConsoleGroup, ConsoleParts, PlanDispatcher};
+use trimtab_console::{Access, Console, ConsoleGroup, ConsoleParts, PlanDispatcher, internal};
 use trimtab_recovery_worker::{FOLDER, ProgressStore};
 #[cfg(feature = "nats")]
 use trimtab_runtime::sign::Trusted;
@@ -13,6 +13,7 @@ use trimtab_targets::Inventory;
 
 use super::Process;
 use crate::cli::deployment::{ConsoleOptions, Started};
+use crate::cli::plan::ConsoleOrigin;
 use crate::cli::{Usage, roles, runtime};
 use crate::config::RunMode;
 
@@ -32,15 +33,15 @@ impl Process {
     pub(crate) fn remote_dispatcher(&self) -> anyhow::Result<PlanDispatcher> {
         let config = &self.config;
         if !config.has_shared_store() {
-            let why = "this console is in dry-run mode; restart it with --apply to approve plans here, or stop it (it \
-                   locks the state directory) and run `trimtab apply` with the plan file";
+            let why = "this console is in dry-run mode; restart it with --apply to approve plans here, or run \
+                       `trimtab apply` with the plan file";
             return Ok(PlanDispatcher::None(why.to_owned()));
         }
         if config.mode != RunMode::Apply
             || config.keys.seed_file.as_deref().is_none_or(|file: &Path| file.as_os_str().is_empty())
         {
-            let why = "this console has no signing key that executors trust; start it with --apply and --seed-file, or run \
-                   `trimtab apply` with the plan file on the host that has the state directory";
+            let why = "this console has no signing key that executors trust; start it with --apply and --seed-file, \
+                       or run `trimtab apply` with the plan file";
             return Ok(PlanDispatcher::None(why.to_owned()));
         }
         let signer = Box::new(roles::signer(config, "console")?);
@@ -73,10 +74,10 @@ impl Started {
         group: Option<&ConsoleGroup>,
     ) -> anyhow::Result<Arc<Console>> {
         let (config, parts) = (&self.process.config, self.console_parts(options, access)?);
+        let origin = Arc::new(ConsoleOrigin::new(config, self.executor.is_some())?);
         let console = match group {
-            Some(group) => group.join(parts),
-            None if config.has_other_targets() => Console::start_filtered(config.system, config.cluster(), parts),
-            None => Console::start_for(config.system, parts),
+            Some(group) => internal::join(group, parts, origin),
+            None => internal::start(config.system, config.has_other_targets().then(|| config.cluster()), parts, origin),
         }?;
         if let Some(disks) = self.process.disks() {
             console.show_disks(disks);
