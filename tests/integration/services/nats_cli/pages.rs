@@ -205,7 +205,7 @@ async fn console_works_within_the_permissions_of_its_nats_user() {
     let _ = page.post("/look", &[]).await.expect("new plan requested");
     let left = |body: &str| {
         let list: Value = serde_json::from_str(body).expect("JSON");
-        list["items"].as_array().is_some_and(|items| items.len() == 1 && items[0]["left_out"] == false)
+        list["items"].as_array().is_some_and(|items| items.len() == 1 && items[0]["left_out"] == true)
     };
     let _ = page.until("/api/v1/plan/items?acts=true", |_, body| left(body)).await;
     page.approve(None).await;

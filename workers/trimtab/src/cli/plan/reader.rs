@@ -133,10 +133,12 @@ mod tests {
 
     #[test]
     fn released_plan_is_read_whole_from_a_pipe_with_a_byte_order_mark() {
-        let (reader, mut writer) = std::io::pipe().unwrap();
-        std::thread::spawn(move || write!(writer, "\u{feff}{RELEASED}"));
-        let read = read_plan(format!("/dev/fd/{}", reader.as_raw_fd()).as_ref()).unwrap();
-        assert_eq!(read, PlanDocument::from_json(RELEASED).unwrap());
+        for text in [RELEASED, include_str!("../../../../../schemas/examples/0.1.0/plan.accounting.json")] {
+            let (reader, mut writer) = std::io::pipe().unwrap();
+            std::thread::spawn(move || write!(writer, "\u{feff}{text}"));
+            let read = read_plan(format!("/dev/fd/{}", reader.as_raw_fd()).as_ref()).unwrap();
+            assert_eq!(read, PlanDocument::from_json(text).unwrap());
+        }
     }
 
     #[test]
