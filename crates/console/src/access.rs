@@ -14,8 +14,8 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use crate::config::ConsoleConfig;
+use trimtab_events::internal::input::Input;
 use trimtab_runtime::clock::Clock;
-use trimtab_runtime::config::secret;
 
 /// The role of a console user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +139,7 @@ impl Access {
     pub fn new(config: &ConsoleConfig, listen: SocketAddr, clock: Clock) -> Result<Access, String> {
         let proxy = Access::proxy(config)?;
         let tokens = match &config.tokens_file {
-            Some(file) => parse_tokens(&secret(file).map_err(|e| e.to_string())?)
+            Some(file) => parse_tokens(&Input::ConsoleUsers.read_text(file).map_err(|e| e.to_string())?)
                 .map_err(|why| format!("{}: {why}", file.display()))?,
             None => Vec::new(),
         };

@@ -2,6 +2,7 @@
 
 mod placeholders;
 
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
@@ -16,7 +17,7 @@ impl Properties {
     /// # Errors
     /// When the file cannot be read.
     pub fn read(path: &Path) -> Result<Self> {
-        let bytes = std::fs::read(path).map_err(Error::io("read broker properties", path))?;
+        let bytes = read_limited(path).map_err(Error::io("read broker properties", path))?;
         let text = decode(&bytes).ok_or_else(|| {
             Error::setting(path.display().to_string(), "a broker cannot read UTF-16; save the file as UTF-8")
         })?;
@@ -104,6 +105,18 @@ struct Entry {
     line: usize,
     key: String,
     value: String,
+}
+
+/// This crate depends on no other crate of trimtab, so it cannot use their reader of input files.
+fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
+    const LIMIT_MIB: u64 = 16;
+    let mut bytes = Vec::new();
+    if std::fs::File::open(path)?.take((LIMIT_MIB << 20) + 1).read_to_end(&mut bytes)? as u64 > LIMIT_MIB << 20 {
+        return Err(io::Error::other(format!(
+            "larger than the limit of {LIMIT_MIB} MiB; check that this is the right file"
+        )));
+    }
+    Ok(bytes)
 }
 
 /// Decodes UTF-8, and any other byte as ISO 8859-1, which is Java's default. Returns `None` for UTF-16.

@@ -1,6 +1,7 @@
 //! Validates rules and compiles their globs.
 
 use globset::{Candidate, GlobBuilder, GlobMatcher, GlobSet, GlobSetBuilder};
+use trimtab_events::internal::glob::check_size;
 
 use crate::config::{PolicyError, Rule};
 
@@ -17,6 +18,7 @@ impl Globs {
         let mut any = GlobSetBuilder::new();
         let mut each = Vec::new();
         for text in texts {
+            check_size(text).map_err(|e| PolicyError(e.to_string()))?;
             let invalid = |e| PolicyError(format!("glob {text:?} is not valid: {e}"));
             let glob = GlobBuilder::new(text).literal_separator(true).build().map_err(invalid)?;
             each.push((text.clone(), glob.compile_matcher()));

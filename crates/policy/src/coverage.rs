@@ -3,13 +3,18 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use trimtab_events::names::{Naming, Pattern, PatternSet};
+use trimtab_events::names::{Naming, Pattern, PatternSet, partitioned_topic_of};
 use trimtab_events::{Candidate, Evidence, ScanReport, Scope};
 
 use crate::compiled::names_of;
 use crate::config::PolicyConfig;
 use crate::policy::Policy;
 use crate::stored_protections::is_active;
+
+/// Keeps the stored document below 100 kB for any topic policies file.
+const MAX_LISTED_TOPICS: usize = 250_000;
+/// The number of unmatched topic policies that are named.
+const MAX_NAMED: usize = 20;
 
 /// How a pattern matched.
 #[derive(Clone, Copy)]
@@ -32,6 +37,9 @@ pub struct Coverage {
     matched: BTreeSet<u64>,
     /// The name of any resource that the scan saw.
     sample: Option<String>,
+    /// One bit for each topic of the topic policies file, set if the scan saw it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    listed: Vec<u64>,
 }
 
 /// Whether a candidate has, or may have, a subscription that the pattern covers.
@@ -58,6 +66,7 @@ impl Coverage {
         };
         for subject in owner.into_iter().chain([candidate.subject()]) {
             self.sample.get_or_insert_with(|| subject.to_owned());
+            self.record_listed(subject, policy);
             self.record_set(&policy.protect, subject, candidate, policy);
             self.record_set(&policy.exclusions, subject, candidate, policy);
             self.record_set(&policy.stored.0, subject, candidate, policy);
@@ -68,6 +77,34 @@ impl Coverage {
                 }
             }
         }
+    }
+
+    fn record_listed(&mut self, subject: &str, policy: &Policy) {
+        if policy.listed_topics.is_empty() {
+            return;
+        }
+        let topic = partitioned_topic_of(subject).unwrap_or(subject);
+        if let Ok(at @ ..MAX_LISTED_TOPICS) = policy.listed_topics.binary_search_by(|one| one.as_str().cmp(topic)) {
+            self.listed.resize(self.listed.len().max(at / 64 + 1), 0);
+            self.listed[at / 64] |= 1 << (at % 64);
+        }
+    }
+
+    fn listed_warnings(&self, policy: &Policy, miss: &str) -> Vec<String> {
+        let is_unseen = |(at, topic): &(usize, &String)| {
+            self.listed.get(at / 64).is_none_or(|bits| bits & (1 << (at % 64)) == 0)
+                && policy.exclusions.matching(topic, &[]).is_empty()
+        };
+        let mut unseen = policy.listed_topics.iter().enumerate().take(MAX_LISTED_TOPICS).filter(is_unseen);
+        let describe = |(_, topic)| format!("topic policies: {topic:?} {miss} (a key is one exact name, not a glob)");
+        let mut warnings: Vec<_> = unseen.by_ref().take(MAX_NAMED).map(describe).collect();
+        if let more @ 1.. = unseen.count() {
+            warnings.push(format!("topic policies: {more} more {miss}"));
+        }
+        if policy.listed_topics.len() > MAX_LISTED_TOPICS {
+            warnings.push(format!("topic policies: only {MAX_LISTED_TOPICS} names were compared with the scan"));
+        }
+        warnings
     }
 
     fn record_set<'a, T>(
@@ -91,6 +128,8 @@ impl Coverage {
     /// Adds the matches of another shard.
     pub fn merge(&mut self, other: &Coverage) {
         self.matched.extend(&other.matched);
+        self.listed.resize(self.listed.len().max(other.listed.len()), 0);
+        self.listed.iter_mut().zip(&other.listed).for_each(|(own, other)| *own |= other);
         self.sample = self.sample.take().or_else(|| other.sample.clone());
     }
 
@@ -126,6 +165,7 @@ impl Coverage {
                 warnings.push(format!("{what} {}", policy.selection_advice(pattern, self.naming(pattern))));
             }
         }
+        warnings.extend(self.listed_warnings(policy, &miss));
         let defaults = PolicyConfig::default().protect;
         let listed = policy.protect.entries().iter().map(|(pattern, ())| pattern);
         let listed = listed.filter(|pattern| defaults.iter().all(|default| default != pattern.text()));

@@ -25,6 +25,8 @@ mod coverage;
 mod decide;
 mod diagnose;
 mod due;
+#[doc(hidden)]
+pub mod internal;
 mod ledger_causes;
 mod lint;
 #[cfg(feature = "mutants")]

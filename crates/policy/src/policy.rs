@@ -26,6 +26,8 @@ pub struct Policy {
     pub(crate) exclusions: Arc<PatternSet<()>>,
     pub(crate) stored: StoredProtections,
     pub(crate) aliases: Arc<[Alias]>,
+    /// The topics of the topic policies file, sorted.
+    pub(crate) listed_topics: Arc<[String]>,
 }
 
 fn index<T>(key: &str, entries: Vec<(Pattern, T)>) -> Result<Arc<PatternSet<T>>, PolicyError> {
@@ -56,6 +58,7 @@ impl Policy {
             exclusions: Arc::default(),
             stored: StoredProtections::default(),
             aliases: Arc::default(),
+            listed_topics: Arc::default(),
             config: Arc::new(config),
             hash: hash.into(),
         })

@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::path::Path;
 
+use serde_json::Value;
 use trimtab_bus::Role;
+use trimtab_events::secret::SecretUrl;
 
 use crate::clock::Clock;
 use crate::journal::{Disk, Journal, JournalError, RecordPosition};
@@ -131,5 +133,35 @@ impl Metrics {
     #[deprecated(note = "renamed to `record_full_scan`")]
     pub fn saw_everything(&self, report: &trimtab_events::ScanReport) {
         self.record_full_scan(report)
+    }
+}
+
+const ADDRESS_KEYS: [&str; 9] = [
+    "url",
+    "metadata",
+    "configuration_metadata",
+    "bookkeeper_metadata",
+    "admin",
+    "service",
+    "issuer_url",
+    "otlp_endpoint",
+    "trace_link",
+];
+
+/// Masks the secrets in a serialised configuration or section of release 0.1.0.
+pub fn redact(value: &mut Value) {
+    redact_under("", value);
+}
+
+fn redact_under(key: &str, value: &mut Value) {
+    match value {
+        Value::Object(table) => table.iter_mut().for_each(|(key, value)| redact_under(key, value)),
+        Value::Array(list) => list.iter_mut().for_each(|value| redact_under(key, value)),
+        Value::String(text) if key == "webhook" => *text = SecretUrl::webhook(&*text).to_string(),
+        Value::String(text) if key == "otlp_endpoint" && text.contains('?') => {
+            *text = SecretUrl::webhook(&*text).to_string()
+        }
+        Value::String(text) if ADDRESS_KEYS.contains(&key) => *text = SecretUrl::new(&*text).to_string(),
+        _ => {}
     }
 }

@@ -4,9 +4,10 @@ use std::fmt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use trimtab_events::internal::input::Input;
 use trimtab_events::names::Naming;
-use trimtab_events::secret::SecretUrl;
+
+pub use crate::compat::redact;
 
 /// The configuration is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -73,42 +74,11 @@ impl fmt::Debug for TelemetryConfig {
     }
 }
 
-const ADDRESS_KEYS: [&str; 9] = [
-    "url",
-    "metadata",
-    "configuration_metadata",
-    "bookkeeper_metadata",
-    "admin",
-    "service",
-    "issuer_url",
-    "otlp_endpoint",
-    "trace_link",
-];
-
-/// Masks the secrets in a serialised configuration or section.
-pub fn redact(value: &mut Value) {
-    redact_under("", value);
-}
-
-fn redact_under(key: &str, value: &mut Value) {
-    match value {
-        Value::Object(table) => table.iter_mut().for_each(|(key, value)| redact_under(key, value)),
-        Value::Array(list) => list.iter_mut().for_each(|value| redact_under(key, value)),
-        Value::String(text) if key == "webhook" => *text = SecretUrl::webhook(&*text).to_string(),
-        Value::String(text) if key == "otlp_endpoint" && text.contains('?') => {
-            *text = SecretUrl::webhook(&*text).to_string()
-        }
-        Value::String(text) if ADDRESS_KEYS.contains(&key) => *text = SecretUrl::new(&*text).to_string(),
-        _ => {}
-    }
-}
-
 /// Reads a secret from a file and removes trailing whitespace.
 ///
 /// # Errors
 /// If the file cannot be read.
 pub fn secret(path: &Path) -> Result<String, ConfigError> {
-    let text = std::fs::read_to_string(path);
-    text.map(|text| text.trim_end().to_owned())
-        .map_err(|e| ConfigError(format!("{} cannot be read: {e}", path.display())))
+    let text = Input::Secret.read_text(path);
+    text.map(|text| text.trim_end().to_owned()).map_err(|e| ConfigError(e.to_string()))
 }

@@ -15,6 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use nkeys::KeyPair;
 use trimtab_events::Event;
+use trimtab_events::internal::input::{Input, display_path};
 
 pub use self::batch::BatchSigner;
 pub use self::trusted::Trusted;
@@ -64,8 +65,8 @@ impl Signer {
     /// # Errors
     /// If the file cannot be read or does not contain a seed.
     pub fn from_file(path: &Path) -> Result<Signer, SignError> {
-        let bad = |why: String| SignError::Key(path.display().to_string(), why);
-        let text = std::fs::read_to_string(path).map_err(|e| bad(e.to_string()))?;
+        let bad = |why: String| SignError::Key(display_path(path), why);
+        let text = Input::Secret.read_text(path).map_err(|e| bad(e.cause.to_string()))?;
         KeyPair::from_seed(text.trim()).map(Signer::of).map_err(|e| bad(e.to_string()))
     }
 

@@ -95,7 +95,12 @@ fn every_configuration_loads() {
     for file in files() {
         for (line, block) in blocks(&read(&file), "toml") {
             std::fs::write(&path, &block).unwrap();
-            if let Err(e) = trimtab::config::Config::load(Some(&path)) {
+            if block.contains("[targets.") {
+                // Unlike `config check`, this reads none of the files that a target names.
+                let args = ["audit", "verify", "--config", path.to_str().unwrap()];
+                let ended = trimtab_tests::trimtab::run(folder.path(), &args);
+                assert!(ended.err.contains("nothing has been recorded"), "{file}, line {line}: {ended:?}");
+            } else if let Err(e) = trimtab::config::Config::load(Some(&path)) {
                 panic!("{file}, line {line}: {e}\n{block}");
             }
             seen += 1;

@@ -14,6 +14,7 @@ mod released_api;
 mod run_mirror;
 mod run_report;
 mod schemas;
+mod settings;
 mod snapshots;
 mod subscribers;
 mod values;

@@ -72,10 +72,10 @@ fn file_and_environment_accept_units() {
 
 #[test]
 fn plain_numbers_keep_their_meaning() {
-    for (text, bytes) in [("1e3", 1000), ("1.6", 2), ("'+5'", 5), ("'off'", 0), ("'18446744073709551615'", u64::MAX)] {
+    for (text, bytes) in [("1e3", 1000), ("'+5'", 5), ("'18446744073709551615'", u64::MAX)] {
         assert_eq!(check(&format!("caps.max_bytes = {text}")).exits(0).json()["caps"]["max_bytes"], bytes);
     }
-    assert_eq!(check("[[rules]]\nttl = 0").exits(0).json()["rules"][0]["ttl"], "0s");
+    assert_eq!(check("[[rules]]\ngrace = 0").exits(0).json()["rules"][0]["grace"], "0s");
 }
 
 #[test]

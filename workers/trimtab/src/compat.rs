@@ -2,6 +2,8 @@
 
 #![allow(deprecated, reason = "released names")]
 
+pub(crate) mod config;
+
 #[doc(hidden)]
 pub mod activity {
     pub use trimtab_state::activity::{Activity, Cleared, Room, ShardWatch, Watch};

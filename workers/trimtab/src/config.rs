@@ -9,173 +9,67 @@ mod bookie_http;
 mod bookkeeper;
 mod bus_sizes;
 pub(crate) mod client_conf;
+mod document;
+mod environment;
 mod follow;
-mod full;
 mod hedwig;
 mod http;
 mod jetstream;
+mod key;
 mod keys;
 mod limits;
+mod load;
 mod nats;
 pub(crate) mod nats_access;
 pub(crate) mod nats_context;
 mod notify;
 mod oauth2;
+mod paths;
 mod pulsar;
-mod redaction;
 mod reference;
 mod rules;
-mod schema;
+pub(crate) mod schema;
+mod settings;
+mod shapes;
 mod targets;
+mod telemetry;
+pub(crate) mod types;
 mod validate;
 mod zookeeper;
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use trimtab_console::config::ConsoleConfig;
-use trimtab_policy::AgeRule;
 pub use trimtab_runtime::config::{ConfigError, System, TelemetryConfig, secret};
+use trimtab_runtime::values::parse_size;
 pub use trimtab_runtime::values::show_bytes;
-use trimtab_runtime::values::{field, parse_size};
 pub use trimtab_state::caps::Caps;
 use trimtab_targets::Mode;
 
-pub use self::bookkeeper::BookkeeperConfig;
+pub(crate) use self::bookkeeper::BookkeeperSettings;
+pub(crate) use self::environment::check_variables;
 pub use self::follow::FollowConfig;
-pub(crate) use self::full::{FullConfig, read_properties};
-pub use self::hedwig::HedwigConfig;
-pub use self::http::HttpConfig;
-pub use self::jetstream::{JetStreamAccount, JetStreamConfig};
-pub use self::keys::KeysConfig;
+pub(crate) use self::hedwig::HedwigSettings;
+pub(crate) use self::http::HttpSettings;
+pub(crate) use self::jetstream::{AccountSettings, JetStreamSettings};
+pub(crate) use self::keys::KeySettings;
 pub use self::limits::Limits;
-pub use self::nats::NatsConfig;
-pub use self::notify::NotifyConfig;
+pub(crate) use self::load::read_properties;
+pub(crate) use self::nats::BusSettings;
+pub(crate) use self::notify::NotifySettings;
 use self::oauth2::OAuth2Config;
-pub use self::pulsar::PulsarConfig;
+pub(crate) use self::paths::default_state_dir;
+pub(crate) use self::pulsar::PulsarSettings;
 pub(crate) use self::pulsar::is_web_address;
 #[doc(hidden)]
 pub use self::reference::reference;
 pub use self::rules::{ProtectText, RuleText};
+pub(crate) use self::settings::FullConfig;
+pub(crate) use self::telemetry::TelemetrySettings;
 pub use self::zookeeper::ZkAccess;
-
-/// The configuration of one process. Unknown keys are errors.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct Config {
-    /// `dry-run` only reports what could be reclaimed. `apply` executes the actions.
-    #[schemars(with = "schema::Choice<RunMode>")]
-    pub mode: RunMode,
-    /// Directory for the audit log and the embedded store. Defaults to `$STATE_DIRECTORY`, then
-    /// `$XDG_STATE_HOME/trimtab`, then `~/.local/state/trimtab`.
-    pub state_dir: Option<PathBuf>,
-    /// Interval between full scans. If unset, `trimtab run` scans once, or once a day with `follow.enabled`.
-    #[serde(with = "field::optional_duration")]
-    #[schemars(with = "schema::Duration")]
-    pub every: Option<Duration>,
-    /// Incremental scans between full scans. Pulsar only.
-    pub follow: FollowConfig,
-    /// The system that this process works on. `bookkeeper` selects the orphan ledgers of the Pulsar cluster. To
-    /// work on several systems or clusters, use `[targets]`.
-    #[schemars(with = "schema::Choice<System>")]
-    pub system: System,
-    /// The Pulsar cluster. The `default_*` keys must equal the brokers' settings; `--broker-conf` reads them from
-    /// `broker.conf`.
-    pub pulsar: PulsarConfig,
-    /// The Hedwig region.
-    pub hedwig: HedwigConfig,
-    /// Orphan ledgers of the Pulsar cluster. The metadata address and the ledger root are set in `[pulsar]`.
-    pub bookkeeper: BookkeeperConfig,
-    /// NATS JetStream as a target. The bus between trimtab's workers is set in `[nats]`.
-    pub jetstream: JetStreamConfig,
-    /// Rate limits, concurrency and timeouts.
-    pub limits: Limits,
-    /// Safety limits. A scan that exceeds one is stopped before its first action.
-    #[schemars(with = "schema::Caps")]
-    pub caps: Caps,
-    /// Rules for topics and subscribers. The first matching rule applies.
-    pub rules: Vec<RuleText>,
-    /// Globs over `tenant/namespace/topic` for topics that are never changed. Setting this key replaces the default
-    /// list.
-    pub protect: Option<Vec<String>>,
-    /// How to decide that a ledger is past retention. `broker` predicts what the broker will delete. `pip219` compares
-    /// only the ledger's age with retention plus TTL, and is meant for comparison.
-    #[schemars(with = "schema::Choice<AgeRule>")]
-    pub age_rule: AgeRule,
-    /// How long a decision may be executed after it was made.
-    #[serde(with = "field::optional_duration")]
-    #[schemars(with = "schema::Duration")]
-    pub decision_valid: Option<Duration>,
-    /// The NATS bus and store that connect workers in separate processes.
-    pub nats: NatsConfig,
-    /// Keys that sign and verify decisions and outcomes.
-    pub keys: KeysConfig,
-    /// The HTTP server for health checks, metrics, webhooks and the console.
-    pub http: HttpConfig,
-    /// Authentication and roles for the web console, which is served on `http.listen`.
-    #[schemars(with = "schema::Console")]
-    pub console: ConsoleConfig,
-    /// OpenTelemetry export.
-    #[schemars(with = "schema::Telemetry")]
-    pub telemetry: TelemetryConfig,
-    /// Notifications about upcoming actions.
-    pub notify: NotifyConfig,
-}
-
-impl Config {
-    /// Loads the file, if one is given, and applies the environment variables over it.
-    ///
-    /// # Errors
-    /// If a value is invalid. The error names the key and its source.
-    pub fn load(file: Option<&Path>) -> Result<Config, ConfigError> {
-        FullConfig::load(file).map(|config| config.released)
-    }
-
-    /// Whether the store is on NATS servers that other processes share.
-    pub(crate) fn has_shared_store(&self) -> bool {
-        self.nats.url.as_deref().is_some_and(|url| url != "spawn")
-    }
-
-    /// The interval between full scans when `follow.enabled` is set.
-    pub fn follow_every(&self) -> Duration {
-        self.every.unwrap_or(Duration::from_secs(24 * 3600))
-    }
-
-    /// The name of the selected target in events, the audit log and rules.
-    pub fn target(&self) -> &str {
-        match self.system {
-            System::Pulsar => &self.pulsar.name,
-            System::Hedwig => &self.hedwig.name,
-            System::Bookkeeper => &self.bookkeeper.name,
-            System::JetStream => &self.jetstream.name,
-        }
-    }
-
-    /// The name of the target's cluster. Targets of one cluster share the metadata rate limit and the protections.
-    pub fn cluster(&self) -> &str {
-        match self.system {
-            System::Pulsar | System::Bookkeeper => &self.pulsar.name,
-            System::Hedwig => &self.hedwig.name,
-            System::JetStream => &self.jetstream.name,
-        }
-    }
-
-    /// The directory for the audit log and the embedded store.
-    ///
-    /// # Errors
-    /// If neither the configuration nor the environment gives one.
-    pub fn state_dir(&self) -> Result<PathBuf, ConfigError> {
-        let from = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        self.state_dir
-            .clone()
-            .or_else(|| from("STATE_DIRECTORY"))
-            .or_else(|| from("XDG_STATE_HOME").map(|dir| dir.join("trimtab")))
-            .or_else(|| from("HOME").map(|dir| dir.join(".local/state/trimtab")))
-            .ok_or_else(|| ConfigError("cannot determine the state directory; set state_dir or --state-dir".to_owned()))
-    }
-}
+pub use crate::compat::config::{
+    BookkeeperConfig, Config, HedwigConfig, HttpConfig, JetStreamAccount, JetStreamConfig, KeysConfig, NatsConfig,
+    NotifyConfig, PulsarConfig,
+};
 
 /// Whether actions are executed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,7 +124,7 @@ mod tests {
             match = ["acme/orders/*"]
             retention = "30d"
             size = "10GiB"
-            ttl = "0s"
+            ttl = "1s"
             override = true
             min_reclaim = "1 MB"
             protect = { by = "ops", until = "2027-01-01T00:00:00Z" }
@@ -238,7 +132,7 @@ mod tests {
         )
         .unwrap();
         let rule = config.rules[0].compile(0).unwrap();
-        assert_eq!((rule.retention_s, rule.retention_bytes, rule.ttl_s), (Some(2_592_000), Some(10 << 30), Some(0)));
+        assert_eq!((rule.retention_s, rule.retention_bytes, rule.ttl_s), (Some(2_592_000), Some(10 << 30), Some(1)));
         assert_eq!((rule.min_reclaim_bytes, rule.overrides), (1_000_000, true));
     }
 
@@ -246,6 +140,7 @@ mod tests {
     fn errors_name_the_invalid_key_or_value() {
         for (text, named) in [
             ("every =\u{a0}'1h'", "no-break space"),
+            ("[targets.a]\nsystem = 'pulsar'", "[targets]"),
             ("metadta_rate = 1", "metadta_rate"),
             ("[limits]\nmetadata_rate = \"x\"", "metadata_rate"),
             ("[[rules]]\nsize = \"10 XB\"", "XB"),
@@ -264,6 +159,29 @@ mod tests {
             let error = load(text).unwrap_err().to_string();
             assert!(error.contains(named), "{text}: {error}");
         }
+    }
+
+    /// The file has the configurations in the docs, deployments and tests of release 0.1.0, with that binary's hashes.
+    #[test]
+    fn released_configurations_keep_their_policy_hash() {
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/policy-hashes.jsonl");
+        let (file, mut refused) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+        for line in std::fs::read_to_string(recorded).unwrap().lines() {
+            let case: serde_json::Value = serde_json::from_str(line).unwrap();
+            std::fs::write(&file, case["toml"].as_str().unwrap()).unwrap();
+            let policies = match FullConfig::load(Some(file.path())) {
+                Ok(config) if config.targets.is_empty() => vec![Config::from(config).policy()],
+                Ok(config) => config.targets.iter().map(FullConfig::policy).collect(),
+                Err(error) => {
+                    refused.push(error.0);
+                    continue;
+                }
+            };
+            let hashes = policies.into_iter().map(|policy| policy.unwrap().hash().to_owned());
+            assert_eq!(hashes.collect::<serde_json::Value>(), case["hashes"], "{line}");
+        }
+        assert!(refused.len() == 3 && refused.iter().all(|why| why.contains(".ttl is below 1 s")), "{refused:#?}");
     }
 
     #[test]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use std::io::{self, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -31,6 +32,10 @@ pub enum Input {
     Protections,
     /// A saved plan.
     Plan,
+    /// A metadata snapshot. It is streamed, so the limit applies only to a pipe.
+    Snapshot,
+    /// An audit log. It is streamed, so the limit applies only to a pipe.
+    AuditLog,
 }
 
 impl Input {
@@ -41,6 +46,7 @@ impl Input {
             Input::Configuration | Input::Pem | Input::ConsoleUsers | Input::Properties => 16,
             Input::TopicPolicies | Input::Protections => 256,
             Input::Plan => 2048,
+            Input::Snapshot | Input::AuditLog => 16 * 1024,
         }
     }
 
@@ -55,6 +61,8 @@ impl Input {
             Input::TopicPolicies => "topic policies file",
             Input::Protections => "protections file",
             Input::Plan => "plan",
+            Input::Snapshot => "snapshot",
+            Input::AuditLog => "audit log",
         }
     }
 
@@ -71,20 +79,56 @@ impl Input {
     /// A regular file is read on every call, so a rotated secret takes effect. A pipe is read once, and later calls
     /// return the same result.
     pub fn read(self, path: &Path) -> Result<Vec<u8>, InputError> {
-        self.read_or_recall(path).map_err(|cause| self.error(path, cause))
+        let path = locate(path);
+        self.read_or_recall(&path).and_then(decode).map_err(|cause| self.error(&path, cause))
+    }
+
+    /// For a library that opens the file itself: the file, or a copy if it is a pipe or has a byte order mark.
+    pub fn plain_file(self, path: &Path) -> Result<PathBuf, InputError> {
+        static COPIES: Memo<Vec<u8>, Arc<File>> = Memo::new();
+
+        let path = locate(path);
+        let make_plain = |raw: Vec<u8>| {
+            // The parser of properties handles encodings as a broker does.
+            let plain = if self == Input::Properties { raw.clone() } else { decode(raw.clone())? };
+            if plain == raw && path.is_file() {
+                return Ok(path.clone());
+            }
+            let copy = COPIES.recall(plain.clone(), || {
+                // A secret that came through a pipe should stay off the disk.
+                let mut copy =
+                    tempfile::tempfile_in("/dev/shm").or_else(|_| tempfile::tempfile()).map_err(Cause::copy)?;
+                copy.write_all(&plain).map_err(Cause::copy)?;
+                Ok(Arc::new(copy))
+            })?;
+            Ok(path_of(&copy))
+        };
+        self.read_or_recall(&path).and_then(make_plain).map_err(|cause| self.error(&path, cause))
+    }
+
+    /// For a large input that is streamed several times: the file, or a temporary copy if it is a pipe.
+    pub fn seekable_file(self, path: &Path) -> Result<PathBuf, InputError> {
+        static COPIES: Memo<(PathBuf, u64), Arc<File>> = Memo::new();
+
+        let Some(pipe) = path.metadata().ok().filter(|found| found.file_type().is_fifo()) else {
+            return Ok(if path.exists() { path.to_owned() } else { locate(path) });
+        };
+        let copy = COPIES.recall((locate(path), pipe.ino()), || {
+            let (mut copy, limit) = (tempfile::tempfile().map_err(Cause::copy)?, self.limit_mib() << 20);
+            let size = io::copy(&mut File::open(path)?.take(limit + 1), &mut copy).map_err(Cause::copy)?;
+            if size > limit { Err(Cause::TooLarge { limit_mib: self.limit_mib() }) } else { Ok(Arc::new(copy)) }
+        });
+        copy.map(|copy| path_of(&copy)).map_err(|cause| self.error(path, cause))
     }
 
     fn read_or_recall(self, path: &Path) -> Result<Vec<u8>, Cause> {
-        type Content = Arc<OnceLock<Result<Vec<u8>, Cause>>>;
-        static PIPES: Mutex<BTreeMap<(PathBuf, u64), Content>> = Mutex::new(BTreeMap::new());
+        static PIPES: Memo<(PathBuf, u64), Vec<u8>> = Memo::new();
 
         let metadata = std::fs::metadata(path)?;
         if metadata.is_file() || metadata.is_dir() {
             return self.read_limited(path, metadata.len());
         }
-        let key = (std::path::absolute(path)?, metadata.ino());
-        let content = PIPES.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
-        content.get_or_init(|| self.read_limited(path, 0)).clone()
+        PIPES.recall((path.to_owned(), metadata.ino()), || self.read_limited(path, 0))
     }
 
     fn read_limited(self, path: &Path, known_size: u64) -> Result<Vec<u8>, Cause> {
@@ -95,16 +139,57 @@ impl Input {
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(known_size as usize).map_err(io::Error::from)?;
         File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > limit { Err(too_large) } else { decode(bytes) }
+        if bytes.len() as u64 > limit { Err(too_large) } else { Ok(bytes) }
     }
 
     fn error(self, path: &Path, cause: Cause) -> InputError {
         let is_hidden = matches!(self, Input::Secret | Input::Pem | Input::ConsoleUsers) && resembles_secret(path);
         match is_hidden {
             true => InputError { input: self, path: "***".into(), cause: Cause::SecretAsPath },
-            false => InputError { input: self, path: std::path::absolute(path).unwrap_or(path.into()), cause },
+            false => InputError { input: self, path: locate(path), cause },
         }
     }
+}
+
+/// Keeps results for the life of the process. A pipe that blocks does not delay the readers of another.
+struct Memo<K, V>(Mutex<BTreeMap<K, Slot<V>>>);
+type Slot<V> = Arc<OnceLock<Result<V, Cause>>>;
+
+impl<K: Ord, V: Clone> Memo<K, V> {
+    const fn new() -> Self {
+        Memo(Mutex::new(BTreeMap::new()))
+    }
+
+    fn recall(&self, key: K, read: impl FnOnce() -> Result<V, Cause>) -> Result<V, Cause> {
+        let slot = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone();
+        slot.get_or_init(read).clone()
+    }
+}
+
+/// A copy has no name, so even a killed process leaves nothing behind.
+fn path_of(copy: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", copy.as_raw_fd()).into()
+}
+
+/// Replaces a leading `~` with `$HOME`. `None` if that is not set, and for `~user`.
+pub fn expand_home(path: &Path) -> Option<PathBuf> {
+    if !path.as_os_str().as_encoded_bytes().starts_with(b"~") {
+        return Some(path.to_owned());
+    }
+    let home = std::env::var_os("HOME").filter(|home| !home.is_empty())?;
+    Some(Path::new(&home).join(path.strip_prefix("~").ok()?))
+}
+
+/// The absolute path. A shell does not expand the `~` in `--flag=~/file`.
+fn locate(path: &Path) -> PathBuf {
+    let path = expand_home(path).filter(|_| !path.exists()).unwrap_or_else(|| path.to_owned());
+    std::path::absolute(&path).unwrap_or(path)
+}
+
+/// The absolute path for output, or `***` if it [resembles a secret](resembles_secret).
+pub fn display_path(path: &Path) -> String {
+    let path = locate(path);
+    if resembles_secret(&path) { "***".to_owned() } else { path.display().to_string() }
 }
 
 fn decode(mut bytes: Vec<u8>) -> Result<Vec<u8>, Cause> {
@@ -149,6 +234,9 @@ pub enum Cause {
     /// The operating system refused.
     #[error("{0}; check the path and its permissions")]
     Io(#[source] Arc<io::Error>),
+    /// No temporary copy could be made.
+    #[error("cannot make a temporary copy: {0}; set TMPDIR to a writable directory with enough space")]
+    Copy(#[source] Arc<io::Error>),
     /// The file exceeds the limit of its kind.
     #[error("larger than the limit of {limit_mib} MiB; check that this is the right file, or make it smaller")]
     TooLarge {
@@ -169,6 +257,12 @@ pub enum Cause {
     SecretAsPath,
 }
 
+impl Cause {
+    fn copy(error: io::Error) -> Cause {
+        Cause::Copy(Arc::new(error))
+    }
+}
+
 impl From<io::Error> for Cause {
     fn from(error: io::Error) -> Cause {
         Cause::Io(Arc::new(error))
@@ -177,8 +271,6 @@ impl From<io::Error> for Cause {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-    use std::os::fd::AsRawFd;
 
     use super::*;
 

@@ -4,6 +4,7 @@ use globset::{Glob, GlobBuilder, GlobMatcher};
 use percent_encoding::percent_decode_str;
 
 use super::Naming;
+use crate::internal::glob::check_size;
 
 const GLOB_SYNTAX: [char; 8] = ['*', '?', '[', ']', '{', '}', ',', '\\'];
 const SUBSCRIPTION_KEYS: [&str; 3] = ["?subscription=", "?consumer=", "?subscriber="];
@@ -54,6 +55,7 @@ impl Pattern {
     /// # Errors
     /// If the scheme is unknown, a segment is empty or the glob is invalid.
     pub fn parse(text: &str) -> Result<Pattern, NameError> {
+        check_size(text).map_err(|e| NameError::new(&format!("{text:.40}…"), e))?;
         let pattern = Pattern::parse_lenient(text);
         let path = pattern.path.as_str();
         if path.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/')) {
@@ -131,7 +133,8 @@ impl Pattern {
     /// Restricts the pattern to the subscriptions that match a name or glob.
     #[must_use]
     pub fn with_subscription(self, name: &str) -> Pattern {
-        let glob = compile(name, false).map(|glob| glob.compile_matcher());
+        // A stored protection that cannot be compiled keeps every subscription. Rules and new names are refused earlier.
+        let glob = compile(if check_size(name).is_ok() { name } else { "*" }, false).map(|glob| glob.compile_matcher());
         Pattern { subscription: Some((name.to_owned(), glob)), ..self }
     }
 

@@ -40,7 +40,8 @@ fn look_up(placeholder: &str, properties: &Properties) -> Result<String, String>
         }
         Some("DirectoryConfigProvider") => {
             let file = Path::new(path).join(key);
-            std::fs::read_to_string(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))
+            let text = super::read_limited(&file).and_then(|bytes| std::io::read_to_string(bytes.as_slice()));
+            text.map_err(|error| format!("cannot read {}: {error}", file.display()))
         }
         _ => Err(format!("trimtab cannot run the provider {provider} ({})", class.trim())),
     }

@@ -4,10 +4,14 @@ use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
+use trimtab_events::internal::input::BYTE_ORDER_MARK;
 
 use super::line::{hash, hex, parse_line};
 use super::segments::{self, ChainPosition, DIRECTORY_EXTENSION, Location, Segment};
 use super::{JournalError, Record};
+
+/// Far above any record. It bounds the memory that a file of another kind takes.
+const MAX_LINE_MIB: u64 = 256;
 
 /// The summary of a verified hash chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -173,19 +177,25 @@ impl Tail {
         let (mut reader, mut line) = (BufReader::with_capacity(1 << 16, file), Vec::new());
         while wants_more(self) {
             line.clear();
-            let read = reader.read_until(b'\n', &mut line).map_err(|e| JournalError::unreadable(&self.path, e))?;
+            let read = reader.by_ref().take(MAX_LINE_MIB << 20).read_until(b'\n', &mut line);
+            let read = read.map_err(|e| JournalError::unreadable(&self.path, e))?;
+            if read as u64 == MAX_LINE_MIB << 20 {
+                let cause = format!("a line exceeds the limit of {MAX_LINE_MIB} MiB; check that this is an audit log");
+                return Err(JournalError::unreadable(&self.path, cause));
+            }
             if line.pop() != Some(b'\n') {
                 return Ok(read > 0);
             }
             let ChainPosition { offset: at, records: seq, head } = self.position;
-            let (record, stored, covered) = parse_line(&line)
+            let mark = if at == 0 && line.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
+            let (record, stored, covered) = parse_line(&line[mark..])
                 .map_err(|e| JournalError::new(&self.path, "is damaged", format!("record {seq}: {e}")))?;
             if record.seq != seq || hash(&head, covered) != stored {
                 let cause = format!("record {seq} was changed, or earlier records were changed, moved or removed");
                 return Err(JournalError::new(&self.path, "is damaged", cause));
             }
             self.position = ChainPosition { offset: at + read as u64, records: seq + 1, head: stored };
-            each(record, RecordPosition { at, length: line.len() as u64 });
+            each(record, RecordPosition { at: at + mark as u64, length: (line.len() - mark) as u64 });
         }
         Ok(false)
     }

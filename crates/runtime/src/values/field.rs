@@ -65,18 +65,11 @@ fn optional<'de, D: Deserializer<'de>, T>(from: D, parse: Parser<T>) -> Result<O
     Option::<String>::deserialize(from)?.map(|text| parse(&text).map_err(Error::custom)).transpose()
 }
 
-/// Accepts whatever any other integer key accepts, such as `1e9` or `"42"`, and passes the rest to `parse`.
-fn number_or<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D, parse: Parser<T>) -> Result<T, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Written<T> {
-        Number(T),
-        Other(config::Value),
-    }
-    match Written::deserialize(from)? {
-        Written::Number(number) => Ok(number),
-        Written::Other(value) => {
-            T::deserialize(value.clone()).or_else(|_| parse(&value.to_string()).map_err(Error::custom))
-        }
-    }
+/// Accepts a whole number, also as `1e9` or `"42"`, and passes the rest to `parse`.
+fn number_or<'de, D: Deserializer<'de>, T: std::str::FromStr>(from: D, parse: Parser<T>) -> Result<T, D::Error> {
+    let text = match serde_json::Value::deserialize(from)? {
+        serde_json::Value::String(text) => text,
+        other => other.as_f64().filter(|_| other.is_f64()).map_or_else(|| other.to_string(), |float| float.to_string()),
+    };
+    text.parse().or_else(|_| parse(&text).map_err(Error::custom))
 }

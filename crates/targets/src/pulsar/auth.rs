@@ -6,6 +6,7 @@ mod token_cache;
 use std::path::PathBuf;
 
 use tokio::sync::Mutex;
+use trimtab_events::internal::input::{Input, display_path};
 
 use self::issuer::Issuer;
 pub use self::issuer::OAuth2Options;
@@ -26,7 +27,11 @@ impl Secret {
     async fn read(&self) -> std::io::Result<String> {
         let text = match self {
             Secret::Inline(text) => text.clone(),
-            Secret::File(path) => tokio::fs::read_to_string(path).await?,
+            Secret::File(path) => {
+                let path = path.clone();
+                let read = tokio::task::spawn_blocking(move || Input::Secret.read_text(&path)).await?;
+                read.map_err(|error| std::io::Error::other(error.cause))?
+            }
         };
         Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
     }
@@ -36,7 +41,7 @@ impl std::fmt::Display for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Secret::Inline(_) => f.write_str("(inline)"),
-            Secret::File(path) => path.display().fmt(f),
+            Secret::File(path) => f.write_str(&display_path(path)),
         }
     }
 }
@@ -126,7 +131,7 @@ async fn read_token(secret: &Secret, last_read: &mut Option<String>) -> Result<O
             return Err(unusable("found several lines or control characters; store only the token".to_owned()));
         }
         Ok(token) if !token.is_empty() => *last_read = Some(token),
-        Err(e) if last_read.is_none() => return Err(unusable(format!("{e}; check the path and its permissions"))),
+        Err(e) if last_read.is_none() => return Err(unusable(e.to_string())),
         // A file that is being replaced can be empty or missing for a moment.
         _ => {}
     }

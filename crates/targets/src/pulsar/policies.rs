@@ -3,10 +3,11 @@
 //! Source: the JSON forms of `Policies`, `LocalPolicies` and `TopicPolicies` in Pulsar 4.2. Unknown fields are ignored,
 //! because other broker versions write more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::Deserialize;
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer as _};
 use trimtab_events::{Evidence, Level, Policies, Retention, Setting};
 
 use super::assemble::Settings;
@@ -137,33 +138,47 @@ pub enum TopicLevel {
 /// "subscription_expiration": minutes}`. A topic that it does not name has no policies of its own.
 ///
 /// # Errors
-/// If the text is not valid JSON of this form, or a key is not a topic name.
+/// If the text is not valid JSON of this form, a key is not a topic name, or two entries are for one topic.
 pub fn topic_policies_file(text: &str) -> Result<BTreeMap<String, TopicPolicies>, String> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Raw {
-        retention: Option<(i64, i64)>,
-        ttl: Option<i64>,
-        subscription_expiration: Option<i64>,
+    let mut json = serde_json::Deserializer::from_str(text.trim_start_matches('\u{feff}'));
+    json.deserialize_map(FileEntries).and_then(|all| json.end().map(|()| all)).map_err(|e| e.to_string())
+}
+
+/// Reads the entries one by one, because a map would keep only the last of a repeated key.
+struct FileEntries;
+
+impl<'de> Visitor<'de> for FileEntries {
+    type Value = BTreeMap<String, TopicPolicies>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(r#"an object such as {"persistent://tenant/namespace/topic": {"retention": [-1, -1]}}"#)
     }
-    let raw: BTreeMap<String, Raw> =
-        serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|e| e.to_string())?;
-    raw.into_iter()
-        .map(|(topic, raw)| {
-            let name = TopicName::of_subject(&topic).ok_or_else(|| {
-                format!("{topic:?} is not a topic name; expected persistent://tenant/namespace/topic")
-            })?;
-            let retention = raw.retention.map(|(minutes, mib)| Retention { minutes, mib });
-            Ok((
-                name.base_subject(),
-                TopicPolicies {
-                    retention,
-                    ttl_s: raw.ttl,
-                    subscription_expiration_minutes: raw.subscription_expiration,
-                },
-            ))
-        })
-        .collect()
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Raw {
+            retention: Option<(i64, i64)>,
+            ttl: Option<i64>,
+            subscription_expiration: Option<i64>,
+        }
+        let (mut all, mut keys) = (BTreeMap::new(), BTreeSet::new());
+        while let Some((topic, raw)) = entries.next_entry::<String, Raw>()? {
+            let refuse = |why: &str| A::Error::custom(format!("{topic:?} {why}"));
+            let name = TopicName::of_subject(&topic)
+                .ok_or_else(|| refuse("is not a topic name; expected persistent://tenant/namespace/topic"))?;
+            let own = TopicPolicies {
+                retention: raw.retention.map(|(minutes, mib)| Retention { minutes, mib }),
+                ttl_s: raw.ttl,
+                subscription_expiration_minutes: raw.subscription_expiration,
+            };
+            // A list of all partitions repeats their topic's policies, which loses nothing.
+            if !keys.insert(topic.clone()) || all.insert(name.base_subject(), own).is_some_and(|other| other != own) {
+                return Err(refuse("repeats a topic; keep one entry for the topic and all its partitions"));
+            }
+        }
+        Ok(all)
+    }
 }
 
 /// Decodes a node below `/admin/topic-policies`, as written by `MetadataStoreTopicPoliciesService`.

@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 use base64::Engine;
 use serde::Deserialize;
+use trimtab_events::internal::input::{BYTE_ORDER_MARK, Input};
 
 use crate::zk::Stat;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -134,15 +135,23 @@ pub(crate) fn parse_line(bytes: &[u8]) -> std::result::Result<Line<'_>, String> 
 /// Opens the file, and detects its compression from the magic bytes.
 fn open_decompressed(path: &Path) -> Result<Box<dyn Read + Send>> {
     let open = |e: io::Error| TargetError::new(Class::Invalid, format!("opening snapshot {}", path.display()), e);
-    let mut file = BufReader::with_capacity(BLOCK, File::open(path).map_err(open)?);
+    let seekable = Input::Snapshot.seekable_file(path).map_err(|error| invalid(path, error.cause))?;
+    let mut file = BufReader::with_capacity(BLOCK, File::open(seekable).map_err(open)?);
     let magic = file.fill_buf().map_err(open)?;
-    Ok(if magic.starts_with(&[0x1f, 0x8b]) {
+    if matches!(magic, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Err(invalid(path, "the file is UTF-16; save it as UTF-8"));
+    }
+    let mut text: Box<dyn Read + Send> = if magic.starts_with(&[0x1f, 0x8b]) {
         Box::new(flate2::bufread::MultiGzDecoder::new(file))
     } else if magic.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) {
         Box::new(ZstdFrames { source: Some(file), frame: None })
     } else {
         Box::new(file)
-    })
+    };
+    let mut start = Vec::new();
+    let read = text.by_ref().take(BYTE_ORDER_MARK.len() as u64).read_to_end(&mut start);
+    read.map_err(|e| invalid(path, format!("line 1: {e}")))?;
+    Ok(if start == BYTE_ORDER_MARK { text } else { Box::new(io::Cursor::new(start).chain(text)) })
 }
 
 /// Reads the concatenated frames of a zstd file.

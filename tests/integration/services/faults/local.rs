@@ -197,7 +197,7 @@ fn safety_limit_stops_rule_that_matches_everything() {
     let mocks = MockBrokers::new();
     let broker = mocks.broker(TrimResponder::new(&fixture));
     let (from, url) = (fixture.metadata_url(), broker.url());
-    let rule = "[[rules]]\nname = \"oops\"\nmatch = [\"**\"]\nretention = \"0s\"\nttl = \"0s\"\noverride = true\n";
+    let rule = "[[rules]]\nname = \"oops\"\nmatch = [\"**\"]\nretention = \"0s\"\nttl = \"1s\"\noverride = true\n";
     let config = fixture.file("oops.toml", rule);
     let plan = |more: &[&str]| {
         let args = [&["plan", "--output", "json", "--metadata-rate", "0", "--from", &from][..], more].concat();

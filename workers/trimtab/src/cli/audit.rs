@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use trimtab_bus::Role;
+use trimtab_events::internal::input::Input;
 use trimtab_events::names::Naming;
 use trimtab_executor::compaction::is_compaction_record;
 use trimtab_runtime::clock::timestamp;
@@ -56,7 +57,7 @@ pub(crate) fn report_archived(files: &[PathBuf]) {
 /// The file that was given, or all audit log files in the state directory.
 pub(crate) fn find_files(context: &Context, file: &AuditFile) -> anyhow::Result<Vec<PathBuf>> {
     if let Some(file) = &file.file {
-        return Ok(vec![file.clone()]);
+        return Ok(vec![Input::AuditLog.seekable_file(file)?]);
     }
     let directory = super::runtime::audit_directory(&context.global.process_config()?)?;
     if directory.try_exists().is_ok_and(|exists| !exists) {

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::Once;
 use std::time::Duration;
 
 use trimtab_targets::address::{BOOKKEEPER_STORE_KEY, CONFIGURATION_STORE_KEYS, LOCAL_STORE_KEYS, StoreAddress};
@@ -53,9 +52,7 @@ pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigEr
             warnings.push(format!("{place} is ignored, because {key} is set to another value; remove {key} to use it"));
         }
     }
-    // A command can load its configuration several times.
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| super::print_warnings(&warnings));
+    super::warn_once(warnings);
     Ok(())
 }
 
@@ -65,7 +62,8 @@ fn would_change(config: &FullConfig, key: &str, value: &str, local: Option<&Stor
         return !StoreAddress::parse(configured).is_ok_and(|configured| configured.is_same_store(local));
     }
     let mut changed = config.clone();
-    set_key(&mut changed, key, value, local).is_err() || changed.to_json().ok() != config.to_json().ok()
+    set_key(&mut changed, key, value, local).is_err()
+        || serde_json::to_value(changed).ok() != serde_json::to_value(config).ok()
 }
 
 fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), String> {
@@ -75,9 +73,9 @@ fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&Store
         .any(|scheme| value.trim_start_matches("metadata-store:").starts_with(scheme))
     {
         match key {
-            "pulsar.metadata" => config.pulsar.metadata = Some(value.to_owned()),
-            "pulsar.configuration_metadata" => config.configuration_metadata = Some(value.to_owned()),
-            "pulsar.bookkeeper_metadata" => config.bookkeeper_metadata = Some(value.to_owned()),
+            "pulsar.metadata" => config.pulsar.metadata = Some(value.into()),
+            "pulsar.configuration_metadata" => config.pulsar.configuration_metadata = Some(value.into()),
+            "pulsar.bookkeeper_metadata" => config.pulsar.bookkeeper_metadata = Some(value.into()),
             _ => return Err(format!("{value:?} is an address, which this setting does not take")),
         }
         return Ok(());
@@ -91,7 +89,7 @@ fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&Store
             format!("{value:?} is not a whole number; write it without a unit, quotes or a comment, such as 60")
         })
     };
-    let pulsar = &mut config.released.pulsar;
+    let pulsar = &mut config.pulsar;
     match key {
         "every" => {
             let seconds = u64::try_from(number()?)
@@ -101,13 +99,13 @@ fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&Store
         "limits.metadata_rate" => {
             config.limits.metadata_rate = number()? as f64;
         }
-        "pulsar.metadata" => pulsar.metadata = Some(address()?.to_string()),
+        "pulsar.metadata" => pulsar.metadata = Some(address()?.to_string().into()),
         "pulsar.configuration_metadata" => {
-            config.configuration_metadata = (!is_local(&address()?)).then(|| value.to_owned())
+            config.pulsar.configuration_metadata = (!is_local(&address()?)).then(|| value.into())
         }
         "pulsar.bookkeeper_metadata" => match StoreAddress::parse_bookkeeper(value).map_err(|e| e.to_string())? {
             (store, root) if local.is_some_and(|local| local.is_same_node(&pulsar.ledgers_root, &store, &root)) => {}
-            (store, _) if !is_local(&store) => config.bookkeeper_metadata = Some(value.to_owned()),
+            (store, _) if !is_local(&store) => config.pulsar.bookkeeper_metadata = Some(value.into()),
             (_, root) if !has_root => pulsar.ledgers_root = root,
             _ => {}
         },
@@ -142,7 +140,7 @@ mod tests {
         apply(&mut config, &broker).unwrap();
         assert_eq!((config.pulsar.metadata.as_deref(), config.pulsar.default_ttl_s), (Some("zk://a:1"), 0));
         assert_eq!(config.pulsar.ledgers_root, "/books");
-        assert_eq!((config.configuration_metadata, config.bookkeeper_metadata), (None, None));
+        assert_eq!((config.pulsar.configuration_metadata, config.pulsar.bookkeeper_metadata), (None, None));
     }
 
     #[test]
@@ -154,7 +152,7 @@ mod tests {
             std::fs::write(&own, format!("[pulsar]\nledgers_root = {root:?}\n")).unwrap();
             let mut config = FullConfig::load(Some(&own)).unwrap();
             apply(&mut config, &broker).unwrap();
-            assert_eq!((config.bookkeeper_metadata.is_some(), &*config.pulsar.ledgers_root), (separate, root));
+            assert_eq!((config.pulsar.bookkeeper_metadata.is_some(), &*config.pulsar.ledgers_root), (separate, root));
         }
     }
 

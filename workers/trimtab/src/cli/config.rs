@@ -38,7 +38,11 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
 fn check(configs: &[FullConfig]) -> anyhow::Result<()> {
     let (mut targets, mut warnings) = (serde_json::Map::new(), Vec::new());
     for config in configs {
-        targets.insert(config.target().to_owned(), config.to_json()?);
+        let mut keys = serde_json::to_value(config)?;
+        if let Some(token) = &config.inline_token {
+            keys["pulsar"]["token_file"] = token.to_string().into();
+        }
+        targets.insert(config.target().to_owned(), keys);
         let mut names = vec![&config.pulsar.name, &config.bookkeeper.name, &config.hedwig.name, &config.jetstream.name];
         names.extend(config.other_targets().iter().map(|other| &other.name));
         let prefix = config.section_name().map(|name| format!("targets.{name}: ")).unwrap_or_default();
@@ -46,7 +50,7 @@ fn check(configs: &[FullConfig]) -> anyhow::Result<()> {
         warnings.extend(found.iter().map(|warning| format!("{prefix}{warning}")));
     }
     match configs {
-        [only] if only.named.is_none() => println!("{:#}", only.to_json()?),
+        [only] if only.named.is_none() => println!("{:#}", targets[only.target()]),
         _ => println!("{:#}", serde_json::json!({ "targets": targets })),
     }
     super::print_warnings(&warnings);

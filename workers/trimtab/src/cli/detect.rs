@@ -6,7 +6,7 @@ use trimtab_targets::snapshot::Contents;
 
 use super::Usage;
 use super::runtime::targets::target_for;
-use crate::config::{FullConfig, HedwigConfig, System};
+use crate::config::{FullConfig, HedwigSettings, System};
 
 /// Sets `system` and `hedwig.region` from the snapshot, if they have their default values and the file does not contain
 /// that default. Call it before the policy or the target name is derived from `config`.
@@ -30,7 +30,7 @@ pub(crate) fn detect_snapshot(config: &mut FullConfig, file: &Path) -> anyhow::R
     let region = &mut config.hedwig.region;
     if !regions.contains(&region.as_str()) {
         let hint = format!("set hedwig.region (or TRIMTAB_HEDWIG__REGION) to one of: {}", regions.join(", "));
-        if *region != HedwigConfig::default().region {
+        if *region != HedwigSettings::default().region {
             return refuse(format!("has no Hedwig region {region:?}; {hint}"));
         }
         // Every action needs a hub, so a plan for a region without one could not be applied.

@@ -26,7 +26,7 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
     let mut config = crate::cli::selection::pulsar_cluster(context.global.configs()?)?;
     args.source.apply(&mut config)?;
     args.bookie_http.apply(&mut config);
-    config.nats.url = args.nats.clone().or(config.nats.url.take());
+    config.override_bus(args.nats.as_deref());
     config.check()?;
     let reports = if args.files.ledger_dir.is_empty() {
         let reports = estimate::estimate_all(&config).await?;
@@ -57,7 +57,7 @@ async fn report_on_files(config: &FullConfig, args: &DiskArgs) -> anyhow::Result
         running.map(|(status, settings)| anyhow::Ok((status, settings_from(&settings)?))).transpose()
     };
     let (running, warning) = match running.await {
-        Ok(None) if args.snapshot.is_none() && !config.bookie_http.allowed_hosts.is_empty() => {
+        Ok(None) if args.snapshot.is_none() && !config.bookkeeper.http.allowed_hosts.is_empty() => {
             (None, Some("the bookie is stopped, has no HTTP server, or does not match --bookie-host".to_owned()))
         }
         Ok(running) => (running, None),

@@ -9,6 +9,7 @@ use std::io::Write as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use trimtab_events::internal::input::{Input, display_path};
 use trimtab_events::secret::SecretUrl;
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::{journal, terminal};
@@ -269,16 +270,13 @@ fn secret_files(config: &FullConfig) -> Vec<(&'static str, &Path)> {
         ("pulsar.zk_digest_file", &config.pulsar.zk_digest_file),
         ("pulsar.zk_sasl_file", &config.pulsar.zk_sasl_file),
         ("pulsar.zk_key_file", &config.pulsar.zk_key_file),
-        ("bookkeeper.http.key_file", &config.bookie_http.key_file),
+        ("bookkeeper.http.key_file", &config.bookkeeper.http.key_file),
         ("hedwig.zk_digest_file", &config.hedwig.zk_digest_file),
         ("hedwig.zk_sasl_file", &config.hedwig.zk_sasl_file),
         ("hedwig.zk_key_file", &config.hedwig.zk_key_file),
         ("nats.password_file", &config.nats.password_file),
-        ("nats.token_file", &config.bus_keys.token_file),
-        ("jetstream.token_file", &config.target_keys.token_file),
-        ("--creds", &config.nats_flags.access.login.creds_file),
-        ("--nkey", &config.nats_flags.access.login.nkey_file),
-        ("--tlskey", &config.nats_flags.access.key_file),
+        ("nats.token_file", &config.nats.token_file),
+        ("jetstream.token_file", &config.jetstream.token_file),
         ("nats.nkey_file", &config.nats.nkey_file),
         ("nats.creds_file", &config.nats.creds_file),
         ("nats.key_file", &config.nats.key_file),
@@ -294,23 +292,33 @@ fn secret_files(config: &FullConfig) -> Vec<(&'static str, &Path)> {
             ("jetstream.accounts.creds_file", &account.creds_file),
         ]
     });
-    let oauth2 = match config.oauth2.as_ref().and_then(|oauth2| oauth2.key.as_ref()) {
+    let oauth2 = match config.pulsar.oauth2.as_ref().and_then(|oauth2| oauth2.key.as_ref()) {
         Some(Secret::File(file)) => Some(("pulsar.oauth2.credentials_file", file.as_path())),
         _ => None,
     };
-    named.into_iter().chain(accounts).filter_map(|(name, file)| Some((name, file.as_deref()?))).chain(oauth2).collect()
+    let given = &config.nats_flags.access;
+    let flags =
+        [("--creds", &given.login.creds_file), ("--nkey", &given.login.nkey_file), ("--tlskey", &given.key_file)];
+    let flags = flags.into_iter().filter_map(|(name, file)| Some((name, file.as_deref()?)));
+    named
+        .into_iter()
+        .chain(accounts)
+        .filter_map(|(name, file)| Some((name, file.as_deref()?)))
+        .chain(flags)
+        .chain(oauth2)
+        .collect()
 }
 
 fn check_secret_file(name: &str, file: &Path) -> Finding {
-    let what = format!("{name} {}", file.display());
-    let opened = std::fs::File::open(file).and_then(|file| file.metadata());
-    match opened {
-        Ok(metadata) if metadata.mode() & 0o004 != 0 => {
-            Finding::doubtful(what, "readable by every user on this host", format!("chmod 600 {}", file.display()))
+    let shown = display_path(file);
+    let what = format!("{name} {shown}");
+    match Input::Secret.read(file) {
+        Ok(_) if std::fs::metadata(&shown).is_ok_and(|metadata| metadata.mode() & 0o004 != 0) => {
+            Finding::doubtful(what, "readable by every user on this host", format!("chmod 600 {shown}"))
         }
-        Ok(metadata) if metadata.len() == 0 => Finding::bad(what, "the file is empty", "write the secret into it"),
+        Ok(secret) if secret.is_empty() => Finding::bad(what, "the file is empty", "write the secret into it"),
         Ok(_) => Finding::good(what, "readable"),
-        Err(e) => Finding::bad(what, e.to_string(), "check the path, and that this user may read the file"),
+        Err(e) => Finding::bad(what, e.cause.to_string(), "give the path of a file that this user may read"),
     }
 }
 
@@ -357,24 +365,24 @@ mod tests {
     #[test]
     fn every_secret_file_key_is_checked() {
         // A new key for a secret file must be added to `secret_files`.
-        let text = FullConfig::default().to_json().unwrap().to_string();
+        let text = serde_json::to_value(FullConfig::default()).unwrap().to_string();
         let named = |word: &str| text.matches(&format!("{word}\":")).count();
         // `key_file` also matches `nkey_file`.
         let keys = ["token_file", "password_file", "key_file", "creds_file", "seed_file", "digest_file", "sasl_file"];
         let configured: usize = keys.iter().map(|word| named(word)).sum();
         let mut config = FullConfig::default();
-        let some = || Some(std::path::PathBuf::from("/x"));
-        let crate::config::Config { pulsar, hedwig, nats, .. } = &mut config.released;
+        let some = || Some("/x".into());
+        let FullConfig { pulsar, hedwig, nats, .. } = &mut config;
         (pulsar.token_file, pulsar.key_file, pulsar.zk_digest_file) = (some(), some(), some());
         (pulsar.zk_sasl_file, pulsar.zk_key_file) = (some(), some());
         (hedwig.zk_digest_file, hedwig.zk_sasl_file, hedwig.zk_key_file) = (some(), some(), some());
         (nats.password_file, nats.nkey_file, nats.creds_file, nats.key_file) = (some(), some(), some(), some());
         (config.jetstream.key_file, config.keys.seed_file) = (some(), some());
         (config.http.token_file, config.notify.token_file) = (some(), some());
-        (config.bus_keys.token_file, config.target_keys.token_file) = (some(), some());
-        config.bookie_http.key_file = some();
+        (config.nats.token_file, config.jetstream.token_file) = (some(), some());
+        config.bookkeeper.http.key_file = some();
         assert_eq!(secret_files(&config).len(), configured);
-        config.oauth2.get_or_insert_default().key = Some(Secret::File("/oauth2.json".into()));
+        config.pulsar.oauth2.get_or_insert_default().key = Some(Secret::File("/oauth2.json".into()));
         assert!(secret_files(&config).contains(&("pulsar.oauth2.credentials_file", Path::new("/oauth2.json"))));
     }
 }

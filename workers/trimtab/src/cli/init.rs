@@ -10,7 +10,7 @@ use super::args::InitArgs;
 use super::runtime::prompt::{Prompter, check_duration, check_nats_urls, quote_toml};
 use super::runtime::targets::{Target, target_for};
 use super::{Exit, Usage};
-use crate::config::{Config, System};
+use crate::config::{FullConfig, System};
 
 /// Runs the questionnaire and writes the file. An existing file is never overwritten.
 pub(crate) fn init(args: &InitArgs, broker_conf: Option<&Path>) -> anyhow::Result<Exit> {
@@ -35,7 +35,7 @@ fn save(path: &Path, text: &str) -> anyhow::Result<()> {
     let failed = || format!("cannot write {}", path.display());
     let mut new = tempfile::Builder::new().suffix(".toml").tempfile_in(directory).with_context(failed)?;
     new.write_all(text.as_bytes()).with_context(failed)?;
-    Config::load(Some(new.path()))?;
+    FullConfig::load(Some(new.path()))?;
     new.as_file().sync_all().with_context(failed)?;
     new.persist_noclobber(path).with_context(failed)?;
     Ok(())
@@ -59,9 +59,7 @@ fn build_config(prompter: &mut Prompter<'_>, broker_conf: Option<&Path>) -> anyh
     let every = prompter.ask("Interval between scans?", "1h", |text| check_duration(text).map(|()| text.to_owned()))?;
     writeln!(out, "# The interval between scans of `trimtab run` and of scanners.")?;
     writeln!(out, "every = {}\n", quote_toml(&every))?;
-    match prompter
-        .ask_optional("Directory for the audit log and the state? (none: ~/.local/state/trimtab)", |_| Ok(()))?
-    {
+    match prompter.ask_path("Directory for the audit log and the state? (none: ~/.local/state/trimtab)", |_| Ok(()))? {
         Some(directory) => writeln!(
             out,
             "# The directory for the audit log and the state that is kept between scans.\nstate_dir = {}\n",
@@ -102,7 +100,7 @@ fn write_bus(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result<()
 }
 
 fn write_limits(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result<()> {
-    let Config { limits, caps, .. } = Config::default();
+    let FullConfig { limits, caps, .. } = FullConfig::default();
     let max_acts = prompter.ask(
         "Maximum number of actions per scan? A larger scan waits for confirmation",
         &caps.max_acts.to_string(),
@@ -160,14 +158,14 @@ fn write_rules(prompter: &mut Prompter<'_>, target: &dyn Target, out: &mut Strin
 mod tests {
     use super::*;
 
-    fn load_from_answers(answers: &str) -> anyhow::Result<Config> {
+    fn load_from_answers(answers: &str) -> anyhow::Result<FullConfig> {
         let mut answers = answers.as_bytes();
         let text = build_config(&mut Prompter { answers: &mut answers, is_interactive: false, defaults: false }, None)?;
         let directory = tempfile::tempdir()?;
         let file = directory.path().join("trimtab.toml");
         save(&file, &text)?;
         assert_eq!(std::fs::read_to_string(&file)?, text);
-        Ok(Config::load(Some(&file))?)
+        Ok(FullConfig::load(Some(&file))?)
     }
 
     #[test]
@@ -194,8 +192,8 @@ mod tests {
             assert_eq!(config.every.take(), Some(std::time::Duration::from_secs(3600)));
             config.system = System::default();
             (config.pulsar.metadata, config.hedwig.metadata, config.jetstream.url) = (None, None, None);
-            let json = |config: &Config| serde_json::to_value(config).unwrap();
-            assert_eq!(json(&config), json(&Config::default()), "{system}");
+            let json = |config: &FullConfig| serde_json::to_value(config).unwrap();
+            assert_eq!(json(&config), json(&FullConfig::default()), "{system}");
         }
     }
 

@@ -41,7 +41,9 @@ mod table;
 mod text;
 mod undo;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
 
 use tokio_util::sync::CancellationToken;
 use trimtab_bus::Role;
@@ -79,6 +81,13 @@ fn print_warnings(warnings: &[String]) {
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
+/// For warnings about the configuration, which a command can load several times.
+fn warn_once(warnings: impl IntoIterator<Item = String>) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    print_warnings(&warnings.into_iter().filter(|warning| printed.insert(warning.clone())).collect::<Vec<_>>());
+}
+
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
         ExitCode::from(exit as u8)
@@ -101,7 +110,7 @@ fn start_telemetry(args: &FullArgs) -> Result<Telemetry, TelemetryError> {
         return telemetry::start_with_log_filter(role, &TelemetryConfig::default(), "error");
     }
     // The command itself reports an invalid configuration.
-    telemetry::start(role, &args.global.process_config().map(|config| config.released.telemetry).unwrap_or_default())
+    telemetry::start(role, &args.global.process_config().map(|config| config.telemetry.into()).unwrap_or_default())
 }
 
 /// Also installs the signal handlers. Until then, a signal kills the process.
@@ -114,9 +123,26 @@ fn start_runtime(command: &FullCommand, stop: &CancellationToken) -> std::io::Re
     Ok(runtime)
 }
 
+/// A service ends normally on a signal. A command that runs once has not done its work.
+fn exit_if_interrupted(command: &FullCommand) -> Exit {
+    let FullCommand::Released(command) = command else { return Exit::Partial };
+    match &**command {
+        Command::Scan(_) | Command::Apply(_) | Command::Undo(_) => Exit::Partial,
+        Command::Run(run) if run.every.is_none() && !run.follow => Exit::Partial,
+        _ => Exit::Done,
+    }
+}
+
 /// Runs the command line.
 pub fn main() -> ExitCode {
     let args = parse::parse();
+    match crate::config::check_variables(parse::flag_names) {
+        Ok(warnings) => print_warnings(&warnings),
+        Err(e) => {
+            eprintln!("trimtab: {e}");
+            return Exit::Usage.into();
+        }
+    }
     let stop = CancellationToken::new();
     let runtime = match start_runtime(&args.command, &stop) {
         Ok(runtime) => runtime,
@@ -127,6 +153,11 @@ pub fn main() -> ExitCode {
     };
     // Every TLS client needs a provider. This fails only if one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
+    // Reading the configuration from a pipe can block, and a signal must still end the process.
+    let watchdog = {
+        let _entered = runtime.enter();
+        deployment::watch_start_up(&stop, exit_if_interrupted(&args.command), None)
+    };
     // Started outside the runtime: the exporter has a blocking client of its own.
     let telemetry = match start_telemetry(&args) {
         Ok(telemetry) => telemetry,
@@ -135,6 +166,7 @@ pub fn main() -> ExitCode {
             return Exit::Usage.into();
         }
     };
+    drop(watchdog);
     let context = Context { global: args.global, registry: telemetry.registry(), stop };
     let result = runtime.block_on(dispatch(&context, args.command));
     // Blocking tasks (a slow disk, a DNS lookup) must not keep the process from exiting.

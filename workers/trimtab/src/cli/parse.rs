@@ -25,3 +25,13 @@ pub(super) fn parse() -> FullArgs {
         std::process::exit(Exit::Usage as i32)
     })
 }
+
+/// The long flags of all commands, without their dashes.
+pub(super) fn flag_names() -> Vec<String> {
+    fn collect(command: &clap::Command) -> Vec<String> {
+        let own = command.get_arguments().filter_map(clap::Arg::get_long).map(str::to_owned);
+        own.chain(command.get_subcommands().flat_map(collect)).collect()
+    }
+    // Images often record their version in `TRIMTAB_VERSION`.
+    collect(&command()).into_iter().filter(|flag| flag != "version").collect()
+}

@@ -13,12 +13,13 @@ use super::args::RecoveryArgs;
 use super::deployment::{Deployment, ProcessStatus};
 use super::text::describe_error;
 use super::{Context, Exit, Usage, roles, runtime};
+use crate::config::types::apply_flag;
 
 /// Runs the worker until the process is stopped.
 pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
-    config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
+    apply_flag(&mut config.keys.seed_file, &args.shared.seed_file);
     if !config.has_shared_store() {
         anyhow::bail!(Usage(
             "`recovery` is a worker for `recover`: give --nats URL, or use `recover` on its own".to_owned()

@@ -51,7 +51,7 @@ pub(crate) fn open_snapshot(
         }
         System::Bookkeeper => {
             let snapshot = LedgerSnapshot::open(file, runtime::ledger_options(config)?, now_ms)?
-                .exclusive(config.exclusive_bookkeeper);
+                .exclusive(config.bookkeeper.exclusive);
             let taken_ms = snapshot.header().taken_ms;
             (Arc::new(snapshot), taken_ms)
         }

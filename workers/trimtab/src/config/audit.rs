@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use trimtab_runtime::journal::DEFAULT_SEGMENT_SIZE;
 use trimtab_runtime::values::field;
 
-use super::{ConfigError, schema};
+use super::schema;
+use super::validate::Invalid;
 
 /// A smaller segment would hold little more than its first record.
 const MIN_SEGMENT_SIZE: u64 = 1024;
@@ -26,10 +27,10 @@ impl Default for AuditConfig {
 }
 
 impl AuditConfig {
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
+    pub(super) fn check(&self) -> Result<(), Invalid> {
         match self.segment_size {
             size @ ..MIN_SEGMENT_SIZE => {
-                Err(ConfigError(format!("audit.segment_size is {size} bytes; set at least \"1KiB\"")))
+                Err(Invalid::of("audit.segment_size", format!("is {size} bytes; set at least \"1KiB\"")))
             }
             _ => Ok(()),
         }

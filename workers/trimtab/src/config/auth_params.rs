@@ -45,10 +45,10 @@ pub(super) fn parse_oauth2(params: &str) -> Result<OAuth2Config, String> {
     let key = params.get("privateKey").map(|key| parse_key(key)).transpose();
     Ok(OAuth2Config {
         key: key.map_err(|why| format!("privateKey: {why}"))?,
-        issuer_url: params.remove("issuerUrl"),
+        issuer_url: params.remove("issuerUrl").map(Into::into),
         audience: params.remove("audience"),
         scope: params.remove("scope"),
-        ca_file: params.get("trustCertsFilePath").map(|path| parse_path(path)),
+        ca_file: params.get("trustCertsFilePath").map(|path| parse_path(path).into()),
     })
 }
 

@@ -1,6 +1,5 @@
 //! The `[bookkeeper.http]` section.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -8,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use trimtab_runtime::values::field;
 use trimtab_targets::bookies::HostPattern;
 
+use super::types::InputPath;
+use super::validate::Invalid;
 use super::{ConfigError, schema};
 
 /// Access to the HTTP API of bookies.
@@ -21,11 +22,11 @@ pub(crate) struct BookieHttpConfig {
     /// Use HTTPS, for bookies with `httpServerTlsEnable=true`. Implied by `ca_file` and `cert_file`.
     pub(crate) tls: bool,
     /// PEM file with the certificate authorities for bookies, in addition to the system's.
-    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<InputPath>,
     /// PEM client certificate for bookies. Requires `key_file`.
-    pub(crate) cert_file: Option<PathBuf>,
+    pub(crate) cert_file: Option<InputPath>,
     /// PEM private key for `cert_file`.
-    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) key_file: Option<InputPath>,
     /// The bookies' `prometheusStatsHttpPort`, which Pulsar ships as 8000. If set, `trimtab disk` reads the metrics of
     /// bookies with `httpServerEnabled=false` from this port, without TLS.
     pub(crate) metrics_port: Option<u16>,
@@ -59,14 +60,14 @@ impl BookieHttpConfig {
         hosts.map(|(index, host)| host.parse().map_err(|why: String| invalid(index, why))).collect()
     }
 
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
-        let why = if self.timeout.is_zero() {
-            "bookkeeper.http.timeout is 0; set a positive duration"
-        } else if self.metrics_port == Some(0) {
-            "bookkeeper.http.metrics_port is 0; set the bookies' prometheusStatsHttpPort, or remove the key"
-        } else {
-            return self.host_patterns().map(drop);
-        };
-        Err(ConfigError(why.to_owned()))
+    pub(super) fn check(&self) -> Result<(), Invalid> {
+        if self.timeout.is_zero() {
+            return Err(Invalid::of("bookkeeper.http.timeout", "is 0; set a positive duration, such as \"30s\""));
+        }
+        if self.metrics_port == Some(0) {
+            let why = "is 0; set the bookies' prometheusStatsHttpPort, or remove the key";
+            return Err(Invalid::of("bookkeeper.http.metrics_port", why));
+        }
+        self.host_patterns().map(drop).map_err(|error| Invalid::at("bookkeeper.http.allowed_hosts", error.0))
     }
 }

@@ -8,44 +8,50 @@ use trimtab_policy::OrphanRules;
 use trimtab_runtime::values::field;
 use trimtab_targets::bookkeeper::ExternalRoots;
 
+use super::bookie_http::BookieHttpConfig;
 use super::schema;
 
-/// The `[bookkeeper]` section. The metadata address and the ledger root are in [`PulsarConfig`](super::PulsarConfig).
+/// The `[bookkeeper]` section. The metadata address and the ledger root are in `[pulsar]`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct BookkeeperConfig {
+pub(crate) struct BookkeeperSettings {
     /// Name of the target in events and the audit log. Must differ from `pulsar.name`. Rules for `pulsar.name` also
     /// apply to this target.
-    pub name: String,
+    pub(crate) name: String,
     /// Minimum age of an orphan ledger. A younger ledger may still be in the process of being created.
     #[serde(with = "field::duration")]
     #[schemars(with = "schema::Duration")]
-    pub min_age: Duration,
+    pub(crate) min_age: Duration,
     /// Number of scans that must observe a ledger unreferenced and unchanged before it is deleted, from 2 to 8.
-    pub sightings: u32,
+    pub(crate) sightings: u32,
     /// Minimum time between the first observation of an unreferenced ledger and its deletion.
     #[serde(with = "field::duration")]
     #[schemars(with = "schema::Duration")]
-    pub grace: Duration,
+    pub(crate) grace: Duration,
     /// Also delete the ledgers of topics that no longer exist; otherwise they are only reported. To verify that the
     /// topic is absent, the deleting transaction creates and deletes its node, so clients that watch for new topics may
     /// see it briefly.
-    pub absent_topics: bool,
+    pub(crate) absent_topics: bool,
     /// The bookies' `gcWaitTime`: the longest time that a ledger's data outlives its metadata.
     #[serde(with = "field::duration")]
     #[schemars(with = "schema::Duration")]
-    pub gc_wait: Duration,
+    pub(crate) gc_wait: Duration,
     /// Root paths of the DistributedLog namespaces that use the same BookKeeper.
-    pub distributed_logs: Vec<String>,
+    pub(crate) distributed_logs: Vec<String>,
     /// The `zk_prefix` of a Hedwig installation that uses the same BookKeeper.
-    pub hedwig: String,
+    pub(crate) hedwig: String,
+    /// Declares that no other Pulsar cluster uses this BookKeeper, and disables the checks for a shared one.
+    pub(crate) exclusive: bool,
+    /// Access to the HTTP API of bookies, for `trimtab disk` and `trimtab doctor`. Requests carry no token, follow no
+    /// redirect and use no proxy.
+    pub(crate) http: BookieHttpConfig,
 }
 
-impl Default for BookkeeperConfig {
+impl Default for BookkeeperSettings {
     fn default() -> Self {
         let (rules, others) = (OrphanRules::default(), ExternalRoots::default());
         let seconds = |s: i64| Duration::from_secs(s.unsigned_abs());
-        BookkeeperConfig {
+        BookkeeperSettings {
             name: "bookkeeper".to_owned(),
             min_age: seconds(rules.min_age_s),
             sightings: rules.sightings,
@@ -54,6 +60,8 @@ impl Default for BookkeeperConfig {
             gc_wait: seconds(rules.gc_wait_s),
             distributed_logs: others.distributed_logs,
             hedwig: others.hedwig,
+            exclusive: false,
+            http: BookieHttpConfig::default(),
         }
     }
 }

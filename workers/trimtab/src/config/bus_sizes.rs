@@ -4,7 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use trimtab_runtime::values::field;
 
-use super::{ConfigError, schema};
+use super::schema;
+use super::validate::Invalid;
 
 const MIB: u64 = 1024 * 1024;
 /// Holds two events of the largest size, or three documents.
@@ -14,25 +15,12 @@ const MIN_ACK_PENDING: u64 = 256;
 
 /// A set of default sizes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", try_from = "String")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Profile {
     #[default]
     Standard,
     /// Fits an account with 256 MiB and a `max_ack_pending` of 1,000.
     Small,
-}
-
-// The configuration library's own error does not list the choices.
-impl TryFrom<String> for Profile {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Profile, String> {
-        match text.as_str() {
-            "standard" => Ok(Profile::Standard),
-            "small" => Ok(Profile::Small),
-            _ => Err(format!("{text:?} is not a profile; give \"standard\" or \"small\"")),
-        }
-    }
 }
 
 /// `[nats.sizes]`, in bytes per replica. The bus has the defaults for the sizes that are not set.
@@ -62,19 +50,9 @@ fn deserialize_size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D
 }
 
 /// The configured limits, completed from the profile.
-#[derive(Debug, Clone, Copy, Default, JsonSchema)]
-#[schemars(default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct BusLimits {
-    /// The defaults for `[nats.sizes]` and `max_ack_pending`. `small` fits an account with 256 MiB of storage and a
-    /// `max_ack_pending` of 1,000.
-    #[schemars(rename = "nats.profile", with = "String", extend("enum" = [Profile::Standard, Profile::Small]))]
-    pub(crate) profile: Profile,
-    /// Stream sizes per replica, each at least 2 MiB. `nats.profile` supplies those that are not set.
-    #[schemars(rename = "nats.sizes")]
     pub(crate) sizes: Sizes,
-    /// Upper limit on unacknowledged events per role and on queued scan requests, at least 256. `nats.profile`
-    /// supplies the default.
-    #[schemars(rename = "nats.max_ack_pending")]
     pub(crate) max_ack_pending: Option<u64>,
 }
 
@@ -87,20 +65,23 @@ impl BusLimits {
             dead_letters: or_small(sizes.dead_letters, 8 * MIB),
             bucket: or_small(sizes.bucket, 8 * MIB),
         };
-        BusLimits { profile, sizes, max_ack_pending: or_small(max_ack_pending, 1_000) }
+        BusLimits { sizes, max_ack_pending: or_small(max_ack_pending, 1_000) }
     }
 
-    pub(super) fn check(&self) -> Result<(), ConfigError> {
+    pub(super) fn check(&self) -> Result<(), Invalid> {
         let Sizes { queue, results, dead_letters, bucket } = self.sizes;
         for (key, bytes) in [("queue", queue), ("results", results), ("dead_letters", dead_letters), ("bucket", bucket)]
         {
             if let Some(bytes @ ..MIN_BYTES) = bytes {
-                return Err(ConfigError(format!("nats.sizes.{key} is {bytes} bytes; set at least \"2MiB\"")));
+                return Err(Invalid::of(
+                    format!("nats.sizes.{key}"),
+                    format!("is {bytes} bytes; set at least \"2MiB\""),
+                ));
             }
         }
         match self.max_ack_pending {
             Some(limit @ ..MIN_ACK_PENDING) => {
-                Err(ConfigError(format!("nats.max_ack_pending is {limit}; set at least {MIN_ACK_PENDING}")))
+                Err(Invalid::of("nats.max_ack_pending", format!("is {limit}; set at least {MIN_ACK_PENDING}")))
             }
             _ => Ok(()),
         }

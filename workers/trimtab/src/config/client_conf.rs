@@ -1,12 +1,13 @@
 //! Takes default broker addresses and credentials from Pulsar's `client.conf`.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use reqwest::Url;
 use tracing::warn;
 use trimtab_targets::pulsar::auth::Secret;
 
+use super::types::convert_all;
 use super::{ConfigError, FullConfig, auth_params, read_properties};
 
 /// A file needs one of these. `broker.conf` has none, and its TLS keys name the server's certificate.
@@ -53,8 +54,8 @@ impl ClientConf<'_> {
             let expected = "expected http(s)://host:port or pulsar(+ssl)://host:port, with nothing after it";
             let urls = split_hosts(value).ok_or_else(|| self.error(key, expected))?;
             match urls.iter().all(|url| url.starts_with("http")) {
-                true if !config.is_explicit("pulsar.admin") => config.pulsar.admin = urls,
-                false if !config.is_explicit("pulsar.service") => config.pulsar.service = urls,
+                true if !config.is_explicit("pulsar.admin") => config.pulsar.admin = convert_all(&urls),
+                false if !config.is_explicit("pulsar.service") => config.pulsar.service = convert_all(&urls),
                 _ => {}
             }
         }
@@ -76,21 +77,21 @@ impl ClientConf<'_> {
         let has_token_file = config.is_explicit("pulsar.token_file");
         match plugin.trim_start_matches("org.apache.pulsar.client.impl.auth.").trim_start_matches("oauth2.") {
             "AuthenticationDisabled" => {}
-            "AuthenticationToken" | "token" if has_token_file || config.oauth2.is_some() => {}
+            "AuthenticationToken" | "token" if has_token_file || config.pulsar.oauth2.is_some() => {}
             "AuthenticationToken" | "token" => match auth_params::parse_token(params).map_err(invalid)? {
-                Secret::File(path) => config.pulsar.token_file = Some(path),
+                Secret::File(path) => config.pulsar.token_file = Some(path.into()),
                 inline => config.inline_token = Some(inline),
             },
             "AuthenticationOAuth2" | "oauth2" if has_token_file => {}
             "AuthenticationOAuth2" | "oauth2" => {
                 let defaults = auth_params::parse_oauth2(params).map_err(invalid)?;
-                config.oauth2 = Some(config.oauth2.take().unwrap_or_default().with_defaults(defaults));
+                config.pulsar.oauth2 = Some(config.pulsar.oauth2.take().unwrap_or_default().with_defaults(defaults));
             }
             "AuthenticationTls" | "tls" if params.is_empty() && self.get("tlsCertificateFilePath").is_some() => {}
             "AuthenticationTls" | "tls" => {
                 let (certificate, key) = auth_params::parse_tls(params).map_err(invalid)?;
-                config.pulsar.cert_file.get_or_insert(certificate);
-                config.pulsar.key_file.get_or_insert(key);
+                config.pulsar.cert_file.get_or_insert(certificate.into());
+                config.pulsar.key_file.get_or_insert(key.into());
             }
             _ => {
                 // What follows the name can be a secret from a joined line.
@@ -113,7 +114,7 @@ impl ClientConf<'_> {
             (&mut pulsar.cert_file, "cert_file", "tlsCertificateFilePath", "tlsKeyStorePath"),
             (&mut pulsar.key_file, "key_file", "tlsKeyFilePath", "tlsKeyStorePath"),
         ] {
-            *setting = setting.take().or(self.get(pem_key).map(PathBuf::from));
+            *setting = setting.take().or(self.get(pem_key).map(Into::into));
             if setting.is_none() && self.is_enabled("useKeyStoreTls") && self.get(store_key).is_some() {
                 let why = format!("Java key stores are not supported; export it as PEM and set pulsar.{name}");
                 return Err(self.error(store_key, why));

@@ -1,6 +1,5 @@
 //! Settings for JetStream as a target.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -8,35 +7,45 @@ use serde::{Deserialize, Serialize};
 use trimtab_runtime::values::field;
 
 use super::schema;
+use super::types::{Address, InputPath};
 
 /// The `[jetstream]` section.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct JetStreamConfig {
+pub(crate) struct JetStreamSettings {
     /// Name of the target in events, the audit log and rules. Lower-case letters, digits and `-`.
-    pub name: String,
+    pub(crate) name: String,
     /// Comma-separated server addresses: `nats://host:port` or `tls://host:port`.
-    pub url: Option<String>,
+    #[schemars(extend("x-example" = "\"nats://host:4222\""))]
+    pub(crate) url: Option<Address>,
     /// The JetStream domain, for streams on servers behind a leaf node.
-    pub domain: Option<String>,
+    pub(crate) domain: Option<String>,
     /// PEM file with the certificate authorities for the servers.
-    pub ca_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<InputPath>,
     /// PEM client certificate.
-    pub cert_file: Option<PathBuf>,
+    pub(crate) cert_file: Option<InputPath>,
     /// PEM private key for `cert_file`.
-    pub key_file: Option<PathBuf>,
+    pub(crate) key_file: Option<InputPath>,
     /// One login for each account to scan. Without any, trimtab makes a single connection, which is anonymous unless a
     /// login is given elsewhere.
-    pub accounts: Vec<JetStreamAccount>,
+    pub(crate) accounts: Vec<AccountSettings>,
     /// How long a consumer is paused and watched for activity before an action, from 2 s to 8 s.
     #[serde(with = "field::duration")]
     #[schemars(with = "schema::Duration")]
-    pub probe: Duration,
+    pub(crate) probe: Duration,
+    /// File with an authentication token.
+    pub(crate) token_file: Option<InputPath>,
+    /// Start the TLS handshake before the server's greeting, for servers with `handshake_first`.
+    pub(crate) tls_first: bool,
+    /// A context of the `nats` CLI, by name or as the path of its `.json` file. It supplies the address, login and
+    /// TLS settings that this section does not set.
+    #[schemars(extend("x-type" = "name or path"))]
+    pub(crate) context: Option<String>,
 }
 
-impl Default for JetStreamConfig {
+impl Default for JetStreamSettings {
     fn default() -> Self {
-        JetStreamConfig {
+        JetStreamSettings {
             name: "jetstream".to_owned(),
             url: None,
             domain: None,
@@ -45,6 +54,9 @@ impl Default for JetStreamConfig {
             key_file: None,
             accounts: Vec::new(),
             probe: Duration::from_secs(3),
+            token_file: None,
+            tls_first: false,
+            context: None,
         }
     }
 }
@@ -52,18 +64,18 @@ impl Default for JetStreamConfig {
 /// One entry of `[[jetstream.accounts]]`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct JetStreamAccount {
+pub(crate) struct AccountSettings {
     /// Name of the account in resource names. If unset, trimtab asks the servers, which the user must be permitted to
     /// do.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// User name. Requires `password_file`.
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// File with the password.
-    pub password_file: Option<PathBuf>,
+    pub(crate) password_file: Option<InputPath>,
     /// File with an NKey seed.
-    pub nkey_file: Option<PathBuf>,
+    pub(crate) nkey_file: Option<InputPath>,
     /// Credentials file (JWT).
-    pub creds_file: Option<PathBuf>,
+    pub(crate) creds_file: Option<InputPath>,
     /// Prefix of the connection's inbox subjects.
-    pub inbox_prefix: Option<String>,
+    pub(crate) inbox_prefix: Option<String>,
 }

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use schemars::JsonSchema;
 use trimtab_events::secret::{Secret, SecretUrl};
 
 use super::ConfigError;
+use super::types::Address;
 
 /// The parts of a login. Whether they fit together is checked only for the login that is used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,8 +37,8 @@ pub(crate) struct Access {
 
 impl Access {
     /// The address, with any credentials in it.
-    pub(crate) fn address(&self) -> Option<String> {
-        self.url.as_ref().map(|url| url.expose().to_owned())
+    pub(crate) fn address(&self) -> Option<Address> {
+        self.url.as_ref().map(|url| url.expose().into())
     }
 
     /// The `NATS_*` variables of the `nats` CLI.
@@ -66,34 +66,6 @@ impl Access {
             key_file: path("NATS_KEY"),
             ..Access::default()
         }
-    }
-}
-
-/// The keys of `[nats]` and `[jetstream]` that the released sections have no field for.
-#[derive(Debug, Clone, Default, JsonSchema)]
-#[schemars(default)]
-pub(crate) struct NatsKeys {
-    /// File with an authentication token.
-    pub(crate) token_file: Option<PathBuf>,
-    /// Start the TLS handshake before the server's greeting, for servers with `handshake_first`.
-    pub(crate) tls_first: bool,
-    /// A context of the `nats` CLI, by name or as the path of its `.json` file. It supplies the address, login and
-    /// TLS settings that this section does not set.
-    #[schemars(rename = "context")]
-    pub(crate) context_name: Option<String>,
-    /// The context of that name, once it is loaded.
-    #[schemars(skip)]
-    pub(crate) context: Option<Access>,
-}
-
-impl NatsKeys {
-    /// Loads the context, whose address becomes the section's if that has none.
-    pub(super) fn load_context(&mut self, url: &mut Option<String>) -> Result<(), ConfigError> {
-        self.context = self.context_name.as_deref().map(super::nats_context::load).transpose()?;
-        if url.is_none() {
-            *url = self.context.as_ref().and_then(Access::address);
-        }
-        Ok(())
     }
 }
 

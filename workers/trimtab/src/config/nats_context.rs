@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use serde_json::{Map, Value};
+use trimtab_events::internal::input::Input;
 use trimtab_events::secret::{Secret, SecretUrl};
 
 use super::ConfigError;
@@ -17,7 +18,7 @@ pub(crate) fn load(name: &str) -> Result<Access, ConfigError> {
     let invalid = |why: String| ConfigError(format!("NATS context {name:?}: {why}"));
     let path = locate(name).map_err(invalid)?;
     let file = path.display();
-    let text = std::fs::read(&path).map_err(|e| invalid(format!("cannot read {file}: {e}; see `nats context ls`")))?;
+    let text = Input::NatsContext.read(&path).map_err(|e| invalid(format!("{e}; see `nats context ls`")))?;
     // The parser's own message can quote a secret.
     let fields = serde_json::from_slice(&text)
         .map_err(|e| invalid(format!("{file} line {}: expected a JSON object; see `nats context edit`", e.line())))?;

@@ -1,16 +1,16 @@
 //! Settings for the notification webhook.
 
-use std::path::PathBuf;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::types::{InputPath, Webhook};
+
 /// The `[notify]` section.
-#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct NotifyConfig {
+pub(crate) struct NotifySettings {
     /// URL to which each notice is posted as JSON.
-    pub webhook: Option<String>,
+    pub(crate) webhook: Option<Webhook>,
     /// File with a bearer token to send to the webhook.
-    pub token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<InputPath>,
 }

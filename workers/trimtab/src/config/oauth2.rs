@@ -1,10 +1,10 @@
 //! The `[pulsar.oauth2]` section.
 
-use std::path::PathBuf;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use trimtab_targets::pulsar::auth::Secret;
+
+use super::types::{Address, InputPath};
 
 /// The OAuth2 client credentials flow.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -12,16 +12,16 @@ use trimtab_targets::pulsar::auth::Secret;
 pub(crate) struct OAuth2Config {
     /// Pulsar's JSON key file with `client_id` and `client_secret`: a path, a `file:` URL or a `data:` URL.
     #[serde(rename = "credentials_file", serialize_with = "serialize_key", deserialize_with = "deserialize_key")]
-    #[schemars(with = "Option<String>")]
+    #[schemars(with = "Option<String>", extend("x-type" = "path or URL"))]
     pub(crate) key: Option<Secret>,
     /// URL of the issuer. Defaults to `issuer_url` in the key file.
-    pub(crate) issuer_url: Option<String>,
+    pub(crate) issuer_url: Option<Address>,
     /// The audience to request a token for.
     pub(crate) audience: Option<String>,
     /// The scopes to request, separated by spaces.
     pub(crate) scope: Option<String>,
     /// PEM file with the certificate authorities for the issuer. Defaults to `pulsar.ca_file`.
-    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<InputPath>,
 }
 
 impl OAuth2Config {

@@ -1,75 +1,89 @@
 //! Settings for a Pulsar cluster.
 
-use std::path::PathBuf;
-
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trimtab_runtime::values::field;
 
+use super::OAuth2Config;
 use super::ZkAccess;
+use super::types::{Address, InputPath};
 
 /// The `[pulsar]` section.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct PulsarConfig {
+pub(crate) struct PulsarSettings {
     /// Name of the target in events, the audit log and rules. Lower-case letters, digits and `-`.
-    pub name: String,
+    pub(crate) name: String,
     /// Where the cluster's metadata is read: the web address of a broker or proxy, `http(s)://host:port,host:port`, or
     /// ZooKeeper (the brokers' `metadataStoreUrl`), `zk://host:port,host:port/chroot`.
-    pub metadata: Option<String>,
+    #[schemars(extend("x-example" = "\"zk://host:2181\""))]
+    pub(crate) metadata: Option<Address>,
     /// File with `user:password` for ZooKeeper digest authentication.
-    pub zk_digest_file: Option<PathBuf>,
+    pub(crate) zk_digest_file: Option<InputPath>,
     /// File with `user:password` for ZooKeeper SASL DIGEST-MD5 authentication.
-    pub zk_sasl_file: Option<PathBuf>,
+    pub(crate) zk_sasl_file: Option<InputPath>,
     /// PEM file with the certificate authorities for ZooKeeper. Enables TLS.
-    pub zk_ca_file: Option<PathBuf>,
+    pub(crate) zk_ca_file: Option<InputPath>,
     /// PEM client certificate for ZooKeeper. Requires `zk_key_file` and `zk_ca_file`.
-    pub zk_cert_file: Option<PathBuf>,
+    pub(crate) zk_cert_file: Option<InputPath>,
     /// PEM private key for `zk_cert_file`.
-    pub zk_key_file: Option<PathBuf>,
+    pub(crate) zk_key_file: Option<InputPath>,
     /// Admin API addresses of brokers: `http(s)://host:port`. If empty, the brokers registered in the metadata are
     /// used. Ignored if `metadata` is a web address.
-    pub admin: Vec<String>,
+    pub(crate) admin: Vec<Address>,
     /// Binary protocol addresses of brokers or of a proxy: `pulsar(+ssl)://host:port`. Needed for actions on
     /// subscribers if the brokers' registered addresses are unreachable from this host.
-    pub service: Vec<String>,
+    pub(crate) service: Vec<Address>,
     /// Additional `host:port` addresses that brokers may redirect to. Brokers registered in the metadata are always
     /// allowed.
-    pub allowed_hosts: Vec<String>,
+    pub(crate) allowed_hosts: Vec<String>,
     /// File with the authentication token for brokers. Cannot be combined with `[pulsar.oauth2]`.
-    pub token_file: Option<PathBuf>,
+    pub(crate) token_file: Option<InputPath>,
     /// PEM file with the certificate authorities for brokers.
-    pub ca_file: Option<PathBuf>,
+    pub(crate) ca_file: Option<InputPath>,
     /// PEM client certificate for brokers. Requires `key_file`.
-    pub cert_file: Option<PathBuf>,
+    pub(crate) cert_file: Option<InputPath>,
     /// PEM private key for `cert_file`.
-    pub key_file: Option<PathBuf>,
+    pub(crate) key_file: Option<InputPath>,
     /// The brokers' `defaultRetentionTimeInMinutes`.
     #[serde(deserialize_with = "field::minutes")]
-    pub default_retention_minutes: i64,
+    #[schemars(extend("x-type" = "integer or quantity"))]
+    pub(crate) default_retention_minutes: i64,
     /// The brokers' `defaultRetentionSizeInMB`.
     #[serde(deserialize_with = "field::mebibytes")]
-    pub default_retention_mib: i64,
+    #[schemars(extend("x-type" = "integer or quantity"))]
+    pub(crate) default_retention_mib: i64,
     /// The brokers' `ttlDurationDefaultInSeconds`.
     #[serde(deserialize_with = "field::seconds")]
-    pub default_ttl_s: i64,
+    #[schemars(extend("x-type" = "integer or quantity"))]
+    pub(crate) default_ttl_s: i64,
     /// The brokers' `managedLedgerOffloadDeletionLagMs`.
     #[serde(deserialize_with = "field::milliseconds")]
-    pub default_offload_deletion_lag_ms: i64,
+    #[schemars(extend("x-type" = "integer or quantity"))]
+    pub(crate) default_offload_deletion_lag_ms: i64,
     /// The brokers' `subscriptionExpirationTimeMinutes`.
     #[serde(deserialize_with = "field::minutes")]
-    pub default_subscription_expiration_minutes: i64,
+    #[schemars(extend("x-type" = "integer or quantity"))]
+    pub(crate) default_subscription_expiration_minutes: i64,
     /// The brokers' `replicatorPrefix`.
-    pub replicator_prefix: String,
+    pub(crate) replicator_prefix: String,
     /// The brokers' `additionalSystemCursorNames`.
-    pub system_cursors: Vec<String>,
+    pub(crate) system_cursors: Vec<String>,
     /// Root path of BookKeeper's ledgers in the metadata store.
-    pub ledgers_root: String,
+    pub(crate) ledgers_root: String,
     /// File with the topic-level policies. trimtab assumes that it lists all of them.
-    pub topic_policies_file: Option<PathBuf>,
+    pub(crate) topic_policies_file: Option<InputPath>,
     /// Ask brokers for topic-level policies and for the cursor positions of loaded topics. This loads each
     /// namespace's `__change_events` topic, and is refused if the broker could load other topics with it.
-    pub ask_brokers: bool,
+    pub(crate) ask_brokers: bool,
+    /// Address of the configuration store (the brokers' `configurationMetadataStoreUrl`), if it is separate from
+    /// `metadata`.
+    pub(crate) configuration_metadata: Option<Address>,
+    /// Address of BookKeeper's metadata (the brokers' `bookkeeperMetadataServiceUri`), if it is separate from
+    /// `metadata`. Its path replaces `ledgers_root`.
+    pub(crate) bookkeeper_metadata: Option<Address>,
+    /// OAuth2 client credentials for brokers. `--token-file` overrides this section.
+    pub(crate) oauth2: Option<OAuth2Config>,
 }
 
 /// Whether an address has the scheme of a broker's admin API.
@@ -78,9 +92,9 @@ pub(crate) fn is_web_address(address: &str) -> bool {
     matches!(scheme.as_deref(), Some("http" | "https"))
 }
 
-impl Default for PulsarConfig {
+impl Default for PulsarSettings {
     fn default() -> Self {
-        PulsarConfig {
+        PulsarSettings {
             name: "pulsar".to_owned(),
             metadata: None,
             zk_digest_file: None,
@@ -105,11 +119,14 @@ impl Default for PulsarConfig {
             ledgers_root: "/ledgers".to_owned(),
             topic_policies_file: None,
             ask_brokers: false,
+            configuration_metadata: None,
+            bookkeeper_metadata: None,
+            oauth2: None,
         }
     }
 }
 
-impl PulsarConfig {
+impl PulsarSettings {
     /// Whether the metadata is read through the brokers' admin API.
     pub(crate) fn reads_admin_api(&self) -> bool {
         self.metadata.as_deref().is_some_and(is_web_address)
@@ -121,7 +138,7 @@ impl PulsarConfig {
     }
 
     /// The credential and TLS files for ZooKeeper.
-    pub fn zk(&self) -> ZkAccess<'_> {
+    pub(crate) fn zk(&self) -> ZkAccess<'_> {
         ZkAccess {
             digest: self.zk_digest_file.as_deref(),
             sasl: self.zk_sasl_file.as_deref(),

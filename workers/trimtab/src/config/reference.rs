@@ -1,17 +1,16 @@
 //! Generates `docs/configuration.md`.
 //!
-//! Keys, types and descriptions come from the JSON schemas of [`Config`] and [`FullConfig`], and therefore from their
+//! Keys, types and descriptions come from the JSON schema of [`FullConfig`], and therefore from its
 //! doc comments. Defaults come from the serialised default configuration.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use schemars::generate::SchemaSettings;
 use serde_json::Value;
 use trimtab_policy::{GRACE_S, PolicyConfig, SIGHTINGS};
 
-use super::full::{LIST_VARIABLES, TOP_LEVEL_VARIABLES};
-use super::{Config, FullConfig, JetStreamAccount, OAuth2Config, ProtectText, RuleText, show_bytes};
+use super::key::SCHEMA;
+use super::{AccountSettings, FullConfig, OAuth2Config, ProtectText, RuleText, show_bytes};
 
 const INTRODUCTION: &str = "\
 # Configuration reference
@@ -20,11 +19,11 @@ const INTRODUCTION: &str = "\
 
 trimtab reads one TOML file, given by `--config` or `TRIMTAB_CONFIG`. `TRIMTAB_` environment variables override the
 file, and flags override both. Unknown keys are errors. `trimtab config init FILE` writes a starting file, and
-`trimtab config check` validates the configuration and prints it. For the formats of durations, sizes and dates, see
+`trimtab config check` validates the configuration and prints it. For the formats of durations, sizes and paths, see
 [values.md](values.md).
 
 The variable for a key in a section joins both names with two underscores: `TRIMTAB_LIMITS__METADATA_RATE` sets
-`limits.metadata_rate`.
+`limits.metadata_rate`. See [environment variables](values.md#environment-variables).
 
 To work on several clusters, put the keys of each into a `[targets.NAME]` section; see [targets.md](targets.md).
 ";
@@ -34,12 +33,7 @@ const REQUIRED: &str = "required";
 
 /// Returns the configuration reference as a Markdown page.
 pub fn reference() -> String {
-    let mut page = format!(
-        "{INTRODUCTION}\n- Variables for top-level keys: {}.\n- Keys whose variable takes a comma-separated \
-             list: {}.\n",
-        join_as_code(TOP_LEVEL_VARIABLES.map(|name| format!("TRIMTAB_{name}"))),
-        join_as_code(LIST_VARIABLES),
-    );
+    let mut page = INTRODUCTION.to_owned();
     for (path, section) in collect_sections() {
         page += &match (path.as_str(), section.is_array) {
             ("", _) => "\n## Top-level keys\n".to_owned(),
@@ -70,11 +64,8 @@ struct Key {
 
 /// All sections by their dotted path. The top level has the empty path.
 fn collect_sections() -> BTreeMap<String, Section> {
-    let generator = || SchemaSettings::default().with(|settings| settings.inline_subschemas = true).into_generator();
-    let (mut sections, defaults) = (BTreeMap::new(), default_values());
-    for schema in [generator().into_root_schema_for::<Config>(), generator().into_root_schema_for::<FullConfig>()] {
-        add_properties(&mut sections, "", schema.as_value(), &defaults);
-    }
+    let mut sections = BTreeMap::new();
+    add_properties(&mut sections, "", &SCHEMA, &default_values());
     sections
 }
 
@@ -84,14 +75,13 @@ fn add_properties(sections: &mut BTreeMap<String, Section>, parent: &str, table:
         let description = property["description"].as_str().unwrap_or_default().replace('\n', " ");
         let element = property.get("items").unwrap_or(property);
         if element.get("properties").is_some() {
-            // `FullConfig` adds keys to sections that `Config` has already described.
             let is_array = property.get("items").is_some();
             sections.entry(path.clone()).or_insert(Section { description, is_array, keys: BTreeMap::new() });
             add_properties(sections, &path, element, defaults);
             continue;
         }
         let (section, key) = path.rsplit_once('.').unwrap_or(("", &path));
-        let type_name = describe_type(key, property);
+        let type_name = describe_type(property);
         let default = describe_default(find_default(defaults, &path), &type_name);
         let row = Key { type_name, default, description };
         sections.entry(section.to_owned()).or_default().keys.insert(key.to_owned(), row);
@@ -105,22 +95,22 @@ fn default_values() -> Value {
     let seconds = |count: i64| Some(Duration::from_secs(count.unsigned_abs()));
     config.protect = Some(policy.protect);
     config.decision_valid = seconds(policy.valid_s);
-    config.oauth2 = Some(OAuth2Config::default());
-    config.jetstream.accounts.push(JetStreamAccount::default());
+    config.pulsar.oauth2 = Some(OAuth2Config::default());
+    config.jetstream.accounts.push(AccountSettings::default());
     config.rules.push(RuleText {
         protect: Some(ProtectText { by: REQUIRED.to_owned(), until: None }),
         sightings: Some(SIGHTINGS),
         grace: seconds(GRACE_S),
         ..RuleText::default()
     });
-    config.to_json().unwrap_or_default()
+    serde_json::to_value(config).unwrap_or_default()
 }
 
 fn find_default<'a>(defaults: &'a Value, path: &str) -> &'a Value {
     path.split('.').fold(defaults, |table, name| &table.get(0).unwrap_or(table)[name])
 }
 
-fn describe_type(key: &str, property: &Value) -> String {
+fn describe_type(property: &Value) -> String {
     if let Some(name) = property["x-type"].as_str() {
         return name.to_owned();
     }
@@ -129,9 +119,8 @@ fn describe_type(key: &str, property: &Value) -> String {
     }
     // An optional key has the type `[T, "null"]`.
     match property["type"].as_str().or(property["type"][0].as_str()).unwrap_or_default() {
-        "string" if key.ends_with("_file") || key.ends_with("_dir") => "path".to_owned(),
-        "array" => format!("list of {}s", describe_type(key, &property["items"])),
-        "object" => format!("table of {}s", describe_type(key, &property["additionalProperties"])),
+        "array" => format!("list of {}s", describe_type(&property["items"])),
+        "object" => format!("table of {}s", describe_type(&property["additionalProperties"])),
         other => other.to_owned(),
     }
 }
@@ -196,7 +185,7 @@ mod tests {
             "| `max_bytes` | size | `\"1.0 TiB\"` |",
             "| `probe` | duration | `\"3s\"` |",
             "| `by` | string | required |",
-            "| `credentials_file` | path | unset |",
+            "| `credentials_file` | path or URL | unset |",
         ] {
             assert!(page.contains(expected), "{expected} is missing from:\n{page}");
         }

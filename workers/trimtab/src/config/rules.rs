@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trimtab_events::internal::input::Input;
 use trimtab_policy::{Action, OrphanRules, Policy, PolicyConfig, Protect, Rule, Trust};
 use trimtab_runtime::values::field;
+use trimtab_targets::pulsar::topic_policies_file;
 
-use super::{Config, ConfigError, System, parse_bytes, schema};
+use super::validate::Invalid;
+use super::{ConfigError, FullConfig, System, parse_bytes, schema};
 
 /// One entry of `[[rules]]`, before it is compiled.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -18,6 +21,7 @@ pub struct RuleText {
     /// Globs over `tenant/namespace/topic`. `*` matches within one part and `**` across parts. An empty list matches
     /// every topic.
     #[serde(rename = "match")]
+    #[schemars(extend("x-example" = "[\"acme/orders/*\"]"))]
     pub topics: Vec<String>,
     /// Apply the rule only to the target with this name.
     pub target: Option<String>,
@@ -27,6 +31,7 @@ pub struct RuleText {
     #[schemars(with = "schema::Choice<Action>")]
     pub action: Action,
     /// Protects everything that the rule matches.
+    #[schemars(extend("x-example" = "{ by = \"legal\" }"))]
     pub protect: Option<ProtectText>,
     /// Keep each ledger for at least this long after it was closed, regardless of the target's retention.
     #[serde(with = "field::optional_duration")]
@@ -35,7 +40,7 @@ pub struct RuleText {
     /// Keep at least this much data per topic, regardless of the target's retention.
     #[schemars(with = "schema::Size")]
     pub size: Option<String>,
-    /// Expire messages older than this. Requires `override` if the target has a longer TTL or none.
+    /// Expire messages older than this, at least 1 s. Requires `override` if the target has a longer TTL or none.
     #[serde(with = "field::optional_duration")]
     #[schemars(with = "schema::Duration")]
     pub ttl: Option<Duration>,
@@ -82,12 +87,21 @@ pub struct ProtectText {
 }
 
 impl RuleText {
-    pub(super) fn compile(&self, index: usize) -> Result<Rule, ConfigError> {
+    pub(super) fn compile(&self, index: usize) -> Result<Rule, Invalid> {
+        // Rules count whole seconds, so 500 ms is zero too.
+        if self.ttl.is_some_and(|ttl| ttl.as_secs() == 0) {
+            let why = "is below 1 s, which is ambiguous: Pulsar and NATS read 0 as no TTL. To keep the messages, write \
+                       action = \"keep\" instead; to expire all of them, write ttl = \"1s\"";
+            return Err(Invalid::of(format!("rules[{index}].ttl"), why));
+        }
         let seconds = |d: Option<Duration>| d.map(whole_seconds);
         let name = if self.name.is_empty() { format!("rules[{index}]") } else { self.name.clone() };
         let bytes = |field: &str, text: &Option<String>| {
-            let parse =
-                |text: &String| parse_bytes(text).map_err(|why| ConfigError(format!("rule {name}: {field}: {why}")));
+            let parse = |text: &String| {
+                parse_bytes(text).map_err(|why| {
+                    Invalid::at(format!("rules[{index}].{field}"), format!("rule {name}: {field}: {why}"))
+                })
+            };
             text.as_ref().map(parse).transpose()
         };
         Ok(Rule {
@@ -114,12 +128,17 @@ impl RuleText {
     }
 }
 
-impl Config {
+impl FullConfig {
     /// Compiles the policy. Its hash is that of the serialised [`PolicyConfig`].
-    ///
-    /// # Errors
-    /// If a rule is invalid.
-    pub fn policy(&self) -> Result<Policy, ConfigError> {
+    pub(crate) fn policy(&self) -> Result<Policy, ConfigError> {
+        let policy = self.compile_policy().map_err(|invalid| ConfigError(invalid.message))?;
+        // Only a scan needs the file, and it reports one that is invalid.
+        let file = self.pulsar.topic_policies_file.as_deref().filter(|_| self.system == System::Pulsar);
+        let listed = file.and_then(|file| topic_policies_file(&Input::TopicPolicies.read_text(file).ok()?).ok());
+        Ok(trimtab_policy::internal::expect_topics(policy, listed.unwrap_or_default().into_keys().collect()))
+    }
+
+    pub(super) fn compile_policy(&self) -> Result<Policy, Invalid> {
         let mut rules =
             self.rules.iter().enumerate().map(|(index, rule)| rule.compile(index)).collect::<Result<Vec<_>, _>>()?;
         if self.system == System::Bookkeeper {
@@ -142,10 +161,20 @@ impl Config {
                 gc_wait_s: whole_seconds(self.bookkeeper.gc_wait),
             },
         };
-        let text = serde_json::to_string(&config).map_err(|e| ConfigError(e.to_string()))?;
+        let text = serde_json::to_string(&config).map_err(|e| Invalid::at("rules", e.to_string()))?;
         let hash = trimtab_events::key_of("policy", &text);
-        Policy::new(config, hash).map_err(|e| ConfigError(e.to_string()))
+        Policy::new(config.clone(), hash).map_err(|e| Invalid::at(find_invalid_key(&config), e.to_string()))
     }
+}
+
+/// The first rule or protection that does not compile on its own.
+fn find_invalid_key(config: &PolicyConfig) -> String {
+    let fails = |rules, protect| Policy::new(PolicyConfig { rules, protect, ..PolicyConfig::default() }, "").is_err();
+    if let Some(index) = config.rules.iter().position(|rule| fails(vec![rule.clone()], Vec::new())) {
+        return format!("rules[{index}]");
+    }
+    let index = config.protect.iter().position(|name| fails(Vec::new(), vec![name.clone()]));
+    index.map_or("protect".to_owned(), |index| format!("protect[{index}]"))
 }
 
 fn whole_seconds(duration: Duration) -> i64 {

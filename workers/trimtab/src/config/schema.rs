@@ -1,4 +1,4 @@
-//! Schema types for the configuration reference. They are only named in `#[schemars(with)]` and never constructed.
+//! Schema types for the shape check and the reference. They are only named in attributes and never constructed.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,24 +8,27 @@ use std::path::PathBuf;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeOwned};
+use serde::{Serialize, Serializer};
+
+use super::types::{InputPath, convert};
 
 /// A duration, such as `30d`.
 #[derive(JsonSchema)]
 #[schemars(extend("x-type" = "duration"))]
-pub(super) struct Duration;
+pub(crate) struct Duration;
 
 /// A size, such as `10GiB`.
 #[derive(JsonSchema)]
 #[schemars(extend("x-type" = "size"))]
-pub(super) struct Size;
+pub(crate) struct Size;
 
 /// A date, or a time with a UTC offset.
 #[derive(JsonSchema)]
 #[schemars(extend("x-type" = "date or time"))]
-pub(super) struct Time;
+pub(crate) struct Time;
 
 /// The values that the enum `T` deserialises from.
-pub(super) struct Choice<T>(PhantomData<T>);
+pub(crate) struct Choice<T>(PhantomData<T>);
 
 impl<T: DeserializeOwned> JsonSchema for Choice<T> {
     fn schema_name() -> Cow<'static, str> {
@@ -58,7 +61,7 @@ impl de::Error for Variants {
 /// Describes [`super::Caps`].
 #[derive(JsonSchema)]
 #[expect(dead_code, reason = "only the schema is used")]
-pub(super) struct Caps {
+pub(crate) struct Caps {
     /// Maximum number of actions in one scan.
     max_acts: u64,
     /// Maximum bytes that one scan may free, counting one replica.
@@ -74,11 +77,13 @@ pub(super) struct Caps {
 }
 
 /// Describes [`super::ConsoleConfig`].
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "only the schema is used")]
-pub(super) struct Console {
+#[derive(Serialize, JsonSchema)]
+#[serde(remote = "super::ConsoleConfig")]
+pub(crate) struct Console {
     /// File with one user per line, as `trimtab console token` prints it: the name, the role (`viewer` or `operator`)
     /// and `sha256:` followed by the hash of the user's token.
+    #[serde(serialize_with = "serialize_path")]
+    #[schemars(with = "Option<InputPath>")]
     tokens_file: Option<PathBuf>,
     /// HTTP header in which a reverse proxy passes the user's name. Accepted only from `trusted_proxies`.
     identity_header: Option<String>,
@@ -92,12 +97,6 @@ pub(super) struct Console {
     behind_tls: bool,
 }
 
-/// Describes [`super::TelemetryConfig`].
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "only the schema is used")]
-pub(super) struct Telemetry {
-    /// Base URL of an OTLP/HTTP receiver, such as `http://host:4318`. `OTEL_EXPORTER_OTLP_ENDPOINT` also works.
-    otlp_endpoint: Option<String>,
-    /// URL template for the console's links to traces. `{trace_id}` is replaced with the trace's id.
-    trace_link: Option<String>,
+fn serialize_path<S: Serializer>(path: &Option<PathBuf>, serializer: S) -> Result<S::Ok, S::Error> {
+    convert::<_, InputPath>(path).serialize(serializer)
 }

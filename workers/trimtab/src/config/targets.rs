@@ -1,11 +1,16 @@
 //! The `[targets.NAME]` sections. Each is merged with the top-level keys into a complete configuration.
 
-use config::{Map, Value, ValueKind};
+use std::path::PathBuf;
+
+use serde::Deserialize;
 use trimtab_policy::PolicyConfig;
 
-use super::{ConfigError, FullConfig, System};
+use super::document::{Node, Shape, Table, quotable};
+use super::validate::Invalid;
+use super::{ConfigError, FullConfig, System, paths};
 
-type Table = Map<String, Value>;
+/// Keys that describe a target's section, and are not settings.
+pub(super) const SECTION_KEYS: [&str; 3] = ["cluster", "broker_conf", "client_conf"];
 
 /// Keys that only a target may set. Sharing them would send one cluster's credentials to another, or let one list of
 /// rules hide a rule of the other that keeps data.
@@ -21,9 +26,9 @@ const MAX_NAME_BYTES: usize = 64;
 #[derive(Clone, Default)]
 pub(crate) struct Named {
     /// The target's own `broker.conf`.
-    pub(crate) broker_conf: Option<std::path::PathBuf>,
+    pub(crate) broker_conf: Option<PathBuf>,
     /// The target's own `client.conf`.
-    pub(crate) client_conf: Option<std::path::PathBuf>,
+    pub(crate) client_conf: Option<PathBuf>,
     /// The other targets of the file, including those that `--target` leaves out.
     pub(crate) others: Vec<OtherTarget>,
 }
@@ -36,20 +41,25 @@ pub(crate) struct OtherTarget {
 }
 
 /// Builds the configuration of each target, in order of name. `shared` has the top-level keys without `targets`.
-pub(super) fn expand(shared: &Table, targets: Value) -> Result<Vec<FullConfig>, ConfigError> {
+pub(super) fn expand(shared: &Table, targets: &Node) -> Result<Vec<FullConfig>, ConfigError> {
     let sections = sections_of(targets)?;
     if let Some(key) = OWN_KEYS.iter().find(|key| shared.contains_key(**key)) {
-        return Err(ConfigError(format!(
+        return Err(shared[*key].origin.error(format!(
             "{key} is set at the top level of a configuration with [targets]; move it to targets.NAME.{key}, also in \
              TRIMTAB_ variables"
         )));
     }
     let mut configs = Vec::new();
     for (name, section) in &sections {
-        let config = build(name, section.clone(), shared, &sections);
-        configs.push(config.map_err(|ConfigError(why)| ConfigError(format!("targets.{name}: {why}")))?);
+        let written = targets.nearest(name);
+        let locate =
+            |Invalid { key, message }, node| Invalid::at(key, format!("targets.{name}: {message}")).locate(node);
+        let (keys, named) = complete(name, section.clone(), shared, &sections).map_err(|why| locate(why, written))?;
+        let merged = Node { shape: Shape::Table(keys), origin: written.origin.clone() };
+        let config = FullConfig::from_document(&merged).map_err(|why| locate(why, &merged))?;
+        configs.push(FullConfig { named: Some(named), ..config });
     }
-    check_together(&configs)?;
+    check_together(&configs).map_err(|why| why.locate(targets))?;
     let all: Vec<_> =
         configs.iter().map(|one| OtherTarget { name: one.target().to_owned(), max_acts: one.caps.max_acts }).collect();
     for config in &mut configs {
@@ -59,24 +69,30 @@ pub(super) fn expand(shared: &Table, targets: Value) -> Result<Vec<FullConfig>, 
     Ok(configs)
 }
 
-fn sections_of(targets: Value) -> Result<Vec<(String, Table)>, ConfigError> {
-    let malformed = || ConfigError("targets must have one section for each target, such as [targets.east]".to_owned());
+fn sections_of(targets: &Node) -> Result<Vec<(String, Table)>, ConfigError> {
+    let malformed =
+        |node: &Node| node.origin.error("targets must have one section for each target, such as [targets.east]");
     let mut sections = Vec::new();
-    for (name, section) in targets.into_table().map_err(|_| malformed())? {
+    for (name, node) in targets.table().ok_or_else(|| malformed(targets))? {
         let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        let section = section.into_table().map_err(|_| malformed())?;
+        let section = node.table().ok_or_else(|| malformed(node))?;
         if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(is_allowed) {
-            return Err(ConfigError(format!(
+            return Err(node.origin.error(format!(
                 "{name:?} is not a valid target name; use 1 to {MAX_NAME_BYTES} lower-case letters, digits and -"
             )));
         }
-        sections.push((name, section));
+        sections.push((name.clone(), section.clone()));
     }
-    sections.sort_by(|one, other| one.0.cmp(&other.0));
-    if sections.is_empty() { Err(malformed()) } else { Ok(sections) }
+    if sections.is_empty() { Err(malformed(targets)) } else { Ok(sections) }
 }
 
-fn build(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)]) -> Result<FullConfig, ConfigError> {
+/// The value of `protect` if the file does not set it.
+pub(super) fn default_protections() -> Node {
+    Shape::List(PolicyConfig::default().protect.iter().map(|name| Node::from_text(name)).collect()).into()
+}
+
+/// All keys of a target, including those that it inherits.
+fn complete(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)]) -> Result<(Table, Named), Invalid> {
     let system = system_of(&own)?;
     let cluster = take_text(&mut own, "cluster")?;
     if let Some(cluster) = &cluster {
@@ -85,32 +101,32 @@ fn build(name: &str, mut own: Table, shared: &Table, all: &[(String, Table)]) ->
         check_separate_cluster(&own, all)?;
     }
     let named = Named {
-        broker_conf: take_text(&mut own, "broker_conf")?.map(Into::into),
-        client_conf: take_text(&mut own, "client_conf")?.map(Into::into),
+        broker_conf: take_path(&mut own, "broker_conf")?,
+        client_conf: take_path(&mut own, "client_conf")?,
         others: Vec::new(),
     };
-    let mut keys: Vec<_> = own.keys().map(String::as_str).collect();
-    keys.sort_unstable();
-    if let Some(key) = keys.iter().find(|key| !OWN_KEYS.contains(key) && !DEFAULT_KEYS.contains(key)) {
-        let allowed = [&OWN_KEYS[..], &DEFAULT_KEYS, &["cluster", "broker_conf", "client_conf"]].concat().join(", ");
-        return Err(ConfigError(format!("{key} is not a key of a target; a target accepts {allowed}")));
+    if let Some(key) = own.keys().map(String::as_str).find(|key| !OWN_KEYS.contains(key) && !DEFAULT_KEYS.contains(key))
+    {
+        let allowed = [&OWN_KEYS[..], &DEFAULT_KEYS, &SECTION_KEYS].concat().join(", ");
+        return Err(Invalid::of(key, format!("is not a key of a target; a target accepts {allowed}")));
     }
     set_name(&mut own, section_of(system), name)?;
     let mut root = shared.clone();
     if system != System::Pulsar {
         root.remove("follow");
     }
-    root.entry("protect".to_owned()).or_insert_with(|| PolicyConfig::default().protect.into());
+    root.entry("protect".to_owned()).or_insert_with(default_protections);
     merge(&mut root, own);
-    let mut config = FullConfig::from_table(root)?;
-    config.named = Some(named);
-    Ok(config)
+    Ok((root, named))
 }
 
-fn system_of(section: &Table) -> Result<System, ConfigError> {
+fn system_of(section: &Table) -> Result<System, Invalid> {
     let choices = "pulsar, bookkeeper, hedwig or jetstream";
-    let system = section.get("system").ok_or_else(|| ConfigError(format!("system is not set; set it to {choices}")))?;
-    system.clone().try_deserialize().map_err(|_| ConfigError(format!("system is \"{system}\"; set it to {choices}")))
+    let system =
+        section.get("system").ok_or_else(|| Invalid::of("system", format!("is not set; set it to {choices}")))?;
+    let text = system.text().ok_or_else(|| Invalid::of("system", "must be a string, as in system = \"pulsar\""))?;
+    System::deserialize(serde_json::Value::from(text))
+        .map_err(|_| Invalid::of("system", format!("is {text:?}; set it to {choices}")))
 }
 
 fn section_of(system: System) -> &'static str {
@@ -122,22 +138,29 @@ fn section_of(system: System) -> &'static str {
     }
 }
 
-fn take_text(section: &mut Table, key: &str) -> Result<Option<String>, ConfigError> {
-    section.remove(key).map(Value::into_string).transpose().map_err(|e| ConfigError(format!("{key}: {e}")))
+fn take_text(section: &mut Table, key: &str) -> Result<Option<String>, Invalid> {
+    let invalid = || Invalid::of(key, format!("must be a string, as in {key} = \"name\""));
+    section.remove(key).map(|node| node.text().map(str::to_owned).ok_or_else(invalid)).transpose()
+}
+
+fn take_path(section: &mut Table, key: &str) -> Result<Option<PathBuf>, Invalid> {
+    let Some(origin) = section.get(key).map(|node| node.origin.clone()) else { return Ok(None) };
+    let path = take_text(section, key)?.map(|text| paths::resolve(text.as_ref(), &origin));
+    path.transpose().map_err(|why| Invalid::of(key, why))
 }
 
 /// Gives an orphan target the addresses, credentials, rules, protections and rate limits of its Pulsar cluster.
-fn inherit_cluster(own: &mut Table, system: System, name: &str, all: &[(String, Table)]) -> Result<(), ConfigError> {
+fn inherit_cluster(own: &mut Table, system: System, name: &str, all: &[(String, Table)]) -> Result<(), Invalid> {
     if system != System::Bookkeeper {
-        return Err(ConfigError("cluster applies only to system = \"bookkeeper\"; remove it".to_owned()));
+        return Err(Invalid::of("cluster", "applies only to system = \"bookkeeper\"; remove it"));
     }
     let is_cluster =
         |(other, section): &&(String, Table)| other == name && system_of(section).ok() == Some(System::Pulsar);
     let (_, cluster) = all.iter().find(is_cluster).ok_or_else(|| {
-        ConfigError(format!("cluster is {name:?}; set it to the name of a target with system = \"pulsar\""))
+        Invalid::of("cluster", format!("is {name:?}; set it to the name of a target with system = \"pulsar\""))
     })?;
     if let Some(key) = ["pulsar", "rules"].iter().find(|key| own.contains_key(**key)) {
-        return Err(ConfigError(format!("{key} is taken from the target's cluster; move it to targets.{name}.{key}")));
+        return Err(Invalid::of(key, format!("is taken from the target's cluster; move it to targets.{name}.{key}")));
     }
     let mut merged = cluster.clone();
     merged.retain(|key, _| {
@@ -151,28 +174,34 @@ fn inherit_cluster(own: &mut Table, system: System, name: &str, all: &[(String, 
 
 /// An orphan target without `cluster` has none of a Pulsar target's rules and protections. Addresses can be written in
 /// many ways, so it must state that it belongs to another cluster.
-fn check_separate_cluster(own: &Table, all: &[(String, Table)]) -> Result<(), ConfigError> {
+fn check_separate_cluster(own: &Table, all: &[(String, Table)]) -> Result<(), Invalid> {
     let Some((pulsar, _)) = all.iter().find(|(_, section)| system_of(section).ok() == Some(System::Pulsar)) else {
         return Ok(());
     };
-    let name = own.get("pulsar").and_then(|section| section.clone().into_table().ok()?.remove("name"));
-    if name.is_some_and(|name| all.iter().all(|(other, _)| *other != name.to_string())) {
+    let name = own.get("pulsar").and_then(|section| section.get("name")?.text());
+    if name.is_some_and(|name| all.iter().all(|(other, _)| other != name)) {
         return Ok(());
     }
-    Err(ConfigError(format!(
-        "cluster is not set, so no Pulsar target's rules and protections would apply; set it, as in cluster = \
+    Err(Invalid::of(
+        "cluster",
+        format!(
+            "is not set, so no Pulsar target's rules and protections would apply; set it, as in cluster = \
          {pulsar:?}. If the cluster is not a target here, give it a name of its own in pulsar.name"
-    )))
+        ),
+    ))
 }
 
-fn set_name(target: &mut Table, section: &str, name: &str) -> Result<(), ConfigError> {
-    let ValueKind::Table(table) = &mut target.entry(section.to_owned()).or_insert_with(|| Table::new().into()).kind
+fn set_name(target: &mut Table, section: &str, name: &str) -> Result<(), Invalid> {
+    let Shape::Table(table) =
+        &mut target.entry(section.to_owned()).or_insert_with(|| Shape::Table(Table::new()).into()).shape
     else {
-        return Err(ConfigError(format!("{section} must be a section, such as [targets.{name}.{section}]")));
+        return Err(Invalid::of(section, format!("must be a section, such as [targets.{name}.{section}]")));
     };
-    match table.insert("name".to_owned(), name.into()) {
-        Some(other) if other.to_string() != name => {
-            Err(ConfigError(format!("{section}.name is \"{other}\", but the target is named {name:?}; remove the key")))
+    match table.insert("name".to_owned(), Node::from_text(name)) {
+        Some(other) if other.text() != Some(name) => {
+            let other = quotable(other.text().unwrap_or_default());
+            let why = format!("is {other:?}, but the target is named {name:?}; remove the key");
+            Err(Invalid::of(format!("{section}.name"), why))
         }
         _ => Ok(()),
     }
@@ -182,26 +211,29 @@ fn set_name(target: &mut Table, section: &str, name: &str) -> Result<(), ConfigE
 /// protection.
 fn merge(base: &mut Table, own: Table) {
     for (key, value) in own {
-        match (base.get_mut(&key).map(|old| &mut old.kind), value.kind.clone()) {
-            (Some(ValueKind::Table(old)), ValueKind::Table(new)) => old.extend(new),
-            (Some(ValueKind::Array(old)), ValueKind::Array(new)) if key == "protect" => old.extend(new),
+        match (base.get_mut(&key).map(|old| &mut old.shape), value.shape.clone()) {
+            (Some(Shape::Table(old)), Shape::Table(new)) => old.extend(new),
+            (Some(Shape::List(old)), Shape::List(new)) if key == "protect" => old.extend(new),
             _ => drop(base.insert(key, value)),
         }
     }
 }
 
 /// Rejects combinations in which a rule or a protection would silently not apply.
-fn check_together(configs: &[FullConfig]) -> Result<(), ConfigError> {
+fn check_together(configs: &[FullConfig]) -> Result<(), Invalid> {
     for config in configs {
         let name = config.target();
         let is_related =
             |target: &str| configs.iter().any(|one| one.target() == target && one.cluster() == config.cluster());
         let mut named = config.rules.iter().filter_map(|rule| rule.target.as_deref());
         if let Some(other) = named.find(|target| !is_related(target) && *target != config.cluster()) {
-            return Err(ConfigError(format!(
-                "targets.{name}: a rule has target = {other:?}, so it would never apply; move it to that target, or \
+            return Err(Invalid::at(
+                name,
+                format!(
+                    "targets.{name}: a rule has target = {other:?}, so it would never apply; move it to that target, or \
                  remove the key"
-            )));
+                ),
+            ));
         }
         let has_same_metadata = |other: &&FullConfig| {
             other.system == System::Pulsar
@@ -211,10 +243,13 @@ fn check_together(configs: &[FullConfig]) -> Result<(), ConfigError> {
         };
         if let Some(cluster) = configs.iter().find(has_same_metadata).filter(|_| config.system == System::Bookkeeper) {
             let cluster = cluster.target();
-            return Err(ConfigError(format!(
-                "targets.{name} has the metadata address of targets.{cluster}, but would not use its protections; \
+            return Err(Invalid::at(
+                name,
+                format!(
+                    "targets.{name} has the metadata address of targets.{cluster}, but would not use its protections; \
                  replace its [pulsar] section with cluster = {cluster:?}"
-            )));
+                ),
+            ));
         }
     }
     Ok(())

@@ -108,7 +108,7 @@ impl Issuer {
     async fn read_key(&self) -> Result<Key> {
         let key = &self.options.key;
         let unusable = |why: String| TargetError::new(Class::Refused, format!("reading the OAuth2 key {key}"), why);
-        let text = key.read().await.map_err(|e| unusable(format!("{e}; check the path and its permissions")))?;
+        let text = key.read().await.map_err(|e| unusable(e.to_string()))?;
         // The parser's own message can quote the secret.
         serde_json::from_str(&text).map_err(|e| {
             unusable(format!("line {}: expected a JSON object with the strings client_id and client_secret", e.line()))

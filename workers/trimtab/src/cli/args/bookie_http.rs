@@ -17,7 +17,7 @@ pub(crate) struct BookieHttpArgs {
 
 impl BookieHttpArgs {
     pub(crate) fn apply(&self, config: &mut FullConfig) {
-        config.bookie_http.allowed_hosts.extend(self.bookie_host.iter().cloned());
+        config.bookkeeper.http.allowed_hosts.extend(self.bookie_host.iter().cloned());
     }
 }
 

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
 use crate::cli::selection::{names, only_target, target_named};
-use crate::cli::{Usage, broker_conf};
+use crate::cli::{Usage, broker_conf, warn_once};
 use crate::config::{FullConfig, System, client_conf};
 
 /// The output format.
@@ -77,8 +77,8 @@ impl Global {
     pub(crate) fn configs_without_access(&self) -> anyhow::Result<Vec<FullConfig>> {
         let without_access = |mut config: FullConfig| {
             if let Some(named) = &mut config.named {
-                (named.broker_conf, named.client_conf, config.oauth2) = (None, None, None);
-                config.target_keys = Default::default();
+                (named.broker_conf, named.client_conf, config.pulsar.oauth2) = (None, None, None);
+                (config.jetstream.token_file, config.jetstream.context) = (None, None);
             }
             self.complete(config)
         };
@@ -133,10 +133,9 @@ impl Global {
         config.check_credentials()?;
         config.load_nats_contexts()?;
         config.nats_flags = self.nats_connection.load()?;
-        config.telemetry.trace_link = config.trace_link();
-        if let Some(dir) = &self.state_dir {
-            config.state_dir = Some(dir.clone());
-        }
+        config.telemetry.trace_link = config.trace_link().map(Into::into);
+        warn_once(config.choose_state_dir(self.state_dir.as_deref())?);
+        warn_once(config.zero_warnings());
         Ok(config)
     }
 }

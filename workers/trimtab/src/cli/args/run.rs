@@ -8,7 +8,8 @@ use trimtab_bus::Role;
 use trimtab_runtime::values::parse_duration;
 
 use super::heading::{SIGNING, SOURCE};
-use super::{BusArgs, CapArgs, Global, ScopeArgs, SourceArgs, override_with};
+use super::{BusArgs, CapArgs, Global, ScopeArgs, SourceArgs};
+use crate::config::types::apply_flag;
 use crate::config::{FullConfig, RunMode, System};
 
 /// Arguments of `run`.
@@ -100,7 +101,7 @@ impl ConsoleArgs {
     pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
         let mut configs = apply_flags(global.configs()?, &self.source, &self.bus, self.apply, self.every, false)?;
         for config in &mut configs {
-            override_with(&mut config.keys.seed_file, &self.seed_file);
+            apply_flag(&mut config.keys.seed_file, &self.seed_file);
             config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
             self.caps.apply(config)?;
         }
@@ -151,7 +152,7 @@ impl RoleArgs {
         let configs = if role == Role::Audit { global.configs_without_access() } else { global.configs() }?;
         let mut configs = apply_flags(configs, &self.source, &self.bus, self.apply, self.every, self.follow)?;
         for config in &mut configs {
-            override_with(&mut config.keys.seed_file, &self.seed_file);
+            apply_flag(&mut config.keys.seed_file, &self.seed_file);
             config.keys.trusted_deciders.extend(self.trust_decider.iter().cloned());
             config.keys.trusted_executors.extend(self.trust_executor.iter().cloned());
             self.caps.apply(config)?;

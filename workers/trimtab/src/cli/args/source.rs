@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 use super::heading::{AUTHENTICATION, LIMITS, SOURCE};
-use super::{nats_connection, override_with};
+use super::nats_connection;
 use crate::cli::Usage;
 use crate::cli::selection::names;
+use crate::config::types::{apply_flag, convert_all};
 use crate::config::{FullConfig, System};
 
 /// The kind of resource that a scan evaluates.
@@ -102,29 +103,29 @@ impl SourceArgs {
         match self.from.as_deref().map(|from| (from, from.strip_prefix("hedwig+"))) {
             Some((_, Some(region))) => {
                 config.system = System::Hedwig;
-                config.hedwig.metadata = Some(region.to_owned());
+                config.hedwig.metadata = Some(region.into());
             }
             Some((from, None)) if ["nats://", "tls://"].iter().any(|scheme| from.starts_with(scheme)) => {
                 config.system = System::JetStream;
-                config.jetstream.url = Some(from.to_owned());
+                config.jetstream.url = Some(from.into());
             }
             Some((from, None)) => {
                 if matches!(config.system, System::Hedwig | System::JetStream) {
                     config.system = System::Pulsar;
                 }
-                config.pulsar.metadata = Some(from.to_owned());
+                config.pulsar.metadata = Some(from.into());
             }
             None if config.has_other_targets() => {}
             None => nats_connection::use_context_as_target(config),
         }
         config.nats_flags.has_target = true;
         if config.system == System::JetStream && config.has_other_targets() {
-            override_with(&mut config.target_keys.token_file, &self.token_file);
-            override_with(&mut config.jetstream.ca_file, &self.ca_file);
+            apply_flag(&mut config.jetstream.token_file, &self.token_file);
+            apply_flag(&mut config.jetstream.ca_file, &self.ca_file);
         } else if config.system == System::JetStream {
             let flags = &mut config.nats_flags.access;
-            override_with(&mut flags.login.token_file, &self.token_file);
-            override_with(&mut flags.ca_file, &self.ca_file);
+            apply_flag(&mut flags.login.token_file, &self.token_file);
+            apply_flag(&mut flags.ca_file, &self.ca_file);
         }
         match (self.kind, config.system) {
             (Some(Kind::Orphan), System::Pulsar) => config.system = System::Bookkeeper,
@@ -139,15 +140,15 @@ impl SourceArgs {
             }
             _ => {}
         }
-        override_with(&mut config.configuration_metadata, &self.configuration_metadata);
-        override_with(&mut config.bookkeeper_metadata, &self.bookkeeper_metadata);
+        apply_flag(&mut config.pulsar.configuration_metadata, &self.configuration_metadata);
+        apply_flag(&mut config.pulsar.bookkeeper_metadata, &self.bookkeeper_metadata);
         let pulsar = &mut config.pulsar;
-        override_with(&mut pulsar.topic_policies_file, &self.topic_policies);
-        override_with(&mut pulsar.token_file, &self.token_file);
-        override_with(&mut pulsar.ca_file, &self.ca_file);
+        apply_flag(&mut pulsar.topic_policies_file, &self.topic_policies);
+        apply_flag(&mut pulsar.token_file, &self.token_file);
+        apply_flag(&mut pulsar.ca_file, &self.ca_file);
         pulsar.ask_brokers |= self.ask_brokers;
         if !self.admin.is_empty() {
-            pulsar.admin.clone_from(&self.admin);
+            pulsar.admin = convert_all(&self.admin);
         }
         pulsar.allowed_hosts.extend(self.allowed_host.iter().cloned());
         config.limits.metadata_rate = self.metadata_rate.unwrap_or(config.limits.metadata_rate);

@@ -91,7 +91,7 @@ fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, ConnectedTarget)> {
     let mut config = FullConfig::default();
     config.mode = RunMode::DryRun;
     config.state_dir = Some(directory.join("snapshot-state"));
-    config.pulsar.topic_policies_file = Some(policies);
+    config.pulsar.topic_policies_file = Some(policies.into());
     // The test cluster was filled with expired data, so the default share would stop the scan.
     config.caps.max_share = 1.0;
     let inventory = Arc::new(Snapshot::open(&metadata, runtime::pulsar_settings(&config)?)?);

@@ -24,7 +24,7 @@ pub(super) async fn estimate_all(config: &FullConfig) -> anyhow::Result<Vec<Disk
     for bookie in &bookies {
         // One port cannot serve the metrics of several bookies.
         let has_own_host = bookies.iter().filter(|other| other.rpc_host == bookie.rpc_host).count() == 1;
-        let metrics_port = config.bookie_http.metrics_port.filter(|_| has_own_host);
+        let metrics_port = config.bookkeeper.http.metrics_port.filter(|_| has_own_host);
         estimates.push(estimate(&cluster, bookie, instance_id.clone(), metrics_port));
     }
     Ok(stream::iter(estimates).buffered(CONCURRENT_BOOKIES).collect().await)
@@ -37,7 +37,7 @@ pub(super) async fn status_of(config: &FullConfig, id: &str) -> anyhow::Result<O
     // A report from a snapshot has no metadata address.
     if config.pulsar.metadata.is_none()
         || config.pulsar.reads_admin_api()
-        || config.bookie_http.host_patterns()?.is_empty()
+        || config.bookkeeper.http.host_patterns()?.is_empty()
     {
         return Ok(None);
     }

@@ -48,7 +48,7 @@ pub(super) async fn look_up(
     }
     let looked_up = match snapshot {
         Some(file) => {
-            let (options, exclusive) = (runtime::ledger_options(config)?, config.exclusive_bookkeeper);
+            let (options, exclusive) = (runtime::ledger_options(config)?, config.bookkeeper.exclusive);
             tokio::task::block_in_place(|| look_up_ledgers_in_snapshot(file, &options, exclusive, bookie, &mut table))
         }
         None => look_up_ledgers(&runtime::ledger_inventory(config).await?.0, bookie, &mut table).await,

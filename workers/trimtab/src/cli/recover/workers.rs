@@ -17,6 +17,7 @@ use crate::cli::args::{RecoverArgs, SharedArgs};
 use crate::cli::runtime::{self, Backends};
 use crate::cli::text::describe_error;
 use crate::cli::{Context, Usage, roles};
+use crate::config::types::apply_flag;
 
 /// After this time, recovery continues without NATS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -55,8 +56,8 @@ impl Workers {
         url: &str,
     ) -> Result<Option<Workers>> {
         let mut config = context.global.process_config()?;
-        config.nats.url = Some(url.to_owned());
-        config.keys.seed_file = args.shared.seed_file.clone().or(config.keys.seed_file.take());
+        config.override_bus(Some(url));
+        apply_flag(&mut config.keys.seed_file, &args.shared.seed_file);
         let signer = roles::signer(&config, "finisher")?;
         let trusted = Trusted::new(args.trust_worker.iter().cloned()).map_err(|e| Usage(e.to_string()))?;
         let lanes = match args.shared.lanes(options.dirs.iter().chain(&options.optional_dirs)) {

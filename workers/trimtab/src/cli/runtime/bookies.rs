@@ -18,7 +18,7 @@ pub(crate) async fn connect_bookies(config: &FullConfig) -> anyhow::Result<Arc<B
         anyhow::bail!(Usage("bookies are found through a Pulsar cluster; give --from zk://HOST:PORT".to_owned()));
     }
     require_store(config, "bookies are found through their registrations in BookKeeper's metadata")?;
-    let http = &config.bookie_http;
+    let http = &config.bookkeeper.http;
     let certificates = read_certificates("bookkeeper.http", &http.ca_file, &http.cert_file, &http.key_file)?;
     let uses_tls = http.tls || http.ca_file.is_some() || http.cert_file.is_some();
     let options = BookieHttpOptions {

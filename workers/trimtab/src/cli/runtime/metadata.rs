@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use trimtab_events::internal::input::Input;
 use trimtab_runtime::timers;
 use trimtab_targets::address::StoreAddress;
 use trimtab_targets::stores::Stores;
@@ -33,7 +34,7 @@ pub(super) async fn stores(config: &FullConfig, pace: &Arc<RateLimiter>) -> anyh
     let open = |address: StoreAddress| async move {
         connect(config, Some(&address.to_string()), access, "pulsar", pace.clone()).await
     };
-    let configuration = config.configuration_metadata.as_deref().map(StoreAddress::parse).transpose();
+    let configuration = config.pulsar.configuration_metadata.as_deref().map(StoreAddress::parse).transpose();
     if let Some(address) = separate(configuration.map_err(|e| Usage(e.to_string()))?) {
         stores = stores.with_configuration(open(address).await?);
     }
@@ -46,7 +47,7 @@ pub(super) async fn stores(config: &FullConfig, pace: &Arc<RateLimiter>) -> anyh
 
 /// The BookKeeper store, if one is configured, and the root of the ledgers.
 pub(super) fn bookkeeper_location(config: &FullConfig) -> Result<(Option<StoreAddress>, String), Usage> {
-    let address = config.bookkeeper_metadata.as_ref().filter(|_| !config.pulsar.reads_admin_api());
+    let address = config.pulsar.bookkeeper_metadata.as_ref().filter(|_| !config.pulsar.reads_admin_api());
     let Some(text) = address else { return Ok((None, config.pulsar.ledgers_root.clone())) };
     let (address, root) = StoreAddress::parse_bookkeeper(text).map_err(|e| Usage(e.to_string()))?;
     Ok((Some(address), root))
@@ -95,13 +96,14 @@ fn apply_credentials(connection: &mut Connection, access: ZkAccess<'_>) -> anyho
     let digest = access.digest.map(pair).transpose()?;
     connection.digest = digest.map(|(user, password)| format!("{user}:{password}"));
     connection.sasl = access.sasl.map(pair).transpose()?;
+    let pem = |file| Input::Pem.read_text(file).map_err(|e| Usage(e.to_string()));
     let identity = match (access.cert, access.key) {
-        (Some(cert), Some(key)) => Some((secret(cert)?, secret(key)?)),
+        (Some(cert), Some(key)) => Some((pem(cert)?, pem(key)?)),
         (None, None) => None,
         _ => anyhow::bail!(Usage("zk_cert_file and zk_key_file go together; set both or neither".to_owned())),
     };
     connection.tls = match (access.ca, identity) {
-        (Some(ca), identity) => Some(Tls { ca: secret(ca)?, identity }),
+        (Some(ca), identity) => Some(Tls { ca: pem(ca)?, identity }),
         (None, None) => None,
         (None, Some(_)) => anyhow::bail!(Usage(
             "zk_cert_file needs zk_ca_file; set it to the certificate authority that signed ZooKeeper's certificate"

@@ -75,7 +75,7 @@ fn with_streams(mut settings: NatsSettings, config: &FullConfig) -> NatsSettings
         }
         None => settings.default_target = Some(config.target().to_owned()),
     }
-    let (limits, NatsSettings { options, sizes, .. }) = (&config.bus_limits, &mut settings);
+    let (limits, NatsSettings { options, sizes, .. }) = (config.bus_limits(), &mut settings);
     options.replicas = config.nats.replicas;
     options.create = config.nats.create;
     options.bus = bus_options(config);

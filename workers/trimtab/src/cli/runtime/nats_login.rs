@@ -3,15 +3,17 @@
 use std::path::PathBuf;
 
 use trimtab_bus::{Credentials, NatsOptions, NatsSettings, Tls};
+use trimtab_events::internal::input::Input;
 use trimtab_events::secret::{Secret, SecretUrl};
 
 use crate::cli::Usage;
-use crate::config::nats_access::{Access, Login, NatsKeys, check_domain};
-use crate::config::{FullConfig, JetStreamAccount, System, secret};
+use crate::config::nats_access::{Access, Login, check_domain};
+use crate::config::types::convert;
+use crate::config::{AccountSettings, FullConfig, System, secret};
 
 /// The connection to one account of the target.
-pub(super) fn target(config: &FullConfig, url: &str, account: &JetStreamAccount) -> anyhow::Result<NatsSettings> {
-    let (section, keys) = (&config.jetstream, &config.target_keys);
+pub(super) fn target(config: &FullConfig, url: &str, account: &AccountSettings) -> anyhow::Result<NatsSettings> {
+    let (section, context) = (&config.jetstream, &config.target_context);
     let configured = Access {
         choices: "jetstream.accounts.user with jetstream.accounts.password_file, jetstream.accounts.nkey_file, \
                   jetstream.accounts.creds_file, jetstream.token_file"
@@ -19,22 +21,22 @@ pub(super) fn target(config: &FullConfig, url: &str, account: &JetStreamAccount)
         url: None,
         login: Login {
             user: account.user.clone(),
-            password_file: account.password_file.clone(),
-            token_file: keys.token_file.clone(),
-            nkey_file: account.nkey_file.clone(),
-            creds_file: account.creds_file.clone(),
+            password_file: convert(&account.password_file),
+            token_file: convert(&section.token_file),
+            nkey_file: convert(&account.nkey_file),
+            creds_file: convert(&account.creds_file),
             ..Login::default()
         },
-        ca_file: section.ca_file.clone(),
-        cert_file: section.cert_file.clone(),
-        key_file: section.key_file.clone(),
-        tls_first: keys.tls_first,
+        ca_file: convert(&section.ca_file),
+        cert_file: convert(&section.cert_file),
+        key_file: convert(&section.key_file),
+        tls_first: section.tls_first,
         domain: section.domain.clone(),
         inbox_prefix: account.inbox_prefix.clone(),
     };
     if config.has_other_targets() {
         // Flags, contexts and variables are the bus's, so that one server's login is not sent to all others.
-        return combine(url, stored(configured, url, keys));
+        return combine(url, stored(configured, url, context));
     }
     let (flags, mut environment) = (command_line(config, url), Access::from_environment());
     if section.accounts.len() > 1 {
@@ -45,7 +47,7 @@ pub(super) fn target(config: &FullConfig, url: &str, account: &JetStreamAccount)
         }
         environment.login = Login::default();
     }
-    combine(url, flags.into_iter().chain(stored(configured, url, keys)).chain([environment]).collect())
+    combine(url, flags.into_iter().chain(stored(configured, url, context)).chain([environment]).collect())
 }
 
 /// The connection to the bus.
@@ -54,8 +56,8 @@ pub(super) fn target(config: &FullConfig, url: &str, account: &JetStreamAccount)
 /// that may be meant for the target never override `[nats]`.
 pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings> {
     let configured =
-        Access { tls_first: config.bus_keys.tls_first, domain: config.bus_domain.clone(), ..bus_section(config) };
-    let stored = stored(configured, url, &config.bus_keys);
+        Access { tls_first: config.nats.tls_first, domain: config.nats.domain.clone(), ..bus_section(config) };
+    let stored = stored(configured, url, &config.bus_context);
     let (given, environment) = (&config.nats_flags, [Access::from_environment()]);
     if given.bus_only {
         return combine(url, command_line(config, url).into_iter().chain(stored).chain(environment).collect());
@@ -89,15 +91,15 @@ fn bus_section(config: &FullConfig) -> Access {
         choices: "nats.user with nats.password_file, nats.nkey_file, nats.creds_file, nats.token_file".to_owned(),
         login: Login {
             user: section.user.clone(),
-            password_file: section.password_file.clone(),
-            token_file: config.bus_keys.token_file.clone(),
-            nkey_file: section.nkey_file.clone(),
-            creds_file: section.creds_file.clone(),
+            password_file: convert(&section.password_file),
+            token_file: convert(&config.nats.token_file),
+            nkey_file: convert(&section.nkey_file),
+            creds_file: convert(&section.creds_file),
             ..Login::default()
         },
-        ca_file: section.ca_file.clone(),
-        cert_file: section.cert_file.clone(),
-        key_file: section.key_file.clone(),
+        ca_file: convert(&section.ca_file),
+        cert_file: convert(&section.cert_file),
+        key_file: convert(&section.key_file),
         inbox_prefix: section.inbox_prefix.clone(),
         ..Access::default()
     }
@@ -111,8 +113,8 @@ fn command_line(config: &FullConfig, url: &str) -> Vec<Access> {
 }
 
 /// The section's keys, then the address, then the section's context.
-fn stored(section: Access, url: &str, keys: &NatsKeys) -> Vec<Access> {
-    [section, in_address(url)].into_iter().chain(keys.context.clone()).collect()
+fn stored(section: Access, url: &str, context: &Option<Access>) -> Vec<Access> {
+    [section, in_address(url)].into_iter().chain(context.clone()).collect()
 }
 
 fn in_address(url: &str) -> Access {
@@ -138,6 +140,8 @@ fn combine(url: &str, sources: Vec<Access>) -> anyhow::Result<NatsSettings> {
     let identity = sources.iter().find(|source| source.cert_file.is_some() || source.key_file.is_some());
     let (cert, key) = identity.map(|source| (source.cert_file.clone(), source.key_file.clone())).unwrap_or_default();
     let ca = sources.iter().find_map(|source| source.ca_file.clone());
+    let plain = |file: Option<PathBuf>| file.map(|file| Input::Pem.plain_file(&file)).transpose();
+    let (ca, cert, key) = (plain(ca)?, plain(cert)?, plain(key)?);
     let tls_first = sources.iter().any(|source| source.tls_first);
     let mut settings = NatsSettings::from(NatsOptions {
         servers: url.without_credentials().split(',').map(|url| url.trim().to_owned()).collect(),
@@ -159,7 +163,7 @@ fn refuse_inline_secrets(source: &Access) -> anyhow::Result<()> {
     let is_secret =
         |text: &str| is_seed(text) || text.contains('\n') || text.contains("-----BEGIN") || text.starts_with("eyJ");
     let mut paths = [nkey_file, creds_file, token_file, &source.key_file].into_iter().flatten();
-    if paths.any(|path| is_secret(&path.to_string_lossy()) && !path.exists()) {
+    if paths.any(|path| path.iter().any(|part| is_secret(&part.to_string_lossy())) && !path.exists()) {
         let why = "a NATS seed, key or credential was given in place of a file name; save it in a file and give that \
              file's path";
         anyhow::bail!(Usage(why.to_owned()));
@@ -177,8 +181,8 @@ fn credentials(source: &Access) -> anyhow::Result<Credentials> {
     Ok(match (login.user, password, token, login.nkey_file, login.creds_file) {
         (Some(user), Some(password), None, None, None) => Credentials::UserPassword { user, password },
         (None, None, Some(token), None, None) => Credentials::Token(token),
-        (None, None, None, Some(file), None) => Credentials::NkeySeedFile(file),
-        (None, None, None, None, Some(file)) => Credentials::CredsFile(file),
+        (None, None, None, Some(file), None) => Credentials::NkeySeedFile(Input::Secret.plain_file(&file)?),
+        (None, None, None, None, Some(file)) => Credentials::CredsFile(Input::Secret.plain_file(&file)?),
         _ => anyhow::bail!(Usage(format!("give one of {}", source.choices))),
     })
 }

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::BufRead;
 
 use anyhow::Context as _;
+use trimtab_events::internal::input::Input;
 use trimtab_events::secret::SecretUrl;
 use trimtab_targets::Connection;
 
@@ -64,6 +65,18 @@ impl Prompter<'_> {
         })
     }
 
+    /// Asks for an optional path. A relative one becomes absolute, because the file may be in another directory.
+    pub(crate) fn ask_path(
+        &mut self,
+        question: &str,
+        read: impl Fn(&str) -> Result<(), String>,
+    ) -> anyhow::Result<Option<String>> {
+        match self.ask_optional(question, read)? {
+            Some(path) if !path.starts_with('~') => Ok(Some(std::path::absolute(path)?.display().to_string())),
+            other => Ok(other),
+        }
+    }
+
     /// Asks a question whose answer may be empty.
     pub(crate) fn ask_optional(
         &mut self,
@@ -82,7 +95,7 @@ pub(crate) fn check_duration(text: &str) -> Result<(), String> {
 }
 
 pub(crate) fn check_readable(text: &str) -> Result<(), String> {
-    std::fs::File::open(text).map(drop).map_err(|e| format!("{text} cannot be read: {e}"))
+    Input::Secret.read(text.as_ref()).map(drop).map_err(|e| e.to_string())
 }
 
 pub(crate) fn check_zk_address(text: &str) -> Result<(), String> {

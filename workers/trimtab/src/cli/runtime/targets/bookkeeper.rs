@@ -70,7 +70,7 @@ pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc
     // Revalidation uses its own sessions, under the same rate limit.
     let (scan, revalidation) = (stores(config, &pace).await?, stores(config, &pace).await?);
     let inventory = LedgerInventory::with_stores(scan, revalidation, ledger_options(config)?);
-    Ok((Arc::new(inventory.exclusive(config.exclusive_bookkeeper)), pace))
+    Ok((Arc::new(inventory.exclusive(config.bookkeeper.exclusive)), pace))
 }
 
 /// The root of the ledgers, and the other systems that may reference them.

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use futures::future::{BoxFuture, FutureExt};
+use trimtab_events::internal::input::Input;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::quota::{Limited, Paced};
@@ -60,7 +60,7 @@ impl Target for HedwigTarget {
         let prefix = prompter.ask("The hubs' zk_prefix?", "/hedwig", |text| Ok(text.to_owned()))?;
         let region = prompter.ask("The hubs' region?", "standalone", |text| Ok(text.to_owned()))?;
         let digest =
-            prompter.ask_optional("File with user:password for ZooKeeper digest authentication?", check_readable)?;
+            prompter.ask_path("File with user:password for ZooKeeper digest authentication?", check_readable)?;
         writeln!(out, "[hedwig]\n# The hubs' ZooKeeper. trimtab only reads it.\nmetadata = {}", quote_toml(&metadata))?;
         writeln!(out, "# Must equal the hubs' zk_prefix, region and consume_interval.")?;
         writeln!(out, "prefix = {}\nregion = {}\nconsume_interval = 50", quote_toml(&prefix), quote_toml(&region))?;
@@ -85,9 +85,7 @@ async fn connect_region(config: &FullConfig) -> anyhow::Result<ConnectedTarget> 
         (Some(_), true) => {
             anyhow::bail!(Usage("hedwig.ca_file and hedwig.trust_anyone are both set; remove one".to_owned()))
         }
-        (Some(file), false) => {
-            Some(Trust::Certificates(std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?))
-        }
+        (Some(file), false) => Some(Trust::Certificates(Input::Pem.read(file)?)),
         (None, true) => Some(Trust::Anything),
         (None, false) => None,
     };

@@ -80,7 +80,7 @@ impl Target for JetStreamTarget {
         let url = prompter.ask("Server addresses (nats://host:port)?", "nats://127.0.0.1:4222", |text| {
             check_nats_urls(text).map(|()| text.to_owned())
         })?;
-        let creds = prompter.ask_optional("Credentials file (JWT) for the account?", check_readable)?;
+        let creds = prompter.ask_path("Credentials file (JWT) for the account?", check_readable)?;
         writeln!(out, "[jetstream]\n# Comma-separated server addresses.\nurl = {}\n", quote_toml(&url))?;
         writeln!(out, "# One login per account: creds_file, nkey_file, or user with password_file.")?;
         match creds {

@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use futures::future::{BoxFuture, FutureExt};
 use tracing::warn;
 use trimtab_events::Retention;
+use trimtab_events::internal::input::Input;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::quota::Limited;
@@ -83,7 +83,7 @@ impl Target for PulsarTarget {
             }
             Ok(known)
         })?;
-        let proposed = known.pulsar.metadata.clone().unwrap_or_else(|| "zk://127.0.0.1:2181".to_owned());
+        let proposed = known.pulsar.metadata.clone().unwrap_or_else(|| "zk://127.0.0.1:2181".into());
         let question = "Metadata address (zk://host:port,host:port/chroot, or a broker's http://host:port)?";
         let metadata = prompter.ask(question, &proposed, |text| {
             if is_web_address(text) { check_http_url(text) } else { check_zk_address(text) }.map(|()| text.to_owned())
@@ -92,7 +92,7 @@ impl Target for PulsarTarget {
             return write_admin_api_section(prompter, &metadata, out);
         }
         let digest =
-            prompter.ask_optional("File with user:password for ZooKeeper digest authentication?", check_readable)?;
+            prompter.ask_path("File with user:password for ZooKeeper digest authentication?", check_readable)?;
         let admin = prompter.ask_optional(
             "Admin URL of a broker? (none: use the brokers registered in the metadata)",
             check_http_url,
@@ -100,7 +100,7 @@ impl Target for PulsarTarget {
         writeln!(out, "[pulsar]\n# The brokers' metadataStoreUrl, including any chroot.")?;
         writeln!(out, "metadata = {}", quote_toml(&metadata))?;
         for (key, address) in
-            [("configuration", &known.configuration_metadata), ("bookkeeper", &known.bookkeeper_metadata)]
+            [("configuration", &known.pulsar.configuration_metadata), ("bookkeeper", &known.pulsar.bookkeeper_metadata)]
         {
             if let Some(address) = address {
                 writeln!(out, "{key}_metadata = {}", quote_toml(address))?;
@@ -123,7 +123,7 @@ impl Target for PulsarTarget {
             out,
             "# The brokers' defaults, which `trimtab doctor` verifies. A key that is set here overrides --broker-conf."
         )?;
-        let (known, stock) = (known.to_json()?, FullConfig::default().to_json()?);
+        let (known, stock) = (serde_json::to_value(known)?, serde_json::to_value(FullConfig::default())?);
         for key in [
             "default_retention_minutes",
             "default_retention_mib",
@@ -149,7 +149,7 @@ fn write_admin_api_section(prompter: &mut Prompter<'_>, url: &str, out: &mut Str
 }
 
 fn write_token_file(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result<()> {
-    let token = prompter.ask_optional("File with the authentication token for brokers?", check_readable)?;
+    let token = prompter.ask_path("File with the authentication token for brokers?", check_readable)?;
     let meaning = "The token of a tenant admin or a superuser";
     write_optional_key(out, "token_file", token.as_deref(), meaning, "/etc/trimtab/token")?;
     Ok(())
@@ -212,7 +212,7 @@ pub(crate) fn pulsar_settings(config: &FullConfig) -> anyhow::Result<Settings> {
     let pulsar = &config.pulsar;
     let topic_policies = match &pulsar.topic_policies_file {
         Some(file) => {
-            let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+            let text = Input::TopicPolicies.read_text(file)?;
             let known = topic_policies_file(&text).map_err(|why| Usage(format!("{}: {why}", file.display())))?;
             Some(Arc::new(known))
         }

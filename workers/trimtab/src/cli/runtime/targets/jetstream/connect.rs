@@ -13,7 +13,7 @@ use trimtab_targets::jetstream::{
 
 use crate::cli::Usage;
 use crate::cli::runtime::{ConnectedTarget, instance_name, metadata, nats_login};
-use crate::config::{FullConfig, JetStreamAccount};
+use crate::config::{AccountSettings, FullConfig};
 
 /// Connects to all configured accounts.
 pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<ConnectedTarget> {
@@ -24,7 +24,7 @@ pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<Conn
         )
     })?;
     let pace = metadata::rate_limiter(config)?;
-    let default_account = [JetStreamAccount::default()];
+    let default_account = [AccountSettings::default()];
     let configured =
         if config.jetstream.accounts.is_empty() { &default_account } else { config.jetstream.accounts.as_slice() };
     let mut accounts = Vec::new();

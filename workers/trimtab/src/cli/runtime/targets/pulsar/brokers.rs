@@ -10,6 +10,7 @@ use trimtab_targets::pulsar::{Admin, AdminOptions, Binary, BinaryOptions};
 use crate::cli::Usage;
 use crate::cli::runtime::tls::{read_authorities, read_certificates};
 use crate::config::client_conf::split_hosts;
+use crate::config::types::{convert, convert_all};
 use crate::config::{FullConfig, secret};
 
 /// The clients for the admin API and the binary protocol. Neither connects yet.
@@ -17,9 +18,10 @@ pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, 
     let pulsar = &config.pulsar;
     let certificates = read_certificates("pulsar", &pulsar.ca_file, &pulsar.cert_file, &pulsar.key_file)?;
     let urls = web_addresses(config)?;
+    let service = convert_all(&pulsar.service);
     let https = has_scheme(&urls, "https");
     let has_certificate = pulsar.cert_file.is_some();
-    let tls = https || has_certificate || pulsar.ca_file.is_some() || has_scheme(&pulsar.service, "pulsar+ssl");
+    let tls = https || has_certificate || pulsar.ca_file.is_some() || has_scheme(&service, "pulsar+ssl");
     let credentials = Arc::new(credentials(config)?.tls_only(tls));
     let admin = Admin::new(AdminOptions {
         urls,
@@ -33,7 +35,7 @@ pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, 
     })?;
     let admin = if pulsar.reads_admin_api() { admin.discovering_brokers() } else { admin };
     let binary = Binary::new(BinaryOptions {
-        urls: pulsar.service.clone(),
+        urls: service,
         allowed_hosts: pulsar.allowed_hosts.clone(),
         tls: https,
         certificates,
@@ -47,7 +49,7 @@ pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, 
 fn web_addresses(config: &FullConfig) -> Result<Vec<String>, Usage> {
     let pulsar = &config.pulsar;
     let Some(address) = pulsar.metadata.as_deref().filter(|_| pulsar.reads_admin_api()) else {
-        return Ok(pulsar.admin.clone());
+        return Ok(convert_all(&pulsar.admin));
     };
     let urls =
         split_hosts(address.trim()).filter(|urls| urls.iter().all(|url| !url.contains('?'))).ok_or_else(|| {
@@ -72,9 +74,10 @@ fn has_scheme(urls: &[String], scheme: &str) -> bool {
 fn credentials(config: &FullConfig) -> anyhow::Result<Credentials> {
     if let Some(file) = &config.pulsar.token_file {
         secret(file)?;
-        return Ok(Credentials::from_token(Secret::File(file.clone())));
+        return Ok(Credentials::from_token(Secret::File(file.to_path_buf())));
     }
-    let Some((oauth2, key)) = config.oauth2.as_ref().and_then(|oauth2| Some((oauth2, oauth2.key.clone()?))) else {
+    let Some((oauth2, key)) = config.pulsar.oauth2.as_ref().and_then(|oauth2| Some((oauth2, oauth2.key.clone()?)))
+    else {
         return Ok(config.inline_token.clone().map(Credentials::from_token).unwrap_or_default());
     };
     if let Secret::File(file) = &key {
@@ -82,7 +85,7 @@ fn credentials(config: &FullConfig) -> anyhow::Result<Credentials> {
     }
     let non_empty = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
     let mut options = OAuth2Options::new(key);
-    options.issuer_url = non_empty(&oauth2.issuer_url);
+    options.issuer_url = non_empty(&convert(&oauth2.issuer_url));
     options.audience = non_empty(&oauth2.audience);
     options.scope = non_empty(&oauth2.scope);
     options.certificates = read_authorities(oauth2.ca_file.as_deref().or(config.pulsar.ca_file.as_deref()))?;
