@@ -203,7 +203,7 @@ mod tests {
             ("rabbitmq\n", "none of these"),
             ("pulsar\nperhaps\n", "neither yes nor no"),
             ("pulsar\nno\nsoon\n", "expected a time"),
-            ("pulsar\nno\n1h\n\n/does/not/exist\n", "cannot be read"),
+            ("pulsar\nno\n1h\n\n/does/not/exist\n", "cannot read"),
             ("pulsar\nno\n1h\n\n\nlocalhost:port\n", "zk://"),
             ("jetstream\nno\n1h\n\nhttp://x\n", "nats://"),
             ("pulsar\n", "ended before"),

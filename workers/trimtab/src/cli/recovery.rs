@@ -17,6 +17,7 @@ use crate::config::types::apply_flag;
 
 /// Runs the worker until the process is stopped.
 pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result<Exit> {
+    let watchdog = super::deployment::watch_start_up(&context.stop, Exit::Done, None);
     let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
     apply_flag(&mut config.keys.seed_file, &args.shared.seed_file);
@@ -48,6 +49,7 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
     let instance = args.name.clone().unwrap_or_else(runtime::instance_name);
     let signing_keys = vec![signer.public_key()];
     let deployment = Deployment::open(context, vec![config], instance).await?;
+    drop(watchdog);
     let process = &deployment.root;
     let parts = Arc::new(RecoveryParts {
         signer,

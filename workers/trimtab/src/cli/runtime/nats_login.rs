@@ -181,8 +181,8 @@ fn credentials(source: &Access) -> anyhow::Result<Credentials> {
     Ok(match (login.user, password, token, login.nkey_file, login.creds_file) {
         (Some(user), Some(password), None, None, None) => Credentials::UserPassword { user, password },
         (None, None, Some(token), None, None) => Credentials::Token(token),
-        (None, None, None, Some(file), None) => Credentials::NkeySeedFile(Input::Secret.plain_file(&file)?),
-        (None, None, None, None, Some(file)) => Credentials::CredsFile(Input::Secret.plain_file(&file)?),
+        (None, None, None, Some(file), None) => Credentials::NkeySeedFile(file),
+        (None, None, None, None, Some(file)) => Credentials::CredsFile(file),
         _ => anyhow::bail!(Usage(format!("give one of {}", source.choices))),
     })
 }
