@@ -166,6 +166,11 @@ fn inputs_accept_a_pipe_with_a_byte_order_mark() {
 }
 
 #[test]
+fn configuration_from_a_failed_command_is_refused() {
+    assert_mentions(&Home::new().shell("$T config check --config <(false)").exits(2).err, &["is empty"]);
+}
+
+#[test]
 fn oversized_input_is_refused() {
     let home = Home::new();
     std::fs::File::create(home.path("work/big")).unwrap().set_len(3 << 30).unwrap();

@@ -1,13 +1,14 @@
 //! Connects to NATS: login, TLS and the version check.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_nats::{Client, Event as ClientEvent, ServerError};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use trimtab_events::internal::input::{Input, InputError};
 
 use super::{Credentials, NatsOptions, NatsSettings, servers};
 use crate::{BusError, Result};
@@ -135,7 +136,7 @@ impl Connection {
             .subscription_capacity(65_536)
             .max_reconnects(options.brief.then_some(addresses.len()))
             .name(&options.name);
-        let connect = with_tls(connect, options, &what)?;
+        let connect = with_tls(connect, options, &what).await?;
         let connect = if tls_first { connect.tls_first() } else { connect };
         let connect = match &options.inbox_prefix {
             Some(prefix) => connect.custom_inbox_prefix(prefix),
@@ -169,36 +170,43 @@ async fn with_credentials(options: &NatsOptions, what: &str) -> Result<async_nat
         }
         given => given.clone(),
     };
+    let secret = |path| read_input(path, what, |path| Input::Secret.read_text(path));
     Ok(match &credentials {
         Credentials::None => connect,
         Credentials::UserPassword { user, password } => connect.user_and_password(user.clone(), password.clone()),
         Credentials::Token(token) => connect.token(token.clone()),
         Credentials::NkeySeedFile(path) => {
-            let seed = tokio::fs::read_to_string(path).await.map_err(|e| unreadable(path, e))?;
+            let seed = secret(path).await?;
             connect.nkey(seed.trim().to_owned())
         }
-        Credentials::CredsFile(path) => connect.credentials_file(path).await.map_err(|e| unreadable(path, e))?,
+        Credentials::CredsFile(path) => connect.credentials(&secret(path).await?).map_err(|e| unreadable(path, e))?,
     })
 }
 
-fn with_tls(
+/// Reads on another thread: a pipe can block, and the caller must remain cancellable.
+async fn read_input<T: Send + 'static>(
+    path: &Path,
+    what: &str,
+    read: fn(&Path) -> std::result::Result<T, InputError>,
+) -> Result<T> {
+    let (path, refused) = (path.to_owned(), |why| BusError::Refused { what: what.to_owned(), why });
+    let result = tokio::task::spawn_blocking(move || read(&path)).await.map_err(|e| refused(e.to_string()))?;
+    result.map_err(|e| refused(e.to_string()))
+}
+
+async fn with_tls(
     mut connect: async_nats::ConnectOptions,
     options: &NatsOptions,
     what: &str,
 ) -> Result<async_nats::ConnectOptions> {
     let tls = &options.tls;
-    for path in [&tls.ca, &tls.cert, &tls.key].into_iter().flatten() {
-        // The client reports a missing file as an error of the connection, without its name.
-        if let Err(e) = std::fs::File::open(path) {
-            let why = format!("cannot read {}: {e}", path.display());
-            return Err(BusError::Refused { what: what.to_owned(), why });
-        }
-    }
+    // The client opens these files on every connection, and reports a missing one without its name.
+    let pem = |path| read_input(path, what, |path| Input::Pem.plain_file(path));
     if let Some(ca) = &tls.ca {
-        connect = connect.add_root_certificates(ca.clone());
+        connect = connect.add_root_certificates(pem(ca).await?);
     }
     match (&tls.cert, &tls.key) {
-        (Some(cert), Some(key)) => connect = connect.add_client_certificate(cert.clone(), key.clone()),
+        (Some(cert), Some(key)) => connect = connect.add_client_certificate(pem(cert).await?, pem(key).await?),
         (None, None) => {}
         _ => {
             let why =

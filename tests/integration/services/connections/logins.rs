@@ -9,6 +9,15 @@ use serde_json::{Value, json};
 
 use super::{Home, PASSWORD_LOGIN, USERINFO, assert_contains, server, with_userinfo};
 
+/// Passes each `{file}` of the options through a pipe, after a byte order mark.
+fn plan_through_pipes(home: &Home, url: &str, options: &str) {
+    let options = options.replace('{', "<(printf '\u{feff}'; cat ").replace('}', ")");
+    let mut shell = Command::new("bash");
+    shell.args(["-c", &format!("\"$0\" plan --from {url} {options}")]).arg(trimtab_tests::trimtab::binary());
+    let output = shell.current_dir(&home.0).env_clear().env("HOME", home.0.path()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 #[test]
 #[ignore = "needs nats-server"]
 fn password_comes_from_url_or_environment() {
@@ -40,6 +49,7 @@ fn token_comes_from_url_file_or_environment() {
     home.connects(&url, "--config token.toml", &[]);
     home.connects(&url, "", &[("NATS_TOKEN", "sesame")]);
     home.run(0, &format!("plan --from {url} --token-file token"), &[]);
+    plan_through_pipes(&home, &url, "--token-file {token}");
     let ambiguous = home.run(2, &format!("plan --from {url} --token-file token --creds token"), &[]);
     assert_contains(&ambiguous, &["give one of --creds"]);
 }
@@ -52,6 +62,7 @@ fn nkey_is_shared_with_the_bus_only_at_the_same_address() {
     let url = nats.url();
     home.write("seed", key.seed().unwrap());
     home.connects(&url, "--nkey seed", &[]);
+    plan_through_pipes(&home, &url, "--nkey {seed}");
     home.connects(&url, "", &[("NATS_NKEY", "seed")]);
     home.run(0, &format!("plan --from {url} --nats {url} --nkey seed"), &[]);
     let elsewhere = format!("{url}/");
@@ -91,6 +102,7 @@ fn creds_file_logs_in_and_tier_limits_are_checked() {
     let small = ("TRIMTAB_NATS__PROFILE", "small");
     home.run(0, &setup, &[small]);
     home.connects(&url, "--creds user.creds", &[small]);
+    plan_through_pipes(&home, &url, "--creds {user.creds}");
     home.connects(&url, "", &[small, ("NATS_CREDS", "user.creds")]);
 }
 
@@ -114,6 +126,7 @@ fn certificates_and_tls_first() {
     let mutual = tls_server("verify: true");
     let url = mutual.url().replace("nats:", "tls:");
     home.connects(&url, "--tlsca ca.pem --tlscert client.pem --tlskey client.key", &[]);
+    plan_through_pipes(&home, &url, "--tlsca {ca.pem} --tlscert {client.pem} --tlskey {client.key}");
     let identity = [("NATS_CERT", "client.pem"), ("NATS_KEY", "client.key")];
     home.run(0, &format!("plan --from {url} --ca-file ca.pem"), &identity);
     assert_contains(&home.run(1, &format!("plan --from {url}"), &identity), &["--tlsca"]);

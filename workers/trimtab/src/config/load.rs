@@ -1,6 +1,7 @@
 //! Loads the settings from the file and the environment.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use trimtab_events::internal::input::{Input, expand_home};
@@ -51,6 +52,10 @@ fn read_document(file: &Path) -> Result<Table, ConfigError> {
         file.add_extension("toml");
     }
     let text = Input::Configuration.read_text(&file).map_err(|error| ConfigError(error.to_string()))?;
+    // The shell hides the failure of the command in `<(…)`, and the defaults have none of the user's protections.
+    if text.trim().is_empty() && file.metadata().is_ok_and(|found| found.file_type().is_fifo()) {
+        return Err(ConfigError(format!("the pipe {} is empty; check the command that writes it", file.display())));
+    }
     document::parse(&file, &text)
 }
 

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use trimtab_bus::{Credentials, NatsOptions, NatsSettings, Tls};
-use trimtab_events::internal::input::Input;
 use trimtab_events::secret::{Secret, SecretUrl};
 
 use crate::cli::Usage;
@@ -140,8 +139,6 @@ fn combine(url: &str, sources: Vec<Access>) -> anyhow::Result<NatsSettings> {
     let identity = sources.iter().find(|source| source.cert_file.is_some() || source.key_file.is_some());
     let (cert, key) = identity.map(|source| (source.cert_file.clone(), source.key_file.clone())).unwrap_or_default();
     let ca = sources.iter().find_map(|source| source.ca_file.clone());
-    let plain = |file: Option<PathBuf>| file.map(|file| Input::Pem.plain_file(&file)).transpose();
-    let (ca, cert, key) = (plain(ca)?, plain(cert)?, plain(key)?);
     let tls_first = sources.iter().any(|source| source.tls_first);
     let mut settings = NatsSettings::from(NatsOptions {
         servers: url.without_credentials().split(',').map(|url| url.trim().to_owned()).collect(),

@@ -213,7 +213,9 @@ pub(crate) fn pulsar_settings(config: &FullConfig) -> anyhow::Result<Settings> {
     let topic_policies = match &pulsar.topic_policies_file {
         Some(file) => {
             let text = Input::TopicPolicies.read_text(file)?;
-            let known = topic_policies_file(&text).map_err(|why| Usage(format!("{}: {why}", file.display())))?;
+            let example = r#"{"persistent://acme/orders/paid": {"retention": [-1, -1], "ttl": 0}}"#;
+            let invalid = |why| Usage(format!("{}: {why}; write JSON such as {example}", file.display()));
+            let known = topic_policies_file(&text).map_err(invalid)?;
             Some(Arc::new(known))
         }
         None => None,
