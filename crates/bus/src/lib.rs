@@ -5,6 +5,8 @@
 //!
 //! The targets are the source of truth and scans repeat, so no event is the only record of anything. A lost event
 //! delays an action by one scan, and a duplicate is recognised as already handled.
+//!
+//! The module `internal` is unsupported and can change in any release.
 
 mod bus;
 mod clock;
@@ -15,6 +17,8 @@ pub mod conformance;
 mod dead_letter;
 mod error;
 mod in_process;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(feature = "nats")]
 mod jetstream;
 #[cfg(any(test, feature = "conformance"))]

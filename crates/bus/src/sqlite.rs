@@ -4,6 +4,7 @@
 //! share leases and counters are a configuration mistake, so the second one gets an error.
 
 use std::fs::{File, OpenOptions, TryLockError};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior, params};
 
+use crate::internal::PROTECTION_RECORDS;
 use crate::{BusError, Document, Expect, Lease, Result, Store, validate, wall_clock_ms};
 
 /// `trim` in ASCII. Identifies the file as a trimtab store.
@@ -48,6 +50,8 @@ pub struct SqliteStore {
 
 struct Inner {
     path: PathBuf,
+    /// The file that was opened. `None` for a store in memory.
+    inode: Option<u64>,
     connection: Mutex<Connection>,
     clock: fn() -> i64,
     /// The process lock. The operating system releases it when the process exits or crashes.
@@ -85,7 +89,27 @@ impl SqliteStore {
 
     fn connect(path: PathBuf, clock: fn() -> i64, lock: Option<File>) -> Result<SqliteStore> {
         let connection = open_database(&path, lock.is_some()).map_err(|e| open_error(&path, &e))?;
-        Ok(SqliteStore { inner: Arc::new(Inner { path, connection: Mutex::new(connection), clock, _lock: lock }) })
+        Ok(SqliteStore {
+            inner: Arc::new(Inner {
+                inode: inode_of(&path),
+                path,
+                connection: Mutex::new(connection),
+                clock,
+                _lock: lock,
+            }),
+        })
+    }
+
+    /// An open connection keeps reading a deleted file, and would miss the protections in its successor.
+    fn check_not_replaced(&self) -> Result<()> {
+        let Inner { path, inode, .. } = &*self.inner;
+        if inode_of(path) == *inode {
+            return Ok(());
+        }
+        Err(BusError::Unavailable {
+            what: format!("use store {}", path.display()),
+            why: "the file was deleted or replaced while this process had it open; restart the process".to_owned(),
+        })
     }
 
     /// Runs `work` in one transaction on a thread that may block.
@@ -117,6 +141,10 @@ impl SqliteStore {
             })
         })
     }
+}
+
+fn inode_of(path: &Path) -> Option<u64> {
+    path.metadata().ok().map(|file| file.ino())
 }
 
 fn acquire_process_lock(path: &Path) -> Result<File> {
@@ -211,7 +239,7 @@ impl From<rusqlite::Error> for OpenError {
 
 /// The advice for a file that cannot be used.
 const RESET_ADVICE: &str = "move the file away to start with an empty store: subscriber history starts over, and all \
-    stored protections are lost, so add them again before you apply anything";
+    stored protections are lost, so restore them with `trimtab protect --import`";
 
 fn open_error(path: &Path, error: &OpenError) -> BusError {
     let why = match error {
@@ -282,6 +310,9 @@ impl Store for SqliteStore {
         Box::pin(async move {
             validate::bucket(bucket)?;
             validate::key(bucket, key)?;
+            if bucket == PROTECTION_RECORDS {
+                self.check_not_replaced()?;
+            }
             let (b, k) = (bucket.to_owned(), key.to_owned());
             self.run(format!("read document {bucket}/{key}"), move |transaction, _| {
                 transaction

@@ -24,6 +24,7 @@ pub use self::protections::DEFAULT_TARGETS;
 pub(crate) use self::protections::Stored;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Cleared, Room, ShardWatch, Watch};
+use crate::internal::Guard;
 
 /// The bucket of the history pages.
 pub const PAGES: &str = "history";
@@ -35,7 +36,7 @@ pub const MARKS: &str = "marks";
 pub const OWN: &str = "own";
 
 /// The bucket of the protections.
-pub const PROTECTED: &str = "protected";
+pub const PROTECTED: &str = trimtab_bus::internal::PROTECTED;
 
 /// The page size for listing documents.
 const LIST_PAGE: usize = 1000;
@@ -46,6 +47,7 @@ pub struct Activity {
     store: Arc<dyn Store>,
     target: String,
     protection_reads: Batcher<(), (), Result<Vec<Protection>, Failure>>,
+    guard: Option<Arc<Guard>>,
 }
 
 /// The name under which a subscriber's state is stored. It uses the partitioned topic's name, so all partitions share
@@ -54,14 +56,37 @@ fn state_subject(log: &SubscriberCandidate, name: &str) -> String {
     subscriber_subject(log.parent_subject(), name)
 }
 
-fn bug(e: impl std::fmt::Display) -> Failure {
+pub(crate) fn bug(e: impl std::fmt::Display) -> Failure {
     Failure::new(Class::Bug, e)
+}
+
+/// The key, revision and value of each document with this prefix.
+pub(crate) async fn list_documents<T: for<'de> Deserialize<'de>>(
+    store: &dyn Store,
+    bucket: &str,
+    prefix: &str,
+) -> Result<Vec<(String, u64, T)>, Failure> {
+    let (mut all, mut after) = (Vec::new(), None::<String>);
+    loop {
+        let documents = store.list(bucket, prefix, after.as_deref(), LIST_PAGE).await?;
+        let more = documents.len() == LIST_PAGE;
+        after = documents.last().map(|document| document.key.clone());
+        for document in documents {
+            match serde_json::from_slice(&document.value) {
+                Ok(value) => all.push((document.key, document.revision, value)),
+                Err(e) => return Err(bug(format!("document {bucket}/{} is damaged: {e}", document.key))),
+            }
+        }
+        if !more {
+            return Ok(all);
+        }
+    }
 }
 
 impl Activity {
     /// Uses the state of `target` in `store`.
     pub fn new(store: Arc<dyn Store>, target: &str) -> Activity {
-        Activity { store, target: target.to_owned(), protection_reads: Batcher::default() }
+        Activity { store, target: target.to_owned(), protection_reads: Batcher::default(), guard: None }
     }
 
     /// The hash that identifies a subject in keys and audit records.
@@ -94,23 +119,8 @@ impl Activity {
         bucket: &str,
         prefix: &str,
     ) -> Result<Vec<(String, T)>, Failure> {
-        let (mut all, mut after) = (Vec::new(), None::<String>);
-        loop {
-            let documents = self.store.list(bucket, prefix, after.as_deref(), LIST_PAGE).await?;
-            let more = documents.len() == LIST_PAGE;
-            after = documents.last().map(|document| document.key.clone());
-            for document in documents {
-                match serde_json::from_slice(&document.value) {
-                    Ok(value) => all.push((document.key, value)),
-                    Err(e) => {
-                        return Err(bug(format!("document {bucket}/{} is damaged: {e}", document.key)));
-                    }
-                }
-            }
-            if !more {
-                return Ok(all);
-            }
-        }
+        let all = list_documents(self.store.as_ref(), bucket, prefix).await?;
+        Ok(all.into_iter().map(|(key, _, value)| (key, value)).collect())
     }
 
     async fn put<T: Serialize>(&self, bucket: &str, key: &str, value: &T, expect: Expect) -> Result<(), Failure> {

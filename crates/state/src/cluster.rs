@@ -1,7 +1,7 @@
 //! Keeps the histories of clusters apart when they share a store and a target name.
 //!
 //! The store lists the fingerprints of the clusters that it has seen. The first cluster uses the keys of format 1, and
-//! so inherits existing state. Each later one gets a key prefix. Protections go by name and are not separated.
+//! so inherits existing state. Each later one gets a key prefix. Protections are not separated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use trimtab_bus::{BusError, Document, Expect, Lease, Store};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::{Class, Inventory};
 
-use crate::activity::{MARKS, OWN, PAGES};
+use crate::activity::{MARKS, OWN, PAGES, bug};
 
 /// Attempts to read a shard before it is reported as failed.
 pub const SHARD_TRIES: u64 = 3;
@@ -41,18 +41,13 @@ pub async fn store_of(
     if fingerprint.is_empty() {
         return Ok(store);
     }
-    let key = format!("clusters.{target}");
-    let damaged = |e| Failure::new(Class::Bug, format!("document {OWN}/{key} is damaged: {e}; remove it"));
     loop {
-        let (mut known, expect): (Vec<Vec<String>>, _) = match store.get(OWN, &key).await? {
-            Some(found) => (serde_json::from_slice(&found.value).map_err(damaged)?, Expect::Revision(found.revision)),
-            None => (Vec::new(), Expect::Absent),
-        };
+        let (mut known, expect) = known_fingerprints(store.as_ref(), target).await?;
         let number = find(&known, inventory, fingerprint).await?;
         if register && known.get(number).is_none_or(|old| old != fingerprint) {
             known.resize(known.len().max(number + 1), Vec::new());
             known[number] = fingerprint.to_vec();
-            match store.put(OWN, &key, &serde_json::to_vec(&known).map_err(damaged)?, expect).await {
+            match store.put(OWN, &key_of(target), &serde_json::to_vec(&known).map_err(bug)?, expect).await {
                 Err(BusError::Conflict { .. }) => continue,
                 written => written?,
             };
@@ -63,6 +58,18 @@ pub async fn store_of(
             Arc::new(ClusterStore { store, prefix: format!("cluster.{number}/") })
         });
     }
+}
+
+fn key_of(target: &str) -> String {
+    format!("clusters.{target}")
+}
+
+/// The fingerprints of the clusters that were registered under a target name, and the condition for replacing them.
+pub(crate) async fn known_fingerprints(store: &dyn Store, target: &str) -> Result<(Vec<Vec<String>>, Expect), Failure> {
+    let key = key_of(target);
+    let Some(found) = store.get(OWN, &key).await? else { return Ok((Vec::new(), Expect::Absent)) };
+    let damaged = |e| bug(format!("document {OWN}/{key} is damaged: {e}; remove it"));
+    Ok((serde_json::from_slice(&found.value).map_err(damaged)?, Expect::Revision(found.revision)))
 }
 
 /// The cluster's position in `known`, or the next free one.
@@ -100,7 +107,7 @@ impl ClusterStore {
     }
 }
 
-type Reply<'a, T> = BoxFuture<'a, trimtab_bus::Result<T>>;
+pub(crate) type Reply<'a, T> = BoxFuture<'a, trimtab_bus::Result<T>>;
 
 impl Store for ClusterStore {
     fn get<'a>(&'a self, bucket: &'a str, key: &'a str) -> Reply<'a, Option<Document>> {

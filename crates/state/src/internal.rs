@@ -1,5 +1,23 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
+//!
+//! Most of them keep protections from being lost. The store has a `record` with its identity and the clusters behind
+//! its target names. Each state directory has a `memory` of the store, which is a `backup`. The `guard` compares the
+//! two on every read, and blocks actions until an operator has used `restore`.
 
+mod backup;
+mod blocked;
+mod guard;
+mod memory;
 mod name_check;
+pub(crate) mod record;
+mod restore;
+mod scan_store;
+mod worker;
 
+pub use self::backup::{Backup, BackupError, SavedProtection};
+pub use self::blocked::Blocked;
+pub use self::guard::{Guard, GuardedTarget};
+pub use self::memory::RememberedStore;
 pub use self::name_check::{NameCheck, check_name};
+pub use self::restore::{Accepted, Imported};
+pub use self::worker::GuardedWorker;

@@ -1,5 +1,6 @@
 //! Validates, audits and stores changes to protections, for the command line, the webhook and the console.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use trimtab_events::Protection;
@@ -81,7 +82,13 @@ impl ProtectionService {
         if protection.by.trim().is_empty() {
             return Err(invalid(format!("the protection of {:?} has no owner; set `by`", protection.subject)));
         }
-        if remove { self.remove(protection).await } else { self.add(protection).await }
+        if remove { self.remove(protection).await } else { self.add(protection).await }?;
+        let Some(guard) = self.activity.guard() else { return Ok(()) };
+        guard.record_change(!remove).await.map_err(|e| {
+            let why =
+                format!("cannot confirm the change to {:?}: {e}; check `trimtab protect --list`", protection.subject);
+            Failure::new(Class::Transient, why)
+        })
     }
 
     async fn add(&self, new: &Protection) -> Result<(), Failure> {
@@ -110,11 +117,16 @@ impl ProtectionService {
     async fn remove(&self, request: &Protection) -> Result<(), Failure> {
         let (subject, target) = (&request.subject, self.activity.target());
         let name = Pattern::parse_lenient(subject);
+        let former_names = match self.activity.guard() {
+            Some(guard) => guard.names().await?,
+            None => BTreeSet::new(),
+        };
         let mut found = self.activity.all_protections().await?;
         found.retain(|one| Pattern::parse_lenient(&one.protection.subject).is_same_name(&name));
         found.sort_by_key(|one| {
             (
                 one.target != target,
+                !former_names.contains(&one.target),
                 !one.has_default_target(),
                 one.protection.subject != *subject,
                 one.protection.by != request.by,
@@ -126,7 +138,7 @@ impl ProtectionService {
         // A name without a scheme applies to every target, so any target of the same configuration may remove it.
         let is_foreign = match self.other_targets.contains(&stored.target) {
             true => stored.protection.subject.contains("://"),
-            false => !stored.has_default_target(),
+            false => !stored.has_default_target() && !former_names.contains(&stored.target),
         };
         if stored.target != target && is_foreign {
             let owner = &stored.target;
@@ -140,14 +152,17 @@ impl ProtectionService {
     }
 
     async fn audit(&self, protection: &Protection, remove: bool) -> Result<(), Failure> {
-        let entry = Entry {
-            kind: RecordKind::Protect,
-            id: self.activity.hash_subject(&protection.subject),
-            subject: protection.subject.clone(),
-            trace_id: String::new(),
-            body: serde_json::json!({ "by": protection.by, "until_ms": protection.until_ms, "remove": remove }),
-        };
-        self.journal.write(entry).await?;
+        self.journal.write(audit_entry(&self.activity, protection, remove)).await?;
         Ok(())
+    }
+}
+
+pub(crate) fn audit_entry(activity: &Activity, protection: &Protection, remove: bool) -> Entry {
+    Entry {
+        kind: RecordKind::Protect,
+        id: activity.hash_subject(&protection.subject),
+        subject: protection.subject.clone(),
+        trace_id: String::new(),
+        body: serde_json::json!({ "by": protection.by, "until_ms": protection.until_ms, "remove": remove }),
     }
 }

@@ -32,7 +32,7 @@ use trimtab_state::protections::ProtectionService;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_targets::Class;
 
-pub(crate) use self::webhooks::TargetHooks;
+pub(crate) use self::webhooks::{NameChecker, TargetHooks};
 
 /// A readiness check.
 #[derive(Clone)]
@@ -99,8 +99,15 @@ const MAX_ERROR_BYTES: usize = 8192;
 pub fn routes(served: Served) -> Router {
     let name = served.triggers.as_ref().map_or("", Triggers::target).to_owned();
     let (triggers, protections) = (served.triggers.clone(), served.wishes.clone());
-    let target =
-        TargetHooks { cluster: name.clone(), name, system: System::default(), is_named: false, triggers, protections };
+    let target = TargetHooks {
+        cluster: name.clone(),
+        name,
+        system: System::default(),
+        is_named: false,
+        triggers,
+        protections,
+        check_name: None,
+    };
     routes_for_targets(served, vec![target])
 }
 

@@ -26,6 +26,7 @@ use super::publish::Attempt;
 use super::stored_message::StoredMessage;
 use super::streams::ensure_stream;
 use super::{NatsOptions, NatsSettings, max_bytes};
+use crate::internal::{PROTECTED, PROTECTION_RECORDS};
 use crate::{BusError, Document, Expect, Lease, Result, Store, validate};
 
 /// How long a write is retried after transient failures.
@@ -69,13 +70,20 @@ enum WriteResult {
     WrongSequence,
 }
 
+/// The bucket whose stream has the documents of `bucket`, and the start of their names in it.
+fn location_of(bucket: &str) -> (&str, &str) {
+    // No valid key starts with this, so a listing of the protections skips the records, also in release 0.1.0.
+    if bucket == PROTECTION_RECORDS { (PROTECTED, "=") } else { (bucket, "") }
+}
+
 fn stream_of(bucket: &str) -> String {
-    format!("KV_tt_{bucket}")
+    format!("KV_tt_{}", location_of(bucket).0)
 }
 
 /// The subject of a validated key.
 fn subject_of(bucket: &str, key: &str) -> String {
-    let mut subject = format!("$KV.tt_{bucket}.");
+    let (bucket, prefix) = location_of(bucket);
+    let mut subject = format!("$KV.tt_{bucket}.{prefix}");
     subject.extend(key.chars().map(|c| match c {
         '/' => '.',
         '.' => '=',
@@ -212,6 +220,7 @@ impl KvStore {
 
     /// Creates the bucket if that is enabled. Otherwise no check is needed: access to a missing bucket fails by itself.
     async fn prepare(&self, bucket: &str) -> Result<()> {
+        let bucket = location_of(bucket).0;
         if !self.inner.create || self.ready().contains(bucket) {
             return Ok(());
         }
@@ -227,7 +236,7 @@ impl KvStore {
         let found = self.inner.link.get_message(&what, &stream_of(bucket), &which).await;
         if found.is_err() {
             // The bucket may have been deleted. The next access checks and recreates it.
-            self.ready().remove(bucket);
+            self.ready().remove(location_of(bucket).0);
         }
         found
     }
@@ -267,7 +276,7 @@ impl KvStore {
                 Attempt::Transient(why) => {
                     may_be_stored = true;
                     if Instant::now() >= deadline {
-                        self.ready().remove(bucket);
+                        self.ready().remove(location_of(bucket).0);
                         return Err(BusError::Unavailable { what: what(), why });
                     }
                     sleep(delay / 2 + jitter(delay / 2)).await;

@@ -1,11 +1,15 @@
 //! Reads and writes the protections of the store.
 
+use std::sync::Arc;
+
 use trimtab_bus::Expect;
 use trimtab_events::{Protection, SubscriberCandidate};
 use trimtab_policy::StoredProtections;
 use trimtab_runtime::worker::Failure;
 
 use super::{Activity, PROTECTED, bug};
+use crate::internal::Guard;
+use crate::internal::record::record_removal;
 
 /// The target names of a command that runs without a configuration.
 pub const DEFAULT_TARGETS: [&str; 3] = ["pulsar", "hedwig", "jetstream"];
@@ -23,7 +27,7 @@ impl Stored {
 
     /// A forgotten `--config` must not disable a protection, so it applies unless it is clearly for another target.
     /// Without a scheme, `protect` may have guessed the system, and with it the target.
-    fn applies_to(&self, target: &str) -> bool {
+    pub(crate) fn applies_to(&self, target: &str) -> bool {
         self.target == target
             || self.has_default_target()
             || DEFAULT_TARGETS.contains(&target)
@@ -39,6 +43,14 @@ pub(super) fn attach(protections: &StoredProtections, log: &mut SubscriberCandid
 }
 
 impl Activity {
+    pub(crate) fn guarded_by(self, guard: Arc<Guard>) -> Activity {
+        Activity { guard: Some(guard), ..self }
+    }
+
+    pub(crate) fn guard(&self) -> Option<&Guard> {
+        self.guard.as_deref()
+    }
+
     pub(crate) fn target(&self) -> &str {
         &self.target
     }
@@ -62,6 +74,9 @@ impl Activity {
     /// # Errors
     /// If the store cannot be read.
     pub async fn protections(&self) -> Result<Vec<Protection>, Failure> {
+        if let Some(guard) = &self.guard {
+            return Ok(guard.protections().await?.0);
+        }
         let activity = self.clone();
         self.protection_reads.share((), std::future::ready(()), async move { activity.read_protections().await }).await
     }
@@ -74,8 +89,16 @@ impl Activity {
     }
 
     /// The protections that apply to this target, indexed for lookup.
+    ///
+    /// # Errors
+    /// If the store cannot be read or, in trimtab's own commands, may have lost protections. No action may run then.
     pub async fn load_protections(&self) -> Result<StoredProtections, Failure> {
-        StoredProtections::new(self.protections().await?).map_err(bug)
+        let (protections, blocked) = match &self.guard {
+            Some(guard) => guard.protections().await?,
+            None => (self.protections().await?, None),
+        };
+        blocked.map_or(Ok(()), Err)?;
+        StoredProtections::new(protections).map_err(bug)
     }
 
     /// Stores a protection, replacing any with exactly the same subject.
@@ -83,7 +106,12 @@ impl Activity {
     /// # Errors
     /// If the store cannot be written.
     pub async fn protect(&self, protection: &Protection) -> Result<(), Failure> {
-        self.put(PROTECTED, &self.key(&protection.subject), protection, Expect::Anything).await
+        let key = self.key(&protection.subject);
+        // The new end may be earlier.
+        if protection.until_ms.is_some() {
+            self.record_removal(&key).await?;
+        }
+        self.put(PROTECTED, &key, protection, Expect::Anything).await
     }
 
     /// Removes the protection with exactly this subject. Returns whether it existed.
@@ -92,9 +120,15 @@ impl Activity {
     /// If the store cannot be written.
     pub async fn unprotect(&self, subject: &str) -> Result<bool, Failure> {
         let key = self.key(subject);
-        let existed = self.store.get(PROTECTED, &key).await?.is_some();
+        let existed = self.record_removal(&key).await?;
         self.store.delete(PROTECTED, &key, Expect::Anything).await?;
         Ok(existed)
+    }
+
+    /// Lets workers tell the end of a protection from its loss. Returns whether it exists.
+    async fn record_removal(&self, key: &str) -> Result<bool, Failure> {
+        let Some(old) = self.store.get(PROTECTED, key).await? else { return Ok(false) };
+        record_removal(self.store.as_ref(), key, old.revision).await.map(|()| true)
     }
 
     /// An unexpired stored protection that covers a resource.

@@ -17,6 +17,7 @@ mod disk;
 mod disk_compact;
 mod nats;
 mod plan;
+mod protect_store;
 mod recover;
 mod run;
 mod status;
@@ -46,6 +47,7 @@ pub(crate) use nats::NatsCommand;
 pub(crate) use nats::{DeadArgs, DeadCommand, NatsArgs};
 pub(crate) use nats_connection::use_context_as_bus;
 pub(crate) use plan::{ApplyArgs, PlanArgs, SnapshotArgs};
+pub(crate) use protect_store::ProtectStoreArgs;
 pub(crate) use recover::{RecoverArgs, RecoveryArgs, SharedArgs};
 pub(crate) use run::{ConsoleArgs, ConsoleCommand, RoleArgs, RunArgs};
 pub(crate) use scope::ScopeArgs;
@@ -78,6 +80,10 @@ pub(crate) struct FullArgs {
 impl FullArgs {
     /// Reads what [`command`] has matched.
     pub(crate) fn read(matches: &ArgMatches) -> Result<FullArgs, clap::Error> {
+        if let Some((args, flags)) = ProtectStoreArgs::read(matches)? {
+            let command = FullCommand::ProtectStore(Box::new(args), flags);
+            return Ok(FullArgs { global: Global::from_arg_matches(matches)?, command });
+        }
         let Some(command) = ArchiveCommand::read(matches)? else { return FullArgs::from_arg_matches(matches) };
         Ok(FullArgs { global: Global::from_arg_matches(matches)?, command: FullCommand::AuditArchive(command) })
     }
@@ -90,6 +96,8 @@ pub(crate) enum FullCommand {
     Released(Box<Command>),
     #[command(skip)]
     AuditArchive(ArchiveCommand),
+    #[command(skip)]
+    ProtectStore(Box<ProtectArgs>, ProtectStoreArgs),
     /// Show what uses the disk space of bookies and what compaction will free, or start a compaction
     Disk(Box<DiskArgs>),
     /// Show the workers, queues and last scans, and name anything that is blocked or misconfigured
@@ -115,7 +123,7 @@ impl FullCommand {
         match self {
             FullCommand::Released(command) => command.role(),
             FullCommand::AuditArchive(_) => "audit",
-            FullCommand::Disk(_) | FullCommand::Status(_) => "cli",
+            FullCommand::Disk(_) | FullCommand::Status(_) | FullCommand::ProtectStore(..) => "cli",
         }
     }
 }
@@ -123,6 +131,7 @@ impl FullCommand {
 /// The complete command definition, for parsing, completions and man pages.
 pub fn command() -> clap::Command {
     let root = FullArgs::command().mut_subcommand("audit", ArchiveCommand::extend);
+    let root = root.mut_subcommand("protect", ProtectStoreArgs::extend);
     // The help lists `disk` and `status` among related commands, instead of last.
     let position = root.find_subcommand("snapshot").map_or(0, clap::Command::get_display_order);
     let root = root.mut_subcommand("disk", |disk| disk.display_order(position));
@@ -150,7 +159,7 @@ pub enum Command {
     Scan(ScanArgs),
     /// Approve a scan that exceeded a safety limit
     Confirm(ConfirmArgs),
-    /// Protect a resource from all actions, or list or remove protections
+    /// Protect a resource from all actions, or list, remove, export or restore protections
     Protect(ProtectArgs),
     /// Undo an action if its data has not been deleted yet
     Undo(UndoArgs),

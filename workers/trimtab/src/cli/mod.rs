@@ -205,6 +205,7 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
     let command = match command {
         FullCommand::Disk(disk) => return disk::disk(context, *disk).await,
         FullCommand::AuditArchive(command) => return audit::run_archive_command(context, &command),
+        FullCommand::ProtectStore(args, flags) => return protect::protect_store(context, *args, flags).await,
         FullCommand::Status(args) => return status::status(context, args).await,
         FullCommand::Released(command) => *command,
     };

@@ -1,6 +1,7 @@
 //! A process: its bus, its store and the workers that it runs. Every command builds them through [`Process`].
 
 mod console;
+mod protections;
 mod quota;
 mod shutdown;
 mod workers;
@@ -21,12 +22,15 @@ use trimtab_scanner::triggers::Triggers;
 use trimtab_state::activity::Activity;
 use trimtab_state::cluster;
 use trimtab_state::disks::Disks;
+use trimtab_state::internal::Guard;
 use trimtab_state::protections::ProtectionService;
 use trimtab_state::quota::Quota;
 use trimtab_state::scans::Scans;
 use trimtab_targets::Inventory;
 
 pub(crate) use self::console::PlanSource;
+use self::protections::SingleScan;
+pub(crate) use self::protections::{guarded_target, open_guard};
 use super::runtime::{self, Backends, ConnectedTarget, StoreAccess};
 use crate::config::{FullConfig, System};
 
@@ -39,6 +43,8 @@ pub(crate) struct Process {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) backends: Backends,
     pub(crate) scans: Scans,
+    /// Every read of the protections goes through it.
+    pub(crate) guard: Arc<Guard>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the work in flight has finished. Status reporting continues until then.
@@ -62,19 +68,20 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) async fn open(config: FullConfig, instance: String) -> anyhow::Result<Process> {
         let backends = runtime::open_backends(&config, &instance).await?;
-        Ok(Process::new(config, instance, backends))
+        Ok(Process::new(config, instance, backends, StoreAccess::Exclusive))
     }
 
     /// A process that uses the configured store and publishes no events.
     pub(crate) async fn open_store(config: FullConfig, access: StoreAccess) -> anyhow::Result<Process> {
         let instance = runtime::instance_name();
         let backends = runtime::open_store_only(&config, &instance, access).await?;
-        Ok(Process::new(config, instance, backends))
+        Ok(Process::new(config, instance, backends, access))
     }
 
-    fn new(config: FullConfig, instance: String, backends: Backends) -> Process {
+    fn new(config: FullConfig, instance: String, backends: Backends, access: StoreAccess) -> Process {
         let scans = Scans::new(backends.store.clone());
         Process {
+            guard: open_guard(&config, backends.store.clone(), access),
             config,
             instance,
             clock: Clock::system(),
@@ -99,7 +106,13 @@ impl Process {
     pub(crate) fn for_target(&self, config: FullConfig) -> Process {
         let backends = self.backends.for_target(&config);
         self.target_buses.lock().unwrap_or_else(PoisonError::into_inner).push(backends.bus.clone());
-        Process { metrics: Arc::new(Metrics::for_target(config.section_name())), config, backends, ..self.clone() }
+        Process {
+            guard: self.guard.for_target(guarded_target(&config)),
+            metrics: Arc::new(Metrics::for_target(config.section_name())),
+            config,
+            backends,
+            ..self.clone()
+        }
     }
 
     /// A copy whose quotas are released when the guard is dropped.
@@ -114,7 +127,7 @@ impl Process {
     }
 
     pub(crate) fn activity(&self) -> Activity {
-        Activity::new(self.backends.store.clone(), self.config.cluster())
+        self.guard.activity(self.backends.store.clone())
     }
 
     /// Changes the protections of this target's cluster, and logs each change in `journal`.
@@ -143,19 +156,20 @@ impl Process {
             target: config.target().to_owned(),
             cluster: config.cluster().to_owned(),
             orphans,
-            store: Some(self.backends.store.clone()),
+            store: Some(self.store_for_scans()),
             remember,
             valid: config.decision_valid,
         })
     }
 
-    pub(crate) fn single_scan(&self) -> SingleRun {
-        SingleRun {
+    pub(crate) fn single_scan(&self) -> SingleScan {
+        let inner = SingleRun {
             bus: self.backends.bus.clone(),
             scans: self.scans.clone(),
             triggers: self.triggers(),
             stop: self.stop.clone(),
-        }
+        };
+        SingleScan { inner, guard: self.guard.clone() }
     }
 
     pub(crate) fn publisher(&self) -> Publisher {
@@ -177,6 +191,7 @@ impl Process {
     /// writes history or marks must `register` the cluster.
     pub(crate) async fn select_cluster(&mut self, inventory: &dyn Inventory, register: bool) -> anyhow::Result<()> {
         let fingerprint = cluster::read_fingerprint(inventory).await?;
+        self.guard.recognise(inventory, &fingerprint).await?;
         let store = self.backends.store.clone();
         self.backends.store =
             cluster::store_of(store, self.config.cluster(), inventory, &fingerprint, register).await?;

@@ -1,22 +1,31 @@
 //! `protect`: adds, removes and lists protections.
 
+mod store;
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
 use trimtab_events::Protection;
 use trimtab_events::names::Pattern;
 use trimtab_runtime::clock::timestamp;
 use trimtab_state::activity::DEFAULT_TARGETS;
+use trimtab_state::internal::NameCheck;
 use trimtab_state::protections::apply_to_all;
 
+pub(crate) use self::store::protect_store;
 use super::args::ProtectArgs;
 use super::deployment::Deployment;
-use super::process::Process;
+use super::process::{Process, guarded_target};
 use super::runtime::{self, StoreAccess};
 use super::selection::{clusters_of_name, only_target};
 use super::table::{print, printable, table};
+use super::text::describe_error;
 use super::{Context, Exit};
 
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
-    let mut configs =
-        clusters_of_name(context.global.configs_without_access()?, args.subject.as_deref().unwrap_or_default())?;
+    let selected = context.global.configs_without_access()?;
+    let mut configs = clusters_of_name(selected.clone(), args.subject.as_deref().unwrap_or_default())?;
+    let clusters: Vec<String> = configs.iter().map(|config| config.target().to_owned()).collect();
     configs.iter_mut().for_each(|config| args.bus.apply(config));
     if args.subject.as_ref().is_some_and(|name| !name.contains("://")) {
         // One entry is enough, because a name without a scheme applies to all targets.
@@ -28,18 +37,50 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     }
     let deployment = Deployment::open_store(configs, StoreAccess::Shared).await?;
     let root = &deployment.root;
+    // A renamed target is recognised only if the guards know its address.
+    selected.iter().for_each(|config| drop(root.guard.for_target(guarded_target(config))));
     match (args.subject, args.by) {
         (Some(subject), Some(by)) => {
             let protection = Protection { subject, by, until_ms: args.until.map(|until| until.0) };
             let journal = runtime::open_audit_log(&root.config, "protect", root.clock.clone())?;
-            let clusters = deployment.targets.iter().map(|target| target.process.protections(journal.clone()));
-            apply_to_all(&clusters.collect::<Vec<_>>(), &protection, args.remove).await?;
+            let services = deployment.targets.iter().map(|target| target.process.protections(journal.clone()));
+            apply_to_all(&services.collect::<Vec<_>>(), &protection, args.remove).await?;
             print_change(&deployment, &protection, args.remove)?;
+            if !args.remove {
+                report_match(context, root, &clusters, &protection.subject).await;
+            }
         }
         _ => list_protections(context, root).await?,
     }
+    warn_if_blocked(&deployment).await;
     deployment.shut_down().await?;
     Ok(Exit::Done)
+}
+
+/// Prints whether a name matches anything on these targets.
+async fn report_match(context: &Context, root: &Process, targets: &[String], subject: &str) {
+    // The credentials are read only now, so that a user without them can still store a protection.
+    let check = async |target: &String| match context.global.config_of(target) {
+        Ok(mut config) => {
+            config.select_system_of(subject);
+            root.for_target(config).check_protected_name(subject).await
+        }
+        Err(e) => NameCheck::NotChecked(format!("target {target}: {}", describe_error(&e))),
+    };
+    let Some(result) = join_all(targets.iter().map(check)).await.into_iter().min() else { return };
+    match result.warning(subject) {
+        None => println!("The name matches a resource in the cluster."),
+        Some(warning) if result == NameCheck::NoMatch => eprintln!("warning: {}", printable(&warning)),
+        Some(note) => println!("{}.", printable(&note)),
+    }
+}
+
+/// Returns whether the guard of any target blocks.
+async fn warn_if_blocked(deployment: &Deployment) -> bool {
+    let checks = join_all(deployment.targets.iter().map(|target| target.process.guard.check())).await;
+    let causes: BTreeSet<String> = checks.into_iter().filter_map(|check| Some(check.err()?.to_string())).collect();
+    causes.iter().for_each(|cause| eprintln!("warning: no action runs: {}", printable(cause)));
+    !causes.is_empty()
 }
 
 fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) -> anyhow::Result<()> {
@@ -66,9 +107,6 @@ fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) 
         ""
     };
     println!("Target: {}{all}\nStore:  {}", clusters.join(", "), runtime::describe_store(&process.config)?);
-    if !remove {
-        println!("The name was not checked against the cluster; `trimtab plan` warns if it matches nothing.");
-    }
     Ok(())
 }
 

@@ -10,12 +10,14 @@ mod problems;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use trimtab_state::internal::{Blocked, Guard};
 use trimtab_state::scans::Scans;
 
 use self::last_scan::TargetStatus;
 pub(super) use self::pipeline::{Patience, Pipeline};
 pub(super) use self::problems::{Kind, Problem};
 use super::args::{StatusArgs, use_context_as_bus};
+use super::process::{guarded_target, open_guard};
 use super::{Context, Exit, runtime};
 use crate::config::FullConfig;
 
@@ -37,7 +39,8 @@ pub(crate) async fn status(context: &Context, args: StatusArgs) -> anyhow::Resul
     let (mut config, selected) = context.global.bus_config()?;
     use_context_as_bus(&mut config);
     args.bus.apply(&mut config);
-    let report = read_report(&config, selected).await?;
+    let sections = if config.named.is_some() { context.global.configs_without_access()? } else { vec![config.clone()] };
+    let report = read_report(&config, &sections, selected).await?;
     if context.json() {
         println!("{}", serde_json::to_string(&report)?);
     } else {
@@ -50,13 +53,17 @@ pub(crate) async fn status(context: &Context, args: StatusArgs) -> anyhow::Resul
     })
 }
 
-async fn read_report(config: &FullConfig, selected: &[String]) -> anyhow::Result<Report> {
+async fn read_report(config: &FullConfig, sections: &[FullConfig], selected: &[String]) -> anyhow::Result<Report> {
     let backends = runtime::open_for_reading(config).await?;
     let scans = Scans::new(backends.store.clone());
-    let (mut pipeline, scanned) = tokio::join!(Pipeline::read(&backends, Patience::Thorough), scans.scanned_targets());
+    let guard = open_guard(config, backends.store.clone(), runtime::StoreAccess::ReadOnly);
+    let (mut pipeline, scanned, mut found) = tokio::join!(
+        Pipeline::read(&backends, Patience::Thorough),
+        scans.scanned_targets(),
+        protection_problems(&guard, sections)
+    );
     let mut active: BTreeSet<String> = selected.iter().cloned().collect();
     let mut shown = active.clone();
-    let mut found = Vec::new();
     if selected.is_empty() {
         active.extend(pipeline.targets());
         active.extend(config.section_name().map(str::to_owned));
@@ -77,6 +84,17 @@ async fn read_report(config: &FullConfig, selected: &[String]) -> anyhow::Result
     pipeline.retain_targets(selected);
     let (notes, problems) = found.into_iter().partition(|problem| problem.kind == Kind::IdleRole);
     Ok(Report { store: runtime::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
+}
+
+/// What would block an action of this state directory. Running workers report their own through their checks.
+async fn protection_problems(root: &Guard, targets: &[FullConfig]) -> Vec<Problem> {
+    let guards: Vec<_> = targets.iter().map(|config| root.for_target(guarded_target(config))).collect();
+    let checks = futures::future::join_all(guards.iter().map(|guard| guard.check())).await;
+    let problems = checks.into_iter().filter_map(Result::err).map(|blocked| match blocked {
+        Blocked::Unreadable(cause) => Problem::unknown("the state of the protections", cause),
+        _ => Problem::new(Kind::Protections, None, &format!("no action runs: {blocked}")),
+    });
+    problems.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// The problems of one target's workers and queues.

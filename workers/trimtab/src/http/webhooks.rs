@@ -9,6 +9,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Json, Router};
+use futures::future::{BoxFuture, join_all};
 use serde::Deserialize;
 use serde_json::json;
 use trimtab_console::{bearer, constant_time_eq};
@@ -16,6 +17,7 @@ use trimtab_events::{Protection, Scope, Trigger};
 use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::triggers::{Triggers, parse_scopes, scan_targets, targets_for_scope};
+use trimtab_state::internal::NameCheck;
 use trimtab_state::protections::{ProtectionService, apply_to_all};
 use trimtab_targets::Class;
 
@@ -31,7 +33,12 @@ pub(crate) struct TargetHooks {
     pub(crate) is_named: bool,
     pub(crate) triggers: Option<Triggers>,
     pub(crate) protections: Option<ProtectionService>,
+    /// `None` if the process has no access to the cluster.
+    pub(crate) check_name: Option<NameChecker>,
 }
+
+/// Looks for the name of a new protection in a cluster.
+pub(crate) type NameChecker = Arc<dyn Fn(String) -> BoxFuture<'static, NameCheck> + Send + Sync>;
 
 type Targets = State<Arc<Vec<TargetHooks>>>;
 
@@ -152,15 +159,27 @@ async fn post_protection(State(all): Targets, Query(selection): Query<Selection>
     };
     let protection = Protection { subject: request.subject, by: request.by, until_ms };
     let change = async {
-        let clusters = clusters_of(selection.of(&all)?, &protection.subject)?;
+        let affected = clusters_of(selection.of(&all)?, &protection.subject)?;
+        // One entry is enough for a name without a scheme, because it applies to all targets.
+        let clusters = if protection.subject.contains("://") { &affected[..] } else { &affected[..1] };
         if request.remove && clusters.len() > 1 {
             return Err(ambiguous(&protection.subject, clusters.iter().map(|one| one.name.as_str())));
         }
         let clusters: Vec<_> = clusters.iter().filter_map(|one| one.protections.clone()).collect();
         apply_to_all(&clusters, &protection, request.remove).await?;
-        Ok(json!({ "protected": !request.remove }))
+        if request.remove {
+            return Ok(json!({ "protected": false }));
+        }
+        let check = check_name(&affected, &protection.subject).await;
+        Ok(json!({ "protected": true, "match": check, "warnings": check.warning(&protection.subject).as_slice() }))
     };
     respond(StatusCode::OK, change.await)
+}
+
+async fn check_name(targets: &[&TargetHooks], subject: &str) -> NameCheck {
+    let checks: Vec<_> = targets.iter().filter_map(|one| Some(one.check_name.as_ref()?(subject.to_owned()))).collect();
+    let result = join_all(checks).await.into_iter().min();
+    result.unwrap_or_else(|| NameCheck::NotChecked("this process does not connect to it".to_owned()))
 }
 
 /// One target of each cluster that `subject` can belong to.
@@ -168,10 +187,6 @@ fn clusters_of<'a>(mut targets: Vec<&'a TargetHooks>, subject: &str) -> Result<V
     targets.retain(|one| !one.is_named || one.system.accepts_name(subject));
     targets.sort_by_key(|one| &one.cluster);
     targets.dedup_by_key(|one| &one.cluster);
-    if !subject.contains("://") {
-        // One entry is enough, because a name without a scheme applies to all targets.
-        targets.truncate(1);
-    }
     if targets.is_empty() {
         return Err(invalid(format!("{subject:?} belongs to the system of no selected target; check the name")));
     }

@@ -81,6 +81,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "# Protect a namespace until the end of a day\ntrimtab protect acme/orders --by alice --until 2030-06-30",
             "# List the protections\ntrimtab protect --list",
             "# Remove a protection\ntrimtab protect acme/orders --by alice --remove",
+            "# Back up the protections\ntrimtab protect --export protections.json",
+            "# Restore them after the store was lost\ntrimtab protect --import protections.json --by alice",
         ],
     ),
     ("undo", &["trimtab undo 0197a1b2-0000-7000-8000-000000000000 --by alice --from zk://zk1:2181"]),

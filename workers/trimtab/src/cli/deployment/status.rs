@@ -7,10 +7,13 @@ use futures::FutureExt;
 use tracing::info;
 use trimtab_bus::Role;
 use trimtab_runtime::journal::Journal;
+use trimtab_state::internal::NameCheck;
 
 use super::{Deployment, Target};
+use crate::cli::process::Process;
+use crate::config::RunMode;
 use crate::gauges::{GaugePoller, poll_disks};
-use crate::http::{self, Check, Served, TargetHooks};
+use crate::http::{self, Check, NameChecker, Served, TargetHooks};
 
 /// Describes a process for its readiness checks, gauges, webhooks and micro service.
 #[derive(Clone)]
@@ -31,6 +34,15 @@ pub(crate) struct ProcessStatus {
     pub(crate) signing_keys: Vec<String>,
 }
 
+fn name_checker(process: &Process) -> NameChecker {
+    // One check at a time, because each has its own connection and rate limiter.
+    let process = Arc::new(tokio::sync::Mutex::new(process.clone()));
+    Arc::new(move |subject| {
+        let process = process.clone();
+        NameCheck::within_time_limit(async move { process.lock().await.check_protected_name(&subject).await }).boxed()
+    })
+}
+
 impl Deployment {
     /// Starts the gauges, the NATS micro service, the systemd notifications and, if it is configured, the HTTP server.
     pub(crate) async fn start_status_reporting(
@@ -44,7 +56,11 @@ impl Deployment {
         let mut checks = self.shared_checks(&status);
         self.spawn_until_ended(GaugePoller::of_checks(root.backends.bus.clone(), checks.clone()).run());
         for target in &self.targets {
-            let own = target.checks(&status);
+            let mut own = target.checks(&status);
+            // A console that only plans stays ready, so that operators can still add protections there.
+            if status.connects && (status.scans || target.process.config.mode == RunMode::Apply) {
+                own.push(target.process.protections_check());
+            }
             self.poll_gauges(target, &status, own.clone());
             checks.extend(own.into_iter().map(|check| match self.has_several() {
                 true => check.for_target(target.name()),
@@ -149,6 +165,7 @@ impl Deployment {
             is_named: process.config.named.is_some(),
             triggers: status.scans.then(|| process.triggers()),
             protections: status.journal.clone().map(|journal| process.protections(journal)),
+            check_name: status.connects.then(|| name_checker(process)),
         });
         let served = Served { registry, checks, token, triggers: None, wishes: None, console: None };
         let router = http::routes_for_targets(served, hooks.collect());

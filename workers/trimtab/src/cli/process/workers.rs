@@ -54,14 +54,19 @@ impl Process {
             policy: self.config.policy()?,
             caps: self.config.caps,
             follow: self.config.follow.enabled.then(|| self.config.follow_every()),
-            store: self.backends.store.clone(),
+            store: self.store_for_scans(),
             clock: self.clock.clone(),
             instance: self.instance.clone(),
             metrics: self.metrics.clone(),
         };
         let every = if self.config.follow.enabled { Some(self.config.follow_every()) } else { self.config.every };
         self.metrics.set_scan_interval(every);
-        self.start(Arc::new(Scanner::new(parts)), SCANNER_CONCURRENCY);
+        let mut scanner: Arc<dyn worker::Worker> = Arc::new(Scanner::new(parts));
+        if self.scan_loads_topics() {
+            scanner = self.guarded(scanner);
+            self.watch_protections(false);
+        }
+        self.start(scanner, SCANNER_CONCURRENCY);
         Ok(())
     }
 
@@ -121,7 +126,7 @@ impl Process {
         )))
     }
 
-    /// Builds the executor of any command, and verifies the actions that a crash left open.
+    /// Builds the executor of a command that has no queue to wait on. Fails if the guard blocks.
     pub(crate) async fn build_executor(
         &self,
         live: &ConnectedTarget,
@@ -130,6 +135,25 @@ impl Process {
         signer: Signer,
         out: &Publisher,
     ) -> anyhow::Result<Arc<Executor>> {
+        let executor = self.new_executor(live, journal, trusted, signer, out).await?;
+        self.guard.last_check().context("no action runs")?;
+        self.watch_protections(true);
+        Ok(executor)
+    }
+
+    /// Builds an executor, and verifies the actions that a crash left open.
+    async fn new_executor(
+        &self,
+        live: &ConnectedTarget,
+        journal: Arc<Journal>,
+        trusted: Trusted,
+        signer: Signer,
+        out: &Publisher,
+    ) -> anyhow::Result<Arc<Executor>> {
+        self.guard
+            .register()
+            .await
+            .context("cannot read the protections or record their cluster, so no action runs")?;
         self.activity().protections().await.context("cannot read the protections, so no action runs")?;
         if self.config.nats.url.is_some() {
             self.require_protections_of(&self.config.state_dir()?).await?;
@@ -165,9 +189,10 @@ impl Process {
         trusted: Trusted,
         signer: Signer,
     ) -> anyhow::Result<Arc<Executor>> {
-        let executor = self.build_executor(live, journal, trusted, signer, &self.publisher()).await?;
+        let executor = self.new_executor(live, journal, trusted, signer, &self.publisher()).await?;
         let worker = Arc::new(QuotaWorker { worker: executor.clone(), shares: self.quotas.clone() });
-        self.start(worker, self.config.limits.acts_at_once.max(1));
+        self.watch_protections(true);
+        self.start(self.guarded(worker), self.config.limits.acts_at_once.max(1));
         Ok(executor)
     }
 

@@ -17,7 +17,7 @@ use crate::config::System;
 pub(super) async fn scan_and_wait(context: &Context, process: &Process, scope: Scope) -> anyhow::Result<Exit> {
     let target = process.config.target();
     let scan = process.triggers().scan(scope, Trigger::Cli).await?;
-    let once = process.single_scan();
+    let once = process.single_scan().inner;
     let mut scanning = pin!(show_stored_during(once.wait_for_end(scan), &process.scans, &process.config, Some(scan)));
     let mut checking =
         pin!(async { problems_of_target(&Pipeline::read(&process.backends, Patience::Brief).await, target) });

@@ -14,6 +14,8 @@ use crate::cli::text::count;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
+    /// The store may have lost protections, or has some of an unknown target.
+    Protections,
     DifferentRules,
     UntrustedKey,
     MissingQueue,
@@ -141,7 +143,7 @@ fn readiness(worker: &Worker, target: Option<&str>) -> Vec<Problem> {
     let problem = |(name, cause): (&String, &String)| {
         let (check, of) = match name.split_once(':') {
             Some((check, of)) => (check, Some(of)),
-            None => (name.as_str(), target.filter(|_| ["target", "follow"].contains(&name.as_str()))),
+            None => (name.as_str(), target.filter(|_| ["target", "follow", "protections"].contains(&name.as_str()))),
         };
         let message = format!("{} is not ready{}: check {check} failed: {cause}", worker.name(), for_target(of));
         (of.is_none() || of == target).then(|| Problem::new(Kind::NotReady, of, &message))

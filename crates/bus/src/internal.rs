@@ -1,0 +1,10 @@
+//! Items that trimtab's crates share. They are unsupported and can change in any release.
+
+/// The bucket of the documents that describe the stored protections. It cannot be listed.
+///
+/// On NATS it shares the stream of the protections, so both have the same permissions and are lost and restored
+/// together.
+pub const PROTECTION_RECORDS: &str = "protection-records";
+
+/// The bucket of the protections.
+pub const PROTECTED: &str = "protected";

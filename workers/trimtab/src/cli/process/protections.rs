@@ -1,0 +1,150 @@
+//! Connects a process to the guard of its protections.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::time::Instant;
+use trimtab_bus::Store;
+use trimtab_events::Scope;
+use trimtab_runtime::worker::{Failure, Worker};
+use trimtab_scanner::once::{RunResult, SingleRun};
+use trimtab_state::internal::{Blocked, Guard, GuardedTarget, GuardedWorker, NameCheck, RememberedStore, check_name};
+use trimtab_target_api::internal::response_timeout;
+
+use super::Process;
+use crate::cli::runtime::targets::target_for;
+use crate::cli::runtime::{self, StoreAccess};
+use crate::cli::text::describe_error;
+use crate::config::client_conf::split_hosts;
+use crate::config::{FullConfig, System};
+use crate::http::Check;
+
+/// How long a single run waits for protections that cannot be read. Long enough for a restart of the store.
+const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The guard of the configured target on `store`.
+pub(crate) fn open_guard(config: &FullConfig, store: Arc<dyn Store>, access: StoreAccess) -> Arc<Guard> {
+    // The location of an embedded store omits the path, so that a state directory can be moved.
+    let url = config.nats.url.as_deref().map(runtime::without_credentials).unwrap_or_default();
+    let location = format!("{url} {}", config.bus_domain.as_deref().unwrap_or_default());
+    let description = runtime::describe_store(config).unwrap_or_else(|_| "the store".to_owned());
+    let creates = access != StoreAccess::ReadOnly;
+    Guard::new(
+        RememberedStore::new(store, &location, description, config.state_dir().ok(), creates),
+        guarded_target(config),
+    )
+}
+
+pub(crate) fn guarded_target(config: &FullConfig) -> GuardedTarget {
+    let others = config.other_targets().iter().map(|other| other.name.clone()).collect();
+    GuardedTarget { name: config.cluster().to_owned(), system: config.system, addresses: addresses(config), others }
+}
+
+/// Each address includes what separates the clusters behind one server.
+fn addresses(config: &FullConfig) -> BTreeSet<String> {
+    let (address, part) = match config.system {
+        System::Pulsar | System::Bookkeeper => (config.pulsar.metadata.as_deref(), String::new()),
+        System::Hedwig => {
+            (config.hedwig.metadata.as_deref(), format!("{}/{}", config.hedwig.prefix, config.hedwig.region))
+        }
+        System::JetStream => (config.jetstream.url.as_deref(), config.jetstream.domain.clone().unwrap_or_default()),
+    };
+    let Some(address) = address.map(runtime::without_credentials) else { return BTreeSet::new() };
+    let servers = match config.system {
+        System::JetStream => address.split(',').map(|url| url.trim().to_owned()).collect(),
+        System::Pulsar | System::Bookkeeper | System::Hedwig => split_hosts(&address).unwrap_or(vec![address]),
+    };
+    servers.iter().map(|server| format!("{server} {part}").trim().to_owned()).collect()
+}
+
+impl Process {
+    /// Whether a scan makes brokers load topics, and so must wait for the guard as an action does.
+    pub(super) fn scan_loads_topics(&self) -> bool {
+        self.config.system == System::Pulsar && self.config.pulsar.scan_calls_brokers()
+    }
+
+    pub(super) fn store_for_scans(&self) -> Arc<dyn Store> {
+        self.guard.store_for_scans(self.backends.store.clone(), self.scan_loads_topics())
+    }
+
+    /// Pauses `worker` while the guard blocks. Needs [`Process::watch_protections`].
+    pub(super) fn guarded(&self, worker: Arc<dyn Worker>) -> Arc<dyn Worker> {
+        Arc::new(GuardedWorker { worker, guard: self.guard.clone() })
+    }
+
+    /// Runs [`Guard::watch`] until the process stops.
+    pub(super) fn watch_protections(&self, registers: bool) {
+        let (guard, stop) = (self.guard.clone(), self.stop.clone());
+        self.status_tasks.spawn(async move { stop.run_until_cancelled(guard.watch(registers)).await }.boxed());
+    }
+
+    /// The readiness check `protections`.
+    pub(crate) fn protections_check(&self) -> Check {
+        let guard = self.guard.clone();
+        let find = move || {
+            let (guard, reader) = (guard.clone(), guard.clone());
+            async move {
+                // Reading many protections can take longer than a probe may. The next probe then has the result.
+                let read = tokio::spawn(async move { reader.check().await });
+                let _ = tokio::time::timeout(response_timeout(Duration::from_secs(1)), read).await;
+                guard.last_check().map_err(|blocked| blocked.to_string())
+            }
+            .boxed()
+        };
+        Check { name: "protections", find: Arc::new(find) }
+    }
+
+    /// Looks for the name of a new protection in the cluster. Uses its own connection, which loads no topic.
+    pub(crate) async fn check_protected_name(&self, subject: &str) -> NameCheck {
+        let mut config = self.config.clone();
+        config.pulsar.ask_brokers = false;
+        if config.system == System::Bookkeeper {
+            config.system = System::Pulsar;
+        }
+        let check = async {
+            anyhow::ensure!(config.system.accepts_name(subject), "the name belongs to another system");
+            anyhow::ensure!(target_for(config.system).is_configured(&config), "no address is configured");
+            let inventory = runtime::connect_target(&config, None).await?.inventory;
+            // If this fails, the protection stays bound to the address, and the next executor adds the fingerprint.
+            if let Ok(fingerprint) = inventory.fingerprint().await {
+                let _ = self.guard.bind(&fingerprint).await;
+            }
+            Ok(check_name(inventory.as_ref(), subject).await)
+        };
+        let check = check.map(|result| result.unwrap_or_else(|e| NameCheck::NotChecked(describe_error(&e))));
+        match NameCheck::within_time_limit(check).await {
+            NameCheck::NotChecked(cause) => NameCheck::NotChecked(format!("target {}: {cause}", config.cluster())),
+            result => result,
+        }
+    }
+}
+
+/// One scan with its actions. It fails where a worker would wait for an operator.
+pub(crate) struct SingleScan {
+    pub(crate) inner: SingleRun,
+    pub(super) guard: Arc<Guard>,
+}
+
+impl SingleScan {
+    pub(crate) async fn run(&self, scope: Scope) -> Result<RunResult, Failure> {
+        self.guard.check().await?;
+        tokio::select! {
+            result = self.inner.run(scope) => result,
+            blocked = self.blocked() => Err(blocked.into()),
+        }
+    }
+
+    async fn blocked(&self) -> Blocked {
+        let mut last_read = Instant::now();
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            match self.guard.last_check() {
+                Ok(()) => last_read = Instant::now(),
+                Err(Blocked::Unreadable(_)) if last_read.elapsed() < UNREADABLE_TIMEOUT => {}
+                Err(blocked) => return blocked,
+            }
+        }
+    }
+}
