@@ -1,6 +1,6 @@
 # The executor revalidates, logs and executes decisions. It is the only role that changes the target, so review a plan
 # before you apply this file. It is a StatefulSet because a restarted executor needs its audit log to verify interrupted
-# actions.
+# actions, and its copy of the protections to notice that the bus has lost them.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -145,6 +145,8 @@ metadata:
   namespace: trimtab
 spec:
   clusterIP: None
+  # An executor that waits for lost protections is not ready, and must still be scraped.
+  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: trimtab
     app.kubernetes.io/component: executor

@@ -21,13 +21,22 @@ groups:
           runbook_url: docs/runbook.md#trimtababsent
 
       - alert: TrimtabNotReady
-        expr: min by (job, instance, target, check) (trimtab_check) == 0
+        expr: min by (job, instance, target, check) (trimtab_check{check!="protections"}) == 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not ready: check {{ $labels.check }} fails"
           description: "See /readyz?verbose on {{ $labels.instance }} for the cause."
           runbook_url: docs/runbook.md#trimtabnotready
+
+      - alert: TrimtabProtectionsUnverified
+        expr: min by (job, instance, target) (trimtab_check{check="protections"}) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} runs no action, because protections may be lost"
+          description: "Keep its state directory, which has a copy of them. `trimtab status` gives the cause."
+          runbook_url: docs/runbook.md#trimtabprotectionsunverified
 
       - alert: TrimtabFreedMoreThanPredicted
         expr: sum by (job) (increase(trimtab_outcomes_beyond_total[15m])) > 0

@@ -27,6 +27,17 @@ tests:
         alertname: TrimtabNotReady
         exp_alerts: [{ exp_labels: { severity: warning, job: a, instance: i, check: bus } }]
 
+  - name: the store loses its protections, and they are restored
+    interval: 1m
+    input_series:
+      - { series: 'trimtab_check{job="a", instance="i", check="protections"}', values: '1x10 0x20 1x10' }
+    alert_rule_test:
+      - { eval_time: 12m, alertname: TrimtabProtectionsUnverified, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: TrimtabProtectionsUnverified
+        exp_alerts: [{ exp_labels: { severity: critical, job: a, instance: i } }]
+      - { eval_time: 35m, alertname: TrimtabProtectionsUnverified, exp_alerts: [] }
+
   - name: an action frees more than predicted
     interval: 1m
     input_series:

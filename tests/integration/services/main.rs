@@ -14,6 +14,7 @@ mod disks;
 mod faults;
 mod metrics;
 mod nats_cli;
+mod protection_store;
 mod protections;
 mod pulsar_admin_api;
 mod pulsar_auth;

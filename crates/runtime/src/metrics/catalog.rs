@@ -63,7 +63,7 @@ declare! {
     BUILD: Gauge "trimtab.build_info" ""
         [version: Values::Few("the trimtab version"), role: Values::Few("a worker role, `run` or `recover`")]
         "Always 1. The labels give the version and role of the process.";
-    CHECK: Gauge "trimtab.check" "" [check: Values::OneOf(|| vec!["work", "bus", "store", "target", "follow"])]
+    CHECK: Gauge "trimtab.check" "" [check: Values::OneOf(|| vec!["work", "bus", "store", "target", "follow", "protections"])]
         "1 if the readiness check (`/readyz`) last passed, otherwise 0. Checks run every 15 s.";
     QUEUE: Gauge "trimtab.queue.depth" "{event}" [role: ROLE]
         "Events that are queued or in flight for a role, across all processes.";

@@ -21,7 +21,7 @@ pub(super) fn start_broker(topics: usize) -> MockBroker {
     broker
 }
 
-pub(super) fn start(topics: usize) -> (MockBroker, Cli) {
+pub(crate) fn start(topics: usize) -> (MockBroker, Cli) {
     let broker = start_broker(topics);
     let cli = Cli::new(Store::Sqlite, &format!("[pulsar]\nmetadata = {:?}\n{ANY_SHARE}", broker.url()));
     (broker, cli)

@@ -2,6 +2,6 @@
 
 mod answers;
 mod commands;
-mod fixture;
+pub(crate) mod fixture;
 mod ledger_ids;
 mod requests;

@@ -27,7 +27,7 @@ impl ProcessKind {
     pub(crate) fn status(self) -> ProcessStatus {
         use ProcessKind::{Console, Run, Worker};
         ProcessStatus {
-            name: self.name(),
+            kind: self,
             queue: if let Worker(role) = self { role } else { Role::Audit },
             store: self != Worker(Role::Decider),
             connects: matches!(self, Run | Console | Worker(Role::Scanner | Role::Executor)),

@@ -9,7 +9,7 @@ use trimtab_bus::Role;
 use trimtab_runtime::journal::Journal;
 use trimtab_state::internal::NameCheck;
 
-use super::{Deployment, Target};
+use super::{Deployment, ProcessKind, Target};
 use crate::cli::process::Process;
 use crate::config::RunMode;
 use crate::gauges::{GaugePoller, poll_disks};
@@ -19,7 +19,7 @@ use crate::http::{self, Check, NameChecker, Served, TargetHooks};
 #[derive(Clone)]
 pub(crate) struct ProcessStatus {
     /// The role or command.
-    pub(crate) name: &'static str,
+    pub(crate) kind: ProcessKind,
     /// A queue that the process is permitted to inspect, used to check the bus.
     pub(crate) queue: Role,
     /// Whether the process needs the store.
@@ -52,7 +52,7 @@ impl Deployment {
         console: Option<Router>,
     ) -> anyhow::Result<()> {
         let root = &self.root;
-        trimtab_runtime::metrics::BUILD.gauge().set(1.0, &[env!("CARGO_PKG_VERSION"), status.name]);
+        trimtab_runtime::metrics::BUILD.gauge().set(1.0, &[env!("CARGO_PKG_VERSION"), status.kind.name()]);
         let mut checks = self.shared_checks(&status);
         self.spawn_until_ended(GaugePoller::of_checks(root.backends.bus.clone(), checks.clone()).run());
         for target in &self.targets {
@@ -86,7 +86,7 @@ impl Deployment {
     fn poll_gauges(&self, target: &Target, status: &ProcessStatus, checks: Vec<Check>) {
         let (bus, label) = (target.process.backends.bus.clone(), target.process.config.section_name().map(Into::into));
         // `run` contains all workers and consumes every queue.
-        let queues = if status.name == "run" { Role::ALL.to_vec() } else { vec![status.queue] };
+        let queues = if status.kind == ProcessKind::Run { Role::ALL.to_vec() } else { vec![status.queue] };
         let poller = GaugePoller { queues, label: label.clone(), ..GaugePoller::of_checks(bus.clone(), checks) };
         self.spawn_until_ended(poller.run());
         if !status.store {
@@ -109,13 +109,13 @@ impl Deployment {
         let Some(nats) = &root.backends.nats else { return };
         let policy_of =
             |config: &crate::config::FullConfig| config.policy().ok().map(|policy| policy.hash().to_owned());
-        let any_target = self.any_target_names().filter(|_| status.name == Role::Decider.name());
+        let any_target = self.any_target_names().filter(|_| status.kind == ProcessKind::Worker(Role::Decider));
         let targets = match &any_target {
             Some(names) => names.iter().map(|name| (name.clone(), policy_of(&root.config))).collect(),
             None => self.targets.iter().map(|one| (one.name().to_owned(), policy_of(&one.process.config))).collect(),
         };
         // `run` trusts the keys that it has created.
-        let own_keys = if status.name == "run" { status.signing_keys.as_slice() } else { &[] };
+        let own_keys = if status.kind == ProcessKind::Run { status.signing_keys.as_slice() } else { &[] };
         let trusted = |keys: &[String]| [keys, own_keys].concat();
         let advertised = crate::micro::Advertised {
             targets,
@@ -126,7 +126,7 @@ impl Deployment {
         };
         let (instance, target) = (root.instance.clone(), self.names().join(","));
         let bus_check = Vec::from_iter(checks.iter().find(|check| check.name == "bus").cloned());
-        let service = crate::micro::Status { role: status.name, instance, target, checks };
+        let service = crate::micro::Status { role: status.kind.name(), instance, target, checks };
         let serving = crate::micro::register(nats.client(), service, Some(advertised), root.ended.clone()).await;
         root.status_tasks.spawn(serving.boxed());
         // The server does not confirm subscriptions, but it has processed them when it answers a later request.
@@ -142,7 +142,7 @@ impl Deployment {
         console: Option<Router>,
     ) -> anyhow::Result<()> {
         let root = &self.root;
-        if let Some(disks) = root.disks().filter(|_| ["console", "run"].contains(&status.name)) {
+        if let Some(disks) = root.disks().filter(|_| matches!(status.kind, ProcessKind::Console | ProcessKind::Run)) {
             self.spawn_until_ended(poll_disks(disks, root.clock.clone()));
         }
         let (listener, bound) = http::listen(address).await?;

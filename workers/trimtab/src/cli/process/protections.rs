@@ -96,7 +96,7 @@ impl Process {
         Check { name: "protections", find: Arc::new(find) }
     }
 
-    /// Looks for the name of a new protection in the cluster. Uses its own connection, which loads no topic.
+    /// Looks for the name of a new protection in the cluster. Uses its own connection, which loads no user topic.
     pub(crate) async fn check_protected_name(&self, subject: &str) -> NameCheck {
         let mut config = self.config.clone();
         config.pulsar.ask_brokers = false;
