@@ -56,7 +56,7 @@ pub struct SavedProtection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until_ms: Option<i64>,
     #[serde(default)]
-    revision: u64,
+    pub(super) revision: u64,
 }
 
 impl SavedProtection {
@@ -131,19 +131,21 @@ impl Backup {
     }
 
     /// The unexpired protections of `other` that are absent here or end earlier.
-    pub(super) fn lacks<'a>(&self, other: &'a Backup) -> Vec<&'a SavedProtection> {
+    pub(super) fn lacks<'a>(&self, other: &'a [SavedProtection]) -> Vec<&'a SavedProtection> {
         let ends: HashMap<_, _> =
             self.protections.iter().map(|one| ((&one.target, &one.subject), one.end_ms())).collect();
         let is_covered = |one: &SavedProtection| ends.get(&(&one.target, &one.subject)) >= Some(&one.end_ms());
-        other.protections.iter().filter(|one| one.end_ms() > self.saved_ms && !is_covered(one)).collect()
+        other.iter().filter(|one| one.end_ms() > self.saved_ms && !is_covered(one)).collect()
     }
 
     /// What `store`, from which this copy was read, has lost since `earlier`, whether or not that was resolved.
     pub(super) async fn loss_since(&self, earlier: &Backup, store: &dyn Store) -> Result<Option<Loss>, Failure> {
         let is_same_store = earlier.store.id.is_none() || earlier.store.id == self.store.id;
         let mut missing = Vec::new();
-        for one in self.lacks(earlier) {
-            if !(is_same_store && was_removed(store, &one.key(), one.revision).await?) {
+        for one in self.lacks(&earlier.protections) {
+            // The revisions of two stores cannot be compared, so after an import any removal counts.
+            let revision = if is_same_store { one.revision } else { 0 };
+            if !((is_same_store || self.store.imported.is_some()) && was_removed(store, &one.key(), revision).await?) {
                 missing.push(one.clone());
             }
         }

@@ -24,6 +24,16 @@ pub enum Blocked {
         /// How the store differs from it.
         loss: Loss,
     },
+    /// An executor has found that the store is not the one that it remembers.
+    #[error(
+        "an executor has reported that {store} may have lost protections; restore them with `trimtab protect --import \
+         FILE --by NAME`, from an export or from that executor's protections-*.json, or continue without them with \
+         `trimtab protect --accept --by NAME`"
+    )]
+    Reported {
+        /// The store's location.
+        store: String,
+    },
     /// A protection may be meant for this cluster under an earlier name.
     #[error(
         "the protection of {subject:?} belongs to target {target}, which matches no configured cluster; if that \

@@ -238,9 +238,9 @@ impl Guard {
         }
     }
 
-    /// Keeps the memory current, and logs when actions stop and resume. With `registers`, also registers in a store
-    /// that an operator has restored or accepted. Never returns.
-    pub async fn watch(&self, registers: bool) {
+    /// Keeps the memory current, and logs when actions stop and resume. An executor also reports a loss, and registers
+    /// in a store that an operator has restored or accepted. Never returns.
+    pub async fn watch(&self, is_executor: bool) {
         let (mut seen, mut logged) = (None::<StoreRecord>, None);
         let resolutions = |record: &StoreRecord| (record.accepted, record.imported);
         loop {
@@ -257,12 +257,13 @@ impl Guard {
             }
             let is_resolved = seen.as_ref().map(resolutions).unwrap_or_default()
                 != record.as_ref().map(resolutions).unwrap_or_default();
-            if registers
-                && is_resolved
-                && cause.is_none()
-                && let Err(error) = self.register().await
-            {
-                warn!(name = self.target.name, %error, "cannot record the target's cluster in the store");
+            let written = match &cause {
+                Some(_) if is_executor && record.is_some() => self.report_loss().await,
+                None if is_executor && is_resolved => self.register().await,
+                _ => Ok(()),
+            };
+            if let Err(error) = written {
+                warn!(name = self.target.name, %error, "cannot update the store's record of the protections");
             }
             (seen, logged) = (record, cause);
         }

@@ -32,7 +32,7 @@ pub struct RememberedStore {
     /// The clusters of the targets in this process.
     pub(super) configured: Mutex<BTreeMap<String, Cluster>>,
     /// `None` without a state directory.
-    file: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
     creates_directory: bool,
     /// Outlasts the loss of the state directory.
     last: Mutex<Option<Arc<Backup>>>,
@@ -149,6 +149,9 @@ impl RememberedStore {
                 Some(_) if other.store.id != content.store.id => u64::MAX,
                 _ => generation(other),
             };
+        }
+        if content.store.reported_loss.is_some() {
+            return Err(Blocked::Reported { store: self.description.clone() });
         }
         content.memory = Some(state);
         Ok(gave_up_protections)

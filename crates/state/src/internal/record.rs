@@ -10,6 +10,7 @@ use trimtab_runtime::worker::Failure;
 use trimtab_target_api::internal::is_same_cluster;
 use uuid::Uuid;
 
+use super::SavedProtection;
 use crate::activity::bug;
 
 const KEY: &str = "store";
@@ -26,6 +27,9 @@ pub(crate) struct StoreRecord {
     pub(super) changes: u64,
     pub(super) accepted: Option<Resolution>,
     pub(super) imported: Option<Resolution>,
+    /// Set by an executor that has noticed a loss, with some of the missing protections. It also blocks the workers
+    /// that remember nothing, such as those that an autoscaler adds because the queue grows.
+    pub(super) reported_loss: Option<Vec<SavedProtection>>,
     pub(super) targets: BTreeMap<String, Binding>,
 }
 

@@ -19,6 +19,9 @@ use crate::protections::audit_entry;
 /// The protections that are imported concurrently, so that they share a sync of the audit log.
 const IMPORT_BATCH: usize = 64;
 
+/// The size of the protections in the report of a loss. A document is limited to 512 KiB.
+const MAX_REPORT_BYTES: usize = 128 * 1024;
+
 /// What became of the protections in a file.
 #[derive(Serialize)]
 pub struct Imported {
@@ -33,13 +36,39 @@ pub struct Imported {
 /// The protections that no longer block actions.
 #[derive(Serialize)]
 pub struct Accepted {
-    /// Those that this state directory remembers and the store lacks.
+    /// Those that this state directory remembers, or an executor has reported, and the store lacks.
     pub lost: Vec<SavedProtection>,
     /// Those of no configured cluster.
     pub of_other_clusters: Vec<SavedProtection>,
 }
 
 impl Guard {
+    /// If the store has lost what this state directory remembers of it, blocks all its other users too.
+    pub async fn report_loss(&self) -> Result<(), Failure> {
+        let reading = self.shared.read().await?;
+        let Some(Blocked::Store { memory, mut loss, .. }) = reading.blocked else { return Ok(()) };
+        if Some(memory) != self.shared.file {
+            return Ok(());
+        }
+        // The newest are the ones that an outdated export lacks.
+        loss.missing.sort_by_key(|one| std::cmp::Reverse(one.revision));
+        StoreRecord::update(self.store(), |record| {
+            // An operator may have resolved the loss since the read.
+            if record.changes != reading.content.store.changes {
+                return;
+            }
+            let reported = record.reported_loss.take().unwrap_or_default();
+            let (mut bytes, mut seen) = (0, BTreeSet::new());
+            let all = reading.content.lacks(&reported).into_iter().chain(&loss.missing);
+            let fitting = all.filter(|one| seen.insert((one.key(), one.end_ms()))).take_while(|one| {
+                bytes += json!(one).to_string().len();
+                bytes <= MAX_REPORT_BYTES
+            });
+            record.reported_loss = Some(fitting.cloned().collect());
+        })
+        .await
+    }
+
     /// The protections of all targets. Fails if the store has lost some.
     pub async fn export(&self) -> Result<Backup, Blocked> {
         let reading = self.shared.read().await?;
@@ -57,7 +86,7 @@ impl Guard {
     /// Adds the protections of `backup`. Removes and shortens none.
     pub async fn import(&self, backup: &Backup, by: &str, journal: &Journal) -> Result<Imported, Failure> {
         let content = self.shared.read().await?.content;
-        let mut new = content.lacks(backup);
+        let mut new = content.lacks(&backup.protections);
         new.sort_by_key(|one| (&one.target, &one.subject, std::cmp::Reverse(one.end_ms())));
         new.dedup_by_key(|one| (&one.target, &one.subject));
         let expired = backup.protections.iter().filter(|one| one.end_ms() <= content.saved_ms).count();
@@ -67,6 +96,7 @@ impl Guard {
         for batch in new.chunks(IMPORT_BATCH) {
             try_join_all(batch.iter().map(|one| self.import_one(one, by, journal))).await?;
         }
+        let restored = self.shared.read().await?.content;
         // Last, so that an interrupted import unblocks nothing.
         StoreRecord::update(self.store(), |record| {
             for (name, saved) in &backup.store.targets {
@@ -74,6 +104,7 @@ impl Guard {
                 saved.clusters.iter().for_each(|cluster| binding.add(cluster));
                 binding.separate_from.extend(saved.separate_from.iter().cloned());
             }
+            record.reported_loss.take_if(|missing| restored.lacks(missing).is_empty());
             record.imported = Some(self.next_resolution(record));
         })
         .await?;
@@ -94,6 +125,10 @@ impl Guard {
         let reading = self.shared.read().await?;
         let lost = match reading.blocked {
             Some(Blocked::Store { loss, .. }) => loss.missing,
+            Some(Blocked::Reported { .. }) => {
+                let reported = reading.content.store.reported_loss.as_deref().unwrap_or_default();
+                reading.content.lacks(reported).into_iter().cloned().collect()
+            }
             Some(other) => return Err(other.into()),
             None => Vec::new(),
         };
@@ -111,6 +146,7 @@ impl Guard {
             for (unknown, configured) in &separate {
                 record.binding(unknown).separate_from.insert((*configured).clone());
             }
+            record.reported_loss = None;
             record.accepted = Some(self.next_resolution(record));
         })
         .await?;

@@ -131,12 +131,18 @@ fn running_executor_keeps_its_decisions_until_the_bucket_is_restored() {
     workers.scan();
     wait_for_readiness(&port, 503, "[-] protections failed");
     eventually!("three queued decisions", bus.stream_info("TT_DEC"), |info| info["state"]["messages"] == 3);
+    // An executor that is added now remembers nothing.
+    eventually!("the loss is reported", workers.run(&["protect", "--export", "-"]).code, |code| *code == 1);
+    let added = Port::take().unwrap();
+    workers.start_with((Role::Executor, "two"), &["--http", &added.address()]);
+    wait_for_readiness(&added, 503, "[-] protections failed");
     // This state directory has never seen the store.
     assert!(workers.run(&["status"]).exits(4).out.contains(S0));
     assert_eq!(server.purged(), [0; 0]);
 
     let _ = workers.run(&["protect", "--import", &memory_file(&workers.folder(executor)), "--by", "anna"]).exits(0);
     wait_for_readiness(&port, 200, "[+] protections ok");
+    wait_for_readiness(&added, 200, "[+] protections ok");
     bus.wait_until_idle();
     assert_eq!(server.purged(), [1, 2]);
 }

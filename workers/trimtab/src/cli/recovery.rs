@@ -10,7 +10,7 @@ use trimtab_recovery_worker::{RecoveryParts, RecoveryWorker};
 use trimtab_runtime::metrics::RecoveryMetrics;
 
 use super::args::RecoveryArgs;
-use super::deployment::{Deployment, ProcessStatus};
+use super::deployment::{Deployment, ProcessKind, ProcessStatus};
 use super::text::describe_error;
 use super::{Context, Exit, Usage, roles, runtime};
 use crate::config::types::apply_flag;
@@ -63,7 +63,7 @@ pub(crate) async fn run(context: &Context, args: RecoveryArgs) -> anyhow::Result
         process.start(Arc::new(RecoveryWorker::new(lane, parts.clone())), threads);
     }
     let status = ProcessStatus {
-        name: "recovery",
+        kind: ProcessKind::Worker(Role::Recovery),
         queue: Role::Recovery,
         store: false,
         connects: false,

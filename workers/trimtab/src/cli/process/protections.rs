@@ -75,9 +75,9 @@ impl Process {
     }
 
     /// Runs [`Guard::watch`] until the process stops.
-    pub(super) fn watch_protections(&self, registers: bool) {
+    pub(super) fn watch_protections(&self, is_executor: bool) {
         let (guard, stop) = (self.guard.clone(), self.stop.clone());
-        self.status_tasks.spawn(async move { stop.run_until_cancelled(guard.watch(registers)).await }.boxed());
+        self.status_tasks.spawn(async move { stop.run_until_cancelled(guard.watch(is_executor)).await }.boxed());
     }
 
     /// The readiness check `protections`.

@@ -191,6 +191,9 @@ impl Process {
     ) -> anyhow::Result<Arc<Executor>> {
         let executor = self.new_executor(live, journal, trusted, signer, &self.publisher()).await?;
         let worker = Arc::new(QuotaWorker { worker: executor.clone(), shares: self.quotas.clone() });
+        if self.guard.last_check().is_err() {
+            self.guard.report_loss().await?;
+        }
         self.watch_protections(true);
         self.start(self.guarded(worker), self.config.limits.acts_at_once.max(1));
         Ok(executor)
