@@ -145,8 +145,6 @@ metadata:
   namespace: trimtab
 spec:
   clusterIP: None
-  # An executor that waits for lost protections is not ready, and must still be scraped.
-  publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: trimtab
     app.kubernetes.io/component: executor

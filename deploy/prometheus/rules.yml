@@ -21,7 +21,7 @@ groups:
           runbook_url: docs/runbook.md#trimtababsent
 
       - alert: TrimtabNotReady
-        expr: min by (job, instance, target, check) (trimtab_check{check!="protections"}) == 0
+        expr: min by (job, instance, target, check) (trimtab_check) == 0
         for: 10m
         labels: { severity: warning }
         annotations:

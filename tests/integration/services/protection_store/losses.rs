@@ -37,14 +37,14 @@ fn assert_blocked(cli: &Cli, missing: &str) {
 
 fn wait_for_readiness(port: &Port, status: u16, line: &str) {
     let url = format!("http://{}/readyz?verbose", port.address());
-    eventually!(line, request("GET", &url, None, None), |reply| {
+    let _ = eventually!(line, request("GET", &url, None, None), |reply| {
         reply.as_ref().is_ok_and(|reply| reply.status == status && reply.body.contains(line))
     });
 }
 
 fn wait_until_remembered(state: &Path, subject: &str) {
     eventually!("a copy of the protection", std::fs::read_to_string(memory_file(state)).unwrap(), |text| text
-        .contains(subject));
+        .contains(&format!("{subject:?}")));
 }
 
 #[test]

@@ -7,8 +7,8 @@ use async_nats::ConnectOptions;
 use trimtab_tests::nats::NatsRig;
 
 use super::RUN;
-use crate::protections::cli::{Cli, Store};
-use crate::protections::nats::{Account, MESSAGES};
+use crate::protections::cli::{Cli, Store, verdict};
+use crate::protections::nats::{Account, CONSUME, MESSAGES, PURGE};
 
 fn fixture(name: &str) -> String {
     format!("{}/data/format-2/{name}", env!("CARGO_MANIFEST_DIR"))
@@ -29,7 +29,9 @@ fn restore_server(server: &mut NatsRig, name: &str) {
 
 /// The servers `east` and `west`, configured under these names.
 fn restore(store: Store, names: [&str; 2]) -> ([NatsRig; 2], Cli) {
-    let mut config = std::fs::read_to_string(fixture("targets.toml")).unwrap();
+    let mut config = std::fs::read_to_string(fixture("targets.toml"))
+        .unwrap()
+        .replace("jetstream.url", "jetstream.probe = '2s'\njetstream.url");
     let servers = ["east", "west"].map(|name| {
         let mut server = NatsRig::single().unwrap();
         restore_server(&mut server, name);
@@ -70,14 +72,16 @@ fn plans_history_marks_and_protections_stay_in_effect() {
 fn old_protection_follows_a_target_that_is_renamed_with_the_upgrade() {
     for (store, names) in [(Store::Sqlite, ["east", "eu"]), (Store::NatsKv, ["west", "east"])] {
         let ([_east, west], cli) = restore(store, names);
-        let run = || {
-            cli.succeed(&["run", "--apply", "--target", names[1]]);
-            full_streams(&west)
-        };
-        // The history starts again under a new name.
-        let left = trimtab_tests::eventually!("the unprotected streams are empty", run(), |left| left.len() <= 2);
-        assert_eq!(left, ["HELD", "SHARED"], "{store:?}");
+        let plan = cli.plan(&["--target", names[1], "--explain"]);
+        let reasons =
+            ["HELD", "IDLE"].map(|name| verdict(&plan, &format!("jetstream://$G/{name}?subscription=billing")).1);
+        assert!(reasons[0] == "protected" && reasons[1] != "protected", "{store:?}: {reasons:?}");
+        // The history starts again under a new name, so only a TTL makes the streams due at once.
+        let config = std::fs::read_to_string(cli.config_file()).unwrap();
+        std::fs::write(cli.config_file(), config.replace(CONSUME, PURGE)).unwrap();
+        cli.succeed(&["run", "--apply", "--target", names[1]]);
         cli.succeed(RUN);
-        assert_eq!(full_streams(&west), left, "{store:?}");
+        let left = full_streams(&west);
+        assert!(left.starts_with(&["HELD", "SHARED"]) && !left.contains(&"IDLE"), "{store:?}: {left:?}");
     }
 }

@@ -28,7 +28,7 @@ const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn open_guard(config: &FullConfig, store: Arc<dyn Store>, access: StoreAccess) -> Arc<Guard> {
     // The location of an embedded store omits the path, so that a state directory can be moved.
     let url = config.nats.url.as_deref().map(runtime::without_credentials).unwrap_or_default();
-    let location = format!("{url} {}", config.bus_domain.as_deref().unwrap_or_default());
+    let location = format!("{url} {}", config.nats.domain.as_deref().unwrap_or_default());
     let description = runtime::describe_store(config).unwrap_or_else(|_| "the store".to_owned());
     let creates = access != StoreAccess::ReadOnly;
     Guard::new(
