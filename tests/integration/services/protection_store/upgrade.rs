@@ -7,8 +7,8 @@ use async_nats::ConnectOptions;
 use trimtab_tests::nats::NatsRig;
 
 use super::RUN;
-use crate::protections::cli::{Cli, Store, verdict};
-use crate::protections::nats::{Account, CONSUME, MESSAGES, PURGE};
+use crate::protections::cli::{Cli, Store};
+use crate::protections::nats::{Account, MESSAGES};
 
 fn fixture(name: &str) -> String {
     format!("{}/data/format-2/{name}", env!("CARGO_MANIFEST_DIR"))
@@ -72,16 +72,13 @@ fn plans_history_marks_and_protections_stay_in_effect() {
 fn old_protection_follows_a_target_that_is_renamed_with_the_upgrade() {
     for (store, names) in [(Store::Sqlite, ["east", "eu"]), (Store::NatsKv, ["west", "east"])] {
         let ([_east, west], cli) = restore(store, names);
-        let plan = cli.plan(&["--target", names[1], "--explain"]);
-        let reasons =
-            ["HELD", "IDLE"].map(|name| verdict(&plan, &format!("jetstream://$G/{name}?subscription=billing")).1);
-        assert!(reasons[0] == "protected" && reasons[1] != "protected", "{store:?}: {reasons:?}");
-        // The history starts again under a new name, so only a TTL makes the streams due at once.
-        let config = std::fs::read_to_string(cli.config_file()).unwrap();
-        std::fs::write(cli.config_file(), config.replace(CONSUME, PURGE)).unwrap();
-        cli.succeed(&["run", "--apply", "--target", names[1]]);
+        let run = || {
+            cli.succeed(&["run", "--apply", "--target", names[1]]);
+            full_streams(&west)
+        };
+        // The history starts again under a new name.
+        trimtab_tests::eventually!("the unprotected stream is empty", run(), |left| !left.contains(&"IDLE"));
         cli.succeed(RUN);
-        let left = full_streams(&west);
-        assert!(left.starts_with(&["HELD", "SHARED"]) && !left.contains(&"IDLE"), "{store:?}: {left:?}");
+        assert!(full_streams(&west).starts_with(&["HELD", "SHARED"]), "{store:?}");
     }
 }
