@@ -40,9 +40,9 @@ impl NameFilter {
     pub fn new(scope: &Scope) -> Result<NameFilter, String> {
         let mut include = Vec::new();
         for text in &scope.include {
+            Pattern::parse(text).map_err(|e| e.to_string())?;
             let glob = GlobBuilder::new(text).literal_separator(true).build();
             include.push(glob.map_err(|e| format!("glob {text:?} is not valid: {e}"))?.compile_matcher());
-            Pattern::parse(text).map_err(|e| e.to_string())?;
         }
         let exclude: Result<_, _> =
             scope.exclude.iter().map(|text| Pattern::parse(text).map(|one| (one, ()))).collect();

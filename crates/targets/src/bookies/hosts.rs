@@ -56,6 +56,10 @@ impl HostPattern {
 
 /// Dots become path separators, which `*` does not cross.
 fn compile(host: &str) -> Option<GlobMatcher> {
+    // No host name is longer, and compiling a huge glob panics.
+    if host.len() > 255 {
+        return None;
+    }
     let glob = GlobBuilder::new(&host.replace('.', "/")).literal_separator(true).case_insensitive(true).build();
     Some(glob.ok()?.compile_matcher())
 }

@@ -37,6 +37,8 @@ impl Run<'_> {
         seen: &Observation,
         planned: StepReport,
     ) -> Result<StepReport, Failure> {
+        // Fails while stored protections may be lost.
+        self.parts.activity.load_protections().await?;
         let at_ms = self.now_ms();
         let gc_wait_ms = i64::try_from(self.parts.options.gc_wait.as_millis()).unwrap_or(i64::MAX);
         let call = Call {

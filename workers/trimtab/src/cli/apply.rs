@@ -4,17 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clap::parser::ValueSource;
 use futures::StreamExt;
 use tracing::Instrument;
-use trimtab_events::internal::FromJson;
-use trimtab_events::{Decision, Outcome, PLAN_FORMAT, PlanDocument, Status, StorageTotals, show_ledgers};
+use trimtab_events::{Decision, Outcome, PlanDocument, Status, StorageTotals, show_ledgers};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::Publisher;
 use trimtab_scanner::plan::exceeded_limit;
+use trimtab_target_api::internal::is_same_cluster;
 
 use super::args::ApplyArgs;
 use super::process::Process;
@@ -22,26 +21,12 @@ use super::text::strip_code;
 use super::{Context, Exit, Usage, runtime, table};
 use crate::config::{FullConfig, RunMode, System, show_bytes};
 
-pub(super) fn load_plan(file: &Path) -> anyhow::Result<PlanDocument> {
-    let bytes = std::fs::read(file).with_context(|| format!("cannot read the plan {}", file.display()))?;
-    let invalid = |e: &dyn std::error::Error| Usage(format!("{} is not a plan file: {e}", file.display()));
-    let version: serde_json::Value = serde_json::from_slice(&bytes).map_err(|e| invalid(&e))?;
-    let major = |version: &str| version.split('.').next().unwrap_or_default().to_owned();
-    let format = version["format_version"].as_str().unwrap_or_default();
-    if major(format) != major(PLAN_FORMAT) {
-        let why = format!("{} has plan format {format:?}, but this version reads format {PLAN_FORMAT}", file.display());
-        anyhow::bail!(Usage(why));
-    }
-    let text = str::from_utf8(&bytes).map_err(|e| invalid(&e))?;
-    Ok(PlanDocument::from_json(text).map_err(|e| invalid(&e))?)
-}
-
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
-    let PlanDocument { notes, plan } = load_plan(&args.plan)?;
+    let PlanDocument { notes, plan } = super::plan::read_plan(&args.plan)?;
     let mut config = context.global.config_of(&plan.target)?;
     args.source.apply(&mut config)?;
     args.caps.apply(&mut config)?;
-    config.nats.url = args.nats.clone().or(config.nats.url.take());
+    config.override_bus(args.nats.as_deref());
     // Naming a reviewed plan enables actions.
     config.mode = RunMode::Apply;
     let clock = Clock::system();
@@ -73,7 +58,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     let journal = runtime::open_audit_log(&config, "executor", clock.clone())?;
     let live = runtime::connect_target(&config, Some(journal.clone())).await?;
     let identity = live.inventory.identity().await?;
-    if plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster) != identity {
+    if !is_same_cluster(plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster), &identity) {
         anyhow::bail!(Usage(format!(
             "the plan is for cluster {:?}, but this is {identity:?}; nothing was changed; check --from",
             plan.cluster
@@ -116,41 +101,6 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     .await;
     process.shut_down().await;
     exit
-}
-
-/// The `apply` command for a plan that this process saved, with every given option that `apply` accepts too.
-pub(super) fn command_line(file: &Path, config: &FullConfig) -> anyhow::Result<String> {
-    let mut root = super::command();
-    root.build();
-    let matches = root.clone().try_get_matches()?;
-    let given = matches.subcommand_matches("plan").context("the command is not `plan`")?;
-    let mut words = vec!["trimtab".to_owned(), "apply".to_owned(), file.display().to_string()];
-    for option in root.find_subcommand("apply").into_iter().flat_map(clap::Command::get_arguments) {
-        let id = option.get_id().as_str();
-        let typed = given.ids().any(|known| known == id) && given.value_source(id) != Some(ValueSource::DefaultValue);
-        let Some(name) = option.get_long().filter(|_| typed) else { continue };
-        for value in given.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy()) {
-            words.push(format!("--{name}"));
-            if option.get_action().takes_values() {
-                words.push(if name == "nats" || value.contains("://") {
-                    runtime::without_credentials(&value)
-                } else {
-                    value.into_owned()
-                });
-            }
-        }
-    }
-    // A snapshot does not record the address of its cluster.
-    match config.system {
-        System::Hedwig if config.hedwig.metadata.is_none() => {
-            words.extend(["--from".into(), "hedwig+zk://HOST:2181".into()])
-        }
-        System::Pulsar | System::Bookkeeper if config.pulsar.metadata.is_none() => {
-            words.extend(["--from".into(), "zk://HOST:2181".into()])
-        }
-        _ => {}
-    }
-    Ok(shlex::try_join(words.iter().map(String::as_str))?)
 }
 
 async fn execute_plan(

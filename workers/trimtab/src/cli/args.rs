@@ -111,7 +111,6 @@ impl FullCommand {
         match &**command {
             Command::Run(_) | Command::Scan(_) | Command::Console(_) | Command::Recovery(_) => true,
             Command::Scanner(_) | Command::Decider(_) | Command::Executor(_) => true,
-            Command::Apply(_) | Command::Undo(_) => true,
             Command::Audit(audit) => matches!(audit.command, audit::AuditCommand::Run(_)),
             Command::Nats(nats) => matches!(nats.command, nats::NatsCommand::Bury { every: Some(_) }),
             _ => false,

@@ -25,7 +25,7 @@ pub(super) fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {
 
 /// The process was stopped before it began its work. A command that runs until it is stopped then exits with 0.
 #[derive(Debug, thiserror::Error)]
-#[error("interrupted while connecting; the work is not done")]
+#[error("interrupted; the work is not done")]
 pub(super) struct Interrupted;
 
 /// Runs a step of the start-up, or fails with [`Interrupted`] as soon as `stop` is cancelled.

@@ -10,6 +10,7 @@ use trimtab_executor::compaction;
 use trimtab_policy::{Context as PolicyContext, PROTECTED, Policy, PolicyConfig, decide, forbids_loading};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
+use trimtab_target_api::internal::is_same_cluster;
 use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
 use uuid::Uuid;
 
@@ -41,7 +42,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     let live = runtime::connect_target(&config, Some(journal.clone())).await?;
     if let Some(cluster) = &cluster {
         let identity = live.inventory.identity().await?;
-        if identity != *cluster {
+        if !is_same_cluster(cluster, &identity) {
             anyhow::bail!(Usage(format!(
                 "action {} ran on cluster {cluster:?}, but this is {identity:?}; check --from",
                 args.decision

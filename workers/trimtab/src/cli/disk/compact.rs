@@ -26,7 +26,7 @@ pub(super) async fn compact(context: &Context, args: CompactArgs) -> anyhow::Res
     let mut config = crate::cli::selection::pulsar_cluster(context.global.configs()?)?;
     args.source.apply(&mut config)?;
     args.bookie_http.apply(&mut config);
-    config.nats.url = args.nats.or(config.nats.url.take());
+    config.override_bus(args.nats.as_deref());
     config.check()?;
     let options = CompactionOptions {
         // Only the flag counts: `mode` in a configuration that is shared with executors must not start a compaction.

@@ -18,7 +18,7 @@ use trimtab_targets::pulsar::snapshot::Snapshot;
 use super::measure::Options;
 use crate::cli::process::Process;
 use crate::cli::runtime::{self, StoreAccess};
-use crate::cli::{Usage, apply};
+use crate::cli::{Usage, plan};
 use crate::config::FullConfig;
 
 /// Looks up every ledger on the bookie. `config` must select Pulsar's topics.
@@ -30,7 +30,7 @@ pub(super) async fn look_up(
     let Options { snapshot, plan, forecast_only, .. } = *options;
     let (mut table, clock) = (disk.ledger_table(), Clock::system());
     let bookie = BookieIdentity { id: disk.id(), instance_id: disk.instance_id() };
-    let plan = plan.map(|file| apply::load_plan(file).map(|document| (file, document.plan))).transpose()?;
+    let plan = plan.map(|file| plan::read_plan(file).map(|document| (file, document.plan))).transpose()?;
     let (topics, taken_ms): (Arc<dyn Inventory>, _) = match snapshot {
         Some(file) => {
             let snapshot = Snapshot::open(file, runtime::pulsar_settings(config)?)?;
