@@ -4,17 +4,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::bus_sizes::{Profile, Sizes};
-use super::types::{Address, InputPath, convert};
+use super::types::{Address, InputPath};
 
 /// The `[nats]` section.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct BusSettings {
     /// Comma-separated server addresses (`nats://host:port`), or `spawn` to start a private `nats-server`. If unset,
     /// all workers run in one process.
     #[schemars(extend("x-example" = "\"nats://host:4222\""))]
-    #[serde(serialize_with = "serialize_url")]
-    pub(crate) url: Option<String>,
+    pub(crate) url: Option<Address>,
     /// User name. Requires `password_file`.
     pub(crate) user: Option<String>,
     /// File with the password.
@@ -55,16 +54,6 @@ pub(crate) struct BusSettings {
     /// supplies the default.
     #[schemars(extend("x-example" = "1000"))]
     pub(crate) max_ack_pending: Option<u64>,
-}
-
-fn serialize_url<S: serde::Serializer>(url: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
-    convert::<_, Address>(url).serialize(serializer)
-}
-
-impl std::fmt::Debug for BusSettings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "BusSettings {}", serde_json::to_value(self).unwrap_or_default())
-    }
 }
 
 impl Default for BusSettings {

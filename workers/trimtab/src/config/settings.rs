@@ -213,9 +213,7 @@ impl FullConfig {
             *url = url.take().or_else(|| context.as_ref()?.address());
             Ok(context)
         };
-        let mut url = super::types::convert(&self.nats.url);
-        self.bus_context = load(&self.nats.context, &mut url)?;
-        self.override_bus(url.as_deref());
+        self.bus_context = load(&self.nats.context, &mut self.nats.url)?;
         self.target_context = load(&self.jetstream.context, &mut self.jetstream.url)?;
         Ok(())
     }

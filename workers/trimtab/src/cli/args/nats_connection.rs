@@ -73,6 +73,6 @@ pub(super) fn use_context_as_target(config: &mut FullConfig) {
 pub(crate) fn use_context_as_bus(config: &mut FullConfig) {
     config.nats_flags.bus_only = true;
     if let Some(url) = config.nats_flags.context.as_ref().and_then(Access::address) {
-        config.nats.url = Some(url.into());
+        config.nats.url = Some(url);
     }
 }
