@@ -107,7 +107,12 @@ impl MockBroker {
 
     /// Receives a command and checks that it equals the recorded frame.
     async fn expect_frame(&mut self, hex: &str) {
-        let command = self.receive().await.unwrap();
+        let mut command = self.receive().await.unwrap();
+        if let Some(connect) = &mut command.connect {
+            assert_eq!(connect.client_version, concat!("trimtab ", env!("CARGO_PKG_VERSION")));
+            // The version that made the recording.
+            connect.client_version = "trimtab 0.1.0".to_owned();
+        }
         let mut encoded = BytesMut::new();
         encode(&command, &mut encoded).unwrap();
         assert_eq!(encoded, bytes(hex), "{command:?}");
