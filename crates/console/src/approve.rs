@@ -387,7 +387,7 @@ impl Console {
         };
         match carried.await {
             Ok(true) => {}
-            Ok(false) => self.count_unrecorded(index, "not begun", 1),
+            Ok(false) | Err(Failure::Later { .. }) => self.count_unrecorded(index, "not begun", 1),
             Err(e) => {
                 let e: Failure = e;
                 warn!(error = %e, "a decision of an approved plan failed before execution");

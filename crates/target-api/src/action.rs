@@ -1,10 +1,14 @@
 //! The write side of a target: executing and undoing actions.
 
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Position, TopicState, Verdict};
 
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
+use crate::internal::last_check::LastCheck;
 
 /// Whether the target may be modified.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -18,12 +22,12 @@ pub enum Mode {
 
 /// Proof that actions are allowed. It can be created only in [`Mode::Apply`], so a dry run cannot call an action.
 #[derive(Debug)]
-pub struct Permit(());
+pub struct Permit(pub(crate) Option<AssertUnwindSafe<Arc<LastCheck>>>);
 
 impl Permit {
     /// Returns a permit in [`Mode::Apply`], and `None` in a dry run.
     pub fn for_mode(mode: Mode) -> Option<Permit> {
-        (mode == Mode::Apply).then_some(Permit(()))
+        (mode == Mode::Apply).then_some(Permit(None))
     }
 }
 

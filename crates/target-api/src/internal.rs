@@ -1,7 +1,11 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
+pub mod last_check;
+mod server_time;
+
 use std::time::Duration;
 
+pub use self::server_time::ServerTime;
 pub use crate::identity::{identity_of_urls, is_same_cluster};
 
 /// How long this process waits for a peer that normally responds at once, given the shipped limit.

@@ -10,6 +10,7 @@ mod compat;
 pub mod hedwig;
 #[cfg(feature = "nats")]
 pub mod jetstream;
+mod outgoing;
 pub mod pulsar;
 pub mod snapshot;
 pub mod stores;

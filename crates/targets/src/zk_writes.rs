@@ -2,6 +2,7 @@
 
 use zookeeper_client as zk;
 
+use crate::outgoing::{self, Checked};
 use crate::zk::Zk;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -66,7 +67,7 @@ impl Zk {
 
     /// Applies all writes atomically. Never retries: after an error the result is unknown, and the caller must read the
     /// nodes to find out.
-    pub(crate) async fn commit(&self, writes: &[Write<'_>]) -> Result<Answer> {
+    pub(crate) async fn commit(&self, writes: &[Write<'_>], checked: Checked<'_>) -> Result<Answer> {
         let last = writes.last().map_or("/", |write| write.path());
         let error = |class, why: String| TargetError::new(class, format!("changing {last} in ZooKeeper"), why);
         let client = self.session(0).await?;
@@ -84,7 +85,7 @@ impl Zk {
             added.map_err(|e| error(Class::Invalid, format!("{}: {e}", write.path())))?;
         }
         self.pace().acquire_many(writes.len()).await;
-        match tokio::time::timeout(self.options.request_timeout, transaction.commit()).await {
+        match outgoing::zookeeper(checked, &mut transaction, self.options.request_timeout).await? {
             Ok(Ok(_)) => Ok(Answer::Done),
             Ok(Err(zk::MultiWriteError::OperationFailed { index, source })) => {
                 let path = writes.get(index).map_or(last, |write| write.path()).to_owned();

@@ -44,14 +44,16 @@ pub fn action_span(decision: &Decision) -> Span {
 pub async fn execute(executor: &Executor, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
     let (span, mut failures) = (action_span(decision), 0);
     loop {
-        match executor.execute(decision, out).instrument(span.clone()).await {
-            Err(Failure::Later { after, .. }) => tokio::time::sleep(after).await,
+        let delay = match executor.execute(decision, out).instrument(span.clone()).await {
+            result if executor.stop.is_cancelled() => return result,
+            Err(Failure::Later { after, .. }) => after,
             Err(Failure::Failed { class: Class::Transient, why }) if failures < MAX_RETRIES => {
                 failures += 1;
                 tracing::warn!(parent: &span, subject = decision.subject, why, "the action failed; retrying");
-                tokio::time::sleep(Duration::from_secs(1 << failures)).await;
+                Duration::from_secs(1 << failures)
             }
             result => return result,
-        }
+        };
+        executor.stop.run_until_cancelled(tokio::time::sleep(delay)).await;
     }
 }

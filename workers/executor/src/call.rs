@@ -4,6 +4,7 @@ use tracing::{Instrument, info, info_span, warn};
 use trimtab_events::{Candidate, Decision, Status, SubscriberCandidate, TopicState, show_ledgers};
 use trimtab_policy::measure_storage;
 use trimtab_runtime::worker::Failure;
+use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_target_api::{Effect, Permit};
 
 use crate::audit_log::EvidenceRecorder;
@@ -19,6 +20,7 @@ impl Executor {
         decision: &Decision,
         seen: &Candidate,
         before: TopicState,
+        last_check: &LastCheck,
         permit: &Permit,
     ) -> Result<Conclusion, Failure> {
         let span = info_span!(
@@ -38,7 +40,10 @@ impl Executor {
         );
         let record = EvidenceRecorder { journal: &self.parts.journal, decision };
         let replication = self.parts.inventory.replication(seen);
-        let result = self.parts.act.act(decision, seen, &record, permit).instrument(span).await;
+        let result = last_check.run(|| self.parts.act.act(decision, seen, &record, permit)).instrument(span).await;
+        if last_check.has_withheld_everything() {
+            return Ok(verify_action(decision, before, result, None));
+        }
         // The metadata determines the result, whatever the call returned.
         let observed = self.parts.inventory.observe(&decision.subject).await;
         if let (Ok(effect), Ok(Some(Candidate::Subscriber(log)))) = (&result, &observed) {

@@ -6,16 +6,23 @@ use tracing::warn;
 use trimtab_events::{Candidate, Decision, Outcome, Status, Verdict};
 use trimtab_policy::{mutant, reinstate_orphan};
 use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_target_api::internal::last_check::{LastCheck, Withheld};
 use trimtab_target_api::{Class, Permit};
 
 use crate::conclusion::{Conclusion, GONE, reason};
 use crate::executor::Executor;
 use crate::intents::IntentState;
 use crate::records::action_key;
+use crate::retry::has_reservation;
 use crate::verify::state_of;
 
 /// The delay before a decision is retried if its scan has not ended or its action is in progress.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The result of a decision that was cancelled before its intent. A queue gives it to another executor.
+pub(crate) fn not_started() -> Failure {
+    Failure::Later { after: Duration::ZERO, why: "the executor is stopping".to_owned() }
+}
 
 impl Executor {
     /// Executes one decision, or records why it was skipped. A finished action is not repeated: its outcome is
@@ -31,8 +38,13 @@ impl Executor {
             None => {
                 let _claim = self.intents.guard(&key);
                 let started = self.now_ms();
-                let conclusion = self.attempt_action(decision, out).await?;
-                self.finish_action(decision, conclusion, started, out).await
+                let reserved = self.intents.earlier_reservation(&key);
+                let conclusion = self.attempt_action(decision, reserved.is_some(), out).await?;
+                let outcome = self.finish_action(decision, conclusion, started, out).await?;
+                if let Some(bytes) = reserved.filter(|_| !has_reservation(&outcome)) {
+                    self.release_reservation(decision, bytes).await;
+                }
+                Ok(outcome)
             }
             Some(IntentState::Claimed | IntentState::Running) => {
                 let why = format!("the action on {} is in progress", decision.subject);
@@ -63,7 +75,12 @@ impl Executor {
     }
 
     /// Runs the steps of one action in order: read, revalidate, reserve the budget, record the intent, call.
-    async fn attempt_action(&self, decision: &Decision, out: &Publisher) -> Result<Conclusion, Failure> {
+    async fn attempt_action(
+        &self,
+        decision: &Decision,
+        is_reserved: bool,
+        out: &Publisher,
+    ) -> Result<Conclusion, Failure> {
         let parts = &self.parts;
         let Some(permit) = Permit::for_mode(parts.mode) else {
             return Ok(Conclusion::skipped(
@@ -81,7 +98,8 @@ impl Executor {
             let why = format!("the decision becomes valid in {} ms by this host's clock", early.as_millis());
             return Err(Failure::Later { after: early, why });
         }
-        let seen = parts.inventory.observe(&decision.subject).await;
+        let seen =
+            self.stop.run_until_cancelled(parts.inventory.observe(&decision.subject)).await.ok_or_else(not_started)?;
         let seen = if mutant!(ReadErrorIsAbsence) { seen.or(Ok(None)) } else { seen };
         let mut seen = match seen? {
             Some(seen) => seen,
@@ -100,7 +118,12 @@ impl Executor {
         let before = state_of(&revalidated, &seen);
         // The intent must stay in the live log for as long as the original decision can be executed.
         let logged = Decision { expires_ms: revalidated.expires_ms.max(decision.expires_ms), ..revalidated.clone() };
+        let check = self.action_check(&decision, Some((seen.clone(), revalidated.decided_ms)));
+        let (last_check, permit) = LastCheck::attach(&permit, check, self.stop.clone());
         if revalidated.verdict == Verdict::Mark {
+            if let Err(Withheld(refusal)) = last_check.before_start().await {
+                return Ok(Conclusion::skipped(refusal.rule, refusal.says));
+            }
             self.record_intent(&logged, &before, &seen, &confirmation).await?;
             return self.mark_subscriber(&revalidated, &seen, before, out).await;
         }
@@ -111,7 +134,7 @@ impl Executor {
         }
         let records = parts.activity.record_action(&revalidated, &seen).await?;
         let bytes = u64::try_from(revalidated.bytes).unwrap_or(0);
-        if !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
+        if !is_reserved && !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
             parts.activity.withdraw_action(records).await;
             let says = "the action would exceed max_acts or max_bytes for its scan";
             return Ok(Conclusion::skipped("caps", says));
@@ -120,20 +143,23 @@ impl Executor {
             && let Err(e) = self.record_intent(&logged, &before, &seen, &confirmation).await
         {
             // The decision will be retried and must not count twice.
-            if let Err(e) = parts.scans.release_reservation(decision.scan.id, bytes).await {
-                warn!(
-                    error = %e,
-                    "cannot release the budget of an action that did not start; it still counts for its scan"
-                );
+            if !is_reserved {
+                self.release_reservation(&decision, bytes).await;
             }
             parts.activity.withdraw_action(records).await;
             return Err(e);
         }
-        let conclusion = self.call_target(&revalidated, &seen, before, &permit).await?;
+        let conclusion = self.call_target(&revalidated, &seen, before, &last_check, &permit).await?;
         // A failed call may still take effect, so its records stay.
         if conclusion.status == Status::Skipped {
             parts.activity.withdraw_action(records).await;
         }
         Ok(conclusion.with_notes(confirmation.side_effects))
+    }
+
+    async fn release_reservation(&self, decision: &Decision, bytes: u64) {
+        if let Err(e) = self.parts.scans.release_reservation(decision.scan.id, bytes).await {
+            warn!(error = %e, "cannot release the budget of an action that did not start; it still counts for its scan");
+        }
     }
 }

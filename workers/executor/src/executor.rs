@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use tokio_util::sync::CancellationToken;
 use trimtab_events::Decision;
 use trimtab_policy::{Context, Policy};
 use trimtab_runtime::clock::Clock;
@@ -55,6 +56,8 @@ pub struct Executor {
     pub(crate) intents: Intents,
     /// The last write to the audit log failed, so the executor pauses before it takes the next decision.
     pub(crate) audit_log_failed: AtomicBool,
+    /// Cancels the actions that have changed nothing.
+    pub(crate) stop: CancellationToken,
 }
 
 impl Executor {
@@ -73,7 +76,14 @@ impl Executor {
         parts.policy = parts.policy.with_aliases(parts.inventory.aliases());
         let intents = Intents::load(parts.journal.clone(), &parts.target, cluster.as_deref())?;
         let source = source("executor", &parts.instance);
-        Ok(Executor { source, cluster, parts, intents, audit_log_failed: AtomicBool::new(false) })
+        Ok(Executor {
+            source,
+            cluster,
+            parts,
+            intents,
+            audit_log_failed: AtomicBool::new(false),
+            stop: CancellationToken::new(),
+        })
     }
 
     pub(crate) fn now_ms(&self) -> i64 {

@@ -1,7 +1,7 @@
 //! Tracks the state of each action, so that a redelivered decision is not executed twice. Only unfinished actions are
 //! in memory. The audit log has the finished ones.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -26,8 +26,8 @@ pub(crate) struct Intents {
     journal: Arc<Journal>,
     /// A closed action stays here only until its task ends.
     states: Mutex<HashMap<String, IntentState>>,
-    /// The actions whose last outcome does not prevent another attempt.
-    reopened: Mutex<HashSet<String>>,
+    /// The actions whose last outcome does not prevent another attempt, and the bytes that they have reserved.
+    reopened: Mutex<HashMap<String, Option<u64>>>,
     /// This process started an action and could not record its outcome.
     pub(crate) left_open: AtomicBool,
 }
@@ -49,7 +49,7 @@ impl Intents {
     }
 
     async fn is_finished(&self, key: &str) -> Result<bool, JournalError> {
-        let is_reopened = self.lock_reopened().contains(key);
+        let is_reopened = self.lock_reopened().contains_key(key);
         Ok(!is_reopened && self.journal.read_last_outcome(key).await?.is_some())
     }
 
@@ -71,8 +71,13 @@ impl Intents {
     }
 
     /// Allows one more attempt at a closed action.
-    pub(crate) fn reopen(&self, key: String) {
-        self.lock_reopened().insert(key);
+    pub(crate) fn reopen(&self, key: String, reserved_bytes: Option<u64>) {
+        self.lock_reopened().insert(key, reserved_bytes);
+    }
+
+    /// The bytes that the last attempt at a reopened action has reserved from its scan's budget.
+    pub(crate) fn earlier_reservation(&self, key: &str) -> Option<u64> {
+        self.lock_reopened().get(key).copied().flatten()
     }
 
     pub(crate) fn open_keys(&self) -> BTreeSet<String> {
@@ -126,7 +131,7 @@ impl Intents {
         self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock_reopened(&self) -> MutexGuard<'_, HashSet<String>> {
+    fn lock_reopened(&self) -> MutexGuard<'_, HashMap<String, Option<u64>>> {
         self.reopened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

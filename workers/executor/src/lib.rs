@@ -7,7 +7,8 @@
 //! 3. `history.rs` restores what is known about a subscriber.
 //! 4. `revalidate.rs` decides again on fresh metadata.
 //! 5. `audit_log.rs` records the intent, in the format of `records.rs`.
-//! 6. `call.rs` calls the target. For a mark, `mark.rs` starts the grace period instead.
+//! 6. `call.rs` calls the target, whose transport runs `last_check.rs` before each request. For a mark, `mark.rs`
+//!    starts the grace period instead.
 //! 7. `verify.rs` compares the metadata before and after, and returns the type in `conclusion.rs`.
 //! 8. `outcome.rs` records the outcome and publishes it to the audit worker.
 //!
@@ -25,6 +26,9 @@ mod execute;
 mod executor;
 mod history;
 mod intents;
+#[doc(hidden)]
+pub mod internal;
+mod last_check;
 mod mark;
 mod outcome;
 mod records;

@@ -1,11 +1,14 @@
 //! Verifies actions that were interrupted between their intent and their outcome.
 
+use tokio_util::sync::CancellationToken;
 use trimtab_events::Outcome;
 use trimtab_runtime::worker::{Failure, Publisher};
+use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_target_api::{Class, Permit};
 
 use crate::conclusion::{Conclusion, GONE, reason};
 use crate::executor::Executor;
+use crate::last_check::LoadCheck;
 use crate::records::StoredIntent;
 use crate::verify::{VERIFIED_LATER, state_if_deleted, state_of, status_after_restart};
 
@@ -47,6 +50,9 @@ impl Executor {
         }
         let mut unloaded = false;
         if let (Some(seen), Some(permit)) = (&seen, Permit::for_mode(self.parts.mode)) {
+            let check = LoadCheck(seen.topic().map(|topic| (self.protections(&decision), topic.clone())));
+            // A signal does not cancel a clean-up.
+            let (_, permit) = LastCheck::attach(&permit, check, CancellationToken::new());
             match self.parts.act.tidy(&decision, seen, &permit).await {
                 Ok(effect) => {
                     unloaded = effect.unloaded;

@@ -1,6 +1,6 @@
 //! Lets a plan be applied again.
 
-use trimtab_events::{Status, Verdict};
+use trimtab_events::{Outcome, Status, Verdict};
 use trimtab_runtime::worker::Failure;
 use uuid::Uuid;
 
@@ -19,12 +19,15 @@ impl Executor {
             if !(closed && matches!(outcome.status, Status::Failed | Status::Skipped)) {
                 continue;
             }
-            // An attempt that reached the target has reserved its part of `max_acts` and `max_bytes`.
-            if outcome.before.is_some() && outcome.verdict != Verdict::Mark {
-                self.parts.scans.release_reservation(scan, u64::try_from(outcome.predicted_bytes).unwrap_or(0)).await?;
-            }
-            self.intents.reopen(key);
+            // The next attempt takes the reservation over. A release here would be repeated after a crash.
+            let bytes = u64::try_from(outcome.predicted_bytes).unwrap_or(0);
+            self.intents.reopen(key, has_reservation(&outcome).then_some(bytes));
         }
         Ok(())
     }
+}
+
+/// An attempt that reached the target has reserved its part of `max_acts` and `max_bytes`.
+pub(crate) fn has_reservation(outcome: &Outcome) -> bool {
+    outcome.before.is_some() && outcome.verdict != Verdict::Mark
 }

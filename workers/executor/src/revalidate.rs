@@ -2,12 +2,15 @@
 
 use tracing::warn;
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Status, is_abridgement, show_ledgers};
-use trimtab_policy::{PROTECTED, Policy, check_any, decide_any, forbids_loading, mutant, protection_of};
+use trimtab_policy::{Context, PROTECTED, Policy, check_any, decide_any, forbids_loading, mutant, protection_of};
 use trimtab_runtime::worker::Failure;
+use trimtab_state::activity::Activity;
+use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_target_api::{Class, Confirmation, Permit};
 
 use crate::audit_log::EvidenceRecorder;
 use crate::conclusion::{Conclusion, EXPIRED, GONE};
+use crate::execute::not_started;
 use crate::executor::Executor;
 
 /// The error is the outcome of a decision that must not be executed.
@@ -22,11 +25,11 @@ impl Executor {
         permit: &Permit,
     ) -> Result<Valid<(Decision, Confirmation)>, Failure> {
         let parts = &self.parts;
-        let policy = self.current_policy().await?;
+        let policy = with_protections(&parts.policy, &parts.activity).await?;
         let policies = seen.topic().and_then(|topic| topic.policies.present());
         let needs_answers = policies.is_some_and(|policies| policies.topic_level_unknown.is_some())
             || seen.topic().is_some_and(LedgerCandidate::has_dedup_cursor);
-        let unconfirmed = match self.decide_again(decision, seen, &policy) {
+        let unconfirmed = match decide_again(decision, seen, &policy, &self.context(decision)) {
             Err(conclusion) if !needs_answers || self.now_ms() > decision.expires_ms => return Ok(Err(conclusion)),
             result => result,
         };
@@ -41,7 +44,12 @@ impl Executor {
                 .map(|why| why.says)
         };
         let record = EvidenceRecorder { journal: &parts.journal, decision };
-        let confirmation = match parts.act.confirm(decision, seen, &guard, &record, permit).await {
+        let (last_check, permit) = LastCheck::attach(permit, self.action_check(decision, None), self.stop.clone());
+        let confirmed = last_check.unless_cancelled(parts.act.confirm(decision, seen, &guard, &record, &permit)).await;
+        if let Some(refusal) = last_check.refusal() {
+            return Ok(Err(Conclusion::skipped(refusal.rule, refusal.says).into()));
+        }
+        let confirmation = match confirmed.ok_or_else(not_started)? {
             Ok(confirmation) => confirmation,
             Err(e) => {
                 return Ok(Err(
@@ -52,8 +60,7 @@ impl Executor {
         let revalidated = match &confirmation.refusal {
             Some(refusal) => Err(Conclusion::skipped(refusal.rule, &refusal.says).into()),
             None if confirmation.answers.is_null() => unconfirmed,
-            // A protection may have been added while the server was asked.
-            None => self.decide_again(decision, seen, &self.current_policy().await?),
+            None => decide_again(decision, seen, &policy, &self.context(decision)),
         };
         Ok(match revalidated {
             Ok(revalidated) => Ok((revalidated, confirmation)),
@@ -62,44 +69,46 @@ impl Executor {
             }
         })
     }
+}
 
-    async fn current_policy(&self) -> Result<Policy, Failure> {
-        let policy = self.parts.policy.with_stored(self.parts.activity.load_protections().await?);
-        Ok(if mutant!(IgnoreStoredProtections) { self.parts.policy.clone() } else { policy })
-    }
+/// The policy with the protections that are stored now.
+pub(crate) async fn with_protections(policy: &Policy, activity: &Activity) -> Result<Policy, Failure> {
+    let stored = activity.load_protections().await?;
+    Ok(if mutant!(IgnoreStoredProtections) { policy.clone() } else { policy.with_stored(stored) })
+}
 
-    fn decide_again(&self, decision: &Decision, seen: &Candidate, policy: &Policy) -> Valid<Decision> {
-        let context = self.context(decision);
-        let revalidated =
-            decide_any(seen, policy, &context).into_iter().find(|revalidated| revalidated.subject == decision.subject);
-        let revalidated = revalidated.ok_or_else(|| Conclusion::skipped("gone", GONE))?;
-        // A decision's id depends on the node's version, which may have changed. The action keeps its id.
-        let revalidated =
-            if mutant!(UseRevalidatedId) { revalidated } else { Decision { id: decision.id, ..revalidated } };
-        let revalidated = if mutant!(SkipRevalidation) { decision.clone() } else { revalidated };
-        if let Some(protection) = protection_of(revalidated.verdict, &revalidated.reasons) {
-            return Err(Conclusion::skipped(PROTECTED, &protection.says).into());
-        }
-        if let Some(changed) = describe_change(decision, &revalidated)
-            && !mutant!(IgnoreDifference)
-        {
-            let mut conclusion = Conclusion::skipped("changed", changed);
-            conclusion.reasons.extend(revalidated.reasons);
-            return Err(conclusion.into());
-        }
-        if let Err(violation) = check_any(&revalidated, seen, policy, context.now_ms)
-            && !mutant!(SkipCheck)
-        {
-            warn!(subject = decision.subject, %violation, "a decision violates an invariant; report this as a bug");
-            return Err(
-                Conclusion::skipped("check", format!("the action would violate an invariant: {violation}")).into()
-            );
-        }
-        if context.now_ms > decision.expires_ms || context.now_ms < decision.not_before_ms {
-            return Err(Conclusion::skipped("expired", EXPIRED).into());
-        }
-        Ok(revalidated)
+pub(crate) fn decide_again(
+    decision: &Decision,
+    seen: &Candidate,
+    policy: &Policy,
+    context: &Context<'_>,
+) -> Valid<Decision> {
+    let revalidated =
+        decide_any(seen, policy, context).into_iter().find(|revalidated| revalidated.subject == decision.subject);
+    let revalidated = revalidated.ok_or_else(|| Conclusion::skipped("gone", GONE))?;
+    // A decision's id depends on the node's version, which may have changed. The action keeps its id.
+    let revalidated = if mutant!(UseRevalidatedId) { revalidated } else { Decision { id: decision.id, ..revalidated } };
+    let revalidated = if mutant!(SkipRevalidation) { decision.clone() } else { revalidated };
+    if let Some(protection) = protection_of(revalidated.verdict, &revalidated.reasons) {
+        return Err(Conclusion::skipped(PROTECTED, &protection.says).into());
     }
+    if let Some(changed) = describe_change(decision, &revalidated)
+        && !mutant!(IgnoreDifference)
+    {
+        let mut conclusion = Conclusion::skipped("changed", changed);
+        conclusion.reasons.extend(revalidated.reasons);
+        return Err(conclusion.into());
+    }
+    if let Err(violation) = check_any(&revalidated, seen, policy, context.now_ms)
+        && !mutant!(SkipCheck)
+    {
+        warn!(subject = decision.subject, %violation, "a decision violates an invariant; report this as a bug");
+        return Err(Conclusion::skipped("check", format!("the action would violate an invariant: {violation}")).into());
+    }
+    if context.now_ms > decision.expires_ms || context.now_ms < decision.not_before_ms {
+        return Err(Conclusion::skipped("expired", EXPIRED).into());
+    }
+    Ok(revalidated)
 }
 
 /// Describes how the revalidated decision differs from the planned one. `None` if both describe the same action.

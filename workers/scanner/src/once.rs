@@ -126,9 +126,10 @@ impl SingleRun {
                 return Err(Failure::new(Class::Refused, format!("the scan failed: {}", dead_letter.why)));
             }
             tokio::select! {
-                () = self.stop.cancelled() => return Ok(None),
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-            }
+                            // The scan may have ended since the last poll, and its first actions may have run.
+            () = self.stop.cancelled() => return self.scans.gate(scan).await,
+                            () = tokio::time::sleep(POLL_INTERVAL) => {}
+                        }
         }
     }
 

@@ -76,16 +76,18 @@ impl BookieHttp for BookieClient {
         self.endpoint.get("/api/v1/bookie/list_disk_file?file_type=entrylog", responses::parse_entry_logs).boxed()
     }
 
-    fn start_pass<'a>(&'a self, pass: Pass, _: &'a Permit) -> BoxFuture<'a, Result<()>> {
+    fn start_pass<'a>(&'a self, pass: Pass, permit: &'a Permit) -> BoxFuture<'a, Result<()>> {
         let body = match pass {
             Pass::GcOnly => r#"{"forceMajor":false,"forceMinor":false}"#,
             // Only a request without a body respects the suspension of each single directory.
             Pass::Compaction => "",
         };
-        self.endpoint.put("/api/v1/bookie/gc", body).boxed()
+        self.endpoint.put("/api/v1/bookie/gc", body, permit).boxed()
     }
 
-    fn resume_compaction<'a>(&'a self, _: &'a Permit) -> BoxFuture<'a, Result<()>> {
-        self.endpoint.put("/api/v1/bookie/gc/resume_compaction", r#"{"resumeMajor":true,"resumeMinor":true}"#).boxed()
+    fn resume_compaction<'a>(&'a self, permit: &'a Permit) -> BoxFuture<'a, Result<()>> {
+        self.endpoint
+            .put("/api/v1/bookie/gc/resume_compaction", r#"{"resumeMajor":true,"resumeMinor":true}"#, permit)
+            .boxed()
     }
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use reqwest::{Method, StatusCode};
 use trimtab_target_api::bookie::Bookie;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Permit, Result, TargetError};
 
 use super::BookieHttpOptions;
 use super::hosts::{self, Address};
+use crate::outgoing::{self, Checked};
 use crate::pulsar::{chain, reason_of};
 
 /// The largest answers are the metrics and the list of entry logs, at about 10 bytes per log.
@@ -72,17 +73,17 @@ impl Endpoint {
 
     /// Reads a resource and decodes it. `None` from `decode` means that the answer is not a bookie's.
     pub(super) async fn get<T>(&self, path: &str, decode: impl FnOnce(&[u8]) -> Option<T>) -> Result<T> {
-        let body = self.send(Method::GET, path, "").await?;
+        let body = self.send(Method::GET, path, "", Checked::No).await?;
         // The answer is not quoted, because a bookie's configuration can contain passwords.
         let why = "the answer is not in the expected format; check that this address belongs to the bookie";
         decode(&body).ok_or_else(|| self.error(Class::Invalid, &Method::GET, path, why))
     }
 
-    pub(super) async fn put(&self, path: &str, body: &'static str) -> Result<()> {
-        self.send(Method::PUT, path, body).await.map(drop)
+    pub(super) async fn put(&self, path: &str, body: &'static str, permit: &Permit) -> Result<()> {
+        self.send(Method::PUT, path, body, Checked::change(permit)).await.map(drop)
     }
 
-    async fn send(&self, method: Method, path: &str, body: &'static str) -> Result<Vec<u8>> {
+    async fn send(&self, method: Method, path: &str, body: &'static str, checked: Checked<'_>) -> Result<Vec<u8>> {
         let error = |class, why: String| self.error(class, &method, path, &why);
         if let Some(host) = &self.required_host
             && !self.is_this_host(host).await
@@ -98,7 +99,7 @@ impl Endpoint {
         if method == Method::PUT {
             request = request.header(reqwest::header::CONTENT_TYPE, "application/json").body(body);
         }
-        let mut response = request.send().await.map_err(failed)?;
+        let mut response = outgoing::http(checked, None, request).await?.0.map_err(failed)?;
         let mut answer = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             if answer.len() + chunk.len() > MAX_RESPONSE_MIB << 20 {

@@ -11,10 +11,12 @@ use trimtab_events::{Candidate, Decision, OrphanCandidate, Verdict};
 use super::guards::{conditions, confirm_unreferenced, first_changed};
 use super::inventory::{LedgerInventory, now_ms};
 use super::topology::owner_for_unguarded_deletion;
+use crate::outgoing::Checked;
 use crate::pulsar::cluster_identity;
 use crate::zk::Zk;
 use crate::zk_writes::{Access, Answer, DELETE, Write};
 use crate::{Act, Effect, Permit, Record, Skipped, Undo};
+use trimtab_target_api::internal::last_check::has_refused;
 use trimtab_target_api::{Class, Result, TargetError};
 use trimtab_target_api::{Finding, ZK_RIGHTS};
 
@@ -80,19 +82,23 @@ impl LedgerAct {
         topic: &str,
         saved: &SavedLedger,
         value: &[u8],
+        permit: &Permit,
     ) -> Result<Answer> {
         let local = self.inventory.revalidation().local();
         if let Some(path) = first_changed(local, &ledger.guards).await? {
             return Ok(Answer::Refused { path: path.to_owned(), why: "its version changed".to_owned() });
         }
-        let answer = self.zk()?.commit(&[Write::Delete { path: &saved.path, version: saved.version }]).await;
+        let answer = self
+            .zk()?
+            .commit(&[Write::Delete { path: &saved.path, version: saved.version }], Checked::change(permit))
+            .await;
         // After an error the ledger may be gone too.
-        if matches!(answer, Ok(Answer::Refused { .. })) {
+        if has_refused(permit) || matches!(answer, Ok(Answer::Refused { .. })) {
             return answer;
         }
         let Err(cause) = confirm_unreferenced(local, topic, ledger.ledger).await else { return answer };
         let failed = |why: String| format!("cannot restore the ledger ({why}); run `trimtab undo` now");
-        let next = match self.restore(saved, value).await {
+        let next = match self.restore(saved, value, Checked::No).await {
             Ok(Answer::Done) => "the ledger's metadata was restored; read the ledger to check its data".to_owned(),
             Ok(Answer::Refused { why, .. }) => failed(why),
             Err(e) => failed(e.to_string()),
@@ -100,9 +106,9 @@ impl LedgerAct {
         Err(TargetError::new(Class::Refused, format!("deleting {}", ledger.subject), format!("{cause}; {next}")))
     }
 
-    async fn restore(&self, saved: &SavedLedger, value: &[u8]) -> Result<Answer> {
+    async fn restore(&self, saved: &SavedLedger, value: &[u8], checked: Checked<'_>) -> Result<Answer> {
         self.create_parents(&saved.path).await?;
-        self.zk()?.commit(&[Write::Create { path: &saved.path, value, access: &saved.access }]).await
+        self.zk()?.commit(&[Write::Create { path: &saved.path, value, access: &saved.access }], checked).await
     }
 
     async fn delete(
@@ -110,7 +116,7 @@ impl LedgerAct {
         decision: &Decision,
         ledger: &OrphanCandidate,
         record: &dyn Record,
-        _permit: &Permit,
+        permit: &Permit,
     ) -> Result<Effect> {
         let Some(decided) = decision.orphan.as_ref().filter(|_| decision.verdict == Verdict::DeleteOrphan) else {
             let why = format!("action {} does not apply to ledgers", decision.verdict);
@@ -140,14 +146,14 @@ impl LedgerAct {
             let Some(topic) = owner_for_unguarded_deletion(ledger) else {
                 return skipped(OrphanCandidate::SEPARATE_STORE, "no transaction can check the ledger's owner");
             };
-            self.delete_unguarded(ledger, topic, &saved, &value).await?
+            self.delete_unguarded(ledger, topic, &saved, &value, permit).await?
         } else {
             let open_acl = open_acl();
             let Some(mut writes) = conditions(stores.local(), &ledger.guards, &open_acl).await? else {
                 return skipped("unknown", "the state of a node that may reference the ledger is unknown");
             };
             writes.push(Write::Delete { path, version: stat.version });
-            stores.local().commit(&writes).await?
+            stores.local().commit(&writes, Checked::change(permit)).await?
         };
         match answer {
             Answer::Done => Ok(Effect {
@@ -168,7 +174,7 @@ impl LedgerAct {
         }
     }
 
-    async fn undo_deletion(&self, undo: &Undo, _permit: &Permit) -> Result<Effect> {
+    async fn undo_deletion(&self, undo: &Undo, permit: &Permit) -> Result<Effect> {
         let subject = &undo.decision.subject;
         let error = |why: String| TargetError::new(Class::Invalid, format!("restoring {subject}"), why);
         let saved = undo.evidence.iter().rev().find_map(|evidence| evidence.get("ledger"));
@@ -200,7 +206,7 @@ impl LedgerAct {
             );
         }
         self.inventory.revalidation().check_migration().await?;
-        if let Answer::Refused { path, why } = self.restore(&saved, &value).await? {
+        if let Answer::Refused { path, why } = self.restore(&saved, &value, Checked::change(permit)).await? {
             return skipped("changed", format!("cannot create {path}: {why}"));
         }
         match self.zk()?.get_synced(&saved.path).await? {
@@ -224,7 +230,7 @@ impl LedgerAct {
             let parent = &path[..root.len() + 1 + at];
             if self.zk()?.get_synced(parent).await?.is_none() {
                 // A refusal is ignored, because another client may create the node at the same time.
-                self.zk()?.commit(&[Write::Create { path: parent, value: &[], access: &access }]).await?;
+                self.zk()?.commit(&[Write::Create { path: parent, value: &[], access: &access }], Checked::No).await?;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! in one write, and verify the result in the metadata.
 //!
 //! Safety depends on this order. Every check that can refuse the action runs before attaching. The metadata is read
-//! again while the attachment locks the subscriber out. Nothing waits between that revalidation and the write.
+//! again while the attachment locks the subscriber out. Only the last check lies between that and the write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use trimtab_events::{Evidence, Position, Seen};
 
-use super::client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClient};
+use super::client::{AttachError, Attached, ConsumeResult, FirstDelivery, HubClient, MAX_REDIRECTS};
 use super::inventory::{HedwigInventory, Ownership, Release};
 use super::topic::{Ledgers, Settings, TopicSubscriber, signed};
 use super::znodes::{HubAddress, MessageId, Subscription};
+use crate::outgoing::Checked;
 use crate::{Calls, Permit, RateLimiter};
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -194,7 +195,7 @@ pub fn collection(now: &Ledgers, expected: &[i64], since: Duration, interval: Du
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the subscriber's position is unknown: hub {hub} delivered no message within {} s, although the metadata shows a \
-     backlog; nothing was changed; if this repeats, check the hub and its bookies{}",
+     backlog; nothing was changed; if this repeats, raise hedwig.first_delivery or check the hub and its bookies{}",
     .waited.as_secs_f32(),
     .filter.as_ref().map_or_else(String::new, |class| format!(
         ", and whether the filter {class} rejects every message; in that case, consume or unsubscribe with the \
@@ -268,17 +269,22 @@ impl HedwigAct {
     pub(super) async fn attempt(
         &self,
         request: &Move<'_>,
-        _permit: &Permit,
+        permit: &Permit,
     ) -> Result<(std::result::Result<Outcome, SilentHub>, Visit)> {
         let mut visit = Visit::default();
-        match self.run_steps(request, &mut visit).await {
+        match self.run_steps(request, &mut visit, permit).await {
             Ok(outcome) | Err(EarlyExit::Outcome(outcome)) => Ok((Ok(outcome), visit)),
             Err(EarlyExit::Silent(silent)) => Ok((Err(silent), visit)),
             Err(EarlyExit::Error(error)) => Err(error),
         }
     }
 
-    async fn run_steps(&self, request: &Move<'_>, visit: &mut Visit) -> std::result::Result<Outcome, EarlyExit> {
+    async fn run_steps(
+        &self,
+        request: &Move<'_>,
+        visit: &mut Visit,
+        permit: &Permit,
+    ) -> std::result::Result<Outcome, EarlyExit> {
         let settings = self.inventory.settings();
         if settings.is_hub_subscriber(request.subscriber) && !settings.gone_regions.contains(request.subscriber) {
             return Ok(Outcome::HubSubscriber);
@@ -291,10 +297,10 @@ impl HedwigAct {
         let (hub, owner) = self.wait_for_stable_owner(request).await?;
         // Attaching locks the subscriber out, so check first that something can be freed.
         self.target(request, None).await?;
-        let attached = self.attach(request, &hub, owner).await?;
+        let attached = self.attach(request, &hub, owner, permit).await?;
         visit.hub = Some(attached.hub().to_string());
         let since = Instant::now();
-        let ended = self.hold(request, attached, visit).await;
+        let ended = self.hold(request, attached, visit, permit).await;
         visit.held = Some(since.elapsed());
         let (result, target) = ended?;
         let uncertainty = match result {
@@ -366,13 +372,11 @@ impl HedwigAct {
         request: &Move<'_>,
         hub: &HubAddress,
         is_owner: bool,
+        permit: &Permit,
     ) -> std::result::Result<Attached, EarlyExit> {
         // Follow redirects only for a topic without an owner. Otherwise a redirect means that the owner changed.
-        let attached = match is_owner {
-            true => self.hubs.attach_at_owner(hub, request.topic, request.subscriber).await,
-            false => self.hubs.attach(hub, request.topic, request.subscriber).await,
-        };
-        match attached {
+        let (redirects, checked) = (if is_owner { 0 } else { MAX_REDIRECTS }, Checked::prepare(permit));
+        match self.hubs.attach_with_redirects(hub, request.topic, request.subscriber, redirects, checked).await {
             Ok(attached) => Ok(attached),
             Err(AttachError::Moved { .. }) => Err(Outcome::Settling.into()),
             Err(e @ AttachError::Online { .. }) => Err(Outcome::Online(e.to_string()).into()),
@@ -388,6 +392,7 @@ impl HedwigAct {
         request: &Move<'_>,
         attached: Attached,
         visit: &mut Visit,
+        permit: &Permit,
     ) -> std::result::Result<(ConsumeResult, Target), EarlyExit> {
         let (attached, hub_position) = match attached.first(self.options.first_delivery).await {
             FirstDelivery::Delivered(attached, id) => (attached, Some(id - 1)),
@@ -411,7 +416,7 @@ impl HedwigAct {
             Err(_) => Err(Outcome::Lost("timed out while reading the metadata".to_owned()).into()),
         };
         match target {
-            Ok(target) => Ok((attached.consume_and_close(&target.end).await, target)),
+            Ok(target) => Ok((attached.consume_checked(&target.end, Checked::change(permit)).await, target)),
             Err(stop) => {
                 attached.detach().await;
                 Err(stop)

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::FutureExt;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -23,11 +24,12 @@ use super::wire::{self, Event, FrameError, Incoming, MAX_FRAME, RequestContext, 
 use super::znodes::{HubAddress, MessageId};
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::hedwig::{Ending, First, Hubs};
+use crate::outgoing::{self, Checked, HubConnection};
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// One redirect is normal, and two occur while a topic moves.
-const MAX_REDIRECTS: usize = 3;
+pub(super) const MAX_REDIRECTS: usize = 3;
 /// How long pending frames are checked for a lost attachment before the irreversible write. The limit is needed because
 /// a hub may deliver indefinitely. Later events are handled while waiting for the close response.
 const DRAIN_LIMIT: Duration = Duration::from_millis(20);
@@ -190,6 +192,7 @@ struct Connection {
     stream: Box<dyn Stream>,
     received: BytesMut,
     limit: usize,
+    is_attached: bool,
 }
 
 impl Connection {
@@ -206,16 +209,28 @@ impl Connection {
         }
     }
 
-    /// Sends the frames in one write.
-    async fn send(&mut self, frames: &[u8]) -> io::Result<()> {
-        self.stream.write_all(frames).await?;
-        self.stream.flush().await
-    }
-
     /// Closes the connection, which ends its attachment. Does not wait for the hub.
     async fn close(mut self) {
         // Dropping would close it too. A clean shutdown is for TLS, and for hubs that treat a reset as an error.
         let _ = timeout(Duration::from_millis(100), self.stream.shutdown()).await;
+    }
+}
+
+impl HubConnection for Connection {
+    fn check_input(&mut self) -> std::result::Result<(), String> {
+        // Tokio's task budget ends this loop while a hub keeps delivering.
+        while self.is_attached
+            && let Some(input) = self.next().now_or_never()
+        {
+            if !matches!(input, Ok(Incoming::Delivery(_))) {
+                return Err(describe_unexpected(input));
+            }
+        }
+        Ok(())
+    }
+
+    fn writer(&mut self) -> &mut (impl AsyncWrite + Unpin + Send) {
+        &mut self.stream
     }
 }
 
@@ -251,7 +266,7 @@ impl HubClient {
         topic: &str,
         subscriber: &str,
     ) -> std::result::Result<Attached, AttachError> {
-        self.attach_with_redirects(owner, topic, subscriber, 0).await
+        self.attach_with_redirects(owner, topic, subscriber, 0, Checked::No).await
     }
 
     /// Attaches to an existing subscriber, following redirects from `first` to the topic's owner.
@@ -265,22 +280,23 @@ impl HubClient {
         topic: &str,
         subscriber: &str,
     ) -> std::result::Result<Attached, AttachError> {
-        self.attach_with_redirects(first, topic, subscriber, MAX_REDIRECTS).await
+        self.attach_with_redirects(first, topic, subscriber, MAX_REDIRECTS, Checked::No).await
     }
 
-    async fn attach_with_redirects(
+    pub(super) async fn attach_with_redirects(
         &self,
         first: &HubAddress,
         topic: &str,
         subscriber: &str,
         redirects: usize,
+        checked: Checked<'_>,
     ) -> std::result::Result<Attached, AttachError> {
         let deadline = Instant::now() + self.options.attach_timeout;
         let mut tried: Vec<HubAddress> = Vec::new();
         let mut hub = first.clone();
         loop {
             let context = RequestContext { txn: SUBSCRIBE, topic, subscriber };
-            let reply = self.subscribe(&hub, context, &tried);
+            let reply = self.subscribe(&hub, context, &tried, checked, deadline);
             let reply = timeout_at(deadline, reply).await.unwrap_or_else(|_| {
                 let why = format!("no answer within {} s", self.options.attach_timeout.as_secs_f32());
                 Err(AttachError::Unreachable { hub: hub.to_string(), why })
@@ -320,6 +336,8 @@ impl HubClient {
         hub: &HubAddress,
         context: RequestContext<'_>,
         tried: &[HubAddress],
+        checked: Checked<'_>,
+        deadline: Instant,
     ) -> std::result::Result<SubscribeReply, AttachError> {
         let name = || hub.to_string();
         let unreachable = |why: String| AttachError::Unreachable { hub: name(), why };
@@ -330,10 +348,12 @@ impl HubClient {
                 return Err(unreachable(format!("no connection within {seconds} s")));
             }
         };
-        let mut connection = Connection { stream, received: BytesMut::new(), limit: self.options.max_frame };
+        let mut connection =
+            Connection { stream, received: BytesMut::new(), limit: self.options.max_frame, is_attached: false };
         let mut frame = Vec::new();
         wire::put_frame(&context.attach(tried), &mut frame);
-        connection.send(&frame).await.map_err(|e| unreachable(format!("the connection failed: {e}")))?;
+        let sent = outgoing::hedwig(checked, &mut connection, &frame, deadline).await.map_err(unreachable)?;
+        sent.map_err(|e| unreachable(format!("the connection failed: {e}")))?;
         let (status, said, preferences) = match connection.next().await {
             Ok(Incoming::Answer { txn, status, said, preferences, .. }) if txn == context.txn => {
                 (status, said, preferences)
@@ -346,7 +366,9 @@ impl HubClient {
             Err(error) => return Err(unreachable(format!("{error} before the response arrived"))),
         };
         match status {
-            Status::SUCCESS => Ok(SubscribeReply::Attached(connection, preferences)),
+            Status::SUCCESS => {
+                Ok(SubscribeReply::Attached(Connection { is_attached: true, ..connection }, preferences))
+            }
             Status::TOPIC_BUSY => Err(AttachError::Online { hub: name(), said }),
             Status::CLIENT_NOT_SUBSCRIBED => Err(AttachError::Gone { hub: name(), said }),
             Status::NOT_RESPONSIBLE_FOR_TOPIC if said.trim().is_empty() => Err(AttachError::Wedged { hub: name() }),
@@ -484,22 +506,26 @@ impl Attached {
     }
 
     /// Consumes up to and including `to` and closes the subscription in one write, then waits for the close response.
-    pub async fn consume_and_close(mut self, to: &MessageId) -> ConsumeResult {
-        if Instant::now() >= self.deadline {
-            return ConsumeResult::Lost("the attachment exceeded its time limit".to_owned());
-        }
+    pub async fn consume_and_close(self, to: &MessageId) -> ConsumeResult {
+        self.consume_checked(to, Checked::No).await
+    }
+
+    pub(super) async fn consume_checked(mut self, to: &MessageId, checked: Checked<'_>) -> ConsumeResult {
         if let Err(why) = self.drain().await {
             return ConsumeResult::Lost(why);
         }
         let mut frames = Vec::new();
         wire::put_frame(&self.context(CONSUME).consume(to), &mut frames);
         wire::put_frame(&self.context(CLOSE).close_subscription(), &mut frames);
-        match timeout_at(self.deadline, self.connection.send(&frames)).await {
+        match outgoing::hedwig(checked, &mut self.connection, &frames, self.deadline).await {
             Ok(Ok(())) => {}
             Ok(Err(e)) => {
                 return ConsumeResult::Uncertain(format!("the connection failed while sending the request: {e}"));
             }
-            Err(_) => return ConsumeResult::Uncertain("timed out while sending the request".to_owned()),
+            Err(why) => {
+                self.detach().await;
+                return ConsumeResult::Lost(why);
+            }
         }
         let result = timeout_at(self.deadline, self.wait_for_close()).await;
         self.connection.close().await;

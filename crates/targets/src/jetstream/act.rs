@@ -6,7 +6,7 @@
 //! 2. Pause it for 30 s. Deliveries stop, so pull requests wait and become visible.
 //! 3. Poll it for a few seconds. On any waiting pull, subscriber, acknowledgement or change, resume it and skip the
 //!    action.
-//! 4. Send the request immediately after the final check.
+//! 4. Check the consumer a final time, pass the executor's last check, and send the request.
 //! 5. Resume the consumer and measure the freed space.
 //!
 //! From before step 1 until after step 4, trimtab also subscribes to the consumer's pull and acknowledgement subjects,
@@ -152,12 +152,13 @@ impl JetStreamAct {
         consume: &Consume,
         seen: (&SubscriberCandidate, &JetStreamStream),
         record: &dyn Record,
+        permit: &Permit,
     ) -> Result<Effect> {
         let invalid =
             |why: &str| TargetError::new(Class::Invalid, format!("executing an action on {:?}", decision.subject), why);
         let name = StreamName::of_subject(&consume.log).ok_or_else(|| invalid("invalid stream name"))?;
         let to = u64::try_from(consume.to.entry).map_err(|_| invalid("the decision has no valid end sequence"))?;
-        let admin = self.connect(&name).await?;
+        let admin = self.connect(&name, permit).await?;
         let mut consumers = Vec::new();
         for (name, progress) in consumers_to_pause(decision.verdict, consume, seen, to) {
             admin.pace.acquire().await;
@@ -186,7 +187,7 @@ impl JetStreamAct {
             return done.map(|()| effect);
         };
         drop(admin);
-        if let Ok(admin) = self.connect(&name).await
+        if let Ok(admin) = self.connect(&name, permit).await
             && request.is_executed(&admin).await.unwrap_or(false)
         {
             effect.left_at = read_position(&admin, request.consumer.as_deref()).await;
@@ -197,8 +198,8 @@ impl JetStreamAct {
         done.map(|()| effect)
     }
 
-    pub(super) async fn connect<'a>(&'a self, name: &'a StreamName) -> Result<ConsumerAdmin<'a>> {
-        ConsumerAdmin::open(self.inventory.account(&name.account)?, self.inventory.pace(), name).await
+    pub(super) async fn connect<'a>(&'a self, name: &'a StreamName, permit: &'a Permit) -> Result<ConsumerAdmin<'a>> {
+        ConsumerAdmin::open(self.inventory.account(&name.account)?, self.inventory.pace(), name, permit).await
     }
 
     async fn pause_all(&self, admin: &ConsumerAdmin<'_>, consumers: &mut [PausedConsumer]) -> Result<()> {
@@ -258,11 +259,16 @@ impl JetStreamAct {
             effect.notes.push(format!("the stream ends at sequence {end}, before the planned sequence {}", action.to));
         }
         let subject = consumers.first().map(|consumer| consumer.name.clone());
+        let mut objection = None;
+        let mut is_still_safe = || {
+            let idle = consumers.iter_mut().try_for_each(PausedConsumer::check_no_traffic);
+            idle.and(self.check_in_time(action)).inspect_err(|why| objection = Some(why.clone()))
+        };
         let called = match (action.decision.verdict, subject.as_deref()) {
-            (Verdict::Consume, Some(subject)) => admin.reset(subject, end + 1).await,
-            (Verdict::DeleteSubscription, Some(subject)) => admin.delete(subject).await,
+            (Verdict::Consume, Some(subject)) => admin.reset(subject, end + 1, Some(&mut is_still_safe)).await,
+            (Verdict::DeleteSubscription, Some(subject)) => admin.delete(subject, Some(&mut is_still_safe)).await,
             _ => match action.decision.bytes_to_keep() {
-                None => admin.purge(end + 1, filter.as_deref()).await,
+                None => admin.purge(end + 1, filter.as_deref(), Some(&mut is_still_safe)).await,
                 Some(keep_bytes) => {
                     // Steps take long, and other streams share the lock.
                     drop(guard.take());
@@ -273,6 +279,10 @@ impl JetStreamAct {
                 }
             },
         };
+        if objection.is_some() {
+            effect.skipped = objection;
+            return Ok(());
+        }
         if called.is_ok() {
             self.notify_phase(ActionPhase::Called).await;
         }
@@ -303,7 +313,7 @@ impl JetStreamAct {
         Ok(())
     }
 
-    /// The last check before the request. Returns the current stream and the filter of a purge, or why the action is
+    /// The final reads before the request. Returns the current stream and the filter of a purge, or why the action is
     /// skipped.
     ///
     /// Listing the readers can take long, so the stream is read after them. The consumer itself is read last.
@@ -336,9 +346,8 @@ impl JetStreamAct {
         if action.decision.bytes_to_keep().is_some_and(|bytes| stream.last_removable(bytes) <= position) {
             return Ok(Err(skipped("changed", "the stream has shrunk to the size that its rule keeps", false)));
         }
-        if action.since.elapsed() > self.times.within {
-            let message = format!("the checks took longer than {} s", self.times.within.as_secs());
-            return Ok(Err(skipped("slow", message, false)));
+        if let Err(why) = self.check_in_time(action) {
+            return Ok(Err(why));
         }
         for consumer in consumers.iter_mut().rev() {
             if let Err(why) = consumer.check_still_idle(admin.info(&consumer.name).await?, true) {
@@ -346,6 +355,13 @@ impl JetStreamAct {
             }
         }
         Ok(Ok((stream, filter)))
+    }
+
+    fn check_in_time(&self, action: &Action<'_>) -> std::result::Result<(), Skipped> {
+        if action.since.elapsed() <= self.times.within {
+            return Ok(());
+        }
+        Err(skipped("slow", format!("the checks took longer than {} s", self.times.within.as_secs()), false))
     }
 
     /// Lifts the pauses that this action set, given by consumer and end time. A pause that cannot be lifted expires.
@@ -418,12 +434,15 @@ fn check_idle(info: &ConsumerInfo, name: &str, progress: &str) -> std::result::R
 }
 
 impl PausedConsumer {
+    fn check_no_traffic(&mut self) -> std::result::Result<(), Skipped> {
+        let Some(what) = self.traffic.take_activity() else { return Ok(()) };
+        Err(skipped("online", format!("consumer {:?} is active again: a client {what}", self.name), true))
+    }
+
     /// Checks that the consumer is still idle. With `paused`, this action's pause must already be visible.
     fn check_still_idle(&mut self, info: Option<ConsumerInfo>, paused: bool) -> std::result::Result<(), Skipped> {
+        self.check_no_traffic()?;
         let name = &self.name;
-        if let Some(what) = self.traffic.take_activity() {
-            return Err(skipped("online", format!("consumer {name:?} is active again: a client {what}"), true));
-        }
         let Some(info) = info else {
             return Err(skipped("gone", format!("consumer {name:?} no longer exists"), false));
         };
@@ -446,7 +465,7 @@ impl Act for JetStreamAct {
         decision: &'a Decision,
         seen: &'a Candidate,
         record: &'a dyn Record,
-        _permit: &'a Permit,
+        permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
         async move {
             let bug =
@@ -463,7 +482,7 @@ impl Act for JetStreamAct {
             {
                 return Err(bug("the decision does not list the consumer as stale"));
             }
-            self.execute(decision, consume, (log, stream), record).await
+            self.execute(decision, consume, (log, stream), record, permit).await
         }
         .boxed()
     }
@@ -472,8 +491,8 @@ impl Act for JetStreamAct {
         &'a self,
         undo: &'a Undo,
         _record: &'a dyn Record,
-        _permit: &'a Permit,
+        permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
-        super::undo::undo(self, undo).boxed()
+        super::undo::undo(self, undo, permit).boxed()
     }
 }

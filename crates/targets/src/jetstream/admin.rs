@@ -1,23 +1,26 @@
 //! The JetStream requests of one action. They are never retried and use a dedicated connection that is abandoned when
 //! it is lost, so no request can reach the server at a later time.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_nats::Subscriber;
+use bytes::Bytes;
 use futures::future::FutureExt;
 use futures::stream::StreamExt;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
+use tokio::time::Instant;
 use trimtab_events::JetStreamStream;
 
 use super::account::{Account, Reader};
-use super::api::{Api, NatsConnection, check_name};
+use super::api::{Api, Checks, NatsConnection, check_name, parse_response};
 use super::copies::Freshness;
 use super::names::StreamName;
 use super::responses::{self, ConsumerInfo, StreamDetails};
+use crate::outgoing::{Checked, Condition};
 use trimtab_target_api::RateLimiter;
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::internal::ServerTime;
+use trimtab_target_api::{Class, Permit, Result, TargetError};
 
 /// Administers one stream and its consumers over a dedicated connection.
 pub(super) struct ConsumerAdmin<'a> {
@@ -26,6 +29,9 @@ pub(super) struct ConsumerAdmin<'a> {
     stream: &'a str,
     connection: NatsConnection,
     prefix: Arc<str>,
+    pub(super) permit: &'a Permit,
+    /// From the latest state of the stream or a consumer.
+    server_time: Mutex<Option<ServerTime>>,
 }
 
 /// Subscriptions to a consumer's pull requests and acknowledgements. They detect pulls that are too short to appear in
@@ -60,13 +66,44 @@ impl<'a> ConsumerAdmin<'a> {
         account: &'a Account,
         pace: &'a RateLimiter,
         name: &'a StreamName,
+        permit: &'a Permit,
     ) -> Result<ConsumerAdmin<'a>> {
         let (connection, prefix) = account.connect().await?;
-        Ok(ConsumerAdmin { account, pace, stream: check_name(&name.stream)?, connection, prefix })
+        Ok(ConsumerAdmin {
+            account,
+            pace,
+            stream: check_name(&name.stream)?,
+            connection,
+            prefix,
+            permit,
+            server_time: Mutex::default(),
+        })
     }
 
     fn api(&self) -> Api<'_> {
         Api { connection: &self.connection, prefix: &self.prefix, timeout: self.account.timeout }
+    }
+
+    /// `reported_ms` is 0 if the server did not report its time.
+    fn note_time(&self, reported_ms: i64, requested: Instant) {
+        let time = (reported_ms > 0).then(|| ServerTime::new(reported_ms, requested));
+        *self.server_time.lock().unwrap_or_else(PoisonError::into_inner) = time;
+    }
+
+    async fn send(
+        &self,
+        checked: Checked<'_>,
+        tail: &str,
+        body: &Value,
+        condition: Option<Condition<'_>>,
+    ) -> Result<Bytes> {
+        let server_time = *self.server_time.lock().unwrap_or_else(PoisonError::into_inner);
+        let condition = condition.map(|condition| condition as Condition<'_>);
+        Box::pin(self.api().request_checked(tail, body, Checks { checked, server_time, condition })).await
+    }
+
+    async fn change(&self, tail: &str, body: &Value, condition: Option<Condition<'_>>) -> Result<()> {
+        self.send(Checked::change(self.permit), tail, body, condition).await.map(drop)
     }
 
     fn tail(&self, what: &str, consumer: &str) -> Result<String> {
@@ -94,8 +131,12 @@ impl<'a> ConsumerAdmin<'a> {
 
     /// Reads a consumer's current state. Returns `None` if it does not exist.
     pub(super) async fn info(&self, consumer: &str) -> Result<Option<ConsumerInfo>> {
+        let requested = Instant::now();
         match self.api().request_json::<ConsumerInfo>(&self.tail("CONSUMER.INFO", consumer)?, &Value::Null).await {
-            Ok(info) => Ok(Some(info)),
+            Ok(info) => {
+                self.note_time(info.read_ns().unwrap_or(0) / 1_000_000, requested);
+                Ok(Some(info))
+            }
             Err(e) if e.class == Class::Gone => Ok(None),
             Err(e) => Err(e),
         }
@@ -103,7 +144,10 @@ impl<'a> ConsumerAdmin<'a> {
 
     async fn read_stream(&self) -> Result<StreamDetails> {
         let tail = format!("STREAM.INFO.{}", self.stream);
-        self.account.parse_stream_info(&tail, &self.api().request(&tail, &Value::Null).await?)
+        let requested = Instant::now();
+        let details = self.account.parse_stream_info(&tail, &self.api().request(&tail, &Value::Null).await?)?;
+        self.note_time(details.stream.read_ms, requested);
+        Ok(details)
     }
 
     /// Reads the stream's current state.
@@ -125,7 +169,8 @@ impl<'a> ConsumerAdmin<'a> {
         let out_of_range =
             || TargetError::new(Class::Bug, format!("pausing {consumer}"), "the end of the pause is out of range");
         let until = responses::timestamp(until_ns).ok_or_else(out_of_range)?;
-        let response: PauseResponse = self.api().request_json(&tail, &json!({ "pause_until": until })).await?;
+        let response = self.send(Checked::prepare(self.permit), &tail, &json!({ "pause_until": until }), None).await?;
+        let response: PauseResponse = parse_response(&tail, &response)?;
         let late = || {
             TargetError::new(
                 Class::Transient,
@@ -146,28 +191,33 @@ impl<'a> ConsumerAdmin<'a> {
     }
 
     /// Resets a consumer so that delivery continues at sequence `next` or later. The server does not check for clients.
-    pub(super) async fn reset(&self, consumer: &str, next: u64) -> Result<()> {
-        self.api().request(&self.tail("CONSUMER.RESET", consumer)?, &json!({ "seq": next })).await.map(drop)
+    pub(super) async fn reset(&self, consumer: &str, next: u64, condition: Option<Condition<'_>>) -> Result<()> {
+        self.change(&self.tail("CONSUMER.RESET", consumer)?, &json!({ "seq": next }), condition).await
     }
 
     /// Deletes a consumer. The server does not check for clients.
-    pub(super) async fn delete(&self, consumer: &str) -> Result<()> {
-        self.api().request(&self.tail("CONSUMER.DELETE", consumer)?, &Value::Null).await.map(drop)
+    pub(super) async fn delete(&self, consumer: &str, condition: Option<Condition<'_>>) -> Result<()> {
+        self.change(&self.tail("CONSUMER.DELETE", consumer)?, &Value::Null, condition).await
     }
 
     /// Removes the messages before this sequence for all readers: those that match the filter, or all of them.
-    pub(super) async fn purge(&self, before: u64, filter: Option<&str>) -> Result<()> {
+    pub(super) async fn purge(
+        &self,
+        before: u64,
+        filter: Option<&str>,
+        condition: Option<Condition<'_>>,
+    ) -> Result<()> {
         if before < 2 {
             // The server takes sequence 0 or 1 as no limit.
             return Ok(());
         }
         let body = filter.map_or_else(|| json!({ "seq": before }), |filter| json!({ "seq": before, "filter": filter }));
-        self.api().request(&format!("STREAM.PURGE.{}", self.stream), &body).await.map(drop)
+        self.change(&format!("STREAM.PURGE.{}", self.stream), &body, condition).await
     }
 
     /// Creates a consumer that does not exist yet.
     pub(super) async fn create(&self, consumer: &str, config: &Map<String, Value>) -> Result<()> {
         let body = json!({ "stream_name": self.stream, "config": config, "action": "create" });
-        self.api().request_json::<IgnoredAny>(&self.tail("CONSUMER.CREATE", consumer)?, &body).await.map(drop)
+        self.change(&self.tail("CONSUMER.CREATE", consumer)?, &body, None).await
     }
 }

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use trimtab_target_api::internal::response_timeout;
+use trimtab_target_api::internal::{ServerTime, response_timeout};
 use trimtab_target_api::{Class, Result, TargetError};
 
 use super::names::is_token;
 use super::responses::ErrorEnvelope;
+use crate::outgoing::{self, Checked, Condition};
 
 /// The timeout for one request. Servers wait up to 4 s for each other when they build a list.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
@@ -49,10 +50,25 @@ pub(super) struct Api<'a> {
     pub(super) timeout: RequestTimeout,
 }
 
+/// What must hold directly before a request is sent.
+pub(super) struct Checks<'a> {
+    pub(super) checked: Checked<'a>,
+    pub(super) server_time: Option<ServerTime>,
+    pub(super) condition: Option<Condition<'a>>,
+}
+
+impl Checks<'_> {
+    const NONE: Self = Checks { checked: Checked::No, server_time: None, condition: None };
+}
+
 impl Api<'_> {
     /// Sends one request to `<prefix>.<tail>`. An API error in the response becomes an error.
     pub(super) async fn request(&self, tail: &str, body: &Value) -> Result<Bytes> {
-        let response = self.send(&format!("{}.{tail}", self.prefix), body).await?;
+        self.request_checked(tail, body, Checks::NONE).await
+    }
+
+    pub(super) async fn request_checked(&self, tail: &str, body: &Value, checks: Checks<'_>) -> Result<Bytes> {
+        let response = self.send_checked(&format!("{}.{tail}", self.prefix), body, checks).await?;
         // List responses are large, so they are parsed here only if they may contain an error.
         if memchr::memmem::find(&response, b"\"error\"").is_none() {
             return Ok(response);
@@ -79,14 +95,19 @@ impl Api<'_> {
 
     /// Sends one request to any subject and returns the raw response.
     pub(super) async fn send(&self, subject: &str, body: &Value) -> Result<Bytes> {
+        self.send_checked(subject, body, Checks::NONE).await
+    }
+
+    async fn send_checked(&self, subject: &str, body: &Value, checks: Checks<'_>) -> Result<Bytes> {
         let (started, timeout) = (Instant::now(), (self.timeout)(subject));
         let payload = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
         let request = Request::new().payload(payload).timeout(Some(timeout));
-        let response = self.connection.client.send_request(subject.to_owned(), request);
+        let Checks { checked, server_time, condition } = checks;
+        let response = outgoing::nats(checked, server_time, condition, &self.connection.client, subject, request);
         tokio::pin!(response);
         let error = loop {
             tokio::select! {
-                response = &mut response => match response {
+                response = &mut response => match response? {
                     Ok(message) => return Ok(message.payload),
                     Err(e) => break e,
                 },

@@ -7,6 +7,7 @@ use trimtab_events::{ImpliedReader, JetStreamStream};
 
 use super::admin::ConsumerAdmin;
 use trimtab_target_api::Result;
+use trimtab_target_api::internal::last_check::has_refused;
 
 /// How long one action purges in steps. The next scan continues.
 const STEPS_FOR: Duration = Duration::from_secs(20);
@@ -57,7 +58,13 @@ pub(super) async fn in_steps(
         } else if started.elapsed() > STEPS_FOR {
             break format!("one action purges for at most {} s, and the next scan continues", STEPS_FOR.as_secs());
         }
-        admin.purge(next + 1, None).await?;
+        match admin.purge(next + 1, None, None).await {
+            // The earlier steps must still be measured.
+            Err(_) if has_refused(admin.permit) && purged >= before.first => {
+                break "its next step was refused".to_owned();
+            }
+            result => result?,
+        }
         purged = next;
         if checked.elapsed() > RECHECK_EVERY {
             if let Err(why) = check_readers(admin, &[], to).await? {

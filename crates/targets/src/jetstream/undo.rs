@@ -8,7 +8,7 @@ use trimtab_events::{Consume, Decision, JetStreamStream, Log, SubscriberCandidat
 use super::act::JetStreamAct;
 use super::admin::ConsumerAdmin;
 use super::names::StreamName;
-use crate::{Effect, Skipped, Undo};
+use crate::{Effect, Permit, Skipped, Undo};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// A consumer's state before the action, from the audit log.
@@ -26,7 +26,7 @@ impl SavedConsumer {
     }
 }
 
-pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
+pub(super) async fn undo(act: &JetStreamAct, undo: &Undo, permit: &Permit) -> Result<Effect> {
     let Decision { verdict, subject, consume, .. } = &undo.decision;
     let failed = |class, why: &str| TargetError::new(class, format!("undoing {verdict} on {subject}"), why);
     let consume = consume.as_ref().ok_or_else(|| failed(Class::Invalid, "the decision names no consumer"))?;
@@ -39,7 +39,7 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo) -> Result<Effect> {
     let saved = undo.evidence.iter().rev().find_map(|evidence| find_saved_consumer(evidence, &consume.subscription));
     let saved =
         saved.ok_or_else(|| failed(Class::Invalid, "the audit log does not contain the consumer's previous state"))?;
-    let admin = act.connect(&name).await?;
+    let admin = act.connect(&name, permit).await?;
     admin.pace.acquire().await;
     let stream = admin.stream_info().await?;
     if undo.evidence.iter().find_map(stream_created_ns).is_some_and(|created_ns| created_ns != stream.created_ns) {
@@ -85,7 +85,7 @@ async fn move_back(
         let says = format!("consumer {name:?} has moved to sequence {} since the action", info.floor());
         effect.skipped = changed(says, true);
     } else {
-        admin.reset(name, next).await?;
+        admin.reset(name, next, None).await?;
     }
     Ok(())
 }
@@ -124,7 +124,7 @@ async fn recreate(
     }
     admin.create(name, &config).await?;
     if can_reset_back {
-        admin.reset(name, next).await?;
+        admin.reset(name, next, None).await?;
     }
     Ok(())
 }

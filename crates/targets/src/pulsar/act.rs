@@ -24,9 +24,10 @@ use super::subscriptions::{
     SubscriptionState, Subscriptions, Trim,
 };
 use super::text::counted;
-use super::trim;
+use super::trim::{self, Load, Visit};
 use crate::{Act, Confirmation, Effect, LoadGuard, Permit, Record, Skipped, Undo};
 use trimtab_target_api::Finding;
+use trimtab_target_api::internal::last_check::has_refused;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// How an action waits for its result.
@@ -102,7 +103,14 @@ impl PulsarAct {
     }
 
     /// Trims the topic and waits until the metadata shows the result.
-    async fn trim(&self, name: &TopicName, decision: &Decision, seen: &Candidate, effect: &mut Effect) -> Result<()> {
+    async fn trim(
+        &self,
+        name: &TopicName,
+        decision: &Decision,
+        seen: &Candidate,
+        visit: &mut Visit<'_>,
+        effect: &mut Effect,
+    ) -> Result<()> {
         // The broker expires messages and removes an unused deduplication cursor in the background.
         // The confirmation has taken such a cursor out of `seen`.
         let has_dedup = self.source.has_cursor(name, DEDUP_CURSOR).await?;
@@ -111,7 +119,7 @@ impl PulsarAct {
             false => trim::Retry::Never,
         };
         let planned = &decision.ledgers;
-        let left = trim::trim_and_wait(&self.admin, &self.source, &self.options, name, planned, retry).await?;
+        let left = trim::trim_and_wait(&self.admin, &self.source, &self.options, name, planned, retry, visit).await?;
         if let Some(first) = left.first() {
             effect.pending = true;
             effect.notes.push(format!(
@@ -124,18 +132,15 @@ impl PulsarAct {
         Ok(())
     }
 
-    /// Expires messages. Sets `visited` once a request succeeds, because the topic is loaded from then on.
     async fn expire(
         &self,
         name: &TopicName,
         decision: &Decision,
-        visited: &mut bool,
+        visit: &mut Visit<'_>,
         effect: &mut Effect,
     ) -> Result<()> {
         for expire in &decision.expire {
-            let expired = self.admin.expire(name, &expire.subscription, expire.ttl_s).await;
-            *visited |= expired.is_ok();
-            match expired {
+            match visit.note(self.admin.expire(name, &expire.subscription, expire.ttl_s, visit.permit).await) {
                 Ok(true) => {}
                 Ok(false) => effect.notes.push(format!(
                     "subscription {:?} has nothing to expire, or an expiry is already running",
@@ -211,8 +216,8 @@ impl PulsarAct {
     }
 
     /// Unloads the topic unless a client has connected to it.
-    async fn unload(&self, name: &TopicName, effect: &mut Effect) {
-        let (unloaded, note) = trim::unload_if_idle(&self.admin, name).await;
+    async fn unload(&self, name: &TopicName, visit: &Visit<'_>, effect: &mut Effect) {
+        let (unloaded, note) = Box::pin(visit.unload(&self.admin, &self.source, name)).await;
         effect.unloaded = unloaded;
         effect.notes.extend(note);
     }
@@ -330,9 +335,9 @@ impl Act for PulsarAct {
         seen: &'a mut Candidate,
         guard: LoadGuard<'a>,
         record: &'a dyn Record,
-        _permit: &'a Permit,
+        permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Confirmation>> {
-        self.confirm_with_broker(decision, seen, guard, record).boxed()
+        self.confirm_with_broker(decision, seen, guard, record, permit).boxed()
     }
 
     fn check_credentials(&self) -> BoxFuture<'_, Result<()>> {
@@ -366,20 +371,19 @@ impl Act for PulsarAct {
             let name = self.resolve_topic(decision).await?;
             self.prevent_preloading(&name).await?;
             let mut effect = Effect::default();
-            let mut visited = false;
+            let mut visit = Visit::new(permit);
             let done = async {
                 if decision.verdict == Verdict::ExpireThenTrim {
-                    self.expire(&name, decision, &mut visited, &mut effect).await?;
+                    self.expire(&name, decision, &mut visit, &mut effect).await?;
                 }
-                self.trim(&name, decision, seen, &mut effect).await
+                self.trim(&name, decision, seen, &mut visit, &mut effect).await
             };
-            let done = done.await;
-            // Unload after a failed request too: it may have loaded the topic, and the broker deletes a loaded topic
-            // without subscriptions after 1 minute. The exception is a topic that the broker did not know, which a
-            // further request would create.
-            let visited = visited || !matches!(&done, Err(e) if e.class() != Class::Transient);
-            if visited && *loaded(seen) != Loaded::Yes {
-                self.unload(&name, &mut effect).await;
+            let mut done = done.await;
+            if has_refused(permit) {
+                (done, effect.pending) = (Ok(()), true);
+            }
+            if *loaded(seen) != Loaded::Yes {
+                self.unload(&name, &visit, &mut effect).await;
             }
             done.map(|()| effect)
         };
@@ -390,7 +394,7 @@ impl Act for PulsarAct {
         &'a self,
         decision: &'a Decision,
         seen: &'a Candidate,
-        _permit: &'a Permit,
+        permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
         // If the last ledger is closed, the topic is not loaded, and a request about it would load it.
         if *loaded(seen) == Loaded::No {
@@ -400,7 +404,8 @@ impl Act for PulsarAct {
             let mut effect = Effect::default();
             let name = self.resolve_topic(decision).await?;
             self.prepare_to_load(&name).await?;
-            self.unload(&name, &mut effect).await;
+            let load = if *loaded(seen) == Loaded::Yes { Load::Certain } else { Load::Possible };
+            self.unload(&name, &Visit { permit, load }, &mut effect).await;
             Ok(effect)
         };
         self.load_safely(&decision.subject, *loaded(seen) == Loaded::Yes, unload.boxed()).boxed()

@@ -7,6 +7,7 @@
 
 mod auth;
 pub(super) mod inventory;
+mod known_hosts;
 pub(super) mod queries;
 pub(super) mod reason;
 pub(super) mod topics;
@@ -23,11 +24,14 @@ use tokio::time::Instant;
 use tracing::{Instrument, field, info_span};
 use trimtab_events::secret::SecretUrl;
 
+use self::known_hosts::KnownHosts;
 use self::reason::{chain, is_certificate_rejection, reason_of};
 use super::auth::{Credentials, redact};
 use super::cache::TtlCache;
 use super::wire::TlsOptions;
+use crate::outgoing::{self, Checked};
 use crate::{Calls, CallsTo};
+use trimtab_target_api::internal::ServerTime;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Options of the admin API client.
@@ -83,10 +87,13 @@ impl std::fmt::Debug for AdminOptions {
 const MAX_REDIRECTS: usize = 5;
 /// Maximum pause between two calls to a slow or failing broker.
 const MAX_BACK_OFF: Duration = Duration::from_secs(30);
+/// An older reading of a broker's clock is not used, so that a corrected clock stops blocking actions.
+const CLOCK_VALID_FOR: Duration = Duration::from_secs(60);
 
 struct Broker {
     calls: Arc<CallsTo>,
     back_off: Mutex<BackOff>,
+    clock: Mutex<Option<ServerTime>>,
 }
 
 #[derive(Default)]
@@ -107,7 +114,9 @@ pub struct Admin {
     unanswered: std::sync::Mutex<Option<TargetError>>,
     release: TtlCache<Option<(u32, u32)>>,
     urls: Vec<Url>,
-    allowed: Mutex<Vec<(String, u16)>>,
+    allowed: Mutex<KnownHosts>,
+    /// From the latest response of any broker.
+    clock: Mutex<Option<ServerTime>>,
     registered: Mutex<Vec<Url>>,
     calls: Arc<Calls>,
     brokers: Mutex<HashMap<String, Arc<Broker>>>,
@@ -186,7 +195,8 @@ impl Admin {
             release: TtlCache::new(),
             options,
             urls,
-            allowed: Mutex::new(allowed),
+            allowed: Mutex::new(KnownHosts { configured: allowed, ..KnownHosts::default() }),
+            clock: Mutex::default(),
             registered: Mutex::default(),
             calls: Arc::new(calls),
             brokers: Mutex::default(),
@@ -216,15 +226,10 @@ impl Admin {
     }
 
     /// Allows redirects to these web addresses, normally those of the brokers registered in the metadata. Calls start
-    /// at them if no address is configured.
+    /// at them if no address is configured. They replace those of an earlier call.
     pub async fn allow(&self, web_urls: &[String]) {
         let mut urls: Vec<Url> = web_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-        let mut allowed = self.allowed.lock().await;
-        for pair in urls.iter().filter_map(host_of) {
-            if !allowed.contains(&pair) {
-                allowed.push(pair);
-            }
-        }
+        self.allowed.lock().await.registered = urls.iter().filter_map(host_of).collect();
         if self.uses_tls() && urls.iter().any(|url| url.scheme() == "https") {
             urls.retain(|url| url.scheme() == "https");
         }
@@ -238,7 +243,7 @@ impl Admin {
             return Ok(broker.clone());
         }
         let calls = self.calls.to(&key).map_err(|e| TargetError::new(Class::Bug, format!("calling {key}"), e))?;
-        let broker = Arc::new(Broker { calls, back_off: Mutex::default() });
+        let broker = Arc::new(Broker { calls, back_off: Mutex::default(), clock: Mutex::default() });
         brokers.insert(key, broker.clone());
         Ok(broker)
     }
@@ -250,6 +255,7 @@ impl Admin {
         url: &Url,
         token: Option<&str>,
         what: &str,
+        checked: Checked<'_>,
     ) -> Answered<(Answer, Option<Url>)> {
         let broker = self.broker(url).await?;
         let _slot = broker.calls.slot().await;
@@ -258,7 +264,6 @@ impl Admin {
             tokio::time::sleep_until(until).await;
         }
         broker.calls.pace.acquire().await;
-        let started = Instant::now();
         let span = info_span!(
             "call",
             otel.name = %method,
@@ -270,8 +275,16 @@ impl Admin {
             server.port = url.port_or_known_default().map(i64::from),
             url.path = url.path(),
         );
-        let sent = self.send_once(method, url, token, what).instrument(span.clone()).await;
+        let own_time = broker.clock.lock().await.filter(|time| time.age() < CLOCK_VALID_FOR);
+        let request = outgoing::http(checked, own_time.or(self.server_time().await), self.request(method, url, token));
+        let (response, started) = Box::pin(request).instrument(span.clone()).await.map_err(TargetError::from)?;
+        let sent = self.read_response(response, url, token, what).instrument(span.clone()).await;
         if let Ok((answer, _)) = &sent {
+            let since_epoch = answer.date().and_then(|date| date.duration_since(SystemTime::UNIX_EPOCH).ok());
+            let time =
+                since_epoch.and_then(|time| time.as_millis().try_into().ok()).map(|ms| ServerTime::new(ms, started));
+            *broker.clock.lock().await = time;
+            *self.clock.lock().await = time;
             span.record("http.response.status_code", i64::from(answer.status.as_u16()));
         }
         if !sent.as_ref().is_ok_and(|(answer, _)| answer.status.as_u16() < 400) {
@@ -285,13 +298,12 @@ impl Admin {
         sent
     }
 
-    async fn send_once(
-        &self,
-        method: &Method,
-        url: &Url,
-        token: Option<&str>,
-        what: &str,
-    ) -> Answered<(Answer, Option<Url>)> {
+    /// The clock of the broker that answered last.
+    pub(super) async fn server_time(&self) -> Option<ServerTime> {
+        *self.clock.lock().await
+    }
+
+    fn request(&self, method: &Method, url: &Url, token: Option<&str>) -> reqwest::RequestBuilder {
         let mut request = self.http.request(method.clone(), url.clone());
         if let Some(token) = token {
             request = request.bearer_auth(token);
@@ -299,6 +311,16 @@ impl Admin {
         if !matches!(*method, Method::GET | Method::HEAD) {
             request = request.header("content-type", "application/json").body("");
         }
+        request
+    }
+
+    async fn read_response(
+        &self,
+        response: reqwest::Result<reqwest::Response>,
+        url: &Url,
+        token: Option<&str>,
+        what: &str,
+    ) -> Answered<(Answer, Option<Url>)> {
         let failed = |e: reqwest::Error| {
             if is_certificate_rejection(&e) {
                 let why = format!("{}; set pulsar.cert_file to a client certificate that the broker trusts", chain(&e));
@@ -311,7 +333,7 @@ impl Admin {
             };
             Unanswered { error: TargetError::new(Class::Transient, what.to_owned(), why), unsent: e.is_connect() }
         };
-        let response = request.send().await.map_err(failed)?;
+        let response = response.map_err(failed)?;
         let status = response.status();
         let location = response.headers().get("location").and_then(|value| value.to_str().ok());
         let to = location.map(|location| url.join(location)).transpose();
@@ -327,7 +349,7 @@ impl Admin {
     }
 
     /// Sends a request and follows its redirects.
-    async fn call(&self, method: Method, path: &str, what: &str) -> Result<Answer> {
+    async fn call(&self, method: Method, path: &str, what: &str, checked: Checked<'_>) -> Result<Answer> {
         let mut urls = self.urls.clone();
         if urls.is_empty() {
             urls.clone_from(&*self.registered.lock().await);
@@ -337,11 +359,11 @@ impl Admin {
             return Err(TargetError::new(Class::Invalid, what.to_owned(), why));
         }
         let first = urls.remove(0);
-        let mut tried = self.call_from(&first, &method, path, what).await;
+        let mut tried = self.call_from(&first, &method, path, what, checked).await;
         for other in urls {
             // Fail over only if nothing was sent: a request without a response may have been executed.
             match &tried {
-                Err(e) if e.unsent => tried = self.call_from(&other, &method, path, what).await,
+                Err(e) if e.unsent => tried = self.call_from(&other, &method, path, what, checked).await,
                 _ => break,
             }
         }
@@ -351,16 +373,23 @@ impl Admin {
         tried
     }
 
-    async fn call_from(&self, base: &Url, method: &Method, path: &str, what: &str) -> Answered<Answer> {
+    async fn call_from(
+        &self,
+        base: &Url,
+        method: &Method,
+        path: &str,
+        what: &str,
+        checked: Checked<'_>,
+    ) -> Answered<Answer> {
         let mut url = endpoint(base, path);
         for _ in 0..=MAX_REDIRECTS {
-            let (answer, redirect) = self.send_authenticated(method, &url, what).await?;
+            let (answer, redirect) = self.send_authenticated(method, &url, what, checked).await?;
             let Some(to) = redirect else { return Ok(answer) };
-            let is_known = may_follow(&url, &to, &self.allowed.lock().await);
+            let is_known = may_follow(&url, &to, &self.allowed.lock().await.current());
             if !is_known && self.discovers_brokers && Box::pin(self.is_cluster_member(&url, &to)).await {
-                self.allowed.lock().await.extend(host_of(&to));
+                self.allowed.lock().await.discovered.extend(host_of(&to).map(|host| (host, Instant::now())));
             }
-            if !may_follow(&url, &to, &self.allowed.lock().await) {
+            if !may_follow(&url, &to, &self.allowed.lock().await.current()) {
                 let why = format!(
                     "{url} redirects to {}, which is not a known broker or downgrades HTTPS; the redirect was \
                          not followed; if the broker is trusted, add it to allowed_hosts",
@@ -390,8 +419,8 @@ impl Admin {
         Err(TargetError::new(class, what.to_owned(), format!("the broker answers {status}: {reason}{advice}")))
     }
 
-    async fn call_checked(&self, method: Method, path: &str, what: String) -> Result<Answer> {
-        let answer = self.call_or_repeat(method, path, &what).await?;
+    async fn expect_success(&self, method: Method, path: &str, what: String, checked: Checked<'_>) -> Result<Answer> {
+        let answer = self.call_or_repeat(method, path, &what, checked).await?;
         self.check_status(&answer, &what)?;
         Ok(answer)
     }
@@ -405,13 +434,17 @@ impl Admin {
     pub(super) async fn runtime_report(&self, url: &str) -> Result<RuntimeReport> {
         let what = format!("reading the settings of {url}");
         let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, what.clone(), e))?;
-        let asked = self.call_from(&base, &Method::GET, "brokers/configuration/runtime", &what).await;
+        let asked = self.call_from(&base, &Method::GET, "brokers/configuration/runtime", &what, Checked::No).await;
         let answer = asked.map_err(|e| e.error)?;
         self.check_status(&answer, &what)?;
         let settings = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Invalid, what, e))?;
-        let date = answer.headers.get("date").and_then(|value| value.to_str().ok());
-        let clock = date.and_then(|date| httpdate::parse_http_date(date).ok());
-        Ok(RuntimeReport { settings, clock })
+        Ok(RuntimeReport { settings, clock: answer.date() })
+    }
+}
+
+impl Answer {
+    fn date(&self) -> Option<SystemTime> {
+        httpdate::parse_http_date(self.headers.get("date")?.to_str().ok()?).ok()
     }
 }
 

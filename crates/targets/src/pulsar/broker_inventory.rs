@@ -7,8 +7,9 @@ pub(super) mod namespace;
 pub(super) mod stored;
 mod topic;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -30,6 +31,9 @@ use crate::{Changes, Inventory, Item, RateLimiter, Reads, ReadsOf};
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Finding, Result, TargetError};
 
+/// A broker that has left must stop getting the credentials. This is longer than the waits of one action.
+const OWNER_KNOWN_FOR: Duration = Duration::from_secs(600);
+
 /// Topics that are read concurrently. The client's limits apply to each broker.
 const WINDOW: usize = 32;
 
@@ -48,8 +52,8 @@ pub struct BrokerInventory {
     /// The namespaces whose `__change_events` was assigned a moment ago.
     assigned: TtlCache<()>,
     settings: TtlCache<Option<Arc<BrokerSettings>>>,
-    /// The binary protocol addresses of the owners that lookups have named.
-    owners: Mutex<BTreeSet<String>>,
+    /// The binary protocol addresses of the owners that lookups have named, and when.
+    owners: Mutex<BTreeMap<String, Instant>>,
     pub(super) ledger_ids: LedgerIdGuard,
 }
 
@@ -79,8 +83,10 @@ impl BrokerInventory {
             None => None,
         };
         let mut owners = self.owners.lock().await;
-        owners.extend(owner.into_iter().flat_map(|owner| [owner.broker_url, owner.broker_url_tls]).flatten());
-        Ok(Brokers { web: Vec::new(), binary: owners.iter().cloned().collect() })
+        let named = owner.into_iter().flat_map(|owner| [owner.broker_url, owner.broker_url_tls]).flatten();
+        owners.extend(named.map(|address| (address, Instant::now())));
+        owners.retain(|_, named| named.elapsed() < OWNER_KNOWN_FOR);
+        Ok(Brokers { web: Vec::new(), binary: owners.keys().cloned().collect() })
     }
 
     /// Fails while the brokers copy their metadata to another store, and so accept no writes.

@@ -18,7 +18,7 @@ use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use super::preload::Prepared;
 use super::replication::Replication;
 use super::source::Source;
-use crate::{Confirmation, LoadGuard, Record, Skipped};
+use crate::{Confirmation, LoadGuard, Permit, Record, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// A loaded topic's ledger list can change between two reads.
@@ -77,6 +77,7 @@ impl PulsarAct {
         seen: &mut Candidate,
         guard: LoadGuard<'_>,
         record: &dyn Record,
+        permit: &Permit,
     ) -> Result<Confirmation> {
         let known = seen.topic().and_then(|t| Some((TopicName::of_subject(&t.subject)?, t.policies.present()?)));
         let Some((name, read)) = known else {
@@ -104,7 +105,7 @@ impl PulsarAct {
             answers: Answers::default(),
             result: Confirmation::default(),
         };
-        match check.run(read, guard, record).await {
+        match check.run(read, guard, record, permit).await {
             Ok(policies) => apply_answers(seen, policies, check.answers.deduplication),
             Err(Stop::Refused(rule, says)) => check.result.refusal = Some(Skipped { rule, says, alive: false }),
             Err(Stop::Failed(error)) => return Err(error),
@@ -149,7 +150,13 @@ impl PulsarAct {
 
 impl Check<'_> {
     /// Returns the effective policies. `read` are those from the metadata.
-    async fn run(&mut self, read: &Policies, guard: LoadGuard<'_>, record: &dyn Record) -> Step<Policies> {
+    async fn run(
+        &mut self,
+        read: &Policies,
+        guard: LoadGuard<'_>,
+        record: &dyn Record,
+        permit: &Permit,
+    ) -> Step<Policies> {
         self.check_broker(None).await?;
         self.check_local_store().await?;
         let namespace = self.read_namespace().await?;
@@ -159,7 +166,11 @@ impl Check<'_> {
         self.check_version().await?;
 
         let (broker, side_effects) = (self.broker.as_deref(), &mut self.result.side_effects);
-        let topic = match self.act.prepare_namespace(&self.name.namespace, broker, guard, record, side_effects).await? {
+        let topic = match self
+            .act
+            .prepare_namespace(&self.name.namespace, broker, guard, record, Some(permit), side_effects)
+            .await?
+        {
             Prepared::Refused(why) => return Err(Stop::Refused(Skipped::PRELOAD, why)),
             Prepared::Ready { change_events } => self.read_topic(&change_events, &replication).await?,
         };

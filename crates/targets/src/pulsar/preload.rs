@@ -16,7 +16,9 @@ use super::names::TopicName;
 use super::system_bundles::{preload_refusal, shield_one};
 use super::text::counted;
 use super::trim;
-use crate::{LoadGuard, Record};
+use crate::outgoing::Checked;
+use crate::{LoadGuard, Permit, Record};
+use trimtab_target_api::internal::last_check::Purpose;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Preloading counts as finished after this time without a newly loaded topic.
@@ -43,12 +45,14 @@ impl Record for NothingToRecord {
 
 impl PulsarAct {
     /// Assigns the bundles of a namespace's system topics. Call it before any other request that assigns a bundle.
+    /// Without a permit, `guard` must refuse every neighbour.
     pub(super) async fn prepare_namespace(
         &self,
         namespace: &str,
         broker: Option<&BrokerSettings>,
         guard: LoadGuard<'_>,
         record: &dyn Record,
+        permit: Option<&Permit>,
         side_effects: &mut Vec<String>,
     ) -> Result<Prepared> {
         let prepare = async {
@@ -77,9 +81,11 @@ impl PulsarAct {
             if !before.is_empty() {
                 record.record(json!({ "may_be_preloaded": before })).await?;
             }
+            let permit = permit.filter(|_| !before.is_empty());
+            let checked = permit.map_or(Checked::No, |permit| Checked::By(permit, Purpose::Preload(&before)));
             let (mut assigned, mut may_preload) = (Ok(()), false);
             for topic in system_topics {
-                assigned = self.admin.assign_bundle(&topic).await;
+                assigned = self.admin.assign_bundle_checked(&topic, checked).await;
                 // A request that timed out may have started the preloading too.
                 may_preload |= !matches!(&assigned, Err(e) if e.class() == Class::Refused);
                 if assigned.is_err() {
@@ -99,7 +105,7 @@ impl PulsarAct {
         let broker = self.broker_settings(None).await.ok();
         let guard = |_: &LedgerCandidate| Some("not part of the action".to_owned());
         match self
-            .prepare_namespace(&topic.namespace, broker.as_deref(), &guard, &NothingToRecord, &mut Vec::new())
+            .prepare_namespace(&topic.namespace, broker.as_deref(), &guard, &NothingToRecord, None, &mut Vec::new())
             .await?
         {
             Prepared::Ready { .. } => Ok(()),
@@ -144,7 +150,7 @@ impl PulsarAct {
                 break;
             }
             let unload = |name: TopicName| async move {
-                let (unloaded, note) = trim::unload_if_idle(&self.admin, &name).await;
+                let (unloaded, note) = trim::unload_if_idle(&self.admin, &name, Checked::No).await;
                 let evidence = json!({ "preloaded": name.subject(), "unloaded": unloaded, "note": note });
                 (unloaded, record.record(evidence).await)
             };

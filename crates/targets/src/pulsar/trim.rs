@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use trimtab_events::{LedgerInfo, Position};
+use trimtab_events::{Candidate, LedgerInfo, Loaded, Position};
 
 use super::act::ActOptions;
 use super::admin::Admin;
@@ -12,8 +12,10 @@ use super::admin::topics::TopicStats;
 use super::names::TopicName;
 use super::source::Source;
 use super::text::counted;
+use crate::outgoing::Checked;
+use trimtab_target_api::internal::last_check::has_refused;
 use trimtab_target_api::internal::response_timeout;
-use trimtab_target_api::{Result, TargetError};
+use trimtab_target_api::{Class, Permit, Result, TargetError};
 
 /// How long an unload waits for the broker to store acknowledgements.
 const CURSOR_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,6 +39,57 @@ impl Retry {
     }
 }
 
+/// Whether the requests of an action have left its topic loaded.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Load {
+    No,
+    Possible,
+    Certain,
+}
+
+/// One action's requests about its topic.
+pub(super) struct Visit<'a> {
+    pub(super) permit: &'a Permit,
+    pub(super) load: Load,
+}
+
+impl<'a> Visit<'a> {
+    pub(super) fn new(permit: &'a Permit) -> Visit<'a> {
+        Visit { permit, load: Load::No }
+    }
+
+    /// Notes the result of a request that loads the topic. A topic that the broker does not know must not be unloaded,
+    /// because that request would create it.
+    pub(super) fn note<T>(&mut self, result: Result<T>) -> Result<T> {
+        self.load = self.load.max(match &result {
+            Ok(_) => Load::Certain,
+            Err(e) if e.class() == Class::Transient => Load::Possible,
+            Err(_) => Load::No,
+        });
+        result
+    }
+
+    /// Unloads the topic, as [`unload_if_idle`]. Call it after a failure too: the broker deletes a loaded topic without
+    /// subscriptions after 1 minute.
+    pub(super) async fn unload(&self, admin: &Admin, source: &Source, name: &TopicName) -> (bool, Option<String>) {
+        if self.load == Load::No {
+            return (false, None);
+        }
+        if self.load == Load::Possible {
+            // The unload would load the topic first, which a new protection forbids.
+            let result = unload_if_idle(admin, name, Checked::prepare(self.permit)).await;
+            if !has_refused(self.permit) {
+                return result;
+            }
+            let seen = source.inventory().observe(&name.subject()).await.ok().flatten();
+            if seen.as_ref().and_then(Candidate::topic).is_none_or(|topic| topic.loaded != Loaded::Yes) {
+                return result;
+            }
+        }
+        unload_if_idle(admin, name, Checked::No).await
+    }
+}
+
 /// The planned ledgers that the topic still lists.
 async fn remaining(source: &Source, name: &TopicName, planned: &HashSet<i64>) -> Result<Vec<LedgerInfo>> {
     Ok(source.ledgers(name).await?.into_iter().filter(|info| planned.contains(&info.id)).collect())
@@ -50,10 +103,11 @@ pub(super) async fn trim_and_wait(
     name: &TopicName,
     ledgers: &[i64],
     mut retry: Retry,
+    visit: &mut Visit<'_>,
 ) -> Result<Vec<i64>> {
     let (started, planned) = (Instant::now(), ledgers.iter().copied().collect());
     let mut wait = times.look_every;
-    admin.trim(name).await?;
+    visit.note(admin.trim(name, visit.permit).await)?;
     loop {
         let listed = remaining(source, name, &planned).await?;
         if listed.is_empty() || started.elapsed() + wait > times.settle {
@@ -66,10 +120,12 @@ pub(super) async fn trim_and_wait(
         {
             if retry == Retry::Reload && started.elapsed() > RELOAD_AFTER && is_acknowledged(admin, name, last).await {
                 wait_for_cursor_ledgers(admin, name).await;
-                unload_if_idle(admin, name).await;
+                if unload_if_idle(admin, name, Checked::No).await.0 {
+                    visit.load = Load::No;
+                }
                 (retry, wait) = (Retry::Repeat, times.look_every);
             }
-            admin.trim(name).await?;
+            visit.note(admin.trim(name, visit.permit).await)?;
         }
     }
 }
@@ -82,12 +138,12 @@ async fn is_acknowledged(admin: &Admin, name: &TopicName, ledger: &LedgerInfo) -
 }
 
 /// Unloads a topic unless a client is connected. Returns whether it was unloaded, and otherwise the reason.
-pub(super) async fn unload_if_idle(admin: &Admin, name: &TopicName) -> (bool, Option<String>) {
+pub(super) async fn unload_if_idle(admin: &Admin, name: &TopicName, checked: Checked<'_>) -> (bool, Option<String>) {
     let unloaded = async {
-        let mut connected = admin.topic_stats(name).await?;
+        let mut connected = admin.topic_stats(name, checked).await?;
         if connected.delivered > 0 && connected.producers + connected.consumers == 0 {
             wait_for_cursor_ledgers(admin, name).await;
-            connected = admin.topic_stats(name).await?;
+            connected = admin.topic_stats(name, Checked::No).await?;
         }
         if connected.producers + connected.consumers > 0 {
             let TopicStats { producers, consumers, .. } = connected;

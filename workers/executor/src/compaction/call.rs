@@ -1,10 +1,12 @@
 //! Records the intent, sends one request and records the outcome. No request is sent twice.
 
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span, info, info_span};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 use trimtab_target_api::bookie::Pass;
+use trimtab_target_api::internal::last_check::LastCheck;
 use uuid::Uuid;
 
 use super::guards;
@@ -14,6 +16,7 @@ use super::records::Call;
 use super::report::{Step, StepReport, StepStatus};
 use super::run::{Run, Writer};
 use crate::conclusion::reason;
+use crate::last_check::StoreCheck;
 
 /// The longest time from reading a bookie's state to sending the request. It is shorter than the lock's lease.
 const MAX_OBSERVATION_AGE_MS: i64 = 20_000;
@@ -114,11 +117,16 @@ impl Run<'_> {
             return Ok(report.with_reason(StepStatus::Refused, reason("stale", says)));
         }
         info!(bookie, request = call.step.request(), "sending the request");
+        let check = StoreCheck(self.parts.activity.clone());
+        let (last_check, permit) = LastCheck::attach(&writer.permit, check, CancellationToken::new());
         let sent = match call.step {
-            Step::Gc => http.start_pass(Pass::GcOnly, &writer.permit).await,
-            Step::Resume => http.resume_compaction(&writer.permit).await,
-            Step::Compact => http.start_pass(Pass::Compaction, &writer.permit).await,
+            Step::Gc => http.start_pass(Pass::GcOnly, &permit).await,
+            Step::Resume => http.resume_compaction(&permit).await,
+            Step::Compact => http.start_pass(Pass::Compaction, &permit).await,
         };
+        if let Some(refusal) = last_check.refusal() {
+            return Ok(report.with_reason(StepStatus::Refused, reason(refusal.rule, refusal.says)));
+        }
         match (call.step, sent) {
             (Step::Resume, Ok(())) => Ok(report),
             (_, Ok(())) => self.wait_and_verify(call, http, self.parts.options.timeout).await,

@@ -11,17 +11,20 @@ use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
-use trimtab_runtime::worker::Publisher;
+use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::exceeded_limit;
 use trimtab_target_api::internal::is_same_cluster;
 
 use super::args::ApplyArgs;
+use super::deployment::watch_start_up;
 use super::process::Process;
-use super::text::strip_code;
+use super::signals::unless_stopped;
+use super::text::{count, strip_code};
 use super::{Context, Exit, Usage, runtime, table};
 use crate::config::{FullConfig, RunMode, System, show_bytes};
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
+    let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
     let PlanDocument { notes, plan } = super::plan::read_plan(&args.plan)?;
     let mut config = context.global.config_of(&plan.target)?;
     args.source.apply(&mut config)?;
@@ -56,7 +59,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         anyhow::bail!(Usage(format!("{} {why}", args.plan.display())));
     }
     let journal = runtime::open_audit_log(&config, "executor", clock.clone())?;
-    let live = runtime::connect_target(&config, Some(journal.clone())).await?;
+    let live = unless_stopped(&context.stop, runtime::connect_target(&config, Some(journal.clone()))).await?;
     let identity = live.inventory.identity().await?;
     if !is_same_cluster(plan.cluster.strip_prefix("snapshot of ").unwrap_or(&plan.cluster), &identity) {
         anyhow::bail!(Usage(format!(
@@ -79,6 +82,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
     }
     let opened = Process::open_store(config, runtime::StoreAccess::Exclusive).await;
     let mut process = opened.context("cannot read the protections, so no action runs")?;
+    process.stop = context.stop.child_token();
     process.exclusions = plan.scope.exclude;
     let exit = async {
         if let Some(directory) = &notes.state_dir {
@@ -95,6 +99,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
         )?));
         let executor = process.build_executor(&live, journal, Trusted::default(), Signer::ephemeral(), &out).await?;
         executor.reopen_unfinished(scan.id).await?;
+        drop(watchdog);
         let actions = execute_plan(context, &process.config, &executor, &out, &decisions);
         process.while_store_answers(actions.instrument(plan_span(scan.id))).await?
     }
@@ -110,12 +115,14 @@ async fn execute_plan(
     out: &Publisher,
     decisions: &[Decision],
 ) -> anyhow::Result<Exit> {
-    let results = decisions.iter().map(|decision| async move { (decision, execute(executor, decision, out).await) });
+    let started = decisions.iter().take_while(|_| !context.stop.is_cancelled());
+    let results = started.map(|decision| async move { (decision, execute(executor, decision, out).await) });
     let mut results = futures::stream::iter(results).buffer_unordered(config.limits.acts_at_once.max(1));
-    let mut totals = Totals { system: config.system, ..Totals::default() };
+    let mut totals = Totals { system: config.system, planned: decisions.len() as u64, ..Totals::default() };
     while let Some((decision, result)) = results.next().await {
         match result {
             Ok(outcome) => totals.record(context.json(), &outcome)?,
+            Err(Failure::Later { .. }) => {}
             Err(e) => {
                 totals.failed += 1;
                 // The action may have run without being verified.
@@ -131,6 +138,7 @@ async fn execute_plan(
 #[derive(Default)]
 struct Totals {
     system: System,
+    planned: u64,
     done: u64,
     pending: u64,
     skipped: u64,
@@ -180,7 +188,12 @@ impl Totals {
             println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {freed}");
             table::print_freed_storage((self.system != System::JetStream).then_some(&self.storage));
         }
-        match (self.done, self.pending + self.skipped + self.failed) {
+        let not_started = self.planned - (self.done + self.pending + self.skipped + self.failed);
+        if not_started > 0 {
+            let planned = count(self.planned, "planned action");
+            eprintln!("interrupted: {not_started} of {planned} did not start; apply the plan again to continue");
+        }
+        match (self.done, self.planned - self.done) {
             (_, 0) => Exit::Done,
             (0, n) if n == self.failed => Exit::Failed,
             _ => Exit::Partial,

@@ -110,6 +110,7 @@ impl FullCommand {
         let FullCommand::Released(command) = self else { return false };
         match &**command {
             Command::Run(_) | Command::Scan(_) | Command::Console(_) | Command::Recovery(_) => true,
+            Command::Apply(_) | Command::Undo(_) => true,
             Command::Scanner(_) | Command::Decider(_) | Command::Executor(_) => true,
             Command::Audit(audit) => matches!(audit.command, audit::AuditCommand::Run(_)),
             Command::Nats(nats) => matches!(nats.command, nats::NatsCommand::Bury { every: Some(_) }),

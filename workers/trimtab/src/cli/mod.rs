@@ -211,7 +211,7 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
     };
     match command {
         Command::Plan(plan) => plan::plan(context, plan).await,
-        Command::Apply(apply) => apply::apply(context, apply).await,
+        Command::Apply(apply) => signals::partial_if_interrupted(apply::apply(context, apply).await),
         Command::Recover(recover) => recover::run(context, recover).await,
         Command::Recovery(recovery) => recovery::run(context, recovery).await,
         Command::Snapshot(snapshot) => snapshot::snapshot(context, snapshot).await,
@@ -219,7 +219,7 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
         Command::Scan(scan) => signals::partial_if_interrupted(scan::scan(context, scan).await),
         Command::Confirm(confirm) => confirm::confirm(context, confirm).await,
         Command::Protect(protect) => protect::protect(context, protect).await,
-        Command::Undo(undo) => undo::undo(context, undo).await,
+        Command::Undo(undo) => signals::partial_if_interrupted(undo::undo(context, undo).await),
         Command::Demo => demo::demo().await,
         Command::Scanner(role) => roles::run(context, role, Role::Scanner).await,
         Command::Decider(role) => roles::run(context, role, Role::Decider).await,

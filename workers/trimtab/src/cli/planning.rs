@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use trimtab_events::{PlanItem, ScanRef, Scope};
-use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::plan::{Planner, Spool};
@@ -111,14 +110,6 @@ impl PlanSession {
     pub(super) async fn close(self) {
         self.root.shut_down().await;
     }
-}
-
-/// The policy of a target, including the stored protections.
-pub(super) async fn load_policy(config: &FullConfig, inventory: Arc<dyn Inventory>) -> anyhow::Result<Policy> {
-    let session = PlanSession::open(config, false).await?;
-    let planner = session.prepare_planner(&mut session.root.clone(), inventory, None).await;
-    session.close().await;
-    Ok(planner?.policy)
 }
 
 /// Also returns whether history may be written.

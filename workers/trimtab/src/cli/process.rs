@@ -47,6 +47,8 @@ pub(crate) struct Process {
     pub(crate) guard: Arc<Guard>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
+    /// Those of `tasks` that execute decisions from the bus.
+    executors: TaskTracker,
     /// Cancelled when the work in flight has finished. Status reporting continues until then.
     pub(crate) ended: CancellationToken,
     /// The status tasks, which run until `ended`.
@@ -90,6 +92,7 @@ impl Process {
             scans,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
+            executors: TaskTracker::new(),
             ended: CancellationToken::new(),
             status_tasks: TaskTracker::new(),
             target_buses: Arc::default(),

@@ -1,27 +1,35 @@
 //! `undo`: reverses an action, using its records in the audit log.
 
+mod report;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Candidate, Decision, Loaded, Outcome, Status, TopicState, Verdict};
 use trimtab_executor::compaction;
-use trimtab_policy::{Context as PolicyContext, PROTECTED, Policy, PolicyConfig, decide, forbids_loading};
+use trimtab_executor::internal::{LoadCheck, Protections};
+use trimtab_policy::{Context as PolicyContext, Policy, PolicyConfig, decide};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
 use trimtab_target_api::internal::is_same_cluster;
+use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
 use uuid::Uuid;
 
+use self::report::Report;
 use super::args::UndoArgs;
-use super::planning::load_policy;
+use super::deployment::watch_start_up;
 use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
+use super::signals::unless_stopped;
 use super::{Context, Exit, Usage, audit, runtime};
 use crate::config::{FullConfig, System};
 
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
+    let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
     let (undo, outcome, cluster) = read_last_action(&audit::find_files(context, &args.file)?, args.decision)?;
     let mut config = context.global.config_of(&undo.decision.target)?;
     args.source.apply(&mut config)?;
@@ -39,7 +47,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         return Ok(Exit::Done);
     }
     let journal = runtime::open_audit_log(&config, "undo", Clock::system())?;
-    let live = runtime::connect_target(&config, Some(journal.clone())).await?;
+    let live = unless_stopped(&context.stop, runtime::connect_target(&config, Some(journal.clone()))).await?;
     if let Some(cluster) = &cluster {
         let identity = live.inventory.identity().await?;
         if !is_same_cluster(cluster, &identity) {
@@ -51,44 +59,37 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
     }
     let refusal = match undo.decision.verdict {
         Verdict::DeleteOrphan => check_compactions(&config, &live, &outcome, cluster.as_deref()).await?,
-        _ => check_protections(&config, &live, &undo.decision).await?.map(|says| (PROTECTED, says)),
+        _ => None,
     };
+    let check = load_check(&config, &live, &undo.decision).await?;
+    drop(watchdog);
     // Naming an action enables the undo; there is no --apply.
     let Some(permit) = Permit::for_mode(Mode::Apply) else {
         anyhow::bail!("internal error: cannot get a permit to execute the undo")
     };
+    let (last_check, permit) = LastCheck::attach(&permit, check, context.stop.clone());
     let log = UndoLog { journal, decision: undo.decision.clone() };
     log.write(RecordKind::Undo, serde_json::json!({ "by": args.by, "decision": undo.decision, "before": undo.before }))
         .await?;
     let result = match refusal {
         Some((rule, says)) => Ok(Effect { skipped: Some(Skipped { rule, says, alive: false }), ..Effect::default() }),
-        None => live.act.undo(&undo, &log, &permit).await,
+        None => last_check.run(|| live.act.undo(&undo, &log, &permit)).await,
     };
-    let body = match &result {
-        Ok(effect) => serde_json::json!({
-            "done": effect.skipped.is_none(), "pending": effect.pending, "notes": effect.notes,
-            "skipped": effect.skipped.as_ref().map(|skipped| &skipped.says),
-        }),
-        Err(e) => serde_json::json!({ "done": false, "error": e.to_string() }),
+    let report = match result {
+        Ok(effect) => Report::new(effect, &undo, &outcome, live.inventory.as_ref()).await,
+        Err(e) => {
+            log.write(RecordKind::Undone, serde_json::json!({ "done": false, "error": e.to_string() })).await?;
+            return Err(e.into());
+        }
     };
+    let body = serde_json::to_value(&report)?;
     log.write(RecordKind::Undone, body.clone()).await?;
-    let effect = result?;
     if context.json() {
         println!("{body}");
     } else {
-        match &effect.skipped {
-            Some(skipped) => println!("Not undone: {}", skipped.says),
-            None if effect.pending => println!("Undone; the metadata does not show it yet."),
-            None => println!("Undone: {} of {}.", undo.decision.verdict, undo.decision.subject),
-        }
-        for note in &effect.notes {
-            println!("  {note}");
-        }
-        if effect.skipped.is_none() && undo.decision.consume.is_some() {
-            println!("While the subscriber stays idle, its rule applies again. Use `trimtab protect` to keep it.");
-        }
+        report.print(&undo.decision);
     }
-    Ok(if effect.skipped.is_some() { Exit::Partial } else { Exit::Done })
+    Ok(report.exit())
 }
 
 /// Returns the reason to refuse if `disk compact` has made a bookie drop the data of the deleted ledger.
@@ -120,31 +121,29 @@ async fn read_collected_until(config: &FullConfig, live: &ConnectedTarget) -> an
     end_ms
 }
 
-/// Undoing a Pulsar move loads the topic. Returns the reason to refuse if the broker could then delete protected data.
-async fn check_protections(
-    config: &FullConfig,
-    live: &ConnectedTarget,
-    decision: &Decision,
-) -> anyhow::Result<Option<String>> {
-    let Some(consume) = decision.consume.as_ref().filter(|_| config.system == System::Pulsar) else { return Ok(None) };
+/// Undoing a Pulsar move loads the topic. The check refuses that if the broker could then delete protected data.
+async fn load_check(config: &FullConfig, live: &ConnectedTarget, decision: &Decision) -> anyhow::Result<LoadCheck> {
+    let Some(consume) = decision.consume.as_ref().filter(|_| config.system == System::Pulsar) else {
+        return Ok(LoadCheck(None));
+    };
     let seen = live.inventory.observe(&consume.log).await?;
     let Some(topic) = seen.as_ref().and_then(Candidate::topic).filter(|topic| topic.loaded != Loaded::Yes) else {
-        return Ok(None);
+        return Ok(LoadCheck(None));
     };
     let context = PolicyContext { scan: decision.scan, target: &decision.target, now_ms: Clock::system().now_ms() };
     let without_rules = decide(topic, &Policy::new(PolicyConfig::default(), "")?, &context);
     if matches!(without_rules.verdict, Verdict::Keep | Verdict::Blocked | Verdict::Nothing | Verdict::StartClock) {
-        return Ok(None);
+        return Ok(LoadCheck(None));
     }
-    let policy = load_policy(config, live.inventory.clone()).await?;
-    let protection = forbids_loading(topic, &policy, &context);
-    Ok(protection.map(|why| {
-        format!(
-            "loading {} could make its broker delete data that must stay ({}); give the topic's namespace infinite \
-             retention and no TTL first, or remove the protection",
-            topic.subject, why.says
-        )
-    }))
+    let opened = Process::open_store(config.clone(), StoreAccess::ReadOnly).await;
+    let mut process = opened.context("cannot read the protections")?;
+    process.select_cluster(live.inventory.as_ref(), false).await?;
+    let activity = process.activity();
+    // A store that is unusable from the start is an error, not a refusal.
+    activity.load_protections().await?;
+    let (policy, target) = (config.policy()?, decision.target.clone());
+    let protections = Protections { activity, policy, target, scan: decision.scan, clock: Clock::system() };
+    Ok(LoadCheck(Some((protections, topic.clone()))))
 }
 
 /// Reads the last action of a decision from the audit log, with the identity of its cluster.

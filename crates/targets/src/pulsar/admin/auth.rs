@@ -9,6 +9,7 @@ use reqwest::{Method, StatusCode, Url};
 
 use super::reason::reason_of;
 use super::{Admin, Answer, Answered, Unanswered, endpoint};
+use crate::outgoing::Checked;
 use crate::pulsar::auth::plaintext_refusal;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -28,27 +29,28 @@ impl Admin {
         method: &Method,
         url: &Url,
         what: &str,
+        checked: Checked<'_>,
     ) -> Answered<(Answer, Option<Url>)> {
         if url.scheme() != "https" && self.uses_tls() && self.credentials.has_token() {
             let why = plaintext_refusal(&url.origin().ascii_serialization(), "--admin to an https:// address");
             return Err(Unanswered { error: TargetError::new(Class::Refused, what, why), unsent: true });
         }
         let token = self.credentials.token().await?;
-        let sent = self.send(method, url, token.as_deref(), what).await?;
+        let sent = self.send(method, url, token.as_deref(), what, checked).await?;
         if sent.0.status != StatusCode::UNAUTHORIZED {
             return Ok(sent);
         }
         self.saw_unauthorized.store(true, Ordering::Relaxed);
         let probe = endpoint(url, VERSION);
         if self.credentials.uses_issuer() && probe != *url {
-            let probed = self.send(&Method::GET, &probe, token.as_deref(), what).await;
+            let probed = self.send(&Method::GET, &probe, token.as_deref(), what, Checked::No).await;
             if probed.is_ok_and(|(answer, _)| answer.status.is_success()) {
                 return Ok(sent);
             }
         }
         match self.credentials.token_after(token.as_deref()).await? {
             renewed if renewed == token => Ok(sent),
-            renewed => self.send(method, url, renewed.as_deref(), what).await,
+            renewed => self.send(method, url, renewed.as_deref(), what, checked).await,
         }
     }
 
@@ -64,7 +66,7 @@ impl Admin {
         }
         self.credentials.token().await.map_err(|e| TargetError { class: Class::Refused, ..e })?;
         let what = "checking the broker credentials";
-        let answer = self.call(Method::GET, VERSION, what).await?;
+        let answer = self.call(Method::GET, VERSION, what, Checked::No).await?;
         match answer.status {
             StatusCode::UNAUTHORIZED => {
                 let (broker, reason) = (answer.url.origin().ascii_serialization(), reason_of(&answer.body));
@@ -82,7 +84,7 @@ impl Admin {
     pub(in crate::pulsar) async fn version(&self, url: &str) -> Result<String> {
         let what = format!("reading the version of {url}");
         let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, &what, e))?;
-        let answer = self.call_from(&base, &Method::GET, VERSION, &what).await.map_err(|e| e.error)?;
+        let answer = self.call_from(&base, &Method::GET, VERSION, &what, Checked::No).await.map_err(|e| e.error)?;
         self.check_status(&answer, &what)?;
         Ok(String::from_utf8_lossy(&answer.body).trim().trim_matches('"').chars().take(60).collect())
     }

@@ -11,6 +11,7 @@ use super::auth::VERSION;
 use super::queries::parse_release;
 use super::reason::reason_of;
 use super::{Admin, Answer};
+use crate::outgoing::Checked;
 use crate::pulsar::names::{TopicName, percent};
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -44,15 +45,21 @@ pub(in crate::pulsar) struct OwnerAddresses {
 
 impl Admin {
     /// Sends a GET request, starting at `broker` if one is given, and repeats it while the broker is busy.
-    async fn get_patiently(&self, broker: Option<&Url>, path: &str, what: &str) -> Result<Answer> {
+    async fn get_patiently(
+        &self,
+        broker: Option<&Url>,
+        path: &str,
+        what: &str,
+        checked: Checked<'_>,
+    ) -> Result<Answer> {
         let mut attempts = 0;
         loop {
             // Boxed, because the futures of an action nest deeply enough to exhaust a thread's stack.
             let answer = match broker {
                 Some(broker) => {
-                    Box::pin(self.call_from(broker, &Method::GET, path, what)).await.map_err(|e| e.error)?
+                    Box::pin(self.call_from(broker, &Method::GET, path, what, checked)).await.map_err(|e| e.error)?
                 }
-                None => Box::pin(self.call(Method::GET, path, what)).await?,
+                None => Box::pin(self.call(Method::GET, path, what, checked)).await?,
             };
             attempts += 1;
             let is_busy = matches!(answer.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
@@ -63,16 +70,22 @@ impl Admin {
     }
 
     /// Sends a request. A scan through the brokers depends on all its reads, so it repeats those that are rejected.
-    pub(super) async fn call_or_repeat(&self, method: Method, path: &str, what: &str) -> Result<Answer> {
+    pub(super) async fn call_or_repeat(
+        &self,
+        method: Method,
+        path: &str,
+        what: &str,
+        checked: Checked<'_>,
+    ) -> Result<Answer> {
         if self.discovers_brokers && method == Method::GET {
-            return self.get_patiently(None, path, what).await;
+            return self.get_patiently(None, path, what, checked).await;
         }
-        Box::pin(self.call(method, path, what)).await
+        Box::pin(self.call(method, path, what, checked)).await
     }
 
     /// Reads and decodes a resource. `None` if the broker answers 404.
     pub(in crate::pulsar) async fn find<T: DeserializeOwned>(&self, path: &str, what: &str) -> Result<Option<T>> {
-        let answer = self.get_patiently(None, path, what).await?;
+        let answer = self.get_patiently(None, path, what, Checked::No).await?;
         if answer.status == StatusCode::NOT_FOUND && is_from_broker(&answer) {
             return Ok(None);
         }
@@ -95,7 +108,7 @@ impl Admin {
     /// The local names of a namespace's scalable topics. Brokers before 5.0 have none.
     pub(in crate::pulsar) async fn list_scalable(&self, namespace: &str) -> Result<Vec<String>> {
         let what = format!("listing the scalable topics of {namespace}");
-        let answer = self.get_patiently(None, &format!("scalable/{namespace}"), &what).await?;
+        let answer = self.get_patiently(None, &format!("scalable/{namespace}"), &what, Checked::No).await?;
         if matches!(answer.status, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) {
             return Ok(Vec::new());
         }
@@ -116,7 +129,7 @@ impl Admin {
     /// Source: `ManagedLedgerFactoryImpl.calculateCursorBacklogs` of Pulsar 4.2 and 5.0.
     pub(in crate::pulsar) async fn can_report_offline_totals(&self, owner: &Url) -> Result<bool> {
         let read = async {
-            let answer = self.get_patiently(Some(owner), VERSION, "reading the broker's version").await?;
+            let answer = self.get_patiently(Some(owner), VERSION, "reading the broker's version", Checked::No).await?;
             Ok(parse_release(&String::from_utf8_lossy(&answer.body)).filter(|_| answer.status.is_success()))
         };
         // During an upgrade, the brokers run different releases.
@@ -140,7 +153,8 @@ impl Admin {
         resource: &str,
     ) -> Result<Result<T>> {
         let what = format!("reading the {resource} of {}", name.subject());
-        let answer = self.get_patiently(broker, &format!("{}/{resource}", name.admin_path()), &what).await?;
+        let answer =
+            self.get_patiently(broker, &format!("{}/{resource}", name.admin_path()), &what, Checked::No).await?;
         match self.check_status(&answer, &what) {
             Err(e) if is_unavailable(answer.status) => Err(e),
             checked => Ok(checked.and_then(|()| answer.decode(&what))),
@@ -155,7 +169,7 @@ impl Admin {
         let what = format!("asking whether {} is loaded", name.subject());
         let topic = format!("{}/{}", name.namespace, percent(&name.local));
         let path = format!("/admin/v3/transactions/transactionBufferInternalStats/{topic}");
-        let answer = self.get_patiently(None, &path, &what).await?;
+        let answer = self.get_patiently(None, &path, &what, Checked::No).await?;
         let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let reason = body["reason"].as_str().unwrap_or_default();
         Ok(match self.check_status(&answer, &what) {
@@ -174,7 +188,8 @@ impl Admin {
     /// Whether a bundle has an owner. Asking assigns none.
     pub(in crate::pulsar) async fn is_owned(&self, namespace: &str, bundle: &str) -> Result<bool> {
         let what = format!("asking whether {namespace}/{bundle} has an owner");
-        let answer = self.get_patiently(None, &format!("non-persistent/{namespace}/{bundle}"), &what).await?;
+        let answer =
+            self.get_patiently(None, &format!("non-persistent/{namespace}/{bundle}"), &what, Checked::No).await?;
         self.check_status(&answer, &what).map(|()| answer.status != StatusCode::NO_CONTENT)
     }
 
@@ -202,7 +217,9 @@ impl Admin {
             return false;
         }
         let (what, list) = ("listing the brokers", super::endpoint(from, "brokers"));
-        let Ok((answer, _)) = self.send_authenticated(&Method::GET, &list, what).await else { return false };
+        let Ok((answer, _)) = self.send_authenticated(&Method::GET, &list, what, Checked::No).await else {
+            return false;
+        };
         match self.check_status(&answer, what).and_then(|()| answer.decode::<Vec<String>>(what)) {
             Ok(brokers) => brokers.iter().filter_map(|id| id.rsplit_once(':')).any(|(host, port)| {
                 // The list has only one port of each broker, and not the TLS port if both are open.

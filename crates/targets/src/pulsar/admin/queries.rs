@@ -8,6 +8,7 @@ use trimtab_events::Retention;
 
 use super::auth::VERSION;
 use super::{Admin, Answer};
+use crate::outgoing::Checked;
 use crate::pulsar::broker_settings::BrokerSettings;
 use crate::pulsar::names::{TopicName, percent};
 use crate::pulsar::policies::TopicPolicies;
@@ -45,7 +46,7 @@ pub(in crate::pulsar) fn parse_release(version: &str) -> Option<(u32, u32)> {
 
 impl Admin {
     async fn get_json<T: DeserializeOwned>(&self, path: &str, what: String) -> Result<T> {
-        self.call_checked(Method::GET, path, what.clone()).await?.decode(&what)
+        self.expect_success(Method::GET, path, what.clone(), Checked::No).await?.decode(&what)
     }
 
     /// The policies that a topic sets for itself. A local policy takes precedence over a global one.
@@ -92,7 +93,7 @@ impl Admin {
     pub(crate) async fn check_is_broker(&self) -> Result<()> {
         let what = format!("reading the version of the broker at {}", self.configured().join(","));
         let advice = "check that this is a broker's web address, such as http://HOST:8080";
-        let answer = self.call_checked(Method::GET, VERSION, what.clone()).await.map_err(|mut e| {
+        let answer = self.expect_success(Method::GET, VERSION, what.clone(), Checked::No).await.map_err(|mut e| {
             if e.class() != Class::Refused {
                 e.why += &format!("; {advice}");
             }
@@ -122,7 +123,8 @@ impl Admin {
     /// The major and minor version of the first broker that answers. `None` if it is unknown.
     pub(crate) async fn release(&self) -> Option<(u32, u32)> {
         let read = async {
-            let answer = self.call_checked(Method::GET, VERSION, "reading the broker's version".to_owned()).await;
+            let answer =
+                self.expect_success(Method::GET, VERSION, "reading the broker's version".to_owned(), Checked::No).await;
             Ok(answer.ok().and_then(|answer| parse_release(&String::from_utf8_lossy(&answer.body))))
         };
         self.release.get("", read).await.ok().flatten()
@@ -144,7 +146,7 @@ impl Admin {
     ) -> Result<(Option<T>, String)> {
         let what = format!("reading the {policy} policy of {}", name.base_subject());
         let path = format!("persistent/{}/{}/{policy}{query}", name.namespace, percent(name.base()));
-        let answer = self.call_or_repeat(Method::GET, &path, &what).await?;
+        let answer = self.call_or_repeat(Method::GET, &path, &what, Checked::No).await?;
         if answer.status == StatusCode::METHOD_NOT_ALLOWED {
             if String::from_utf8_lossy(&answer.body).contains("policies is disabled") {
                 return Ok((None, answer.broker()));
@@ -167,7 +169,8 @@ impl Admin {
             return Ok(BrokerSettings::new(url.to_owned(), self.runtime_report(url).await?.settings));
         }
         let what = "reading brokers/configuration/runtime";
-        let answer = self.call_checked(Method::GET, "brokers/configuration/runtime", what.to_owned()).await?;
+        let answer =
+            self.expect_success(Method::GET, "brokers/configuration/runtime", what.to_owned(), Checked::No).await?;
         Ok(BrokerSettings::new(answer.broker(), answer.decode(what)?))
     }
 
@@ -192,7 +195,11 @@ impl Admin {
     /// # Errors
     /// If the broker does not answer, or does not serve the namespace.
     pub async fn assign_bundle(&self, system_topic: &TopicName) -> Result<()> {
-        match self.topic_stats(system_topic).await {
+        self.assign_bundle_checked(system_topic, Checked::No).await
+    }
+
+    pub(crate) async fn assign_bundle_checked(&self, system_topic: &TopicName, checked: Checked<'_>) -> Result<()> {
+        match self.topic_stats(system_topic, checked).await {
             Err(e) if e.class() != Class::Gone => Err(e),
             _ => Ok(()),
         }

@@ -7,9 +7,10 @@ use serde::Deserialize;
 use trimtab_events::Position;
 
 use super::Admin;
+use crate::outgoing::Checked;
 use crate::pulsar::metadata::Hole;
 use crate::pulsar::names::{TopicName, decode, encode, percent};
-use trimtab_target_api::{Class, Result, TargetError};
+use trimtab_target_api::{Class, Permit, Result, TargetError};
 
 /// The connected clients and subscriptions of a topic, from its statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -128,17 +129,25 @@ pub(crate) struct Chunk {
 
 impl Admin {
     /// Asks the owner to trim a topic.
-    pub(crate) async fn trim(&self, name: &TopicName) -> Result<()> {
+    pub(crate) async fn trim(&self, name: &TopicName, permit: &Permit) -> Result<()> {
         let path = format!("{}/trim", name.admin_path());
-        self.call_checked(Method::POST, &path, format!("trimming {}", name.subject())).await.map(|_| ())
+        self.expect_success(Method::POST, &path, format!("trimming {}", name.subject()), Checked::change(permit))
+            .await
+            .map(|_| ())
     }
 
     /// Asks the owner to expire a subscription's messages. False if there is nothing to expire, or an expiry is
     /// running.
-    pub(crate) async fn expire(&self, name: &TopicName, subscription: &str, ttl_s: i64) -> Result<bool> {
+    pub(crate) async fn expire(
+        &self,
+        name: &TopicName,
+        subscription: &str,
+        ttl_s: i64,
+        permit: &Permit,
+    ) -> Result<bool> {
         let path = format!("{}/subscription/{}/expireMessages/{ttl_s}", name.admin_path(), percent(subscription));
         let what = format!("expiring messages of {subscription:?} on {} older than {ttl_s} s", name.subject());
-        let answer = self.call(Method::POST, &path, &what).await?;
+        let answer = self.call(Method::POST, &path, &what, Checked::change(permit)).await?;
         if answer.status == StatusCode::CONFLICT {
             return Ok(false);
         }
@@ -148,13 +157,14 @@ impl Admin {
     /// Unloads a topic. The broker first loads an unloaded topic, so call this only right after an action loaded it.
     pub(crate) async fn unload(&self, name: &TopicName) -> Result<()> {
         let path = format!("{}/unload", name.admin_path());
-        self.call_checked(Method::PUT, &path, format!("unloading {}", name.subject())).await.map(|_| ())
+        self.expect_success(Method::PUT, &path, format!("unloading {}", name.subject()), Checked::No).await.map(|_| ())
     }
 
     /// Reads who is connected to a topic. This loads the topic, so call it only as part of an action.
-    pub(crate) async fn topic_stats(&self, name: &TopicName) -> Result<TopicStats> {
+    pub(crate) async fn topic_stats(&self, name: &TopicName, checked: Checked<'_>) -> Result<TopicStats> {
         let what = format!("reading the statistics of {}", name.subject());
-        let answer = self.call_checked(Method::GET, &format!("{}/stats", name.admin_path()), what.clone()).await?;
+        let answer =
+            self.expect_success(Method::GET, &format!("{}/stats", name.admin_path()), what.clone(), checked).await?;
         let raw: RawStats =
             serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))?;
         let consumers = raw.subscriptions.values().map(|subscription| subscription.consumers.len()).sum();
@@ -184,9 +194,10 @@ impl Admin {
         }
         let what = format!("reading the subscription positions of {}", name.subject());
         // Read the consumers first. One that connects later shows in the position, or makes the attach fail.
-        let topic_stats = self.topic_stats(name).await?;
-        let answer =
-            self.call_checked(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone()).await?;
+        let topic_stats = self.topic_stats(name, Checked::No).await?;
+        let answer = self
+            .expect_success(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone(), Checked::No)
+            .await?;
         let raw: Raw =
             serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what.clone(), e))?;
         let malformed = |text: &str| TargetError::new(Class::Transient, what.clone(), format!("cannot parse {text:?}"));
@@ -227,8 +238,9 @@ impl Admin {
             state: Option<String>,
         }
         let what = format!("reading the cursor states of {}", name.subject());
-        let answer =
-            self.call_checked(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone()).await?;
+        let answer = self
+            .expect_success(Method::GET, &format!("{}/internalStats", name.admin_path()), what.clone(), Checked::No)
+            .await?;
         let raw: Raw = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Transient, what, e))?;
         let switching =
             raw.cursors.into_iter().filter(|(_, cursor)| cursor.state.as_deref() == Some("SwitchingLedger"));
@@ -239,7 +251,7 @@ impl Admin {
     pub(crate) async fn read_chunk(&self, name: &TopicName, entry: Position) -> Result<Option<Chunk>> {
         let path = format!("{}/ledger/{}/entry/{}", name.admin_path(), entry.ledger, entry.entry);
         let what = format!("reading the headers of entry {entry} of {}", name.subject());
-        let answer = self.call_checked(Method::HEAD, &path, what.clone()).await?;
+        let answer = self.expect_success(Method::HEAD, &path, what.clone(), Checked::No).await?;
         let header = |name: &str| answer.headers.get(name).and_then(|value| value.to_str().ok());
         let number = |name: &str| header(name).map(str::parse::<u32>).transpose();
         let malformed =

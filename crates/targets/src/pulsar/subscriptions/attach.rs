@@ -8,13 +8,15 @@ use trimtab_events::{CursorKind, LastLedger, LedgerInfo, Position, TopicClass};
 
 use super::types::{ActionResult, Online, Skip, Step, Steps, Subscriber, SubscriptionState};
 use super::{CREATED_BY, Subscriptions, is_same_position};
+use crate::outgoing::{self, Checked, PulsarCommand};
 use crate::pulsar::backlog::{LedgerSequence, Place};
 use crate::pulsar::binary::wire_error;
 use crate::pulsar::inventory::CursorNode;
 use crate::pulsar::text::counted;
+use crate::pulsar::trim::Visit;
 use crate::pulsar::wire::{Attach, Attachment, Disturbance, ServerError, WireError};
-use trimtab_target_api::internal::response_timeout;
-use trimtab_target_api::{Class, TargetError};
+use trimtab_target_api::internal::{ServerTime, response_timeout};
+use trimtab_target_api::{Class, Permit, TargetError};
 
 /// The prefix of trimtab's consumer names.
 const CONSUMER_PREFIX: &str = "trimtab:";
@@ -56,7 +58,9 @@ impl LedgerList {
 }
 
 /// An exclusive attachment, with the state that was read under it.
-pub(super) struct Attached {
+pub(super) struct Attached<'a> {
+    permit: &'a Permit,
+    server_time: Option<ServerTime>,
     pub(super) attachment: Attachment,
     since: Instant,
     pub(super) state: SubscriptionState,
@@ -93,19 +97,19 @@ impl Subscriptions {
         Ok(node)
     }
 
-    /// Attaches to the subscription. Sets `visited` if a request may have loaded the topic.
-    pub(super) async fn attach(
+    /// Attaches to the subscription.
+    pub(super) async fn attach<'a>(
         &self,
         subscriber: &Subscriber,
         steps: &dyn Steps,
-        visited: &mut bool,
-    ) -> StepResult<Attached> {
+        visit: &mut Visit<'a>,
+    ) -> StepResult<Attached<'a>> {
         let Subscriber { topic, subscription, .. } = subscriber;
         let brokers = self.source.brokers(Some(topic)).await?;
         self.admin.allow(&brokers.web).await;
         self.binary.allow(&brokers.binary).await;
         steps.before(Step::Ask).await?;
-        let open_transactions = self.check_no_consumers(subscriber, visited).await?;
+        let open_transactions = self.check_no_consumers(subscriber, visit).await?;
         steps.before(Step::Attach).await?;
         let subject = topic.subject();
         let connection = self.binary.owner(&subject).await?;
@@ -113,12 +117,16 @@ impl Subscriptions {
         let consumer = format!("{CONSUMER_PREFIX}{attach_id}");
         let properties = [(CREATED_BY, attach_id.as_str())];
         let attach = Attach { topic: &subject, subscription, consumer: &consumer, properties: &properties };
-        let requested = Instant::now();
-        let mut attachment = connection.attach(attach).await.map_err(|e| attach_error(subscriber, e))?;
+        let (permit, server_time) = (visit.permit, self.admin.server_time().await);
+        let sent = outgoing::pulsar_attach(permit, server_time, connection, attach).await;
+        let (attachment, requested) = sent.map_err(TargetError::from)?;
+        let mut attachment = attachment.map_err(|e| attach_error(subscriber, e))?;
         let since = Instant::now();
         let confirmed = self.verify_attachment(subscriber, &mut attachment, &attach_id, since - requested).await;
         match confirmed {
-            Ok((state, ledgers)) => Ok(Attached { attachment, since, state, ledgers, open_transactions }),
+            Ok((state, ledgers)) => {
+                Ok(Attached { permit, server_time, attachment, since, state, ledgers, open_transactions })
+            }
             Err(abort) => {
                 let _ = tokio::time::timeout(response_timeout(DETACH_TIMEOUT), attachment.detach()).await;
                 Err(abort)
@@ -164,12 +172,9 @@ impl Subscriptions {
     }
 
     /// Checks with the owner that no consumer is connected. Returns the number of open transactions, if reported.
-    async fn check_no_consumers(&self, subscriber: &Subscriber, visited: &mut bool) -> StepResult<Option<i64>> {
+    async fn check_no_consumers(&self, subscriber: &Subscriber, visit: &mut Visit<'_>) -> StepResult<Option<i64>> {
         let Subscriber { topic, subscription, .. } = subscriber;
-        let requested = self.admin.topic_stats(topic).await;
-        // A request without a response may have loaded the topic. A request for an unknown topic has not.
-        *visited |= !matches!(&requested, Err(e) if e.class() != Class::Transient);
-        let connected = match requested {
+        let connected = match visit.note(self.admin.topic_stats(topic, Checked::prepare(visit.permit)).await) {
             Err(e) if e.class() == Class::Gone => return Err(Skip::Gone.into()),
             other => other?,
         };
@@ -214,7 +219,12 @@ impl Subscriptions {
     }
 }
 
-impl Attached {
+impl Attached<'_> {
+    /// Changes the subscription. The outer error is a refusal by the last check.
+    pub(super) async fn send(&mut self, command: PulsarCommand<'_>) -> Result<Result<(), WireError>, TargetError> {
+        Ok(outgoing::pulsar_command(self.permit, self.server_time, &mut self.attachment, command).await?)
+    }
+
     /// Checks that the broker's position equals the one stored before the topic was loaded. A difference means that a
     /// consumer was active in between. Passes if the stored position is only a lower bound.
     pub(super) fn check_unmoved(&self, found: &CursorNode) -> StepResult<()> {

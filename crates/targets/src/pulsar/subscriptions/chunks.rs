@@ -21,7 +21,7 @@ impl Subscriptions {
     pub(super) async fn align_to_message(
         &self,
         subscriber: &Subscriber,
-        attached: &Attached,
+        attached: &Attached<'_>,
         up_to: Position,
     ) -> StepResult<(Position, Option<String>)> {
         let ledgers = attached.ledgers.sequence();
@@ -62,7 +62,7 @@ impl Subscriptions {
     async fn split_message(
         &self,
         subscriber: &Subscriber,
-        attached: &Attached,
+        attached: &Attached<'_>,
         end: Position,
     ) -> StepResult<Option<String>> {
         if let Some(chunk) = self.read_chunk(subscriber, end).await? {

@@ -43,11 +43,13 @@ use super::binary::Binary;
 use super::inventory::{CursorNode, PulsarInventory};
 use super::metadata::Hole;
 use super::source::Source;
-use super::trim;
+use super::trim::{self, Visit};
 use super::wire::{LastMessage, WireError};
 use crate::Permit;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Acted, Standing};
+use crate::outgoing::PulsarCommand;
+use trimtab_target_api::internal::last_check::has_refused;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -108,41 +110,41 @@ impl Subscriptions {
     /// # Errors
     /// If a read fails, or a broker does not answer or refuses. If the error reports an unknown result, the metadata
     /// shows whether the action was executed.
-    pub async fn consume(&self, job: &Consume, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<ActionResult>> {
-        let mut visited = false;
-        let result = self.try_consume(job, steps, &mut visited).await;
+    pub async fn consume(&self, job: &Consume, steps: &dyn Steps, permit: &Permit) -> Result<Outcome<ActionResult>> {
+        let mut visit = Visit::new(permit);
+        let result = self.try_consume(job, steps, &mut visit).await;
         // The action may have stopped before the decided position, to keep a chunked message whole.
         let target = result.as_ref().ok().and_then(|result| result.up_to).unwrap_or(job.up_to);
-        self.finish_action(&job.subscriber, result, visited, &job.trim, |node| node.info.mark_delete >= target).await
+        self.finish_action(&job.subscriber, result, visit, &job.trim, |node| node.info.mark_delete >= target).await
     }
 
     /// Deletes a subscription while the exclusive attachment guarantees that no consumer is connected.
     ///
     /// # Errors
     /// As [`Subscriptions::consume`].
-    pub async fn delete(&self, job: &Delete, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<ActionResult>> {
-        let mut visited = false;
-        let result = self.try_delete(job, steps, &mut visited).await;
-        self.finish_action(&job.subscriber, result, visited, &job.trim, |_| false).await
+    pub async fn delete(&self, job: &Delete, steps: &dyn Steps, permit: &Permit) -> Result<Outcome<ActionResult>> {
+        let mut visit = Visit::new(permit);
+        let result = self.try_delete(job, steps, &mut visit).await;
+        self.finish_action(&job.subscriber, result, visit, &job.trim, |_| false).await
     }
 
     /// Restores the position that a subscription had before an earlier action, if the data still exists.
     ///
     /// # Errors
     /// As [`Subscriptions::consume`].
-    pub async fn restore(&self, job: &Restore, steps: &dyn Steps, _permit: &Permit) -> Result<Outcome<ActionResult>> {
-        let mut visited = false;
-        let result = self.try_restore(job, steps, &mut visited).await;
+    pub async fn restore(&self, job: &Restore, steps: &dyn Steps, permit: &Permit) -> Result<Outcome<ActionResult>> {
+        let mut visit = Visit::new(permit);
+        let result = self.try_restore(job, steps, &mut visit).await;
         let shows = |node: &CursorNode| node.info.mark_delete < job.resume_at;
-        self.finish_action(&job.subscriber, result, visited, &Trim::Nothing, shows).await
+        self.finish_action(&job.subscriber, result, visit, &Trim::Nothing, shows).await
     }
 
-    async fn try_consume(&self, job: &Consume, steps: &dyn Steps, visited: &mut bool) -> StepResult<ActionResult> {
+    async fn try_consume(&self, job: &Consume, steps: &dyn Steps, visit: &mut Visit<'_>) -> StepResult<ActionResult> {
         let found = self.read_expected_cursor(&job.subscriber, true).await?;
         if found.info.mark_delete >= job.up_to {
             return Err(Skip::Already(found.info.mark_delete).into());
         }
-        let mut attached = self.attach(&job.subscriber, steps, visited).await?;
+        let mut attached = self.attach(&job.subscriber, steps, visit).await?;
         let consumed = self.consume_attached(job, &found, &mut attached, steps).await;
         attached.detach(steps, consumed).await
     }
@@ -151,7 +153,7 @@ impl Subscriptions {
         &self,
         job: &Consume,
         found: &CursorNode,
-        attached: &mut Attached,
+        attached: &mut Attached<'_>,
         steps: &dyn Steps,
     ) -> StepResult<ActionResult> {
         let what = || job.subscriber.describe(&format!("acknowledging up to {} for", job.up_to));
@@ -172,7 +174,7 @@ impl Subscriptions {
         steps.before(Step::Acknowledge(&attached.state, up_to)).await?;
         let mut result = ActionResult::new(attached.state.clone(), Some(up_to));
         result.notes.extend(moved);
-        match attached.attachment.acknowledge(up_to).await {
+        match attached.send(PulsarCommand::Acknowledge(up_to)).await? {
             Ok(()) => match attached.attachment.last_message().await {
                 Ok(LastMessage { mark_delete: Some(position), .. }) if position < up_to => {
                     let why =
@@ -188,14 +190,14 @@ impl Subscriptions {
         Ok(result)
     }
 
-    async fn try_delete(&self, job: &Delete, steps: &dyn Steps, visited: &mut bool) -> StepResult<ActionResult> {
+    async fn try_delete(&self, job: &Delete, steps: &dyn Steps, visit: &mut Visit<'_>) -> StepResult<ActionResult> {
         let found = self.read_expected_cursor(&job.subscriber, true).await?;
-        let mut attached = self.attach(&job.subscriber, steps, visited).await?;
+        let mut attached = self.attach(&job.subscriber, steps, visit).await?;
         let deleted = async {
             attached.check_unmoved(&found)?;
             steps.before(Step::Delete(&attached.state)).await?;
             let mut result = ActionResult::new(attached.state.clone(), None);
-            match attached.attachment.unsubscribe().await {
+            match attached.send(PulsarCommand::Unsubscribe).await? {
                 Ok(()) => {}
                 Err(e) if may_have_executed(&e) => result.notes.push(format!("the deletion got no response: {e}")),
                 Err(e) => return Err(action_error(job.subscriber.describe("deleting"), e)),
@@ -206,15 +208,15 @@ impl Subscriptions {
         attached.detach(steps, deleted).await
     }
 
-    async fn try_restore(&self, job: &Restore, steps: &dyn Steps, visited: &mut bool) -> StepResult<ActionResult> {
+    async fn try_restore(&self, job: &Restore, steps: &dyn Steps, visit: &mut Visit<'_>) -> StepResult<ActionResult> {
         self.read_expected_cursor(&job.subscriber, false).await?;
-        let mut attached = self.attach(&job.subscriber, steps, visited).await?;
+        let mut attached = self.attach(&job.subscriber, steps, visit).await?;
         let ledgers = attached.ledgers.clone();
         let restored = seek_back(job, &mut attached, steps).await;
         let mut result = attached.detach(steps, restored).await?;
         // The position is restored, so a consumer that connects now misses nothing. The rest verifies the position and
         // avoids redeliveries.
-        let mut attached = match self.attach(&job.subscriber, &Unwatched, visited).await {
+        let mut attached = match self.attach(&job.subscriber, &Unwatched, visit).await {
             Ok(attached) => attached,
             Err(abort) => {
                 result.notes.push(match abort {
@@ -241,7 +243,7 @@ impl Subscriptions {
         &self,
         subscriber: &Subscriber,
         result: StepResult<ActionResult>,
-        visited: bool,
+        mut visit: Visit<'_>,
         trim: &Trim,
         shows: impl Fn(&CursorNode) -> bool,
     ) -> Result<Outcome<ActionResult>> {
@@ -254,18 +256,25 @@ impl Subscriptions {
             // Repeat the trim: it uses the stored position, which lags behind the one that the broker reports.
             (Ok(_), Trim::These(ledgers)) if !ledgers.is_empty() => {
                 let retry = trim::Retry::after_cursor_change(subscriber.loaded);
-                let left =
-                    trim::trim_and_wait(&self.admin, &self.source, &self.options.times, topic, ledgers, retry).await;
+                let left = trim::trim_and_wait(
+                    &self.admin,
+                    &self.source,
+                    &self.options.times,
+                    topic,
+                    ledgers,
+                    retry,
+                    &mut visit,
+                )
+                .await;
                 left.map(|left| left.is_empty())
             }
-            (Ok(_), Trim::Whatever) => self.admin.trim(topic).await.map(|()| true),
+            (Ok(_), Trim::Whatever) => self.admin.trim(topic, visit.permit).await.map(|()| true),
             _ => Ok(true),
         };
-        // Unload after a failure too: the action may have loaded the topic, and the broker deletes a loaded topic
-        // without subscriptions after 1 minute.
+        let is_trim_withheld = has_refused(visit.permit);
         let mut closed = (false, None);
-        if visited && !subscriber.loaded {
-            closed = trim::unload_if_idle(&self.admin, topic).await;
+        if !subscriber.loaded {
+            closed = Box::pin(visit.unload(&self.admin, &self.source, topic)).await;
         }
         let mut result = match result {
             Ok(result) => result,
@@ -281,6 +290,7 @@ impl Subscriptions {
                 result.pending = true;
                 result.notes.push("some planned ledgers are not deleted yet".to_owned());
             }
+            Err(_) if is_trim_withheld => result.pending = true,
             // The subscription has moved even though the trim failed.
             Err(e) => {
                 result.pending = true;
@@ -372,7 +382,7 @@ fn is_same_position(ledgers: &LedgerSequence<'_>, one: Position, other: Position
     one == other || ledgers.after(other).is_some_and(|next| ledgers.after(one) == Some(next))
 }
 
-async fn seek_back(job: &Restore, attached: &mut Attached, steps: &dyn Steps) -> StepResult<ActionResult> {
+async fn seek_back(job: &Restore, attached: &mut Attached<'_>, steps: &dyn Steps) -> StepResult<ActionResult> {
     let owned = attached.ledgers.clone();
     let ledgers = owned.sequence();
     // For a missing entry the broker would seek to the next one, or even to the end of the topic.
@@ -388,12 +398,12 @@ async fn seek_back(job: &Restore, attached: &mut Attached, steps: &dyn Steps) ->
     }
     steps.before(Step::PutBack(&attached.state, job.resume_at)).await?;
     let what = || job.subscriber.describe(&format!("seeking to {} for", job.resume_at));
-    attached.attachment.seek(job.resume_at).await.map_err(|e| action_error(what(), e))?;
+    attached.send(PulsarCommand::Seek(job.resume_at)).await?.map_err(|e| action_error(what(), e))?;
     Ok(ActionResult::new(attached.state.clone(), None))
 }
 
 /// Acknowledges again the entries that were individually acknowledged before. Returns a note if that fails.
-async fn restore_holes(attached: &mut Attached, ledgers: &LedgerSequence<'_>, holes: &[Hole]) -> Option<String> {
+async fn restore_holes(attached: &mut Attached<'_>, ledgers: &LedgerSequence<'_>, holes: &[Hole]) -> Option<String> {
     let mut entries: Vec<Position> = Vec::new();
     for hole in holes {
         match entries_of(ledgers, hole, MAX_RESTORED_ACKS - entries.len()) {
@@ -407,7 +417,8 @@ async fn restore_holes(attached: &mut Attached, ledgers: &LedgerSequence<'_>, ho
         }
     }
     for batch in entries.chunks(ACK_BATCH) {
-        if let Err(e) = attached.attachment.acknowledge_each(batch).await {
+        let sent = attached.send(PulsarCommand::AcknowledgeEach(batch)).await.map_err(|e| e.to_string());
+        if let Err(e) = sent.and_then(|answer| answer.map_err(|e| e.to_string())) {
             return Some(format!("entries that had been acknowledged individually may be delivered again: {e}"));
         }
     }

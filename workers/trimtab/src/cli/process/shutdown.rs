@@ -3,7 +3,10 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use futures::FutureExt;
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
+use trimtab_bus::Role;
 use trimtab_target_api::internal::response_timeout;
 
 use super::Process;
@@ -13,7 +16,30 @@ use super::Process;
 /// this value.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long the audit worker continues after the last action. On NATS, other processes can keep its queue filled.
+const OUTCOMES_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl Process {
+    /// A token that is cancelled after `stop`, once the actions in flight have ended and their outcomes are counted.
+    pub(crate) fn stop_after_outcomes(&self) -> CancellationToken {
+        let (process, counted) = (self.clone(), CancellationToken::new());
+        let guard = counted.clone().drop_guard();
+        let wait = async move {
+            process.stop.cancelled().await;
+            process.executors.close();
+            process.executors.wait().await;
+            let drained = async {
+                while process.backends.bus.depth(Role::Audit).await.is_ok_and(|depth| depth > 0) {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            };
+            let _ = tokio::time::timeout(response_timeout(OUTCOMES_TIMEOUT), drained).await;
+            drop(guard);
+        };
+        self.tasks.spawn(wait.boxed());
+        counted
+    }
+
     /// Stops all workers and waits up to [`DRAIN_TIMEOUT`] for the work in flight.
     pub(crate) async fn shut_down(self) {
         self.stop.cancel();

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::FutureExt;
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use trimtab_audit::Audit;
 use trimtab_audit::notify::Notifier;
-use trimtab_bus::{Bus, SqliteStore};
+use trimtab_bus::{Bus, Role, SqliteStore};
 use trimtab_decider::Decider;
 use trimtab_events::Protection;
+use trimtab_executor::internal::cancelled_by;
 use trimtab_executor::{Executor, ExecutorParts};
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::metrics::FollowMetrics;
@@ -39,9 +41,15 @@ const AUDIT_CONCURRENCY: usize = 512;
 
 impl Process {
     pub(crate) fn start(&self, worker: Arc<dyn worker::Worker>, at_once: usize) {
+        self.start_until(worker, at_once, self.stop.clone());
+    }
+
+    fn start_until(&self, worker: Arc<dyn worker::Worker>, at_once: usize, stop: CancellationToken) {
         let options = LoopOptions { at_once, exit_when_idle: self.exit_when_idle, ..LoopOptions::default() };
         let bus: Arc<dyn Bus> = self.backends.bus.clone();
-        self.tasks.spawn(worker::run(worker, bus, options, self.metrics.clone(), self.stop.clone()).boxed());
+        let executing = (worker.role() == Role::Executor).then(|| self.executors.token());
+        self.tasks
+            .spawn(worker::run(worker, bus, options, self.metrics.clone(), stop).map(|()| drop(executing)).boxed());
     }
 
     pub(crate) fn start_scanner(&self, live: &ConnectedTarget) -> anyhow::Result<()> {
@@ -154,7 +162,6 @@ impl Process {
             .register()
             .await
             .context("cannot read the protections or record their cluster, so no action runs")?;
-        self.activity().protections().await.context("cannot read the protections, so no action runs")?;
         if self.config.nats.url.is_some() {
             self.require_protections_of(&self.config.state_dir()?).await?;
         }
@@ -178,7 +185,7 @@ impl Process {
         if closed > 0 {
             warn!(acts = closed, "verified the actions that were in flight when the previous executor stopped");
         }
-        Ok(Arc::new(executor))
+        Ok(Arc::new(cancelled_by(executor, self.stop.clone())))
     }
 
     /// Starts an executor that takes decisions from the bus.
@@ -200,7 +207,10 @@ impl Process {
     }
 
     pub(crate) fn start_audit(&self, journal: Arc<Journal>, outcomes: bool, trusted: Trusted) -> anyhow::Result<()> {
-        self.start(Arc::new(self.build_audit(journal, outcomes, trusted)?), AUDIT_CONCURRENCY);
+        let audit = Arc::new(self.build_audit(journal, outcomes, trusted)?);
+        // A worker that does not log the outcomes runs beside the executor that does.
+        let stop = if outcomes { self.stop.clone() } else { self.stop_after_outcomes() };
+        self.start_until(audit, AUDIT_CONCURRENCY, stop);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! `run --apply` without an interval: one scan of each target, and its result.
 
+use trimtab_bus::Role;
 use trimtab_events::{Scope, StorageTotals};
 use trimtab_scanner::once::{RunResult, RunStatus};
 
@@ -27,13 +28,28 @@ pub(super) async fn run_once(
         drop(watchdog);
         let process = started.as_ref().map_or(&target.process, |started| &started.process);
         let once = process.single_scan();
-        let ran = match started {
+        let mut ran = match started {
             None => RunResult::Interrupted,
             Some(_) if several => once.run(scope.clone()).await?,
             Some(_) => show_stored_during(once.run(scope.clone()), &process.scans, &process.config, None).await?,
         };
+        let mut rest_not_started = false;
+        if let RunResult::Through { scan, tally, .. } = &mut ran
+            && process.stop.is_cancelled()
+        {
+            process.stop_after_outcomes().cancelled().await;
+            // On NATS, other executors can take the remaining decisions.
+            rest_not_started = process.config.nats.url.is_none()
+                && process.backends.bus.depth(Role::Audit).await? == 0
+                && !workers
+                    .journal
+                    .open_intents()?
+                    .iter()
+                    .any(|intent| intent.belongs_to(process.config.target(), None));
+            *tally = process.scans.tally(*scan).await?;
+        }
         let _output = output.lock().await;
-        print_result(context, process, &ran, several.then(|| target.name())).await
+        print_result(context, process, &ran, rest_not_started, several.then(|| target.name())).await
     };
     let exits = deployment.targets.iter().map(async |target| match run(target).await {
         Err(e) if several => Ok(print_failure(context, target.name(), &e)),
@@ -51,11 +67,12 @@ fn print_failure(context: &Context, target: &str, error: &anyhow::Error) -> Exit
     if is_usage_error(error) { Exit::Usage } else { Exit::Failed }
 }
 
-/// `target` is set if the command has several.
+/// `rest_not_started` is set if no action without an outcome has started. `target` is set if the command has several.
 async fn print_result(
     context: &Context,
     process: &Process,
     ran: &RunResult,
+    rest_not_started: bool,
     target: Option<&str>,
 ) -> anyhow::Result<Exit> {
     let prefix = target.map(|name| format!("target {name}: ")).unwrap_or_default();
@@ -81,7 +98,7 @@ async fn print_result(
                 System::JetStream => None,
                 System::Pulsar | System::Bookkeeper | System::Hedwig => Some(process.scans.freed_storage(*scan).await?),
             };
-            if let Some(storage) = storage.as_mut().filter(|_| missing > 0) {
+            if let Some(storage) = storage.as_mut().filter(|_| missing > 0 && !rest_not_started) {
                 storage.merge(&StorageTotals::unknown());
             }
             if context.json() {
@@ -94,7 +111,16 @@ async fn print_result(
                 println!("{}", with_notes(&WithStorage { result: &result, storage }, &warnings, accounting)?);
             } else {
                 let evaluated_all = !gate.incomplete && accounting.is_some_and(|all| all.not_evaluated.is_empty());
-                println!("{}", table::tally(tally, &skipped, evaluated_all, process.config.system));
+                let totals = table::tally(tally, &skipped, evaluated_all && missing == 0, process.config.system);
+                match (missing > 0 && !rest_not_started, tally.outcomes()) {
+                    (false, _) => println!("{totals}"),
+                    (true, 0) => {
+                        println!("The totals are unknown; `trimtab audit list` shows the actions that started.")
+                    }
+                    (true, _) => {
+                        println!("{totals}\nThese totals are incomplete; `trimtab audit list` shows each action.")
+                    }
+                }
                 table::print_freed_storage(storage.as_ref());
                 accounting.into_iter().for_each(|all| table::print_accounting(all, process.config.system));
             }
@@ -103,7 +129,11 @@ async fn print_result(
             }
             if missing > 0 {
                 let proposed = count(gate.proposed.acts, "proposed action");
-                eprintln!("{prefix}no outcome was recorded for {missing} of {proposed}; see the log for the cause");
+                if rest_not_started {
+                    eprintln!("{prefix}interrupted: {missing} of {proposed} did not start; run the command again");
+                } else {
+                    eprintln!("{prefix}no outcome was recorded for {missing} of {proposed}; see the log for the cause");
+                }
             }
         }
     }
