@@ -17,6 +17,7 @@ pub mod eventually;
 pub mod formats;
 pub mod hedwig;
 pub mod http;
+pub mod interruptions;
 pub mod jaeger;
 pub mod java;
 pub mod kafka;

@@ -230,7 +230,12 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             vec![step(*at_ms, "announced", text(&body["says"]).to_owned(), facts(body, &more), Vec::new())]
         }
         RecordKind::Undo | RecordKind::Undone => {
-            let says = if *kind == RecordKind::Undo { "undo started" } else { "the action was undone" };
+            let says = match kind {
+                RecordKind::Undo => "undo started",
+                _ if body["done"] != false => "the action was undone",
+                _ if body["messages"].is_string() => "the action was partly undone",
+                _ => "the action was not undone",
+            };
             vec![step(*at_ms, "undone", says.to_owned(), facts(body, &[("by", "by"), ("says", "says")]), Vec::new())]
         }
         RecordKind::Recovery => {

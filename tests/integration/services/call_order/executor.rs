@@ -11,7 +11,7 @@ use super::fixture::{Fixture, SCAN, assert_deferred, decide, open_gate, topic};
 const ACTION: &[&str] = &["observe", "put budget", "append intent", "sync", "act", "observe"];
 const OUTCOME: &[&str] = &["append outcome", "sync", "publish outcome"];
 
-fn trim() -> Decision {
+pub(super) fn trim() -> Decision {
     Decision { revisit_ms: None, ..decide(&topic(3).0, PolicyConfig::default(), NOW) }
 }
 

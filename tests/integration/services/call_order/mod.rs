@@ -7,6 +7,7 @@ mod executor;
 mod fixture;
 mod hedwig;
 mod jetstream;
+mod last_check;
 mod mock_target;
 mod notices;
 mod pulsar;

@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 use trimtab_events::{Decision, Expire, Verdict};
 use trimtab_policy::PolicyConfig;
+use trimtab_target_api::internal::last_check::{Check, LastCheck, NextRequest};
 use trimtab_targets::pulsar::{
-    ActOptions, Admin, AdminOptions, Binary, BinaryOptions, PulsarAct, PulsarInventory, Settings,
+    ActOptions, Admin, AdminOptions, Binary, BinaryOptions, PulsarAct, PulsarInventory, Settings, TopicName,
 };
-use trimtab_targets::{Act, Inventory};
+use trimtab_targets::{Act, Inventory, Skipped};
 use trimtab_tests::mock_broker::{MockBroker, ok};
 use trimtab_tests::shared_zookeeper::Nodes;
 use wiremock::{Request, ResponseTemplate};
@@ -75,13 +78,17 @@ pub(super) async fn expires_trims_and_unloads(server: &Nodes) {
         ledgers: vec![topic.topic().unwrap().ledgers.present().unwrap()[0].id],
         ..decide(&topic, PolicyConfig::default(), trimtab_tests::now_ms())
     };
-    let action = |broker: &MockBroker| {
-        let admin =
-            Admin::new(AdminOptions { urls: vec![broker.url()], rate: 0.0, ..AdminOptions::default() }).unwrap();
+    let admin_of = |broker: &MockBroker| {
+        Arc::new(
+            Admin::new(AdminOptions { urls: vec![broker.url()], rate: 1000.0, ..AdminOptions::default() }).unwrap(),
+        )
+    };
+    let action_with = |admin| {
         let binary = Binary::new(BinaryOptions::default()).unwrap();
         let options = ActOptions { settle: Duration::ZERO, ..ActOptions::default() };
-        PulsarAct::new(Arc::new(admin), Arc::new(binary), inventory.clone(), options)
+        PulsarAct::new(admin, Arc::new(binary), inventory.clone(), options)
     };
+    let action = |broker: &MockBroker| action_with(admin_of(broker));
     for (failing, producers, consumers, expected) in [
         (None, 0, 0, vec![EXPIRE, TRIM, STATS, UNLOAD]),
         (None, 1, 0, vec![EXPIRE, TRIM, STATS]),
@@ -104,4 +111,52 @@ pub(super) async fn expires_trims_and_unloads(server: &Nodes) {
     let broker = broker_with_unstored_acknowledgement(calls.clone());
     action(&broker).act(&decision, &topic, &calls, &permit()).await.unwrap();
     assert_eq!(calls.take(), [EXPIRE, TRIM, STATS, CURSORS, CURSORS, CURSORS, STATS, UNLOAD]);
+
+    // The trim waits for the rate limit, or for a slot, and the protection arrives during that wait.
+    for (share, slots) in [(0.0, 1), (1.0, 0)] {
+        let (broker, until) = (start_broker(), tokio::time::Instant::now() + Duration::from_secs(3600));
+        let (admin, protected) = (admin_of(&broker), CancellationToken::new());
+        let (limits, exhausted) = (admin.calls().clone(), admin.calls().clone());
+        broker.on("POST", "/expireMessages/", move |_: &Request| {
+            exhausted.lease(share, slots, until).unwrap();
+            ResponseTemplate::new(204)
+        });
+        let (_, permit) = LastCheck::attach(&permit(), Protection(protected.clone()), CancellationToken::new());
+        let protect = async {
+            let is_waiting =
+                || broker.count_requests("/expire") == 1 && (limits.has_waiters() || limits.in_flight().1 > 0);
+            trimtab_tests::eventually!(async "a waiting trim", is_waiting(), |waits| *waits);
+            protected.cancel();
+            limits.lease(1.0, 1, until).unwrap();
+        };
+        let action = action_with(admin);
+        assert!(tokio::join!(action.act(&decision, &topic, &calls, &permit), protect).0.unwrap().pending);
+        assert_eq!(broker.count_requests("/trim"), 0);
+    }
+}
+
+/// Refuses once its token is cancelled.
+struct Protection(CancellationToken);
+
+impl Check for Protection {
+    fn check<'a>(&'a self, _: NextRequest<'a>) -> BoxFuture<'a, Result<(), Skipped>> {
+        let refusal = Skipped { rule: "protected", says: String::new(), alive: false };
+        Box::pin(async { if self.0.is_cancelled() { Err(refusal) } else { Ok(()) } })
+    }
+}
+
+#[tokio::test]
+async fn broker_that_has_left_is_no_target_of_redirects() {
+    let (first, other) = (MockBroker::bare().unwrap(), start_broker());
+    let url = other.url();
+    first.on_anything(move |request: &Request| {
+        ResponseTemplate::new(307).insert_header("location", format!("{url}{}", request.url.path()))
+    });
+    let admin = Admin::new(AdminOptions { urls: vec![first.url()], ..AdminOptions::default() }).unwrap();
+    let topic = TopicName::of_subject("persistent://a/b/__change_events").unwrap();
+    admin.allow(&[other.url()]).await;
+    admin.assign_bundle(&topic).await.unwrap();
+    admin.allow(&[first.url()]).await;
+    admin.assign_bundle(&topic).await.unwrap_err();
+    assert_eq!(other.count_requests("/stats"), 1);
 }

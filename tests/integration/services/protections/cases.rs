@@ -30,7 +30,7 @@ impl Action {
     }
 
     /// The rule settings that make this action due.
-    fn settings(self) -> String {
+    pub(crate) fn settings(self) -> String {
         match self {
             Action::Trim | Action::NamespaceExpiry | Action::DeleteOrphan => String::new(),
             Action::RuleExpiry => "ttl = \"1d\"\noverride = true\n".to_owned(),

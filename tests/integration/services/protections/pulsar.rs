@@ -188,6 +188,13 @@ impl Cluster {
         self.broker.intercept(url_ends_with(suffix), 1, preload);
     }
 
+    /// Sets the `Date` header of every answer.
+    pub(crate) fn set_date(&self, date: &'static str) {
+        let nodes = self.nodes.clone();
+        let dated = move |request: &Request| answer_admin_call(&nodes, request).insert_header("date", date);
+        self.broker.intercept(url_ends_with(""), u64::MAX, dated);
+    }
+
     /// The requested paths that contain `part`, in order.
     pub(crate) fn requests(&self, part: &str) -> Vec<String> {
         self.broker.paths(part)

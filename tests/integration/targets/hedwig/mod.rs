@@ -3,6 +3,7 @@
 mod actions;
 mod fixture;
 mod hubs;
+mod moments;
 mod region;
 mod scenario;
 mod silence;

@@ -4,7 +4,7 @@ use trimtab_tests::hedwig::{HedwigRig, Part};
 use trimtab_tests::subtests;
 use trimtab_tests::subtests::run_concurrently;
 
-use super::{actions, hubs, scenario, silence, steps};
+use super::{actions, hubs, moments, scenario, silence, steps};
 
 #[test]
 #[ignore = "needs Hedwig"]
@@ -18,6 +18,8 @@ fn actions_on_a_real_region() {
         actions::action_stays_within_the_decision(&rig),
         actions::uncertain_cases_are_kept(&rig),
         actions::missing_collection_is_reported(&rig),
+        moments::move_is_withheld_at_every_moment(&rig),
+        moments::signal_ends_the_wait_for_a_stable_owner(&rig),
         silence::subscriber_of_a_silent_hub_is_unknown_and_kept(&rig),
         steps::subscriber_comes_online_at_every_step(&rig),
         steps::subscriber_consumes_at_every_step(&rig),

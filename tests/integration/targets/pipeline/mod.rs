@@ -6,6 +6,7 @@ mod console;
 mod fixture;
 mod kills;
 mod live;
+pub(crate) mod moments;
 mod offload;
 mod other_targets;
 pub(crate) mod protections;

@@ -61,7 +61,8 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         Verdict::DeleteOrphan => check_compactions(&config, &live, &outcome, cluster.as_deref()).await?,
         _ => None,
     };
-    let check = load_check(&config, &live, &undo.decision).await?;
+    // The process may own the server of the store.
+    let (check, _process) = load_check(&config, &live, &undo.decision).await?;
     drop(watchdog);
     // Naming an action enables the undo; there is no --apply.
     let Some(permit) = Permit::for_mode(Mode::Apply) else {
@@ -122,18 +123,22 @@ async fn read_collected_until(config: &FullConfig, live: &ConnectedTarget) -> an
 }
 
 /// Undoing a Pulsar move loads the topic. The check refuses that if the broker could then delete protected data.
-async fn load_check(config: &FullConfig, live: &ConnectedTarget, decision: &Decision) -> anyhow::Result<LoadCheck> {
+async fn load_check(
+    config: &FullConfig,
+    live: &ConnectedTarget,
+    decision: &Decision,
+) -> anyhow::Result<(LoadCheck, Option<Process>)> {
     let Some(consume) = decision.consume.as_ref().filter(|_| config.system == System::Pulsar) else {
-        return Ok(LoadCheck(None));
+        return Ok((LoadCheck(None), None));
     };
     let seen = live.inventory.observe(&consume.log).await?;
     let Some(topic) = seen.as_ref().and_then(Candidate::topic).filter(|topic| topic.loaded != Loaded::Yes) else {
-        return Ok(LoadCheck(None));
+        return Ok((LoadCheck(None), None));
     };
     let context = PolicyContext { scan: decision.scan, target: &decision.target, now_ms: Clock::system().now_ms() };
     let without_rules = decide(topic, &Policy::new(PolicyConfig::default(), "")?, &context);
     if matches!(without_rules.verdict, Verdict::Keep | Verdict::Blocked | Verdict::Nothing | Verdict::StartClock) {
-        return Ok(LoadCheck(None));
+        return Ok((LoadCheck(None), None));
     }
     let opened = Process::open_store(config.clone(), StoreAccess::ReadOnly).await;
     let mut process = opened.context("cannot read the protections")?;
@@ -143,7 +148,7 @@ async fn load_check(config: &FullConfig, live: &ConnectedTarget, decision: &Deci
     activity.load_protections().await?;
     let (policy, target) = (config.policy()?, decision.target.clone());
     let protections = Protections { activity, policy, target, scan: decision.scan, clock: Clock::system() };
-    Ok(LoadCheck(Some((protections, topic.clone()))))
+    Ok((LoadCheck(Some((protections, topic.clone()))), Some(process)))
 }
 
 /// Reads the last action of a decision from the audit log, with the identity of its cluster.
