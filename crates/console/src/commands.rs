@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 use super::access::User;
 use super::audit_index::TargetFilter;
+use super::exclusion_store::Choice;
 use super::plan_index::PlanIndex;
-use super::plan_store::Choice;
 use super::site::Site;
 use super::{Console, HttpError, pages};
 use trimtab_runtime::journal::{Entry, RecordKind};

@@ -20,6 +20,7 @@ use trimtab_target_api::Class;
 
 use crate::access::{Access, User};
 use crate::audit_index::{AuditIndex, TargetFilter};
+use crate::exclusion_store::ExclusionStore;
 use crate::internal::PlanOrigin;
 use crate::plan_store::PlanStore;
 use crate::site::{self, Site};
@@ -130,7 +131,8 @@ impl ConsoleGroup {
             .member(&parts.target)
             .ok_or_else(|| Failure::new(Class::Invalid, format!("the console has no target {:?}", parts.target)))?;
         let GroupTarget { name, system, cluster } = member.target.clone();
-        let plans = PlanStore::open(&self.folder, &self.folder.join("targets").join(&name), &name)?;
+        let exclusions = ExclusionStore::new(&self.folder, system, &parts.activity);
+        let plans = PlanStore::open(&self.folder.join("targets").join(&name), exclusions)?;
         let filter = Some(TargetFilter { target: name, cluster });
         let console =
             Console::start_with(system, parts, member.site.clone(), self.audit_index.clone(), filter, plans, origin)?;

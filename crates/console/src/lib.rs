@@ -15,6 +15,8 @@ mod audit_index;
 mod commands;
 mod compat;
 pub mod config;
+mod exclusion_store;
+mod files;
 mod group;
 #[doc(hidden)]
 pub mod internal;
@@ -60,6 +62,7 @@ pub use approve::PlanDispatcher;
 pub use group::{ConsoleGroup, GroupParts, GroupTarget};
 
 use audit_index::{AuditIndex, TargetFilter};
+use exclusion_store::ExclusionStore;
 use internal::PlanOrigin;
 use plan_store::PlanStore;
 use planner::PlanRunner;
@@ -184,7 +187,7 @@ impl Console {
         let filter = cluster.map(|cluster| TargetFilter { target: parts.target.clone(), cluster: cluster.to_owned() });
         let index = AuditIndex::start(&parts.folder, parts.audit.clone(), parts.clock.clone(), &parts.stop)?;
         let site = Site::new(parts.access.clone(), Some(&parts.target), Vec::new());
-        let plans = PlanStore::open(&parts.folder, &parts.folder, &parts.target)?;
+        let plans = PlanStore::open(&parts.folder, ExclusionStore::new(&parts.folder, system, &parts.activity))?;
         Console::start_with(system, parts, site, index, filter, plans, origin)
     }
 

@@ -13,9 +13,11 @@ use trimtab_state::cluster::read_fingerprint;
 use trimtab_target_api::{Class, Inventory};
 use uuid::Uuid;
 
+use super::exclusion_store::{Choice, Exclusions};
+use super::files::io_failure;
 use super::internal::PlanOrigin;
 use super::plan_index::{PlanIndex, SelectedItems, Selection};
-use super::plan_store::{Choice, Exclusions, PlanStore, io_failure};
+use super::plan_store::PlanStore;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::{Planner, Spool};
@@ -91,7 +93,7 @@ impl PlanRunner {
         let store = self.store();
         let Some(index) = self.latest() else { return Ok(None) };
         let (selection, items) = index.selection_with_items(most)?;
-        let other_exclusions = index.without_action(store.exclusions()?)?;
+        let other_exclusions = index.without_action(store.exclusions.current()?)?;
         Ok(Some(Review { file: store.save(&index, &selection), index, selection, items, other_exclusions }))
     }
 
@@ -205,8 +207,11 @@ impl PlanRunner {
         let head = planner.head(identity, self.scope.clone(), now_ms, &planned);
         let mut index = PlanIndex::build(&path, head, scan, spool.lines().map_err(io_failure(&path))?)?;
         index.notes = notes;
-        let store = self.store();
-        index.exclude(&store.exclusions()?)?;
+        let exclusions = self.store().exclusions.clone();
+        let exclusions = exclusions.recognise(planner.inventory.as_ref(), &fingerprint).await?;
+        let mut store = self.store();
+        store.exclusions = exclusions;
+        index.exclude(&store.exclusions.current()?)?;
         store.save(&index, &index.selection()?)?;
         info!(plan = %scan.id, items = self.items.load(Ordering::Relaxed), "the console created a plan");
         *self.present.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(index));

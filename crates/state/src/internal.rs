@@ -6,6 +6,7 @@
 
 mod backup;
 mod blocked;
+mod cluster_tag;
 mod guard;
 mod memory;
 mod name_check;
@@ -16,6 +17,7 @@ mod worker;
 
 pub use self::backup::{Backup, BackupError, SavedProtection};
 pub use self::blocked::Blocked;
+pub use self::cluster_tag::{ClusterTag, Owner, TargetCluster};
 pub use self::guard::{Guard, GuardedTarget};
 pub use self::memory::RememberedStore;
 pub use self::name_check::{NameCheck, check_name};

@@ -10,7 +10,7 @@ use trimtab_events::{Decision, PlanItem, Verdict, split_subscriber, subscriber_s
 use trimtab_runtime::worker::Failure;
 
 use super::{PlanIndex, index_failure, storage};
-use crate::plan_store::Exclusions;
+use crate::exclusion_store::Exclusions;
 
 impl PlanIndex {
     /// Replaces the exclusions.

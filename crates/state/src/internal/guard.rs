@@ -73,7 +73,7 @@ impl Guard {
         self.shared.store.as_ref()
     }
 
-    fn cluster(&self) -> Cluster {
+    pub(super) fn cluster(&self) -> Cluster {
         Cluster { addresses: self.target.addresses.clone(), fingerprint: lock(&self.state).fingerprint.clone() }
     }
 

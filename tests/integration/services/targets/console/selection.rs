@@ -124,7 +124,7 @@ fn named_command_executes_only_the_selection() {
     assert_eq!(pages.excluded(), [S0]);
     pages.save(&list, &[S0]);
     assert_eq!(pages.excluded(), [""; 0]);
-    std::fs::write(setup.folder.path().join("console/exclusions-east.json"), "{").unwrap();
+    std::fs::write(setup.folder.path().join("console/exclusions.json"), "{").unwrap();
     eventually!("a refusal to plan", pages.get("/"), |page| page.contains("cannot read the exclusions"));
     pages.stop();
 }
@@ -170,4 +170,32 @@ fn signal_finishes_the_approved_action_in_flight_and_starts_no_other() {
     assert_eq!(server.purged().len(), 1);
     let log = std::fs::read_to_string(setup.folder.path().join("audit/executor.jsonl")).unwrap();
     assert_eq!(log.matches(r#""status":"done""#).count(), 1, "{log}");
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn exclusions_follow_their_cluster() {
+    let [one, other] = [2, 2].map(StreamServer::start);
+    let address = one.rig.url().replace("nats://", "");
+    let (proxy, setup) = (Proxy::plain(&address).unwrap(), Setup::new(""));
+    let_messages_expire();
+    let visit = |config: &str, base, excluded: &[&str], clicked: &[&str]| {
+        std::fs::write(&setup.file, config).unwrap();
+        let pages = Pages::start(&setup, base, &["console"]);
+        assert_eq!(pages.excluded(), excluded, "{base} of {config}");
+        pages.save(&pages.get("/plan"), clicked);
+        pages.stop();
+    };
+    let section = |server: &StreamServer, name| server.section(name, &[0, 1]);
+    visit(&section(&one, "east"), "", &[], &[S0]);
+    visit(&section(&one, "eu"), "", &[S0], &[]);
+    // The cluster gets a new name and address, and another one takes its name.
+    let moved = section(&one, "west").replace(&address, proxy.address()) + &section(&other, "eu");
+    visit(&moved, "/targets/west", &[S0], &[]);
+    visit(&moved, "/targets/eu", &[], &[]);
+    // Alone, the other cluster could be the first one. Including the stream there must not include it on both.
+    visit(&section(&other, "us"), "", &[S0], &[S0]);
+    visit(&section(&other, "us"), "", &[], &[]);
+    visit(&section(&one, "north"), "", &[S0], &[S0]);
+    visit(&section(&one, "east"), "", &[], &[]);
 }
