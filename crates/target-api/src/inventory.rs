@@ -94,6 +94,13 @@ pub trait Inventory: Send + Sync {
         }
     }
 
+    /// The bytes of the referenced ledgers whose size the latest [`Item::Surveyed`] read, for one replica. `None`
+    /// without a survey. Unsupported outside trimtab.
+    #[doc(hidden)]
+    fn referenced_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// The shards in a scope, in order.
     fn shards<'a>(&'a self, scope: &'a Scope) -> BoxFuture<'a, Result<Vec<Shard>>>;
     /// Streams the resources of one shard that are in the scope. After an error, the shard must be scanned again.

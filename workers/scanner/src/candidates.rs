@@ -56,7 +56,7 @@ impl Scanner {
         let history = History::leased(&watch, shard, whole, scan.fence).await?;
         // Likewise, a pass over some ledgers cannot tell whether the others are referenced by now.
         let sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
-        let mut evaluator = Evaluator::new(&policy, Some(history), Some(sightings));
+        let mut evaluator = Evaluator::new(parts.inventory.as_ref(), &policy, Some(history), Some(sightings));
         let mut items = parts.inventory.scan(shard, &scope, &reads);
         while let Some(item) = items.next().await {
             // A snapshot's items are always ready, and the lease is renewed only when this loop yields.

@@ -80,6 +80,7 @@ pub(crate) struct Summary {
 }
 
 pub(crate) struct Evaluator<'a> {
+    inventory: &'a dyn Inventory,
     policy: &'a ScanPolicy,
     pub(crate) history: Option<History<'a>>,
     sightings: Option<Sightings>,
@@ -88,11 +89,12 @@ pub(crate) struct Evaluator<'a> {
 
 impl<'a> Evaluator<'a> {
     pub(crate) fn new(
+        inventory: &'a dyn Inventory,
         policy: &'a ScanPolicy,
         history: Option<History<'a>>,
         sightings: Option<Sightings>,
     ) -> Evaluator<'a> {
-        Evaluator { policy, history, sightings, summary: Summary::default() }
+        Evaluator { inventory, policy, history, sightings, summary: Summary::default() }
     }
 
     /// Adds an item to the report. Returns a candidate with its decisions.
@@ -115,7 +117,7 @@ impl<'a> Evaluator<'a> {
                 if let Some(sightings) = self.sightings.take() {
                     sightings.finish().await?;
                 }
-                let problems = counts::add_survey(report, *survey).into_iter();
+                let problems = counts::add_survey(report, *survey, self.inventory.referenced_bytes()).into_iter();
                 self.summary.problems.extend(problems.map(|(part, why)| (Some(part), why)));
                 return Ok(None);
             }

@@ -157,7 +157,7 @@ impl Planning<'_> {
         let history = self.watch.map(|(watch, record)| History::on_demand(watch, shard, record));
         let sightings =
             self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
-        let mut evaluator = Evaluator::new(policy, history, sightings);
+        let mut evaluator = Evaluator::new(self.inventory, policy, history, sightings);
         let mut backlogs = Backlogs::default();
         let mut storage = StorageCounter {
             inventory: self.inventory,

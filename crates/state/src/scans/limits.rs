@@ -67,7 +67,7 @@ pub fn check_caps(report: &ScanReport, user_topics: u64, last_topics: Option<u64
         return Some(format!("{excess}; review the plan, then raise the limit"));
     }
     let total = report.survey.as_ref().map_or(user_topics, |survey| survey.ledgers);
-    let shares = Shares { resources: share(proposed.acts, total), bytes: share(proposed.bytes, report.bytes) };
+    let shares = Shares { resources: share(proposed.acts, total), bytes: byte_share(proposed.bytes, report.bytes) };
     (report.scope.topic.is_none() && shares.largest() > caps.max_share).then(|| {
         let (excess, limit) = (shares.describe(report, total, caps), sufficient_limit(shares.largest()));
         format!("{excess}; review the plan, then use --max-share {limit}")
@@ -88,9 +88,8 @@ pub(super) fn check_incremental_caps(
     }
     let all = others.and(report.proposed);
     // If the full scan found nothing, any action affects 100 %.
-    let share_of = |part: u64, total: u64| if total == 0 && part > 0 { 1.0 } else { share(part, total) };
-    let shares =
-        Shares { resources: share_of(all.acts, baseline.user_topics), bytes: share_of(all.bytes, baseline.bytes) };
+    let resources = share(all.acts, baseline.user_topics.max(1));
+    let shares = Shares { resources, bytes: byte_share(all.bytes, baseline.bytes) };
     let excess = check_totals(all, caps)
         .or_else(|| (shares.largest() > caps.max_share).then(|| shares.describe(report, baseline.user_topics, caps)))?;
     Some(format!(
@@ -123,19 +122,25 @@ fn above_limit(amount: String, limit: &str) -> String {
 /// The fractions of the scanned resources and bytes that the proposed actions affect.
 struct Shares {
     resources: f64,
-    bytes: f64,
+    /// `None` if the total is unknown, which counts as 100 %.
+    bytes: Option<f64>,
 }
 
 impl Shares {
     fn largest(&self) -> f64 {
-        self.resources.max(self.bytes)
+        self.resources.max(self.bytes.unwrap_or(1.0))
     }
 
     /// Describes the larger share as exceeding `max_share`. `total` is the number of resources.
     fn describe(&self, report: &ScanReport, total: u64, caps: &Caps) -> String {
         let limit = percent(caps.max_share);
-        let share = above_limit(percent(self.bytes.max(self.resources)), &limit);
-        let effect = if self.bytes >= self.resources {
+        let Some(bytes) = self.bytes else {
+            return format!(
+                "the scanned size is unknown, so the actions may delete more than the limit of {limit} (max_share)"
+            );
+        };
+        let share = above_limit(percent(self.largest()), &limit);
+        let effect = if bytes >= self.resources {
             format!("delete {share} of the scanned bytes")
         } else {
             format!("affect {share} of the {} ({total} scanned)", Nouns::of(report).resources)
@@ -170,6 +175,11 @@ impl Nouns {
 /// At most 1: several actions can concern the same topic and the same bytes.
 fn share(part: u64, total: u64) -> f64 {
     if total == 0 { 0.0 } else { part.min(total) as f64 / total as f64 }
+}
+
+/// Bytes cannot be freed from a total of 0, so such a total was not measured.
+fn byte_share(freed: u64, total: u64) -> Option<f64> {
+    (total > 0 || freed == 0).then(|| share(freed, total))
 }
 
 fn percent(share: f64) -> String {
@@ -217,6 +227,16 @@ mod tests {
         let why =
             check_caps(&report("pulsar", 1, 500), 28, None, &Caps { max_share: 0.4999, ..Caps::default() }).unwrap();
         assert!(why.contains("just over 50.0 % of the scanned bytes, more than the limit of 50.0 %"), "{why}");
+    }
+
+    #[test]
+    fn unknown_total_passes_only_without_a_share_limit() {
+        let check = |freed, max_share| {
+            let report = ScanReport { bytes: 0, ..report("bookkeeper", 1, freed) };
+            check_caps(&report, 28, None, &Caps { max_share, ..Caps::default() })
+        };
+        assert!(check(1, 0.99).unwrap().contains("unknown"));
+        assert_eq!((check(1, 1.0), check(0, 0.5)), (None, None));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Inventories of unreferenced ledgers, for a live cluster and for a snapshot of its whole metadata tree.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::future::{BoxFuture, FutureExt};
@@ -43,9 +43,24 @@ impl Default for LedgerOptions {
     }
 }
 
+/// The total of the latest survey. Concurrent scans can share it, because a survey ignores their scopes.
+#[derive(Clone, Default)]
+struct ReferencedBytes(Arc<Mutex<Option<u64>>>);
+
+impl ReferencedBytes {
+    fn record(&self, surveyed: &Surveyed) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(surveyed.referenced_bytes());
+    }
+
+    fn get(&self) -> Option<u64> {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The ledgers of a live cluster.
 pub struct LedgerInventory {
     matches: FilterMatches,
+    referenced: ReferencedBytes,
     stores: Stores,
     revalidation: Stores,
     options: LedgerOptions,
@@ -67,6 +82,7 @@ impl LedgerInventory {
             revalidation,
             options,
             matches: FilterMatches::default(),
+            referenced: ReferencedBytes::default(),
         }
     }
 
@@ -140,6 +156,10 @@ impl Inventory for LedgerInventory {
         self.matches.of(scope)
     }
 
+    fn referenced_bytes(&self) -> Option<u64> {
+        self.referenced.get()
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         cluster_identity(self.revalidation.local()).boxed()
     }
@@ -153,6 +173,7 @@ impl Inventory for LedgerInventory {
             let filter = scope_filter(scope, &self.matches)?;
             let surveyed =
                 survey_with(&self.stores, &self.options.root, &self.options.others, self.topology, now_ms()).await?;
+            self.referenced.record(&surveyed);
             Ok::<_, TargetError>(items(move |sink| send_items(surveyed, filter.as_ref(), sink)))
         };
         stream::once(surveyed)
@@ -217,6 +238,7 @@ fn parse_ledger_id(subject: &str) -> Result<i64> {
 /// The ledgers in a snapshot of the whole metadata tree.
 pub struct LedgerSnapshot {
     matches: FilterMatches,
+    referenced: ReferencedBytes,
     path: PathBuf,
     options: LedgerOptions,
     topology: Topology,
@@ -242,6 +264,7 @@ impl LedgerSnapshot {
             header,
             lines: Arc::default(),
             matches: FilterMatches::default(),
+            referenced: ReferencedBytes::default(),
         })
     }
 
@@ -263,6 +286,10 @@ impl Inventory for LedgerSnapshot {
         self.matches.of(scope)
     }
 
+    fn referenced_bytes(&self) -> Option<u64> {
+        self.referenced.get()
+    }
+
     fn identity(&self) -> BoxFuture<'_, Result<String>> {
         futures::future::ready(Ok(self.header.identity(&self.path))).boxed()
     }
@@ -277,9 +304,10 @@ impl Inventory for LedgerSnapshot {
             Err(e) => return stream::once(futures::future::ready(Err(e))).boxed(),
         };
         let (path, options, now_ms, lines) = (self.path.clone(), self.options.clone(), self.now_ms, self.lines.clone());
-        let topology = self.topology;
+        let (topology, referenced) = (self.topology, self.referenced.clone());
         items(move |sink| {
             let surveyed = survey_snapshot_with(&path, &options.root, &options.others, topology, now_ms, &lines)?;
+            referenced.record(&surveyed);
             send_items(surveyed, filter.as_ref(), sink)
         })
     }

@@ -23,6 +23,10 @@ impl Surveyed {
         Surveyed { survey }
     }
 
+    pub(super) fn referenced_bytes(&self) -> u64 {
+        self.survey.referenced_bytes
+    }
+
     pub(super) fn survey_mut(&mut self) -> &mut Survey {
         &mut self.survey
     }

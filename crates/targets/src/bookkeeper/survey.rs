@@ -22,7 +22,7 @@ use super::owner::{Ownership, identify_owner};
 use super::reference_formats;
 use super::timeline::{TimeBounds, Timeline};
 use super::topology::Topology;
-use crate::pulsar::metadata::{cursor_references, topic_references};
+use crate::pulsar::metadata::{cursor_references, managed_ledger_info, topic_references};
 use crate::zk::Stat;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -69,6 +69,8 @@ pub(crate) struct Survey {
     timeline: Timeline,
     order: TimeBounds,
     report: SurveyReport,
+    /// The size of the existing ledgers that topics list. Other references have no size.
+    pub(super) referenced_bytes: u64,
 }
 
 impl Survey {
@@ -81,7 +83,7 @@ impl Survey {
              CREATE TABLE ledger(id INTEGER);
              CREATE TABLE owner(row INTEGER PRIMARY KEY, path TEXT, version INTEGER, created INTEGER, modified INTEGER,
                  modified_ms INTEGER, hides INTEGER, created_ms INTEGER, first_listed INTEGER, last_listed INTEGER);
-             CREATE TABLE reference(id INTEGER, kind INTEGER, owner INTEGER);
+             CREATE TABLE reference(id INTEGER, kind INTEGER, owner INTEGER, bytes INTEGER);
              CREATE TABLE lonely(id INTEGER PRIMARY KEY, offloaded_by INTEGER);
              CREATE TABLE missing(path TEXT, id INTEGER, kind INTEGER, known INTEGER);
              CREATE TABLE detail(id INTEGER, value BLOB, version INTEGER, created INTEGER, modified INTEGER, created_ms INTEGER,
@@ -105,6 +107,7 @@ impl Survey {
             timeline: Timeline::new(now_ms),
             order: TimeBounds::default(),
             report: SurveyReport::default(),
+            referenced_bytes: 0,
         })
     }
 
@@ -223,11 +226,11 @@ impl Survey {
         insert.insert(row).map_err(db_error)
     }
 
-    fn record_reference(&mut self, id: i64, kind: ReferenceKind, owner: i64) -> Result<()> {
+    fn record_reference(&mut self, id: i64, kind: ReferenceKind, owner: i64, bytes: Option<i64>) -> Result<()> {
         self.highest_named = self.highest_named.max(Some(id));
         *self.report.references.entry(kind.name().to_owned()).or_default() += 1;
-        let mut insert = self.db.prepare_cached("INSERT INTO reference VALUES(?, ?, ?)").map_err(db_error)?;
-        insert.execute(params![id, kind_to_number(kind), owner]).map_err(db_error)?;
+        let mut insert = self.db.prepare_cached("INSERT INTO reference VALUES(?, ?, ?, ?)").map_err(db_error)?;
+        insert.execute(params![id, kind_to_number(kind), owner, bytes]).map_err(db_error)?;
         Ok(())
     }
 
@@ -245,12 +248,11 @@ impl Survey {
                 self.mark_incomplete(shard, format!("{path} was modified but is empty"));
             }
             Ok(listed) => {
+                let mut sizes =
+                    managed_ledger_info(value).into_iter().flat_map(|list| list.ledgers).map(|one| one.bytes);
                 for (id, tiered) in listed {
-                    self.record_reference(
-                        id,
-                        if tiered { ReferenceKind::Tiered } else { ReferenceKind::Topic },
-                        owner,
-                    )?;
+                    let kind = if tiered { ReferenceKind::Tiered } else { ReferenceKind::Topic };
+                    self.record_reference(id, kind, owner, sizes.next().flatten().filter(|_| !tiered))?;
                 }
             }
             Err(e) => self.mark_incomplete(shard, format!("cannot decode {path}: {e}")),
@@ -273,7 +275,7 @@ impl Survey {
             .chain(found.compacted.iter().map(|id| (id, ReferenceKind::Compacted)))
             .chain(found.buckets.iter().map(|id| (id, ReferenceKind::DelayedBucket)));
         for (id, kind) in all {
-            self.record_reference(*id, kind, owner)?;
+            self.record_reference(*id, kind, owner, None)?;
         }
         Ok(())
     }
@@ -282,7 +284,7 @@ impl Survey {
     pub(crate) fn record_schema(&mut self, shard: &str, path: &str, value: &[u8], stat: &Stat) -> Result<()> {
         let owner = self.insert_owner(path, stat, false, &[])?;
         match reference_formats::schema_locator(value) {
-            Ok(ids) => ids.into_iter().try_for_each(|id| self.record_reference(id, ReferenceKind::Schema, owner)),
+            Ok(ids) => ids.into_iter().try_for_each(|id| self.record_reference(id, ReferenceKind::Schema, owner, None)),
             Err(e) => {
                 self.mark_incomplete(shard, format!("cannot decode {path}: {e}"));
                 Ok(())
@@ -293,7 +295,7 @@ impl Survey {
     /// Records the references of a DistributedLog or Hedwig node.
     pub(crate) fn record_external(&mut self, kind: ReferenceKind, path: &str, ids: &[i64], stat: &Stat) -> Result<()> {
         let owner = self.insert_owner(path, stat, false, &[])?;
-        ids.iter().try_for_each(|id| self.record_reference(*id, kind, owner))
+        ids.iter().try_for_each(|id| self.record_reference(*id, kind, owner, None))
     }
 }
 

@@ -58,6 +58,8 @@ pub(super) fn count_subscriber(report: &mut ScanReport, log: &SubscriberCandidat
 /// Adds an unreferenced ledger to a report.
 pub(super) fn count_orphan(report: &mut ScanReport, ledger: &OrphanCandidate, decision: &Decision) {
     *report.verdicts.entry(decision.verdict.name().to_owned()).or_default() += 1;
+    let bytes = ledger.content.present().and_then(|content| u64::try_from(content.bytes?).ok());
+    report.bytes = report.bytes.saturating_add(bytes.unwrap_or(0));
     let rule = decision.reasons.first().map_or("", |reason| reason.rule.as_ref());
     if decision.verdict.acts() {
         count_action(report, decision);
@@ -67,9 +69,15 @@ pub(super) fn count_orphan(report: &mut ScanReport, ledger: &OrphanCandidate, de
 }
 
 /// Adds a survey of all ledgers to a report. Returns the name and cause of each part that was not read completely.
-pub(super) fn add_survey(report: &mut ScanReport, mut survey: SurveyReport) -> Vec<(String, String)> {
+pub(super) fn add_survey(
+    report: &mut ScanReport,
+    mut survey: SurveyReport,
+    referenced_bytes: Option<u64>,
+) -> Vec<(String, String)> {
     survey.comparison.kept = report.survey.take().map(|counted| counted.comparison.kept).unwrap_or_default();
     report.topics = survey.topics;
+    // Leaving out an unknown size can only overstate the share.
+    report.bytes = report.bytes.saturating_add(referenced_bytes.unwrap_or(0));
     let broken = survey.broken.iter().map(|why| ("ledgers".to_owned(), why.clone()));
     let incomplete = survey.incomplete.iter().map(|(shard, why)| (shard.clone(), why.clone()));
     let unread =

@@ -9,6 +9,9 @@ use crate::zk::Stat;
 
 const LEDGERS_PER_DIRECTORY: i64 = 10_000;
 
+/// A row of `reference`: the ledger, the kind, the owner and the size.
+type Reference = (i64, u8, i64, Option<i64>);
+
 impl Survey {
     /// Finds the unreferenced ledgers and the references to missing ledgers, by merging the two sorted lists.
     pub(crate) fn compute_difference(&mut self) -> Result<()> {
@@ -16,7 +19,7 @@ impl Survey {
         self.order = self.timeline.bounds();
         let mut ledgers = self.db.prepare("SELECT id FROM ledger ORDER BY id").map_err(db_error)?;
         let mut references_query =
-            self.db.prepare("SELECT id, kind, owner FROM reference ORDER BY id").map_err(db_error)?;
+            self.db.prepare("SELECT id, kind, owner, bytes FROM reference ORDER BY id").map_err(db_error)?;
         let mut unreferenced = self.db.prepare("INSERT OR IGNORE INTO lonely VALUES(?, ?)").map_err(db_error)?;
         let mut missing =
             self.db.prepare("INSERT INTO missing SELECT path, ?, ?, ? FROM owner WHERE row = ?").map_err(db_error)?;
@@ -25,8 +28,8 @@ impl Survey {
         let mut next_ledger = || -> Result<Option<i64>> {
             ledgers.next().map_err(db_error)?.map(|row| row.get(0).map_err(db_error)).transpose()
         };
-        let mut next_reference = || -> Result<Option<(i64, u8, i64)>> {
-            let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
+        let mut next_reference = || -> Result<Option<Reference>> {
+            let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?));
             references_query.next().map_err(db_error)?.map(|row| read(row).map_err(db_error)).transpose()
         };
         let mut record_missing = |id: i64, kind: u8, owner: i64| -> Result<()> {
@@ -39,18 +42,21 @@ impl Survey {
         let wanted = |id: i64, kind: u8| kind != tiered && (id < handed_out || id >= LONG_FROM);
         let mut name = next_reference()?;
         while let Some(id) = next_ledger()? {
-            while let Some((at, kind, owner)) = name.filter(|(at, ..)| *at < id) {
+            while let Some((at, kind, owner, _)) = name.filter(|(at, ..)| *at < id) {
                 if wanted(at, kind) {
                     record_missing(at, kind, owner)?;
                 }
                 name = next_reference()?;
             }
-            let (mut kinds, mut referrer) = (0_u32, None);
-            while let Some((_, kind, owner)) = name.filter(|(at, ..)| *at == id) {
+            let (mut kinds, mut referrer, mut size) = (0_u32, None, 0);
+            while let Some((_, kind, owner, bytes)) = name.filter(|(at, ..)| *at == id) {
                 kinds |= 1 << kind;
                 referrer = Some(owner);
+                // A shadow topic lists the ledgers of its source, which count once.
+                size = bytes.unwrap_or(0).max(size);
                 name = next_reference()?;
             }
+            self.referenced_bytes = self.referenced_bytes.saturating_add(size.unsigned_abs());
             // A topic that records the BookKeeper copy as deleted no longer uses it, and never deletes it again.
             kinds &= !(1 << tiered);
             if kinds == 0 {
@@ -59,7 +65,7 @@ impl Survey {
             }
             count_comparison(&mut self.report.comparison, id, kinds);
         }
-        while let Some((at, kind, owner)) = name {
+        while let Some((at, kind, owner, _)) = name {
             if wanted(at, kind) {
                 record_missing(at, kind, owner)?;
             }

@@ -82,6 +82,10 @@ impl Inventory for TrackedInventory {
         self.inner.aliases()
     }
 
+    fn referenced_bytes(&self) -> Option<u64> {
+        self.inner.referenced_bytes()
+    }
+
     fn has_bookies(&self) -> bool {
         self.inner.has_bookies()
     }
