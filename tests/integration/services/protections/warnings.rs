@@ -82,3 +82,15 @@ fn missing_pulsar_scope_is_named() {
         assert_warns_only_about(&cli, &["plan", "--snapshot", snapshot, flag, name], &["typo"]);
     }
 }
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn byte_limit_on_hedwig_is_reported_as_ineffective() {
+    let zookeeper = super::pulsar::ZooKeeper::start();
+    let region = zookeeper.create_cluster("hedwig");
+    ["topics", "hosts"].iter().for_each(|node| region.put(&format!("/hedwig/standalone/{node}"), b""));
+    let cli = Cli::new(Store::Sqlite, &format!("system = 'hedwig'\nhedwig.metadata = {:?}", region.metadata_url()));
+    assert!(!cli.succeed(&["run"]).err.contains("max_bytes"));
+    let limited = cli.succeed(&["run", "--max-bytes", "1MiB"]);
+    assert!(limited.err.contains("caps.max_bytes") && limited.err.contains("caps.max_acts"), "{limited:?}");
+}

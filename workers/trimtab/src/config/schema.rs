@@ -64,7 +64,7 @@ impl de::Error for Variants {
 pub(crate) struct Caps {
     /// Maximum number of actions in one scan.
     max_acts: u64,
-    /// Maximum bytes that one scan may free, counting one replica.
+    /// Maximum bytes that one scan may free, counting one replica. Does not apply to Hedwig, which has no sizes.
     max_bytes: Size,
     /// Maximum fraction of the scanned topics, and of the scanned bytes, that one scan may affect, from 0 to 1. Does
     /// not apply to a scan of a single topic.

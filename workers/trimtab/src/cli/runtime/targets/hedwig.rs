@@ -5,9 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
+use tracing::warn;
 use trimtab_events::internal::input::Input;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
+use trimtab_state::caps::Caps;
 use trimtab_state::quota::{Limited, Paced};
 use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubClient, HubOptions, Trust};
 use trimtab_targets::snapshot::Contents;
@@ -78,6 +80,13 @@ impl Target for HedwigTarget {
 }
 
 async fn connect_region(config: &FullConfig) -> anyhow::Result<ConnectedTarget> {
+    if config.caps.max_bytes != Caps::default().max_bytes {
+        warn!(
+            "caps.max_bytes (--max-bytes) does not limit target {}, because Hedwig's metadata has no ledger sizes; use \
+             caps.max_acts (--max-acts)",
+            config.target()
+        );
+    }
     let region = &config.hedwig;
     let (zk, pace) = metadata::connect_single(config, region.metadata.as_deref(), region.zk(), "hedwig").await?;
     let inventory = Arc::new(HedwigInventory::new(zk, hedwig_settings(config)));
