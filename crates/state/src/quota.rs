@@ -179,12 +179,19 @@ impl Quota {
     }
 
     async fn read_allocation(&self) -> Result<(Allocation, Expect), Failure> {
-        Ok(match self.store.get(BUCKET, &self.key).await? {
-            Some(document) => {
-                (serde_json::from_slice(&document.value).unwrap_or_default(), Expect::Revision(document.revision))
-            }
-            None => (Allocation::default(), Expect::Absent),
-        })
+        let Some(document) = self.store.get(BUCKET, &self.key).await? else {
+            return Ok((Allocation::default(), Expect::Absent));
+        };
+        let allocation = serde_json::from_slice(&document.value).unwrap_or_else(|error| {
+            warn!(
+                %error,
+                "replacing the damaged quota document {BUCKET}/{}, so its rate limit may be exceeded briefly; if this \
+                 repeats, check what else writes to the store",
+                self.key
+            );
+            Allocation::default()
+        });
+        Ok((allocation, Expect::Revision(document.revision)))
     }
 
     /// Sends heartbeats until the future is dropped.

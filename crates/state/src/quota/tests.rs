@@ -108,3 +108,16 @@ async fn silent_member_stops_before_its_quota_is_reassigned() {
     }
     panic!("the quota was never taken over");
 }
+
+#[tokio::test]
+async fn damaged_document_is_replaced_with_one_warning() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let _logging =
+        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+    let store: Arc<dyn Store> = Arc::new(trimtab_bus::MemoryStore::default());
+    store.put(BUCKET, "x", b"{", Expect::Absent).await.unwrap();
+    let quota = member(&store, "one", &Arc::new(Calls::new(20.0, None).unwrap()));
+    assert_eq!([quota.heartbeat().await.unwrap(), quota.heartbeat().await.unwrap()], [1.0; 2]);
+    let log = std::fs::read_to_string(log).unwrap();
+    assert_eq!(log.lines().filter(|line| line.contains("WARN") && line.contains("limits/x")).count(), 1, "{log}");
+}
