@@ -151,6 +151,8 @@ mod tests {
             ("[jetstream]\nname = \"\"", "jetstream.name"),
             ("[jetstream]\nprobe = \"1s\"", "jetstream.probe"),
             ("[bookkeeper.http]\nallowed_hosts = ['a', 'http://b']", "allowed_hosts, entry 2"),
+            ("[hedwig]\nfirst_delivery = '0s'", "1 s to 20 s"),
+            ("[hedwig]\nfirst_delivery = '21s'", "hedwig.first_delivery"),
             ("[bookkeeper.http]\nhosts = []", "hosts"),
             ("[bookkeeper.http]\ntimeout = '0s'", "bookkeeper.http.timeout"),
             ("[follow]\ninterval = \"0s\"", "follow.interval"),

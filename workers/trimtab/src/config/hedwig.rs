@@ -50,6 +50,11 @@ pub(crate) struct HedwigSettings {
     #[serde(with = "field::duration")]
     #[schemars(with = "schema::Duration")]
     pub(crate) settle: Duration,
+    /// How long to wait for a hub's first delivery after attaching, from 1 s to 20 s. The subscriber cannot connect
+    /// during that time.
+    #[serde(with = "field::duration")]
+    #[schemars(with = "schema::Duration")]
+    pub(crate) first_delivery: Duration,
     /// Maximum number of attachments started per second on each hub.
     pub(crate) attach_rate: f64,
 }
@@ -72,6 +77,7 @@ impl Default for HedwigSettings {
             ca_file: None,
             trust_anyone: false,
             settle: Duration::from_secs(60),
+            first_delivery: Duration::from_secs(5),
             attach_rate: 5.0,
         }
     }

@@ -86,6 +86,11 @@ impl FullConfig {
             let probe = self.jetstream.probe;
             return Err(Invalid::of("jetstream.probe", format!("is {probe:?}; set a duration from 2 s to 8 s")));
         }
+        // An attachment must end within the 30 s of a shutdown.
+        let wait = self.hedwig.first_delivery;
+        if !(Duration::from_secs(1)..=Duration::from_secs(20)).contains(&wait) {
+            return Err(Invalid::of("hedwig.first_delivery", format!("is {wait:?}; set a duration from 1 s to 20 s")));
+        }
         if self.follow.enabled && self.system != System::Pulsar {
             let why = "follow.enabled is supported only for Pulsar, whose ZooKeeper metadata reports changes; \
                        remove it and set every";

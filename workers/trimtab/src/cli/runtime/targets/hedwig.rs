@@ -11,6 +11,7 @@ use trimtab_runtime::journal::Journal;
 use trimtab_scanner::triggers::ScopeCheck;
 use trimtab_state::caps::Caps;
 use trimtab_state::quota::{Limited, Paced};
+use trimtab_target_api::internal::response_timeout;
 use trimtab_targets::hedwig::{self, HedwigAct, HedwigInventory, HubClient, HubOptions, Trust};
 use trimtab_targets::snapshot::Contents;
 
@@ -98,19 +99,29 @@ async fn connect_region(config: &FullConfig) -> anyhow::Result<ConnectedTarget> 
         (None, true) => Some(Trust::Anything),
         (None, false) => None,
     };
-    let hubs = HubClient::new(HubOptions { addresses: region.addresses.clone(), tls, ..HubOptions::default() })?;
-    let options = hedwig::ActOptions {
-        settle: region.settle,
-        attach_rate: region.attach_rate,
-        shown_within: config.limits.settle,
-        ..hedwig::ActOptions::default()
-    };
+    let (hub_options, options) = client_options(config);
+    let hubs = HubClient::new(HubOptions { tls, ..hub_options })?;
     let limit = options.acquire_rate;
     let act = Arc::new(HedwigAct::new(hubs, inventory.clone(), options)?);
     let (attaches, acquires) = act.limits();
     let acquires = Arc::new(Paced { pace: acquires.clone(), limit });
     let calls: Vec<(_, Arc<dyn Limited>)> = vec![("attaches", attaches.clone()), ("acquires", acquires)];
     Ok(ConnectedTarget { inventory, act, pace, calls })
+}
+
+fn client_options(config: &FullConfig) -> (HubOptions, hedwig::ActOptions) {
+    let (region, hubs, actions) = (&config.hedwig, HubOptions::default(), hedwig::ActOptions::default());
+    let first_delivery = response_timeout(region.first_delivery);
+    // A longer wait must not use up the attachment's time for revalidation.
+    let hold = hubs.hold + first_delivery.saturating_sub(actions.first_delivery);
+    let actions = hedwig::ActOptions {
+        settle: region.settle,
+        first_delivery,
+        attach_rate: region.attach_rate,
+        shown_within: config.limits.settle,
+        ..actions
+    };
+    (HubOptions { addresses: region.addresses.clone(), hold, ..hubs }, actions)
 }
 
 /// The region's location in ZooKeeper and the settings of its hubs.
@@ -121,5 +132,22 @@ pub(crate) fn hedwig_settings(config: &FullConfig) -> hedwig::Settings {
         region: region.region.clone(),
         consume_interval: region.consume_interval,
         gone_regions: region.gone_regions.iter().cloned().collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn first_delivery_sets_the_wait_and_extends_the_attachment() {
+        for (section, seconds) in [("", [5, 10]), ("first_delivery = '20s'", [20, 25])] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, format!("[hedwig]\n{section}")).unwrap();
+            let (hubs, actions) = client_options(&FullConfig::load(Some(file.path())).unwrap());
+            assert_eq!([actions.first_delivery, hubs.hold], seconds.map(Duration::from_secs).map(response_timeout));
+        }
     }
 }
