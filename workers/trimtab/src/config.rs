@@ -163,6 +163,13 @@ mod tests {
         }
     }
 
+    #[test]
+    fn huge_host_glob_is_refused_without_being_repeated() {
+        let text = format!("[bookkeeper.http]\nallowed_hosts = ['a', '{}']", "a*".repeat(200_000));
+        let error = load(&text).unwrap_err().to_string();
+        assert!(error.contains("allowed_hosts, entry 2: expected HOST") && error.len() < 1000, "{error:.1000}");
+    }
+
     /// The file has the configurations in the docs, deployments and tests of release 0.1.0, with that binary's hashes.
     #[test]
     fn released_configurations_keep_their_policy_hash() {

@@ -7,6 +7,7 @@ use trimtab_tests::ports::Port;
 use trimtab_tests::trimtab::{spawn, start};
 
 use super::Fixture;
+use super::shipped::{ShippedServer, new_key};
 
 const TOPIC: &str = "jetstream://$G/ORDERS";
 /// The statuses of an accepted scan, trim and protection.
@@ -59,4 +60,24 @@ fn neither_a_web_page_nor_a_viewer_can_call_a_webhook() {
     let args = ["run", "--apply", "--from", &fixture.nats.url(), "--http", "127.0.0.1:0"];
     let ended = spawn(fixture.state(), &args, &both).wait().exits(2);
     assert!(ended.err.contains("is empty"), "{ended:?}");
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn shipped_audit_user_reports_that_it_cannot_store_a_protection() {
+    let (shipped, port) = (ShippedServer::set_up(), Port::take().unwrap());
+    let (_, key) = new_key(shipped.state.path(), "signing.nkey");
+    let _audit =
+        shipped.start("audit", "audit", &["audit", "run", "--trust-executor", &key, "--http", &port.address()]);
+    let (url, body) = (format!("http://{}/v1/protections", port.address()), json!({ "subject": TOPIC, "by": "anna" }));
+    let reply = request("POST", &url, None, Some(&body.to_string())).unwrap();
+    assert_eq!(reply.status, 503, "{}", reply.body);
+    assert!(
+        reply.body.contains("tt_protected") && reply.body.contains("give this user the permission"),
+        "{}",
+        reply.body
+    );
+    assert_eq!(shipped.run("operator", &["protect", "--list", "--output", "json"]).json()["protected"], json!([]));
+    let log = std::fs::read_to_string(shipped.state_dir("audit").join("audit/audit-main.jsonl")).unwrap();
+    assert!(!log.contains(TOPIC), "{log}");
 }

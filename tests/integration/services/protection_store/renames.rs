@@ -3,7 +3,7 @@
 use trimtab_tests::proxy::Proxy;
 
 use super::{ACCEPT, RUN, S0, section, start_servers};
-use crate::protections::cli::{Cli, Store, verdict};
+use crate::protections::cli::{ANY_SHARE, Cli, Store, json_lines, verdict};
 
 const PROTECT_WEST: &[&str] = &["protect", S0, "--by", "legal", "--target", "west"];
 
@@ -59,7 +59,7 @@ fn protection_of_an_unknown_cluster_blocks_until_it_is_accepted() {
 }
 
 #[test]
-fn plan_stays_valid_with_a_second_broker_address() {
+fn plan_and_undo_recognise_the_cluster_with_a_second_broker_address() {
     let (broker, cli) = crate::pulsar_admin_api::fixture::start(1);
     let url = broker.url();
     let proxy = Proxy::plain(url.trim_start_matches("http://")).unwrap();
@@ -67,4 +67,24 @@ fn plan_stays_valid_with_a_second_broker_address() {
     cli.plan(&[]);
     let _ = cli.apply(&["--from", &second]).exits(2);
     let _ = cli.apply(&["--from", &format!("{second},{url}")]).exits(0);
+
+    broker.seed_topic("shop/orders/later", 4);
+    cli.plan(&[]);
+    let outcomes = json_lines(&cli.apply(&[]).exits(0));
+    let undo =
+        |from: &str| cli.run(&["undo", outcomes[0]["decision"].as_str().unwrap(), "--by", "anna", "--from", from]);
+    assert!(undo(&second).exits(2).err.contains("ran on cluster"));
+    // The request reaches the target, which cannot undo a trim.
+    let reached = undo(&format!("{second},{url}"));
+    assert!(reached.err.contains("permanently deleted"), "{reached:?}");
+}
+
+#[test]
+fn configurations_of_different_systems_share_a_state_directory() {
+    let (broker, cli) = crate::pulsar_admin_api::fixture::start(1);
+    cli.configure("[targets.west]\nsystem = 'jetstream'\n");
+    cli.succeed(PROTECT_WEST);
+    cli.configure(&format!("[pulsar]\nname = 'east'\nmetadata = {:?}\n{ANY_SHARE}", broker.url()));
+    cli.plan(&[]);
+    assert_eq!(json_lines(&cli.apply(&[]).exits(0))[0]["status"], "done");
 }

@@ -28,7 +28,7 @@ fn plan_is_refused_on_another_server_but_survives_restart() {
 
 #[test]
 #[ignore = "needs nats-server"]
-fn undo_is_refused_on_another_server() {
+fn undo_is_refused_on_another_server_and_works_with_a_second_address() {
     let ((server, account), (other_server, other)) = (start_server(), start_server());
     account.seed_stream("ORDERS", &["billing"]);
     other.seed_stream("ORDERS", &["shipping"]);
@@ -41,7 +41,9 @@ fn undo_is_refused_on_another_server() {
     let refused = cli.run(&["undo", decision, "--by", "operator", "--from", &other_server.url()]);
     assert_ne!(refused.code, 0, "{refused:?}");
     assert_eq!(other.consumers("ORDERS"), json!(["shipping"]));
-    cli.succeed(&["undo", decision, "--by", "operator"]);
+    let second = trimtab_tests::proxy::Proxy::plain(server.url().trim_start_matches("nats://")).unwrap();
+    let both = format!("nats://{},{}", second.address(), server.url());
+    cli.succeed(&["undo", decision, "--by", "operator", "--from", &both]);
     assert_eq!(account.consumers("ORDERS"), json!(["billing"]));
 }
 

@@ -109,6 +109,7 @@ pub(super) fn forecast_logs_are_removed(rig: &BookieRig) -> Vec<(i64, u64)> {
     rig.bookies().iter().for_each(|bookie| fs::write(bookie.log(), "").unwrap());
     let (live, state) = (seed(rig, 2), rig.folder().join("compaction-state"));
     let forecast = dry_runs_send_nothing(rig, &state);
+    lost_protections_refuse_every_pass(rig);
     apply_removes_the_forecast_and_ends_the_undo(rig, &state, &forecast);
     audit_log_shows_the_requests(rig, &state);
     second_bookie_is_compacted_over_http(rig, &state);
@@ -145,6 +146,19 @@ fn dry_runs_send_nothing(rig: &BookieRig, state: &Path) -> BTreeSet<PathBuf> {
     assert_eq!((entry_logs(bookie), count_passes(bookie)), (before, (0, 0)));
     let logs = steps.iter().flat_map(|step| step["expected"]["logs"].as_array().unwrap());
     logs.map(|log| log.as_str().unwrap().into()).collect()
+}
+
+fn lost_protections_refuse_every_pass(rig: &BookieRig) {
+    let state = rig.folder().join("lost-state");
+    let _ = run(&state, &["protect", "legal/cases", "--by", "legal"]).exits(0);
+    let files = state.read_dir().unwrap().map(Result::unwrap);
+    for file in files.filter(|file| file.file_name().to_string_lossy().starts_with("state.db")) {
+        fs::remove_file(file.path()).unwrap();
+    }
+    let command = ["disk", "compact", "--from", &rig.zk_url(), "--bookie-host", "127.0.0.1", "--apply"];
+    let refused = run(&state, &command).exits(1);
+    assert!(refused.err.contains("legal/cases"), "{refused:?}");
+    assert_eq!([0, 1].map(|bookie| count_passes(rig.bookie(bookie))), [(0, 0); 2]);
 }
 
 fn apply_removes_the_forecast_and_ends_the_undo(rig: &BookieRig, state: &Path, forecast: &BTreeSet<PathBuf>) {

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use trimtab_tests::eventually;
+use trimtab_tests::nats::NatsRig;
 use trimtab_tests::proxy::Proxy;
+use trimtab_tests::roles::BusClient;
 use trimtab_tests::streams::{StreamServer, let_messages_expire};
 use trimtab_tests::trimtab::{CommandOutput, binary, spawn_command};
 
@@ -198,4 +200,27 @@ fn exclusions_follow_their_cluster() {
     visit(&section(&other, "us"), "", &[], &[]);
     visit(&section(&one, "north"), "", &[S0], &[S0]);
     visit(&section(&one, "east"), "", &[], &[]);
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn approval_is_refused_while_the_protections_are_lost() {
+    let (server, bus) = (StreamServer::start(2), NatsRig::single().unwrap());
+    let setup = Setup::new(&format!("nats.url = {:?}\n{}", bus.url(), server.section("east", &[0, 1])));
+    let seed = setup.folder.path().join("seed").display().to_string();
+    let _ = setup.run(&["keys", "new", &seed]).exits(0);
+    let _ = setup.run(&["nats", "setup"]).exits(0);
+    let_messages_expire();
+    let pages = Pages::start(&setup, "", &["console", "--apply", "--seed-file", &seed]);
+    let (review, bus) = (pages.get("/plan/approve"), BusClient::connect(&bus.url()).unwrap());
+    let approve = || pages.post("/plan/approve", &["plan", "digest"].map(|name| (name, field(&review, name))));
+    assert_eq!(pages.post("/protect", &[("subject", S0)]), 303);
+    bus.api("STREAM.PURGE.KV_tt_protected", &json!({}));
+    assert_eq!(approve(), 409);
+    assert!(pages.get("/plan/approve").contains("protect --accept"));
+    assert_eq!(bus.stream_info("TT_DEC")["state"]["messages"], 0);
+
+    let _ = setup.run(&["protect", "--accept", "--by", "anna"]).exits(0);
+    assert_eq!(approve(), 303);
+    pages.stop();
 }
