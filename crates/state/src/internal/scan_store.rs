@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::FutureExt;
+use tokio::sync::Mutex;
 use tracing::warn;
 use trimtab_bus::{BusError, Document, Expect, Lease, Store};
 use trimtab_runtime::worker::Failure;
@@ -17,7 +18,7 @@ impl Guard {
     /// A view of `store` that lists all protections of the cluster under its current name. While the guard blocks,
     /// that listing fails for a scan that `loads_topics`, and otherwise logs a warning.
     pub fn store_for_scans(self: &Arc<Self>, store: Arc<dyn Store>, loads_topics: bool) -> Arc<dyn Store> {
-        Arc::new(ScanStore { store, guard: self.clone(), loads_topics })
+        Arc::new(ScanStore { store, guard: self.clone(), loads_topics, listing: Mutex::default() })
     }
 }
 
@@ -25,6 +26,8 @@ struct ScanStore {
     store: Arc<dyn Store>,
     guard: Arc<Guard>,
     loads_topics: bool,
+    /// Read for the latest first page. Locked during that read, so that no listing continues in an older one.
+    listing: Mutex<Option<Vec<Document>>>,
 }
 
 impl ScanStore {
@@ -66,8 +69,14 @@ impl Store for ScanStore {
             return self.store.list(bucket, prefix, after, limit);
         }
         async move {
-            let all = self.protections().await.map_err(|e| bus_error(&e))?.into_iter();
-            Ok(all.filter(|one| one.key.starts_with(prefix) && Some(one.key.as_str()) > after).take(limit).collect())
+            let mut listing = self.listing.lock().await;
+            let all = match listing.take().filter(|_| after.is_some()) {
+                Some(all) => all,
+                None => self.protections().await.map_err(|e| bus_error(&e))?,
+            };
+            let start = all.partition_point(|one| one.key.as_str() < prefix || Some(one.key.as_str()) <= after);
+            let rest = listing.insert(all)[start..].iter();
+            Ok(rest.take_while(|one| one.key.starts_with(prefix)).take(limit).cloned().collect())
         }
         .boxed()
     }
@@ -94,5 +103,33 @@ impl Store for ScanStore {
 
     fn release(&self, lease: Lease) -> Reply<'_, ()> {
         self.store.release(lease)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trimtab_bus::MemoryStore;
+    use trimtab_events::Protection;
+    use trimtab_runtime::config::System;
+
+    use super::*;
+    use crate::internal::{GuardedTarget, RememberedStore};
+
+    #[tokio::test]
+    async fn only_the_first_page_reads_the_store() {
+        let store: Arc<dyn Store> = Arc::new(MemoryStore::default());
+        let target =
+            GuardedTarget { name: "east".into(), system: System::Pulsar, addresses: [].into(), others: vec![] };
+        let guard = Guard::new(RememberedStore::new(store.clone(), "", String::new(), None, false), target);
+        for subject in ["a", "b", "c"] {
+            let protection = Protection { subject: subject.into(), by: "legal".into(), until_ms: None };
+            guard.activity(store.clone()).protect(&protection).await.unwrap();
+        }
+        let view = guard.store_for_scans(store.clone(), true);
+        let first = view.list(PROTECTED, "east/", None, 2).await.unwrap();
+        store.put(PROTECTED, "east/damaged", b"{", Expect::Absent).await.unwrap();
+        let second = view.list(PROTECTED, "east/", Some(&first[1].key), 2).await.unwrap();
+        assert!(second.len() == 1 && second[0].key > first[1].key, "{first:?} {second:?}");
+        assert!(view.list(PROTECTED, "east/", None, 2).await.is_err());
     }
 }
