@@ -22,4 +22,4 @@ pub use self::guard::{Guard, GuardedTarget};
 pub use self::memory::RememberedStore;
 pub use self::name_check::{NameCheck, check_name};
 pub use self::restore::{Accepted, Imported};
-pub use self::worker::GuardedWorker;
+pub use self::worker::{PausedWorker, Precondition};

@@ -12,7 +12,6 @@ mod allocation;
 mod limited;
 #[cfg(test)]
 mod tests;
-mod worker;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,9 +27,13 @@ use trimtab_target_api::{Class, RateLimitError};
 
 use self::allocation::{Allocation, Demand, Grant, IDLE_SHARE, Member};
 pub use self::limited::{Limited, Paced};
-pub use self::worker::QuotaWorker;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::{Share, Sharing};
+use crate::internal::{PausedWorker, Precondition};
+
+/// A `worker` that fetches no events while one of the quotas in `shares` is empty, so that the members with a quota
+/// get them.
+pub type QuotaWorker = PausedWorker<Quota>;
 
 /// The bucket of the quota documents.
 pub const BUCKET: &str = "limits";
@@ -69,6 +72,14 @@ struct State {
     heartbeat_at: Instant,
     /// The last heartbeat of each member, and when this member first read it.
     heartbeats: HashMap<String, (i64, Instant)>,
+}
+
+impl Precondition for Quota {
+    const DEFERS_FAILURES: bool = false;
+
+    fn is_met(&self) -> bool {
+        self.may_start()
+    }
 }
 
 impl Quota {

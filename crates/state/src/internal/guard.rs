@@ -8,13 +8,14 @@ use tracing::{info, warn};
 use trimtab_bus::Store;
 use trimtab_events::Protection;
 use trimtab_runtime::config::System;
-use trimtab_runtime::worker::Failure;
+use trimtab_runtime::worker::{Failure, Worker};
 use trimtab_target_api::Inventory;
 
 use super::backup::{Backup, SavedProtection};
 use super::blocked::Blocked;
 use super::memory::{Reading, RememberedStore, lock};
 use super::record::{Cluster, StoreRecord};
+use super::worker::{PausedWorker, Precondition};
 use crate::activity::{Activity, DEFAULT_TARGETS};
 use crate::cluster::known_fingerprints;
 
@@ -51,6 +52,14 @@ struct State {
     blocked: Option<Blocked>,
 }
 
+impl Precondition for Guard {
+    const DEFERS_FAILURES: bool = true;
+
+    fn is_met(&self) -> bool {
+        self.last_check().is_ok()
+    }
+}
+
 impl Guard {
     /// Sends no request.
     pub fn new(shared: Arc<RememberedStore>, target: GuardedTarget) -> Arc<Guard> {
@@ -67,6 +76,11 @@ impl Guard {
     /// The target's state in `store`, with protections that are read through this guard.
     pub fn activity(self: &Arc<Self>, store: Arc<dyn Store>) -> Activity {
         Activity::new(store, &self.target.name).guarded_by(self.clone())
+    }
+
+    /// Pauses `worker` while the protections cannot be trusted. [`Guard::watch`] resumes it.
+    pub fn wrap_worker(self: &Arc<Self>, worker: Arc<dyn Worker>) -> Arc<dyn Worker> {
+        Arc::new(PausedWorker { worker, shares: vec![self.clone()] })
     }
 
     pub(super) fn store(&self) -> &dyn Store {

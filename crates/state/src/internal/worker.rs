@@ -1,4 +1,4 @@
-//! Pauses a worker while its guard blocks.
+//! Pauses a worker while it has no quota or its guard blocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,17 +9,31 @@ use trimtab_events::{Body, Event};
 use trimtab_runtime::worker::{Failure, Publisher, Worker};
 use trimtab_target_api::Class;
 
-use super::Guard;
+/// Something that a worker needs before it fetches an event.
+pub trait Precondition: Send + Sync + 'static {
+    /// Whether an event that fails while this is not met is deferred.
+    const DEFERS_FAILURES: bool;
 
-/// A worker whose events stay in their queue while the protections cannot be trusted. [`Guard::watch`] resumes it.
-pub struct GuardedWorker {
-    /// The wrapped worker.
-    pub worker: Arc<dyn Worker>,
-    /// The guard through which the worker reads the protections.
-    pub guard: Arc<Guard>,
+    /// Sends no request.
+    fn is_met(&self) -> bool;
 }
 
-impl Worker for GuardedWorker {
+/// A worker whose events stay in their queue while a precondition is not met. Its fields are released, as those of
+/// [`QuotaWorker`](crate::quota::QuotaWorker).
+pub struct PausedWorker<P> {
+    /// The wrapped worker.
+    pub worker: Arc<dyn Worker>,
+    /// What the worker needs.
+    pub shares: Vec<Arc<P>>,
+}
+
+impl<P: Precondition> PausedWorker<P> {
+    fn is_paused(&self) -> bool {
+        !self.shares.iter().all(|needed| needed.is_met())
+    }
+}
+
+impl<P: Precondition> Worker for PausedWorker<P> {
     fn role(&self) -> Role {
         self.worker.role()
     }
@@ -29,7 +43,7 @@ impl Worker for GuardedWorker {
     }
 
     fn ready<'a>(&'a self, publisher: &'a Publisher) -> BoxFuture<'a, bool> {
-        async move { self.guard.last_check().is_ok() && self.worker.ready(publisher).await }.boxed()
+        async move { !self.is_paused() && self.worker.ready(publisher).await }.boxed()
     }
 
     fn grace(&self) -> Duration {
@@ -45,7 +59,9 @@ impl Worker for GuardedWorker {
         async move {
             match self.worker.handle(event, body, publisher).await {
                 // A deferral does not count towards dead-lettering.
-                Err(Failure::Failed { class, why }) if class != Class::Gone && self.guard.last_check().is_err() => {
+                Err(Failure::Failed { class, why })
+                    if class != Class::Gone && P::DEFERS_FAILURES && self.is_paused() =>
+                {
                     Err(Failure::Later { after: Duration::from_secs(1), why })
                 }
                 handled => handled,

@@ -10,7 +10,7 @@ use trimtab_bus::Store;
 use trimtab_events::Scope;
 use trimtab_runtime::worker::{Failure, Worker};
 use trimtab_scanner::once::{RunResult, SingleRun};
-use trimtab_state::internal::{Blocked, Guard, GuardedTarget, GuardedWorker, NameCheck, RememberedStore, check_name};
+use trimtab_state::internal::{Blocked, Guard, GuardedTarget, NameCheck, RememberedStore, check_name};
 use trimtab_target_api::internal::response_timeout;
 
 use super::Process;
@@ -71,7 +71,7 @@ impl Process {
 
     /// Pauses `worker` while the guard blocks. Needs [`Process::watch_protections`].
     pub(super) fn guarded(&self, worker: Arc<dyn Worker>) -> Arc<dyn Worker> {
-        Arc::new(GuardedWorker { worker, guard: self.guard.clone() })
+        self.guard.wrap_worker(worker)
     }
 
     /// Runs [`Guard::watch`] until the process stops.
