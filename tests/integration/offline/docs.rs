@@ -112,10 +112,10 @@ fn every_configuration_loads() {
 #[test]
 fn configuration_reference_is_current() {
     let generated = trimtab::config::reference();
-    if std::env::var_os("TRIMTAB_UPDATE_DOCS").is_some() {
+    if std::env::var_os("TRIMTAB_TEST_UPDATE_DOCS").is_some() {
         std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md"), &generated).unwrap();
     }
-    let how = "run TRIMTAB_UPDATE_DOCS=1 tests/run --quick configuration_reference";
+    let how = "run TRIMTAB_TEST_UPDATE_DOCS=1 tests/run --quick configuration_reference";
     assert!(read("docs/configuration.md") == generated, "docs/configuration.md is out of date; {how}");
 }
 

@@ -14,10 +14,10 @@ fn json(path: &Path) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// With `TRIMTAB_UPDATE_SCHEMAS=1`, this test writes the documents.
+/// With `TRIMTAB_TEST_UPDATE_SCHEMAS=1`, this test writes the documents.
 #[test]
 fn schema_files_match_the_types() {
-    let update = std::env::var_os("TRIMTAB_UPDATE_SCHEMAS").is_some();
+    let update = std::env::var_os("TRIMTAB_TEST_UPDATE_SCHEMAS").is_some();
     let mut expected: Vec<String> = Vec::new();
     let console = ("console.openapi.json".to_owned(), trimtab_console::openapi());
     for (name, document) in schema::all().into_iter().chain([console]) {
@@ -30,7 +30,7 @@ fn schema_files_match_the_types() {
         let stored = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
             stored == text,
-            "schemas/{name} does not match the types; regenerate it with TRIMTAB_UPDATE_SCHEMAS=1 tests/run \
+            "schemas/{name} does not match the types; regenerate it with TRIMTAB_TEST_UPDATE_SCHEMAS=1 tests/run \
                  --quick schemas::"
         );
         expected.push(name);

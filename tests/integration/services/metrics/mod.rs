@@ -17,7 +17,7 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-/// `TRIMTAB_UPDATE_DOCS=1` regenerates the table.
+/// `TRIMTAB_TEST_UPDATE_DOCS=1` regenerates the table.
 #[test]
 fn the_documentation_has_every_metric() {
     let (path, begin, end) = (root().join("docs/metrics.md"), "<!-- declared -->\n", "<!-- /declared -->");
@@ -25,10 +25,10 @@ fn the_documentation_has_every_metric() {
     let (before, rest) = text.split_once(begin).expect("a table");
     let (kept, after) = rest.split_once(end).expect("its end");
     let table = table();
-    if std::env::var_os("TRIMTAB_UPDATE_DOCS").is_some() {
+    if std::env::var_os("TRIMTAB_TEST_UPDATE_DOCS").is_some() {
         std::fs::write(path, format!("{before}{begin}{table}{end}{after}")).unwrap();
     } else {
-        let how = "TRIMTAB_UPDATE_DOCS=1 tests/run --quick metrics:: writes it";
+        let how = "TRIMTAB_TEST_UPDATE_DOCS=1 tests/run --quick metrics:: writes it";
         assert!(kept == table, "docs/metrics.md differs from the declarations in crates/runtime/src/metrics/; {how}");
     }
 }
