@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 use trimtab_runtime::config::System;
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::Activity;
@@ -39,11 +40,18 @@ pub(crate) struct ExclusionStore {
     file: PathBuf,
     system: System,
     cluster: TargetCluster,
+    /// The tags that the cluster could neither confirm nor rule out.
+    unchecked: Vec<ClusterTag>,
 }
 
 impl ExclusionStore {
     pub(crate) fn new(directory: &Path, system: System, activity: &Activity) -> ExclusionStore {
-        ExclusionStore { file: directory.join("exclusions.json"), system, cluster: TargetCluster::of(activity) }
+        ExclusionStore {
+            file: directory.join("exclusions.json"),
+            system,
+            cluster: TargetCluster::of(activity),
+            unchecked: Vec::new(),
+        }
     }
 
     /// The exclusions of this cluster, and of those that it may have been.
@@ -83,13 +91,19 @@ impl ExclusionStore {
         fingerprint: &[String],
     ) -> Result<ExclusionStore, Failure> {
         self.cluster.set_fingerprint(fingerprint);
+        self.unchecked.clear();
         let mut recognised = Vec::new();
         for entry in self.read()?.into_iter().filter(|entry| entry.system == self.system) {
-            // A cluster without a fingerprint cannot be asked.
-            if self.owner_of(&entry) == Owner::This
-                || (!fingerprint.is_empty() && entry.cluster.is_recognised_by(inventory).await?)
-            {
-                recognised.push(entry.cluster);
+            let is_own = match self.owner_of(&entry) {
+                Owner::This => Ok(true),
+                Owner::Other | Owner::Unknown => entry.cluster.is_recognised_by(inventory).await,
+            };
+            match is_own {
+                Ok(is_own) => recognised.extend(is_own.then_some(entry.cluster)),
+                Err(error) => {
+                    warn!(file = %self.file.display(), %error, "cannot tell whose exclusions these are, so they apply");
+                    self.unchecked.push(entry.cluster);
+                }
             }
         }
         self.update(|entries| {
@@ -101,7 +115,11 @@ impl ExclusionStore {
     }
 
     fn owner_of(&self, entry: &Entry) -> Owner {
-        if entry.system == self.system { self.cluster.owner_of(&entry.cluster) } else { Owner::Other }
+        match self.cluster.owner_of(&entry.cluster) {
+            _ if entry.system != self.system => Owner::Other,
+            Owner::Other if self.unchecked.contains(&entry.cluster) => Owner::Unknown,
+            owner => owner,
+        }
     }
 
     fn excluded_by(&self, owner: Owner, entries: &[Entry]) -> Exclusions {

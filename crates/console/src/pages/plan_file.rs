@@ -12,7 +12,7 @@ use serde::Deserialize;
 use trimtab_scanner::plan::exceeded_limit;
 
 use super::ConsoleState;
-use crate::plan_store::io_failure;
+use crate::files::io_failure;
 use crate::planner::Review;
 use crate::{Console, HttpError};
 
