@@ -1,8 +1,10 @@
 //! `max_share`: a share never exceeds 100 %, counts only user resources, and is the same for `apply` and `run`.
 
 use serde_json::json;
+use trimtab_tests::eventually;
+use trimtab_tests::formats::{self, LedgerState, ledger_path, topic_node};
 
-use super::cli::{Cli, Store};
+use super::cli::{Cli, Store, actions};
 use super::nats::{CONSUME, MESSAGES, PURGE, config_with_rule, start_server, target_config};
 use super::pulsar::ZooKeeper;
 
@@ -87,4 +89,35 @@ fn bus_streams_do_not_dilute_share() {
     assert_eq!(account.messages("ORDERS"), MESSAGES);
     let _ = cli.apply(&["--max-share", "1"]).exits(0);
     assert_eq!(account.messages("ORDERS"), 0);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn one_large_orphan_exceeds_the_byte_share() {
+    let zookeeper = ZooKeeper::start();
+    let mut cluster = zookeeper.create_cluster("orphans");
+    cluster.seed_namespace("acme/shop", json!({}));
+    let first = cluster.seed_topic("acme/shop/orders", 4);
+    // 3 closed ledgers of 1,000 bytes, which count once although 2 topics list them.
+    let list = formats::managed_ledger(&Vec::from_iter(first..first + 4));
+    ["acme/shop/orders", "acme/shop/shadow"].iter().for_each(|topic| cluster.put(&topic_node(topic), &list));
+    cluster.seed_orphan("acme/shop/orders", 0);
+    let owner = "acme/shop/persistent/orders";
+    let tags = [("application", "pulsar"), ("component", "managed-ledger"), ("pulsar/managed-ledger", owner)];
+    let orphan = formats::ledger(LedgerState::Closed(10, 9000), &["bookie:3181".to_owned()], None, &tags);
+    cluster.put(&ledger_path(0), &orphan);
+    let settings = "system = 'bookkeeper'\nbookkeeper = { min_age = '1s', grace = '1s', exclusive = true }\n";
+    let cli = Cli::new(Store::Sqlite, &format!("{settings}{}", cluster.config()));
+    let scan = || {
+        // Ages count from the newest write in ZooKeeper.
+        cluster.register_broker();
+        cli.plan(&["--remember", "--explain"])
+    };
+    let plan = eventually!("a due orphan", scan(), |plan| actions(plan).len() == 1);
+    assert_eq!(plan["totals"]["bytes"], 12_000);
+    let snapshot = cli.path("snapshot.jsonl");
+    cli.succeed(&["snapshot", "-o", &snapshot]);
+    assert_eq!(cli.succeed(&["plan", "--snapshot", &snapshot]).json()["totals"]["bytes"], 12_000);
+    check_threshold(&cli, "run", "0.74", "0.75");
+    assert!(!cluster.has_ledger(0));
 }
