@@ -205,11 +205,13 @@ fn exclusions_follow_their_cluster() {
 #[test]
 #[ignore = "needs nats-server"]
 fn approval_is_refused_while_the_protections_are_lost() {
-    let (server, bus) = (StreamServer::start(2), NatsRig::single().unwrap());
+    let (server, bus) = (StreamServer::start(3), NatsRig::single().unwrap());
     let setup = Setup::new(&format!("nats.url = {:?}\n{}", bus.url(), server.section("east", &[0, 1])));
     let seed = setup.folder.path().join("seed").display().to_string();
     let _ = setup.run(&["keys", "new", &seed]).exits(0);
     let _ = setup.run(&["nats", "setup"]).exits(0);
+    // An approval over NATS needs a finished scan. This stream has no rule.
+    let _ = setup.run(&["run", "--apply", "--topic", "jetstream://$G/S2"]).exits(0);
     let_messages_expire();
     let pages = Pages::start(&setup, "", &["console", "--apply", "--seed-file", &seed]);
     let (review, bus) = (pages.get("/plan/approve"), BusClient::connect(&bus.url()).unwrap());
