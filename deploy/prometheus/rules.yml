@@ -92,6 +92,14 @@ groups:
           description: "The scan reached max_acts or max_bytes. The next scan finds the skipped actions again."
           runbook_url: docs/runbook.md#trimtablimitreached
 
+      - alert: TrimtabClockSkew
+        expr: sum by (job, instance) (increase(trimtab_outcomes_skipped_total{why="clock"}[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} skips actions because its clock differs from the target's"
+          description: "The difference exceeds max_clock_skew, so the age of data is uncertain."
+          runbook_url: docs/runbook.md#trimtabclockskew
+
       - alert: TrimtabNoCompleteScan
         expr: |
           (time() - max by (job, target) (max_over_time(trimtab_scan_last_complete_timestamp_seconds[15d]))

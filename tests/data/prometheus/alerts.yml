@@ -109,6 +109,14 @@ tests:
       - { eval_time: 15m, alertname: TrimtabLimitReached, exp_alerts: [{ exp_labels: { severity: info, job: a } }] }
       - { eval_time: 90m, alertname: TrimtabLimitReached, exp_alerts: [] }
 
+  - name: an executor's clock is wrong
+    interval: 1m
+    input_series:
+      - { series: 'trimtab_outcomes_skipped_total{job="a", instance="i", why="clock"}', values: '0x10 9x80' }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: TrimtabClockSkew, exp_alerts: [{ exp_labels: { severity: warning, job: a, instance: i } }] }
+      - { eval_time: 90m, alertname: TrimtabClockSkew, exp_alerts: [] }
+
   - name: decisions wait for a scan to end, then the queue stalls
     interval: 1m
     input_series:

@@ -35,7 +35,7 @@ const LOG_DIR: Values = Values::Few("the path of a log directory");
 const STATUSES: [Status; 4] = [Status::Done, Status::Pending, Status::Skipped, Status::Failed];
 
 /// The reason codes of skipped actions. Any code that is not listed counts as `other`.
-pub(super) const SKIP_REASONS: [&str; 18] = [
+pub(super) const SKIP_REASONS: [&str; 20] = [
     "changed",
     Skipped::UNCONFIRMED,
     Skipped::PRELOAD,
@@ -53,6 +53,8 @@ pub(super) const SKIP_REASONS: [&str; 18] = [
     "slow",
     "unknown",
     "repeated",
+    "clock",
+    "cancelled",
     "other",
 ];
 

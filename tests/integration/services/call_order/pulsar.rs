@@ -147,6 +147,7 @@ impl Check for Protection {
 
 #[tokio::test]
 async fn broker_that_has_left_is_no_target_of_redirects() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let (first, other) = (MockBroker::bare().unwrap(), start_broker());
     let url = other.url();
     first.on_anything(move |request: &Request| {

@@ -35,7 +35,7 @@ pub(super) fn move_is_withheld_at_every_moment(rig: &HedwigRig) {
     let sweep = Sweep {
         tripwire: &tripwire,
         config: &config,
-        scope: &["--include", &topic],
+        scope: &["--topic", &topic],
         name: &format!("{topic}?subscriber=idle"),
         has_data: &|| client.borrow_mut().show("moments").unwrap().subscribers["idle"].0 == 0,
         // An attachment ends with the process.
@@ -49,7 +49,7 @@ pub(super) fn signal_ends_the_wait_for_a_stable_owner(rig: &HedwigRig) {
     let (state, topic) = (directory.path(), format!("hedwig://{REGION}/settling"));
     let file = state.join("config.toml").display().to_string();
     std::fs::write(&file, config(&rig.zk(), "1h")).unwrap();
-    let options = ["--config", &file, "--include", &topic];
+    let options = ["--config", &file, "--topic", &topic];
     let plan = || run(state, &[&["plan", "--remember", "--output", "json"][..], &options].concat()).exits(0).json();
     eventually!("a due move", plan(), |plan| plan["totals"]["proposed"]["acts"] == 1);
     let mut process = start("run", state, &[&["run", "--apply"][..], &options].concat(), &[]).unwrap();
