@@ -63,7 +63,7 @@ pub(crate) use self::pulsar::is_web_address;
 #[doc(hidden)]
 pub use self::reference::reference;
 pub use self::rules::{ProtectText, RuleText};
-pub(crate) use self::settings::FullConfig;
+pub(crate) use self::settings::ProcessConfig;
 pub(crate) use self::telemetry::TelemetrySettings;
 pub use self::zookeeper::ZkAccess;
 pub use crate::compat::config::{
@@ -179,9 +179,9 @@ mod tests {
         for line in std::fs::read_to_string(recorded).unwrap().lines() {
             let case: serde_json::Value = serde_json::from_str(line).unwrap();
             std::fs::write(&file, case["toml"].as_str().unwrap()).unwrap();
-            let policies = match FullConfig::load(Some(file.path())) {
+            let policies = match ProcessConfig::load(Some(file.path())) {
                 Ok(config) if config.targets.is_empty() => vec![Config::from(config).policy()],
-                Ok(config) => config.targets.iter().map(FullConfig::policy).collect(),
+                Ok(config) => config.targets.iter().map(ProcessConfig::policy).collect(),
                 Err(error) => {
                     refused.push(error.0);
                     continue;

@@ -21,7 +21,7 @@ use super::process::Process;
 use super::signals::unless_stopped;
 use super::text::{count, strip_code};
 use super::{Context, Exit, Usage, runtime, table};
-use crate::config::{FullConfig, RunMode, System, show_bytes};
+use crate::config::{ProcessConfig, RunMode, System, show_bytes};
 
 pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<Exit> {
     let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
@@ -110,7 +110,7 @@ pub(crate) async fn apply(context: &Context, args: ApplyArgs) -> anyhow::Result<
 
 async fn execute_plan(
     context: &Context,
-    config: &FullConfig,
+    config: &ProcessConfig,
     executor: &Executor,
     out: &Publisher,
     decisions: &[Decision],

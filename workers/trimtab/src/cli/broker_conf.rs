@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use trimtab_targets::address::{BOOKKEEPER_STORE_KEY, CONFIGURATION_STORE_KEYS, LOCAL_STORE_KEYS, StoreAddress};
 
-use crate::config::{ConfigError, FullConfig, read_properties};
+use crate::config::{ConfigError, ProcessConfig, read_properties};
 
 /// Each configuration key with the broker settings that supply it, in order of precedence.
 const KEYS: [(&str, &[&str]); 12] = [
@@ -31,7 +31,7 @@ const KEYS: [(&str, &[&str]); 12] = [
 ///
 /// # Errors
 /// If the file cannot be read or a value is invalid.
-pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigError> {
+pub(crate) fn apply(config: &mut ProcessConfig, path: &Path) -> Result<(), ConfigError> {
     let properties = read_properties(path)?;
     // The last assignment of a name counts, even if it is empty.
     let entries: HashMap<_, _> = properties.entries().map(|(line, name, value)| (name, (line, value.trim()))).collect();
@@ -56,7 +56,7 @@ pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigEr
     Ok(())
 }
 
-fn would_change(config: &FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> bool {
+fn would_change(config: &ProcessConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> bool {
     // One store has many spellings.
     if let ("pulsar.metadata", Some(local), Some(configured)) = (key, local, &config.pulsar.metadata) {
         return !StoreAddress::parse(configured).is_ok_and(|configured| configured.is_same_store(local));
@@ -66,7 +66,7 @@ fn would_change(config: &FullConfig, key: &str, value: &str, local: Option<&Stor
         || serde_json::to_value(changed).ok() != serde_json::to_value(config).ok()
 }
 
-fn set_key(config: &mut FullConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), String> {
+fn set_key(config: &mut ProcessConfig, key: &str, value: &str, local: Option<&StoreAddress>) -> Result<(), String> {
     // Only brokers read these stores. The address is refused later, unless --from replaces it with a broker's.
     if ["oxia:", "rocksdb:", "etcd:"]
         .iter()
@@ -136,7 +136,7 @@ mod tests {
             bookkeeperMetadataServiceUri=zk+null://a:1/books\nttlDurationDefaultInSeconds=7\n";
         std::fs::write(&broker, text).unwrap();
         std::fs::write(&own, "[pulsar]\ndefault_ttl_s = 0\n").unwrap();
-        let mut config = FullConfig::load(Some(&own)).unwrap();
+        let mut config = ProcessConfig::load(Some(&own)).unwrap();
         apply(&mut config, &broker).unwrap();
         assert_eq!((config.pulsar.metadata.as_deref(), config.pulsar.default_ttl_s), (Some("zk://a:1"), 0));
         assert_eq!(config.pulsar.ledgers_root, "/books");
@@ -150,7 +150,7 @@ mod tests {
         std::fs::write(&broker, "metadataStoreUrl=a:1\nbookkeeperMetadataServiceUri=zk+null://a:1/bk/ledgers").unwrap();
         for (root, separate) in [("/bk/ledgers", false), ("/other/ledgers", true)] {
             std::fs::write(&own, format!("[pulsar]\nledgers_root = {root:?}\n")).unwrap();
-            let mut config = FullConfig::load(Some(&own)).unwrap();
+            let mut config = ProcessConfig::load(Some(&own)).unwrap();
             apply(&mut config, &broker).unwrap();
             assert_eq!((config.pulsar.bookkeeper_metadata.is_some(), &*config.pulsar.ledgers_root), (separate, root));
         }
@@ -163,7 +163,7 @@ mod tests {
         let text = "# c\nfullScanTrimLedgerInterval=3600\nfullScanMaximumMetadataConcurrencyPerSecond = 50\n\
             metadataStoreUrl=zk:a:2181/x\nttlDurationDefaultInSeconds=7\nadditionalSystemCursorNames=a, b\nother=1\n";
         std::fs::write(&path, text).unwrap();
-        let mut config = FullConfig::default();
+        let mut config = ProcessConfig::default();
         apply(&mut config, &path).unwrap();
         assert_eq!((config.every, config.limits.metadata_rate), (Some(Duration::from_secs(3600)), 50.0));
         assert_eq!(config.pulsar.metadata.as_deref(), Some("zk://a:2181/x"));

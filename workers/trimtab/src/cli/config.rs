@@ -7,7 +7,7 @@ use trimtab_runtime::clock::Clock;
 use super::args::{ConfigArgs, ConfigCommand};
 use super::selection::{clusters_of_name, only_target};
 use super::{Context, Exit, Usage, init, runtime};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exit> {
     match &args.command {
@@ -35,7 +35,7 @@ pub(crate) fn config(context: &Context, args: &ConfigArgs) -> anyhow::Result<Exi
 }
 
 /// Prints the complete configuration, which with `[targets]` is one for each target, and warns about unused rules.
-fn check(configs: &[FullConfig]) -> anyhow::Result<()> {
+fn check(configs: &[ProcessConfig]) -> anyhow::Result<()> {
     let (mut targets, mut warnings) = (serde_json::Map::new(), Vec::new());
     for config in configs {
         let mut keys = serde_json::to_value(config)?;

@@ -14,7 +14,7 @@ use super::deployment::{ConsoleOptions, Deployment, ProcessKind, ProcessStatus, 
 use super::process::{PlanSource, Process};
 use super::selection::{snapshot_target, targets_in_scope};
 use super::{Context, Exit, Usage, roles, runtime, snapshot};
-use crate::config::{FullConfig, RunMode};
+use crate::config::{ProcessConfig, RunMode};
 
 const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8222);
 
@@ -39,7 +39,7 @@ pub(crate) async fn run(context: &Context, args: ConsoleArgs) -> anyhow::Result<
 /// Serves the console until the process is stopped.
 pub(crate) async fn serve(
     context: &Context,
-    configs: Vec<FullConfig>,
+    configs: Vec<ProcessConfig>,
     scope: Scope,
     snapshot: Option<PathBuf>,
 ) -> anyhow::Result<Exit> {

@@ -30,7 +30,7 @@ use super::runtime::{ConnectedTarget, StoreAccess};
 use super::signals::unless_stopped;
 use super::text::describe_error;
 use super::{Context, is_usage_error};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// The delays between attempts to start a target that is down.
 const RECONNECT: Delays = Delays { first: Duration::from_secs(1), most: Duration::from_secs(30), vary: 0.25 };
@@ -69,7 +69,7 @@ impl Deployment {
     /// Opens the bus and the store, for a process that a signal stops. `configs` is not empty.
     pub(crate) async fn open(
         context: &Context,
-        configs: Vec<FullConfig>,
+        configs: Vec<ProcessConfig>,
         instance: String,
     ) -> anyhow::Result<Deployment> {
         let mut root = unless_stopped(&context.stop, Process::open(configs[0].clone(), instance)).await?;
@@ -78,12 +78,12 @@ impl Deployment {
     }
 
     /// Opens the store, for a command that publishes no events. `configs` is not empty.
-    pub(crate) async fn open_store(configs: Vec<FullConfig>, access: StoreAccess) -> anyhow::Result<Deployment> {
+    pub(crate) async fn open_store(configs: Vec<ProcessConfig>, access: StoreAccess) -> anyhow::Result<Deployment> {
         Ok(Deployment::new(Process::open_store(configs[0].clone(), access).await?, configs))
     }
 
     /// The targets of `configs`, on the bus and the store of `root`.
-    pub(crate) fn new(root: Process, configs: Vec<FullConfig>) -> Deployment {
+    pub(crate) fn new(root: Process, configs: Vec<ProcessConfig>) -> Deployment {
         let target = |config| Target {
             process: root.for_target(config),
             state: watch::Sender::new(Err("not connected yet".to_owned())),

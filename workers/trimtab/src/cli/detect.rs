@@ -6,14 +6,14 @@ use trimtab_targets::snapshot::Contents;
 
 use super::Usage;
 use super::runtime::targets::target_for;
-use crate::config::{FullConfig, HedwigSettings, System};
+use crate::config::{HedwigSettings, ProcessConfig, System};
 
 /// Sets `system` and `hedwig.region` from the snapshot, if they have their default values and the file does not contain
 /// that default. Call it before the policy or the target name is derived from `config`.
 ///
 /// # Errors
 /// When the file cannot be read, contradicts the configuration, or has several regions and none is selected.
-pub(crate) fn detect_snapshot(config: &mut FullConfig, file: &Path) -> anyhow::Result<()> {
+pub(crate) fn detect_snapshot(config: &mut ProcessConfig, file: &Path) -> anyhow::Result<()> {
     let target = target_for(config.system);
     let has_configured = |found: &Contents| target.is_in_snapshot(config, found);
     let found = Contents::read(file, &config.hedwig.prefix, has_configured)?;

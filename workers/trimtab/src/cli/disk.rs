@@ -17,7 +17,7 @@ use super::args::{DiskArgs, DiskCommand};
 use super::process::Process;
 use super::runtime::StoreAccess;
 use super::{Context, Exit, Usage};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Exit> {
     if let Some(DiskCommand::Compact(compact)) = args.command {
@@ -44,7 +44,7 @@ pub(crate) async fn disk(context: &Context, args: DiskArgs) -> anyhow::Result<Ex
 }
 
 /// Measures the files, with the state and the settings of the running bookie if its HTTP API is allowed.
-async fn report_on_files(config: &FullConfig, args: &DiskArgs) -> anyhow::Result<DiskReport> {
+async fn report_on_files(config: &ProcessConfig, args: &DiskArgs) -> anyhow::Result<DiskReport> {
     let listing = BookieListing::open(&args.files.ledger_dir).map_err(|e| Usage(e.to_string()))?;
     if has_full_directory(&listing.space()?) {
         eprintln!("warning: a disk of bookie {} is full; stop the bookie, add space, then start it", listing.id());
@@ -78,7 +78,7 @@ async fn report_on_files(config: &FullConfig, args: &DiskArgs) -> anyhow::Result
 }
 
 /// `disk compact` then refuses until the bookie has restarted, even if space has been freed.
-async fn remember_full_disk(config: &FullConfig, listing: &BookieListing) -> anyhow::Result<()> {
+async fn remember_full_disk(config: &ProcessConfig, listing: &BookieListing) -> anyhow::Result<()> {
     let process = Process::open_store(config.clone(), StoreAccess::Shared).await?;
     let disks = Disks::new(process.backends.store.clone());
     let recorded = disks.record_full_disk(listing.instance_id(), listing.id(), process.clock.now_ms()).await;

@@ -19,7 +19,7 @@ use trimtab_targets::{Finding, Grade};
 use super::args::DoctorArgs;
 use super::runtime::targets::{SYSTEMS, target_for};
 use super::{Context, Exit};
-use crate::config::{FullConfig, RunMode, System, show_bytes};
+use crate::config::{ProcessConfig, RunMode, System, show_bytes};
 
 /// Less free space than this in the state directory causes a warning.
 const LOW_SPACE_BYTES: u64 = 1 << 30;
@@ -95,7 +95,7 @@ fn render(context: &Context, section: &Section, out: &mut String) -> anyhow::Res
 }
 
 /// Checks that a target's metadata can be read and that its servers can be called.
-async fn check_target(config: &FullConfig, system: System) -> Vec<Finding> {
+async fn check_target(config: &ProcessConfig, system: System) -> Vec<Finding> {
     // No topic is requested from a broker here, so no audit log is needed for evidence.
     let mut config = config.clone();
     config.system = system;
@@ -125,7 +125,7 @@ async fn check_target(config: &FullConfig, system: System) -> Vec<Finding> {
 }
 
 #[cfg(feature = "nats")]
-async fn check_bus(config: &FullConfig) -> Vec<Finding> {
+async fn check_bus(config: &ProcessConfig) -> Vec<Finding> {
     use super::runtime::{self, is_server_too_old};
 
     let mut config = config.clone();
@@ -176,7 +176,7 @@ async fn check_bus(config: &FullConfig) -> Vec<Finding> {
 }
 
 #[cfg(not(feature = "nats"))]
-async fn check_bus(_config: &FullConfig) -> Vec<Finding> {
+async fn check_bus(_config: &ProcessConfig) -> Vec<Finding> {
     vec![Finding::bad("connection", "this build has no NATS support", "rebuild with the feature nats")]
 }
 
@@ -188,7 +188,7 @@ fn check_label(what: &str) -> String {
 }
 
 /// Checks the state directory, its audit logs, the keys and the other secret files.
-fn check_host(configs: &[FullConfig]) -> Vec<Finding> {
+fn check_host(configs: &[ProcessConfig]) -> Vec<Finding> {
     let config = &configs[0];
     let mut found = vec![match config.mode {
         RunMode::DryRun => Finding::good("mode", "dry-run: nothing is changed"),
@@ -263,7 +263,7 @@ fn check_state_directory(directory: &Path) -> Vec<Finding> {
 }
 
 /// The configured files that contain secrets, each with the key or flag that names it.
-fn secret_files(config: &FullConfig) -> Vec<(&'static str, &Path)> {
+fn secret_files(config: &ProcessConfig) -> Vec<(&'static str, &Path)> {
     let named = [
         ("pulsar.token_file", &config.pulsar.token_file),
         ("pulsar.key_file", &config.pulsar.key_file),
@@ -365,14 +365,14 @@ mod tests {
     #[test]
     fn every_secret_file_key_is_checked() {
         // A new key for a secret file must be added to `secret_files`.
-        let text = serde_json::to_value(FullConfig::default()).unwrap().to_string();
+        let text = serde_json::to_value(ProcessConfig::default()).unwrap().to_string();
         let named = |word: &str| text.matches(&format!("{word}\":")).count();
         // `key_file` also matches `nkey_file`.
         let keys = ["token_file", "password_file", "key_file", "creds_file", "seed_file", "digest_file", "sasl_file"];
         let configured: usize = keys.iter().map(|word| named(word)).sum();
-        let mut config = FullConfig::default();
+        let mut config = ProcessConfig::default();
         let some = || Some("/x".into());
-        let FullConfig { pulsar, hedwig, nats, .. } = &mut config;
+        let ProcessConfig { pulsar, hedwig, nats, .. } = &mut config;
         (pulsar.token_file, pulsar.key_file, pulsar.zk_digest_file) = (some(), some(), some());
         (pulsar.zk_sasl_file, pulsar.zk_key_file) = (some(), some());
         (hedwig.zk_digest_file, hedwig.zk_sasl_file, hedwig.zk_key_file) = (some(), some(), some());

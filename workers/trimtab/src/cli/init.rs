@@ -10,7 +10,7 @@ use super::args::InitArgs;
 use super::runtime::prompt::{Prompter, check_duration, check_nats_urls, quote_toml};
 use super::runtime::targets::{Target, target_for};
 use super::{Exit, Usage};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// Runs the questionnaire and writes the file. An existing file is never overwritten.
 pub(crate) fn init(args: &InitArgs, broker_conf: Option<&Path>) -> anyhow::Result<Exit> {
@@ -35,7 +35,7 @@ fn save(path: &Path, text: &str) -> anyhow::Result<()> {
     let failed = || format!("cannot write {}", path.display());
     let mut new = tempfile::Builder::new().suffix(".toml").tempfile_in(directory).with_context(failed)?;
     new.write_all(text.as_bytes()).with_context(failed)?;
-    FullConfig::load(Some(new.path()))?;
+    ProcessConfig::load(Some(new.path()))?;
     new.as_file().sync_all().with_context(failed)?;
     new.persist_noclobber(path).with_context(failed)?;
     Ok(())
@@ -100,7 +100,7 @@ fn write_bus(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result<()
 }
 
 fn write_limits(prompter: &mut Prompter<'_>, out: &mut String) -> anyhow::Result<()> {
-    let FullConfig { limits, caps, .. } = FullConfig::default();
+    let ProcessConfig { limits, caps, .. } = ProcessConfig::default();
     let max_acts = prompter.ask(
         "Maximum number of actions per scan? A larger scan waits for confirmation",
         &caps.max_acts.to_string(),
@@ -158,14 +158,14 @@ fn write_rules(prompter: &mut Prompter<'_>, target: &dyn Target, out: &mut Strin
 mod tests {
     use super::*;
 
-    fn load_from_answers(answers: &str) -> anyhow::Result<FullConfig> {
+    fn load_from_answers(answers: &str) -> anyhow::Result<ProcessConfig> {
         let mut answers = answers.as_bytes();
         let text = build_config(&mut Prompter { answers: &mut answers, is_interactive: false, defaults: false }, None)?;
         let directory = tempfile::tempdir()?;
         let file = directory.path().join("trimtab.toml");
         save(&file, &text)?;
         assert_eq!(std::fs::read_to_string(&file)?, text);
-        Ok(FullConfig::load(Some(&file))?)
+        Ok(ProcessConfig::load(Some(&file))?)
     }
 
     #[test]
@@ -192,8 +192,8 @@ mod tests {
             assert_eq!(config.every.take(), Some(std::time::Duration::from_secs(3600)));
             config.system = System::default();
             (config.pulsar.metadata, config.hedwig.metadata, config.jetstream.url) = (None, None, None);
-            let json = |config: &FullConfig| serde_json::to_value(config).unwrap();
-            assert_eq!(json(&config), json(&FullConfig::default()), "{system}");
+            let json = |config: &ProcessConfig| serde_json::to_value(config).unwrap();
+            assert_eq!(json(&config), json(&ProcessConfig::default()), "{system}");
         }
     }
 

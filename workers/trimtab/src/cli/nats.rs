@@ -16,7 +16,7 @@ use super::signals::unless_stopped;
 use super::text::count;
 use super::{Context, Exit, Usage, runtime};
 #[cfg(feature = "nats")]
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// The key-value buckets. The last one, for disk reports, is the only one that the workers do not need.
 #[cfg(feature = "nats")]
@@ -101,7 +101,7 @@ async fn bury_periodically(nats: &trimtab_bus::JetStream, every: std::time::Dura
 }
 
 #[cfg(feature = "nats")]
-fn warn_of_single_replica(config: &FullConfig, nats: &trimtab_bus::JetStream) {
+fn warn_of_single_replica(config: &ProcessConfig, nats: &trimtab_bus::JetStream) {
     let server = nats.client().server_info();
     // A single leaf node reports its own name as that of a cluster.
     let Some(cluster) = server.cluster.filter(|cluster| *cluster != server.server_name) else { return };
@@ -116,7 +116,7 @@ fn warn_of_single_replica(config: &FullConfig, nats: &trimtab_bus::JetStream) {
 
 /// Writes the definitions for an administrator who may create streams, and prints the commands that use them.
 #[cfg(feature = "nats")]
-fn write_definitions(config: &FullConfig, directory: &Path) -> anyhow::Result<Exit> {
+fn write_definitions(config: &ProcessConfig, directory: &Path) -> anyhow::Result<Exit> {
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     let settings = runtime::definition_settings(config);
     for definition in trimtab_bus::JetStream::definitions_with(&settings, &BUCKETS)? {

@@ -20,7 +20,7 @@ use super::args::PlanArgs;
 use super::planning::{PlanSession, TargetRow, open_evidence_log};
 use super::selection::{snapshot_target, targets_in_scope};
 use super::{Context, Exit};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Exit> {
     let mut configs = context.global.configs()?;
@@ -42,7 +42,7 @@ pub(crate) async fn plan(context: &Context, args: PlanArgs) -> anyhow::Result<Ex
 async fn plan_targets(
     context: &Context,
     args: &PlanArgs,
-    configs: &[FullConfig],
+    configs: &[ProcessConfig],
     scope: &Scope,
 ) -> anyhow::Result<Exit> {
     let several = configs.len() > 1;
@@ -62,7 +62,7 @@ async fn plan_targets(
     };
     let retire_all = |_: &_| files.iter().flatten().filter(|_| several).for_each(|file| retire(file));
     let (evidence_log, session) = opened.await.inspect_err(retire_all)?;
-    let create = async |config: &FullConfig, file: &Option<PathBuf>| {
+    let create = async |config: &ProcessConfig, file: &Option<PathBuf>| {
         let input = PlanInput::open(config, args, evidence_log.as_ref()).await?;
         let mut plan = TargetPlan::create(&session, config, &input, args, scope, !several).await?;
         file.iter().try_for_each(|file| plan.save(file))?;

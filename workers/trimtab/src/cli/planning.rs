@@ -19,17 +19,17 @@ use super::process::Process;
 use super::progress::PlanProgress;
 use super::runtime::{self, ConnectedTarget, StoreAccess};
 use super::table::Groups;
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// Opens the audit log for the evidence of targets that query their brokers, if there are any.
-pub(super) fn open_evidence_log(configs: &[FullConfig]) -> anyhow::Result<Option<Arc<Journal>>> {
+pub(super) fn open_evidence_log(configs: &[ProcessConfig]) -> anyhow::Result<Option<Arc<Journal>>> {
     let asking = configs.iter().find(|config| config.pulsar.ask_brokers);
     asking.map(|config| runtime::open_audit_log(config, "plan", Clock::system())).transpose()
 }
 
 /// Connects to a target. `evidence_log` is the result of [`open_evidence_log`].
 pub(super) async fn connect(
-    config: &FullConfig,
+    config: &ProcessConfig,
     evidence_log: Option<&Arc<Journal>>,
 ) -> anyhow::Result<ConnectedTarget> {
     runtime::connect_target(config, evidence_log.filter(|_| config.pulsar.ask_brokers).cloned()).await
@@ -37,7 +37,7 @@ pub(super) async fn connect(
 
 /// What to scan on one target.
 pub(super) struct ScanRequest<'a> {
-    pub(super) config: &'a FullConfig,
+    pub(super) config: &'a ProcessConfig,
     pub(super) inventory: Arc<dyn Inventory>,
     /// `None` for a snapshot.
     pub(super) live: Option<&'a ConnectedTarget>,
@@ -60,7 +60,7 @@ pub(super) struct PlanSession {
 
 impl PlanSession {
     /// With `remember`, scans are added to the history if the store can be locked.
-    pub(super) async fn open(config: &FullConfig, remember: bool) -> anyhow::Result<PlanSession> {
+    pub(super) async fn open(config: &ProcessConfig, remember: bool) -> anyhow::Result<PlanSession> {
         let (root, writes_history) = open_store(config, remember).await.context("cannot read the protections")?;
         Ok(PlanSession { root, remember, writes_history })
     }
@@ -113,7 +113,7 @@ impl PlanSession {
 }
 
 /// Also returns whether history may be written.
-async fn open_store(config: &FullConfig, remember: bool) -> anyhow::Result<(Process, bool)> {
+async fn open_store(config: &ProcessConfig, remember: bool) -> anyhow::Result<(Process, bool)> {
     let open = |access| Process::open_store(config.clone(), access);
     if remember {
         match open(StoreAccess::Exclusive).await {

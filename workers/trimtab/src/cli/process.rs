@@ -32,12 +32,12 @@ pub(crate) use self::console::PlanSource;
 use self::protections::SingleScan;
 pub(crate) use self::protections::{guarded_target, open_guard};
 use super::runtime::{self, Backends, ConnectedTarget, StoreAccess};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// The resources and tasks of one process, as one target uses them. Copies share the tasks and are stopped together.
 #[derive(Clone)]
 pub(crate) struct Process {
-    pub(crate) config: FullConfig,
+    pub(crate) config: ProcessConfig,
     pub(crate) instance: String,
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<Metrics>,
@@ -68,19 +68,19 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) async fn open(config: FullConfig, instance: String) -> anyhow::Result<Process> {
+    pub(crate) async fn open(config: ProcessConfig, instance: String) -> anyhow::Result<Process> {
         let backends = runtime::open_backends(&config, &instance).await?;
         Ok(Process::new(config, instance, backends, StoreAccess::Exclusive))
     }
 
     /// A process that uses the configured store and publishes no events.
-    pub(crate) async fn open_store(config: FullConfig, access: StoreAccess) -> anyhow::Result<Process> {
+    pub(crate) async fn open_store(config: ProcessConfig, access: StoreAccess) -> anyhow::Result<Process> {
         let instance = runtime::instance_name();
         let backends = runtime::open_store_only(&config, &instance, access).await?;
         Ok(Process::new(config, instance, backends, access))
     }
 
-    fn new(config: FullConfig, instance: String, backends: Backends, access: StoreAccess) -> Process {
+    fn new(config: ProcessConfig, instance: String, backends: Backends, access: StoreAccess) -> Process {
         let scans = Scans::new(backends.store.clone());
         Process {
             guard: open_guard(&config, backends.store.clone(), access),
@@ -106,7 +106,7 @@ impl Process {
     }
 
     /// This process for one target: the same store and tasks, with the target's own queues and gauges.
-    pub(crate) fn for_target(&self, config: FullConfig) -> Process {
+    pub(crate) fn for_target(&self, config: ProcessConfig) -> Process {
         let backends = self.backends.for_target(&config);
         self.target_buses.lock().unwrap_or_else(PoisonError::into_inner).push(backends.bus.clone());
         Process {

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use self::inventory::TrackedInventory;
 use super::text::count;
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// A scan that ends sooner shows no progress.
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ impl PlanProgress {
 pub(super) async fn show_stored_during<T>(
     work: impl Future<Output = T>,
     scans: &Scans,
-    config: &FullConfig,
+    config: &ProcessConfig,
     scan: Option<Uuid>,
 ) -> T {
     if !is_enabled() {

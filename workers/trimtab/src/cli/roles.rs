@@ -11,10 +11,10 @@ use super::args::RoleArgs;
 use super::deployment::{Deployment, ProcessKind, Started, watch_start_up};
 use super::process::Process;
 use super::{Context, Exit, Usage, runtime};
-use crate::config::{FullConfig, RunMode};
+use crate::config::{ProcessConfig, RunMode};
 
 /// Loads the signing key of a process whose events are verified by other processes.
-pub(super) fn signer(config: &FullConfig, role: &str) -> anyhow::Result<Signer> {
+pub(super) fn signer(config: &ProcessConfig, role: &str) -> anyhow::Result<Signer> {
     let file = config.keys.seed_file.as_deref().ok_or_else(|| {
         Usage(format!(
             "the {role} needs a signing key; create one with `trimtab keys new FILE`, give --seed-file FILE, \
@@ -99,7 +99,7 @@ async fn start_role(context: &Context, deployment: &Deployment, args: &RoleArgs,
     deployment.start_status_reporting(context.registry.clone(), status, None).await
 }
 
-fn check_arguments(configs: &[FullConfig], args: &RoleArgs, role: Role) -> Result<(), Usage> {
+fn check_arguments(configs: &[ProcessConfig], args: &RoleArgs, role: Role) -> Result<(), Usage> {
     let why = if !configs.iter().all(|config| config.has_shared_store()) {
         &format!(
             "`{}` needs a NATS bus to reach the other workers; give --nats URL, or use `run` for a single process",

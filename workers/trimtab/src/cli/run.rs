@@ -11,7 +11,7 @@ use super::deployment::watch_start_up;
 use super::selection::targets_in_scope;
 use super::signals::partial_if_interrupted;
 use super::{Context, Exit, Usage};
-use crate::config::{FullConfig, RunMode};
+use crate::config::{ProcessConfig, RunMode};
 
 pub(crate) async fn run(context: &Context, args: RunArgs) -> anyhow::Result<Exit> {
     let scope = args.scope.scope();
@@ -48,7 +48,7 @@ fn interrupted_exit(repeats: bool) -> Exit {
     if repeats { Exit::Done } else { Exit::Partial }
 }
 
-fn is_scheduled(config: &FullConfig) -> bool {
+fn is_scheduled(config: &ProcessConfig) -> bool {
     config.every.is_some() || config.follow.enabled
 }
 

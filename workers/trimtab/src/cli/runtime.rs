@@ -28,23 +28,23 @@ pub(crate) use self::targets::bookkeeper::{ledger_inventory, ledger_options};
 pub(crate) use self::targets::hedwig::hedwig_settings;
 pub(crate) use self::targets::pulsar::{connect_pulsar, pulsar_settings};
 use self::targets::target_for;
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// Connects to the configured target. `journal` receives the state of topics before a broker is asked about them.
 pub(crate) async fn connect_target(
-    config: &FullConfig,
+    config: &ProcessConfig,
     journal: Option<Arc<Journal>>,
 ) -> anyhow::Result<ConnectedTarget> {
     target_for(config.system).connect(config, journal).await
 }
 
 /// Validates scopes with the names of the configured target.
-pub(crate) fn scope_check(config: &FullConfig) -> ScopeCheck {
+pub(crate) fn scope_check(config: &ProcessConfig) -> ScopeCheck {
     target_for(config.system).scope_check(config)
 }
 
 /// The permanent identity in a fingerprint of the configured target, if that system has one.
-pub(crate) fn unique_identity(config: &FullConfig, fingerprint: &[String]) -> Option<String> {
+pub(crate) fn unique_identity(config: &ProcessConfig, fingerprint: &[String]) -> Option<String> {
     target_for(config.system).unique_identity(fingerprint)
 }
 
@@ -54,12 +54,12 @@ pub(super) fn is_server_too_old(error: &anyhow::Error) -> bool {
 }
 
 /// The directory of the audit logs.
-pub(crate) fn audit_directory(config: &FullConfig) -> anyhow::Result<std::path::PathBuf> {
+pub(crate) fn audit_directory(config: &ProcessConfig) -> anyhow::Result<std::path::PathBuf> {
     Ok(config.state_dir()?.join("audit"))
 }
 
 /// Opens the audit log `name` in the state directory.
-pub(crate) fn open_audit_log(config: &FullConfig, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
+pub(crate) fn open_audit_log(config: &ProcessConfig, name: &str, clock: Clock) -> anyhow::Result<Arc<Journal>> {
     let path = audit_directory(config)?.join(format!("{name}.jsonl"));
     Ok(Arc::new(Journal::open_with_segment_size(&path, clock, config.audit.segment_size)?))
 }
@@ -88,7 +88,7 @@ pub(crate) struct Backends {
 
 impl Backends {
     /// The same store, with the queues of one target.
-    pub(crate) fn for_target(&self, config: &FullConfig) -> Backends {
+    pub(crate) fn for_target(&self, config: &ProcessConfig) -> Backends {
         #[cfg(feature = "nats")]
         if let Some(nats) = &self.nats {
             return Backends { bus: nats.for_target(config.target()), ..self.clone() };
@@ -99,7 +99,7 @@ impl Backends {
 
 /// The queue limits. A delivery is not a failed attempt: an event that waits for the end of a scan is redelivered
 /// without an error. `max_deliver` is therefore high, and only dead-letters events that keep crashing a worker.
-fn bus_options(config: &FullConfig) -> BusOptions {
+fn bus_options(config: &ProcessConfig) -> BusOptions {
     // The targets on a NATS bus share its streams, and each must be able to queue a whole scan.
     let others = config.other_targets().iter().map(|other| other.max_acts);
     let queue_events = others.fold(config.caps.max_acts, u64::saturating_add).saturating_add(10_000);
@@ -120,7 +120,7 @@ pub(crate) enum StoreAccess {
 
 pub(crate) const STORE_FILE: &str = "state.db";
 
-fn open_local_store(config: &FullConfig, access: StoreAccess) -> anyhow::Result<SqliteStore> {
+fn open_local_store(config: &ProcessConfig, access: StoreAccess) -> anyhow::Result<SqliteStore> {
     let missing = |directory: std::path::PathBuf| matches!(directory.join(STORE_FILE).try_exists(), Ok(false));
     if access == StoreAccess::ReadOnly && config.state_dir().map_or(true, missing) {
         return Ok(SqliteStore::open_shared(":memory:")?);
@@ -133,7 +133,7 @@ fn open_local_store(config: &FullConfig, access: StoreAccess) -> anyhow::Result<
 }
 
 /// Where the configured store is, without credentials.
-pub(crate) fn describe_store(config: &FullConfig) -> anyhow::Result<String> {
+pub(crate) fn describe_store(config: &ProcessConfig) -> anyhow::Result<String> {
     Ok(match config.nats.url.as_deref() {
         None => config.state_dir()?.join(STORE_FILE).display().to_string(),
         Some("spawn") => format!("NATS in {}", config.state_dir()?.join("nats").display()),
@@ -147,7 +147,7 @@ pub(crate) fn without_credentials(urls: &str) -> String {
 }
 
 /// Opens the configured bus and store for exclusive use.
-pub(crate) async fn open_backends(config: &FullConfig, instance: &str) -> anyhow::Result<Backends> {
+pub(crate) async fn open_backends(config: &ProcessConfig, instance: &str) -> anyhow::Result<Backends> {
     #[cfg(feature = "nats")]
     if let Some(url) = &config.nats.url {
         return nats::backends(config, url, instance, StoreAccess::Exclusive).await;
@@ -156,7 +156,7 @@ pub(crate) async fn open_backends(config: &FullConfig, instance: &str) -> anyhow
 }
 
 /// Opens the configured bus and store without creating or locking anything.
-pub(crate) async fn open_for_reading(config: &FullConfig) -> anyhow::Result<Backends> {
+pub(crate) async fn open_for_reading(config: &ProcessConfig) -> anyhow::Result<Backends> {
     let (mut config, instance) = (config.clone(), instance_name());
     config.nats.create = false;
     #[cfg(feature = "nats")]
@@ -169,7 +169,7 @@ pub(crate) async fn open_for_reading(config: &FullConfig) -> anyhow::Result<Back
 /// Opens the configured store with an in-process bus. The streams on NATS, whose sizes depend on `max_acts`, are not
 /// checked.
 pub(crate) async fn open_store_only(
-    config: &FullConfig,
+    config: &ProcessConfig,
     instance: &str,
     access: StoreAccess,
 ) -> anyhow::Result<Backends> {

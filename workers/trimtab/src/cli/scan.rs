@@ -9,7 +9,7 @@ use super::deployment::{Deployment, Target};
 use super::selection::{combined_exit, targets_in_scope};
 use super::text::describe_error;
 use super::{Context, Exit, Usage, runtime};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Exit> {
     let scope = args.scope.scope();
@@ -37,7 +37,11 @@ pub(crate) async fn scan(context: &Context, args: ScanArgs) -> anyhow::Result<Ex
 }
 
 /// With `[targets]`, `--system` and the scope narrow the targets. Otherwise they choose the system.
-fn select_targets(mut configs: Vec<FullConfig>, args: &ScanArgs, scope: &Scope) -> anyhow::Result<Vec<FullConfig>> {
+fn select_targets(
+    mut configs: Vec<ProcessConfig>,
+    args: &ScanArgs,
+    scope: &Scope,
+) -> anyhow::Result<Vec<ProcessConfig>> {
     let system: Option<System> = args.system.clone().map(|name| serde_json::from_value(name.into())).transpose()?;
     for config in &mut configs {
         args.bus.apply(config);

@@ -3,10 +3,10 @@
 use trimtab_events::Scope;
 
 use super::{Exit, Usage, runtime};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// The targets that `scope` can belong to. A single target is kept, so that its own check explains an invalid scope.
-pub(crate) fn targets_in_scope(mut configs: Vec<FullConfig>, scope: &Scope) -> Result<Vec<FullConfig>, Usage> {
+pub(crate) fn targets_in_scope(mut configs: Vec<ProcessConfig>, scope: &Scope) -> Result<Vec<ProcessConfig>, Usage> {
     if configs.len() == 1 {
         return Ok(configs);
     }
@@ -23,7 +23,7 @@ pub(crate) fn targets_in_scope(mut configs: Vec<FullConfig>, scope: &Scope) -> R
 }
 
 /// One target of each cluster that a resource name can belong to.
-pub(crate) fn clusters_of_name(mut configs: Vec<FullConfig>, name: &str) -> Result<Vec<FullConfig>, Usage> {
+pub(crate) fn clusters_of_name(mut configs: Vec<ProcessConfig>, name: &str) -> Result<Vec<ProcessConfig>, Usage> {
     configs.iter_mut().for_each(|config| config.select_system_of(name));
     let selected = names(&configs);
     configs.retain(|config| config.accepts_name(name));
@@ -34,8 +34,8 @@ pub(crate) fn clusters_of_name(mut configs: Vec<FullConfig>, name: &str) -> Resu
 }
 
 /// The only Pulsar cluster among the targets, for a command that works on bookies.
-pub(crate) fn pulsar_cluster(mut configs: Vec<FullConfig>) -> Result<FullConfig, Usage> {
-    let has_bookies = |config: &FullConfig| matches!(config.system, System::Pulsar | System::Bookkeeper);
+pub(crate) fn pulsar_cluster(mut configs: Vec<ProcessConfig>) -> Result<ProcessConfig, Usage> {
+    let has_bookies = |config: &ProcessConfig| matches!(config.system, System::Pulsar | System::Bookkeeper);
     if configs.iter().any(has_bookies) {
         configs.retain(has_bookies);
     }
@@ -43,7 +43,7 @@ pub(crate) fn pulsar_cluster(mut configs: Vec<FullConfig>) -> Result<FullConfig,
 }
 
 /// Leaves out the orphan target of a cluster whose Pulsar target is also there.
-fn one_per_cluster(mut configs: Vec<FullConfig>) -> Vec<FullConfig> {
+fn one_per_cluster(mut configs: Vec<ProcessConfig>) -> Vec<ProcessConfig> {
     configs.sort_by_key(|config| (config.cluster().to_owned(), config.target() != config.cluster()));
     configs.dedup_by(|one, other| one.cluster() == other.cluster());
     configs
@@ -51,7 +51,7 @@ fn one_per_cluster(mut configs: Vec<FullConfig>) -> Vec<FullConfig> {
 
 /// The target that a plan or an audit record names. A single target without a section is kept, because flags may still
 /// change it.
-pub(crate) fn target_named(mut configs: Vec<FullConfig>, name: &str) -> Result<FullConfig, Usage> {
+pub(crate) fn target_named(mut configs: Vec<ProcessConfig>, name: &str) -> Result<ProcessConfig, Usage> {
     let position =
         configs.iter().position(|config| config.target() == name || (configs.len() == 1 && config.named.is_none()));
     let missing = || Usage(format!("target {name:?} is not among {}; check --config and --target", names(&configs)));
@@ -60,7 +60,7 @@ pub(crate) fn target_named(mut configs: Vec<FullConfig>, name: &str) -> Result<F
 }
 
 /// The only one of `configs`, for a command that cannot work on several targets.
-pub(crate) fn only_target(mut configs: Vec<FullConfig>) -> Result<FullConfig, Usage> {
+pub(crate) fn only_target(mut configs: Vec<ProcessConfig>) -> Result<ProcessConfig, Usage> {
     if configs.len() != 1 {
         return Err(Usage(format!("this command works on one target; add --target with one of {}", names(&configs))));
     }
@@ -68,7 +68,7 @@ pub(crate) fn only_target(mut configs: Vec<FullConfig>) -> Result<FullConfig, Us
 }
 
 /// The target that `--snapshot` replaces.
-pub(crate) fn snapshot_target(configs: &mut [FullConfig]) -> Result<&mut FullConfig, Usage> {
+pub(crate) fn snapshot_target(configs: &mut [ProcessConfig]) -> Result<&mut ProcessConfig, Usage> {
     match configs {
         [only] => Ok(only),
         all => Err(Usage(format!("--snapshot applies to one target; add --target with one of {}", names(all)))),
@@ -76,7 +76,7 @@ pub(crate) fn snapshot_target(configs: &mut [FullConfig]) -> Result<&mut FullCon
 }
 
 /// The names of the targets, for a message.
-pub(crate) fn names(configs: &[FullConfig]) -> String {
+pub(crate) fn names(configs: &[ProcessConfig]) -> String {
     configs.iter().map(|config| config.target()).collect::<Vec<_>>().join(", ")
 }
 

@@ -12,7 +12,7 @@ use trimtab_targets::pulsar::snapshot::{Snapshot, write};
 use super::args::SnapshotArgs;
 use super::text::count;
 use super::{Context, Exit, runtime};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.config()?;
@@ -39,7 +39,7 @@ pub(crate) async fn snapshot(context: &Context, args: SnapshotArgs) -> anyhow::R
 
 /// Opens a snapshot file. Also returns the time when it was taken, if the file records it.
 pub(crate) fn open_snapshot(
-    config: &FullConfig,
+    config: &ProcessConfig,
     file: &Path,
     now_ms: Option<i64>,
 ) -> anyhow::Result<(Arc<dyn Inventory>, Option<i64>)> {

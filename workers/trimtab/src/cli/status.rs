@@ -19,7 +19,7 @@ pub(super) use self::problems::{Kind, Problem};
 use super::args::{StatusArgs, use_context_as_bus};
 use super::process::{guarded_target, open_guard};
 use super::{Context, Exit, runtime};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// The output of `status`. A part that could not be read is `None`, and `problems` has the cause.
 #[derive(Serialize)]
@@ -53,7 +53,11 @@ pub(crate) async fn status(context: &Context, args: StatusArgs) -> anyhow::Resul
     })
 }
 
-async fn read_report(config: &FullConfig, sections: &[FullConfig], selected: &[String]) -> anyhow::Result<Report> {
+async fn read_report(
+    config: &ProcessConfig,
+    sections: &[ProcessConfig],
+    selected: &[String],
+) -> anyhow::Result<Report> {
     let backends = runtime::open_for_reading(config).await?;
     let scans = Scans::new(backends.store.clone());
     let guard = open_guard(config, backends.store.clone(), runtime::StoreAccess::ReadOnly);
@@ -87,7 +91,7 @@ async fn read_report(config: &FullConfig, sections: &[FullConfig], selected: &[S
 }
 
 /// What would block an action of this state directory. Running workers report their own through their checks.
-async fn protection_problems(root: &Guard, targets: &[FullConfig]) -> Vec<Problem> {
+async fn protection_problems(root: &Guard, targets: &[ProcessConfig]) -> Vec<Problem> {
     let guards: Vec<_> = targets.iter().map(|config| root.for_target(guarded_target(config))).collect();
     let checks = futures::future::join_all(guards.iter().map(|guard| guard.check())).await;
     let problems = checks.into_iter().filter_map(Result::err).map(|blocked| match blocked {

@@ -26,7 +26,7 @@ use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
 use super::signals::unless_stopped;
 use super::{Context, Exit, Usage, audit, runtime};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
     let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
@@ -95,7 +95,7 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
 
 /// Returns the reason to refuse if `disk compact` has made a bookie drop the data of the deleted ledger.
 async fn check_compactions(
-    config: &FullConfig,
+    config: &ProcessConfig,
     live: &ConnectedTarget,
     deletion: &Outcome,
     cluster: Option<&str>,
@@ -111,7 +111,7 @@ async fn check_compactions(
     Ok(is_collected.then(|| ("collected", says.to_owned())))
 }
 
-async fn read_collected_until(config: &FullConfig, live: &ConnectedTarget) -> anyhow::Result<Option<i64>> {
+async fn read_collected_until(config: &ProcessConfig, live: &ConnectedTarget) -> anyhow::Result<Option<i64>> {
     let mut process = Process::open_store(config.clone(), StoreAccess::ReadOnly).await?;
     let end_ms = async {
         process.select_cluster(live.inventory.as_ref(), false).await?;
@@ -124,7 +124,7 @@ async fn read_collected_until(config: &FullConfig, live: &ConnectedTarget) -> an
 
 /// Undoing a Pulsar move loads the topic. The check refuses that if the broker could then delete protected data.
 async fn load_check(
-    config: &FullConfig,
+    config: &ProcessConfig,
     live: &ConnectedTarget,
     decision: &Decision,
 ) -> anyhow::Result<(LoadCheck, Option<Process>)> {

@@ -14,7 +14,7 @@ use trimtab_policy::{AgeRule, Policy};
 use trimtab_runtime::values::field;
 
 use crate::config::{
-    Caps, ConfigError, ConsoleConfig, FollowConfig, FullConfig, HttpSettings, Limits, RuleText, RunMode, System,
+    Caps, ConfigError, ConsoleConfig, FollowConfig, HttpSettings, Limits, ProcessConfig, RuleText, RunMode, System,
     TelemetryConfig, TelemetrySettings, ZkAccess, default_state_dir, schema,
 };
 
@@ -61,7 +61,7 @@ impl Config {
     /// # Errors
     /// If a value is invalid; the error names the key and its source. Also if the file has `[targets]`.
     pub fn load(file: Option<&Path>) -> Result<Config, ConfigError> {
-        let mut settings = FullConfig::load(file)?;
+        let mut settings = ProcessConfig::load(file)?;
         if !settings.targets.is_empty() {
             let why = "Config::load cannot represent [targets], and would drop their rules and protections; load a \
                        file with the keys of one target at its top level";
@@ -77,7 +77,7 @@ impl Config {
     /// # Errors
     /// Describes the first invalid value.
     pub fn check(&self) -> Result<(), ConfigError> {
-        FullConfig::from(self.clone()).check()
+        ProcessConfig::from(self.clone()).check()
     }
 
     /// Compiles the policy.
@@ -85,12 +85,12 @@ impl Config {
     /// # Errors
     /// If a rule is invalid.
     pub fn policy(&self) -> Result<Policy, ConfigError> {
-        FullConfig::from(self.clone()).policy()
+        ProcessConfig::from(self.clone()).policy()
     }
 
     /// The interval between full scans when `follow.enabled` is set.
     pub fn follow_every(&self) -> Duration {
-        FullConfig::from(self.clone()).follow_every()
+        ProcessConfig::from(self.clone()).follow_every()
     }
 
     /// The name of the selected target in events, the audit log and rules.

@@ -8,13 +8,13 @@ use tracing::warn;
 use trimtab_targets::pulsar::auth::Secret;
 
 use super::types::convert_all;
-use super::{ConfigError, FullConfig, auth_params, read_properties};
+use super::{ConfigError, ProcessConfig, auth_params, read_properties};
 
 /// A file needs one of these. `broker.conf` has none, and its TLS keys name the server's certificate.
 const CLIENT_KEYS: [&str; 4] = ["webServiceUrl", "brokerServiceUrl", "serviceUrl", "authPlugin"];
 
 /// Fills in the keys that the configuration file and the environment do not set.
-pub(crate) fn apply(config: &mut FullConfig, path: &Path) -> Result<(), ConfigError> {
+pub(crate) fn apply(config: &mut ProcessConfig, path: &Path) -> Result<(), ConfigError> {
     let properties = read_properties(path)?;
     let entries = properties.entries().map(|(line, key, value)| (key, (line, unquote(value.trim())))).collect();
     let file = ClientConf { path, entries };
@@ -47,7 +47,7 @@ impl ClientConf<'_> {
         ConfigError(format!("{}{line}: {key}: {why}", self.path.display()))
     }
 
-    fn apply_addresses(&self, config: &mut FullConfig) -> Result<(), ConfigError> {
+    fn apply_addresses(&self, config: &mut ProcessConfig) -> Result<(), ConfigError> {
         // The scheme decides, because brokerServiceUrl may be an HTTP address. Later keys win.
         for key in ["serviceUrl", "brokerServiceUrl", "webServiceUrl"] {
             let Some(value) = self.get(key) else { continue };
@@ -65,7 +65,7 @@ impl ClientConf<'_> {
         Ok(())
     }
 
-    fn apply_plugin(&self, config: &mut FullConfig) -> Result<(), ConfigError> {
+    fn apply_plugin(&self, config: &mut ProcessConfig) -> Result<(), ConfigError> {
         let params = self.get("authParams").unwrap_or_default();
         let Some(plugin) = self.get("authPlugin").or(self.get("authPluginClassName")) else {
             if !params.is_empty() {
@@ -107,7 +107,7 @@ impl ClientConf<'_> {
         Ok(())
     }
 
-    fn apply_tls(&self, config: &mut FullConfig) -> Result<(), ConfigError> {
+    fn apply_tls(&self, config: &mut ProcessConfig) -> Result<(), ConfigError> {
         let pulsar = &mut config.pulsar;
         for (setting, name, pem_key, store_key) in [
             (&mut pulsar.ca_file, "ca_file", "tlsTrustCertsFilePath", "tlsTrustStorePath"),

@@ -1,15 +1,15 @@
-//! What each key accepts, according to the schema that is derived from [`FullConfig`].
+//! What each key accepts, according to the schema that is derived from [`ProcessConfig`].
 
 use std::sync::LazyLock;
 
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-use super::FullConfig;
+use super::ProcessConfig;
 
 pub(super) static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
     let generator = SchemaSettings::default().with(|settings| settings.inline_subschemas = true).into_generator();
-    generator.into_root_schema_for::<FullConfig>().to_value()
+    generator.into_root_schema_for::<ProcessConfig>().to_value()
 });
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -10,16 +10,16 @@ use trimtab_recovery::Properties;
 use super::document::{self, Node, Shape, Table, quotable};
 use super::key::Key;
 use super::validate::Invalid;
-use super::{ConfigError, FullConfig, environment, shapes, targets};
+use super::{ConfigError, ProcessConfig, environment, shapes, targets};
 
-impl FullConfig {
+impl ProcessConfig {
     /// Loads the file, if one is given, and applies the environment variables over it.
-    pub(crate) fn load(file: Option<&Path>) -> Result<FullConfig, ConfigError> {
+    pub(crate) fn load(file: Option<&Path>) -> Result<ProcessConfig, ConfigError> {
         let mut root = file.map(read_document).transpose()?.unwrap_or_default();
         environment::apply(&mut root)?;
         let targets = root.remove("targets");
         let shared = Node::from(Shape::Table(root.clone()));
-        let mut config = FullConfig::from_document(&shared).map_err(|invalid| invalid.locate(&shared))?;
+        let mut config = ProcessConfig::from_document(&shared).map_err(|invalid| invalid.locate(&shared))?;
         if let Some(targets) = targets {
             config.targets = targets::expand(&root, &targets)?;
         }
@@ -27,9 +27,9 @@ impl FullConfig {
     }
 
     /// Parses and checks the keys of one configuration.
-    pub(super) fn from_document(root: &Node) -> Result<FullConfig, Invalid> {
+    pub(super) fn from_document(root: &Node) -> Result<ProcessConfig, Invalid> {
         let value = shapes::check(root, &Key::root())?;
-        let mut config: FullConfig = serde_path_to_error::deserialize(value).map_err(|error| explain(&error))?;
+        let mut config: ProcessConfig = serde_path_to_error::deserialize(value).map_err(|error| explain(&error))?;
         config.explicit = explicit_keys(root);
         config.written_state_dir = root.get("state_dir").and_then(Node::text).map(Into::into);
         // A template with an unset variable leaves an empty entry.

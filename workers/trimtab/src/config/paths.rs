@@ -6,7 +6,7 @@ use trimtab_events::internal::input::expand_home;
 use trimtab_runtime::journal;
 
 use super::document::Origin;
-use super::{ConfigError, FullConfig};
+use super::{ConfigError, ProcessConfig};
 
 /// Each message continues a sentence that starts with the key.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ pub(super) fn resolve(path: &Path, origin: &Origin) -> Result<PathBuf, PathError
     Ok(std::path::absolute(directory.unwrap_or(Path::new(".")).join(path))?)
 }
 
-impl FullConfig {
+impl ProcessConfig {
     /// The absolute path of the directory for the audit log and the embedded store.
     pub(crate) fn state_dir(&self) -> Result<PathBuf, ConfigError> {
         let directory = self.state_dir.clone().map_or_else(default_state_dir, Ok)?;

@@ -1,6 +1,6 @@
 //! Generates `docs/configuration.md`.
 //!
-//! Keys, types and descriptions come from the JSON schema of [`FullConfig`], and therefore from its
+//! Keys, types and descriptions come from the JSON schema of [`ProcessConfig`], and therefore from its
 //! doc comments. Defaults come from the serialised default configuration.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use trimtab_policy::{GRACE_S, PolicyConfig, SIGHTINGS};
 
 use super::key::SCHEMA;
-use super::{AccountSettings, FullConfig, OAuth2Config, ProtectText, RuleText, show_bytes};
+use super::{AccountSettings, OAuth2Config, ProcessConfig, ProtectText, RuleText, show_bytes};
 
 const INTRODUCTION: &str = "\
 # Configuration reference
@@ -91,7 +91,7 @@ fn add_properties(sections: &mut BTreeMap<String, Section>, parent: &str, table:
 /// The default configuration, with one entry in each optional table and array of tables. Unset keys for which the
 /// policy has a fixed default are given that value.
 fn default_values() -> Value {
-    let (mut config, policy) = (FullConfig::default(), PolicyConfig::default());
+    let (mut config, policy) = (ProcessConfig::default(), PolicyConfig::default());
     let seconds = |count: i64| Some(Duration::from_secs(count.unsigned_abs()));
     config.protect = Some(policy.protect);
     config.decision_valid = seconds(policy.valid_s);

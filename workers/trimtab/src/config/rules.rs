@@ -10,7 +10,7 @@ use trimtab_runtime::values::field;
 use trimtab_targets::pulsar::topic_policies_file;
 
 use super::validate::Invalid;
-use super::{ConfigError, FullConfig, System, parse_bytes, schema};
+use super::{ConfigError, ProcessConfig, System, parse_bytes, schema};
 
 /// One entry of `[[rules]]`, before it is compiled.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -128,7 +128,7 @@ impl RuleText {
     }
 }
 
-impl FullConfig {
+impl ProcessConfig {
     /// Compiles the policy. Its hash is that of the serialised [`PolicyConfig`].
     pub(crate) fn policy(&self) -> Result<Policy, ConfigError> {
         let policy = self.compile_policy().map_err(|invalid| ConfigError(invalid.message))?;

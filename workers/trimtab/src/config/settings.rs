@@ -25,7 +25,7 @@ use super::{
 /// The configuration of one process. Unknown keys are errors.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct FullConfig {
+pub(crate) struct ProcessConfig {
     /// `dry-run` only reports what could be reclaimed. `apply` executes the actions.
     #[schemars(with = "schema::Choice<RunMode>")]
     pub(crate) mode: RunMode,
@@ -103,7 +103,7 @@ pub(crate) struct FullConfig {
     pub(crate) nats_flags: NatsFlags,
     /// The configuration of each `[targets.NAME]` section. Empty in those configurations themselves.
     #[serde(skip)]
-    pub(crate) targets: Vec<FullConfig>,
+    pub(crate) targets: Vec<ProcessConfig>,
     /// Set if this configuration is that of a `[targets.NAME]` section.
     #[serde(skip)]
     pub(crate) named: Option<Named>,
@@ -115,7 +115,7 @@ pub(crate) struct FullConfig {
     pub(super) explicit: BTreeSet<String>,
 }
 
-impl FullConfig {
+impl ProcessConfig {
     /// Whether the store is on NATS servers that other processes share.
     pub(crate) fn has_shared_store(&self) -> bool {
         self.nats.url.as_deref().is_some_and(|url| url != "spawn")
@@ -183,7 +183,7 @@ impl FullConfig {
 
     /// The name that the target would have with another system.
     pub(crate) fn target_of(&self, system: System) -> String {
-        FullConfig { system, ..self.clone() }.target().to_owned()
+        ProcessConfig { system, ..self.clone() }.target().to_owned()
     }
 
     /// The name of the `[targets.NAME]` section. Output and gauges name the target only if there is one.
@@ -238,8 +238,8 @@ impl FullConfig {
     }
 }
 
-impl std::fmt::Debug for FullConfig {
+impl std::fmt::Debug for ProcessConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "FullConfig {}", serde_json::to_value(self).unwrap_or_default())
+        write!(f, "ProcessConfig {}", serde_json::to_value(self).unwrap_or_default())
     }
 }

@@ -7,7 +7,7 @@ use trimtab_policy::PolicyConfig;
 
 use super::document::{Node, Shape, Table, quotable};
 use super::validate::Invalid;
-use super::{ConfigError, FullConfig, System, paths};
+use super::{ConfigError, ProcessConfig, System, paths};
 
 /// Keys that describe a target's section, and are not settings.
 pub(super) const SECTION_KEYS: [&str; 3] = ["cluster", "broker_conf", "client_conf"];
@@ -41,7 +41,7 @@ pub(crate) struct OtherTarget {
 }
 
 /// Builds the configuration of each target, in order of name. `shared` has the top-level keys without `targets`.
-pub(super) fn expand(shared: &Table, targets: &Node) -> Result<Vec<FullConfig>, ConfigError> {
+pub(super) fn expand(shared: &Table, targets: &Node) -> Result<Vec<ProcessConfig>, ConfigError> {
     let sections = sections_of(targets)?;
     if let Some(key) = OWN_KEYS.iter().find(|key| shared.contains_key(**key)) {
         return Err(shared[*key].origin.error(format!(
@@ -56,8 +56,8 @@ pub(super) fn expand(shared: &Table, targets: &Node) -> Result<Vec<FullConfig>, 
             |Invalid { key, message }, node| Invalid::at(key, format!("targets.{name}: {message}")).locate(node);
         let (keys, named) = complete(name, section.clone(), shared, &sections).map_err(|why| locate(why, written))?;
         let merged = Node { shape: Shape::Table(keys), origin: written.origin.clone() };
-        let config = FullConfig::from_document(&merged).map_err(|why| locate(why, &merged))?;
-        configs.push(FullConfig { named: Some(named), ..config });
+        let config = ProcessConfig::from_document(&merged).map_err(|why| locate(why, &merged))?;
+        configs.push(ProcessConfig { named: Some(named), ..config });
     }
     check_together(&configs).map_err(|why| why.locate(targets))?;
     let all: Vec<_> =
@@ -220,7 +220,7 @@ fn merge(base: &mut Table, own: Table) {
 }
 
 /// Rejects combinations in which a rule or a protection would silently not apply.
-fn check_together(configs: &[FullConfig]) -> Result<(), Invalid> {
+fn check_together(configs: &[ProcessConfig]) -> Result<(), Invalid> {
     for config in configs {
         let name = config.target();
         let is_related =
@@ -235,7 +235,7 @@ fn check_together(configs: &[FullConfig]) -> Result<(), Invalid> {
                 ),
             ));
         }
-        let has_same_metadata = |other: &&FullConfig| {
+        let has_same_metadata = |other: &&ProcessConfig| {
             other.system == System::Pulsar
                 && other.cluster() != config.cluster()
                 && other.pulsar.metadata.is_some()

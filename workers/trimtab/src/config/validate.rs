@@ -7,7 +7,7 @@ use trimtab_state::sightings::KEPT;
 use trimtab_targets::pulsar::CANNOT_FOLLOW;
 
 use super::nats_access::check_domain;
-use super::{ConfigError, FullConfig, System};
+use super::{ConfigError, ProcessConfig, System};
 
 /// An invalid setting. The loader finds its line by the key.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Invalid {
     }
 }
 
-impl FullConfig {
+impl ProcessConfig {
     /// Validates ranges and combinations of keys, after flags have changed them.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         self.validate().map_err(|invalid| ConfigError(invalid.message))

@@ -4,7 +4,7 @@ use clap::Args;
 use trimtab_targets::bookies::HostPattern;
 
 use super::heading::NETWORK;
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// The bookies whose HTTP API may be called.
 #[derive(Debug, Default, Args)]
@@ -16,7 +16,7 @@ pub(crate) struct BookieHttpArgs {
 }
 
 impl BookieHttpArgs {
-    pub(crate) fn apply(&self, config: &mut FullConfig) {
+    pub(crate) fn apply(&self, config: &mut ProcessConfig) {
         config.bookkeeper.http.allowed_hosts.extend(self.bookie_host.iter().cloned());
     }
 }

@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::heading::NETWORK;
 use super::override_with;
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// The addresses of the event bus and the HTTP server.
 #[derive(Debug, Default, Args)]
@@ -20,7 +20,7 @@ pub struct BusArgs {
 }
 
 impl BusArgs {
-    pub(crate) fn apply(&self, config: &mut FullConfig) {
+    pub(crate) fn apply(&self, config: &mut ProcessConfig) {
         config.override_bus(self.nats.as_deref());
         override_with(&mut config.http.listen, &self.http);
     }

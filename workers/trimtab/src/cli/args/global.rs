@@ -8,7 +8,7 @@ use super::heading::{CONFIGURATION, OUTPUT};
 use super::nats_connection::NatsConnectionArgs;
 use crate::cli::selection::{names, only_target, target_named};
 use crate::cli::{Usage, broker_conf, warn_once};
-use crate::config::{FullConfig, System, client_conf};
+use crate::config::{ProcessConfig, System, client_conf};
 
 /// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -51,13 +51,13 @@ pub struct Global {
 
 impl Global {
     /// The configuration of a command that works on one target.
-    pub(crate) fn config(&self) -> anyhow::Result<FullConfig> {
+    pub(crate) fn config(&self) -> anyhow::Result<ProcessConfig> {
         Ok(only_target(self.configs()?)?)
     }
 
     /// The configuration of each selected target, in order of name. There is at least one.
-    pub(crate) fn configs(&self) -> anyhow::Result<Vec<FullConfig>> {
-        let selected = self.select(FullConfig::load(self.config.as_deref())?)?;
+    pub(crate) fn configs(&self) -> anyhow::Result<Vec<ProcessConfig>> {
+        let selected = self.select(ProcessConfig::load(self.config.as_deref())?)?;
         if selected.len() > 1 && (self.broker_conf.is_some() || self.client_conf.is_some()) {
             anyhow::bail!(Usage(
                 "--broker-conf and --client-conf describe one cluster; add --target NAME, or set broker_conf and \
@@ -69,35 +69,35 @@ impl Global {
     }
 
     /// The configuration of a command that uses only the keys of the process, such as the bus or the state directory.
-    pub(crate) fn process_config(&self) -> anyhow::Result<FullConfig> {
+    pub(crate) fn process_config(&self) -> anyhow::Result<ProcessConfig> {
         Ok(self.configs_without_access()?.swap_remove(0))
     }
 
     /// [`Global::configs`] for a command that connects to no target. Its host may not have the targets' files.
-    pub(crate) fn configs_without_access(&self) -> anyhow::Result<Vec<FullConfig>> {
-        let without_access = |mut config: FullConfig| {
+    pub(crate) fn configs_without_access(&self) -> anyhow::Result<Vec<ProcessConfig>> {
+        let without_access = |mut config: ProcessConfig| {
             if let Some(named) = &mut config.named {
                 (named.broker_conf, named.client_conf, config.pulsar.oauth2) = (None, None, None);
                 (config.jetstream.token_file, config.jetstream.context) = (None, None);
             }
             self.complete(config)
         };
-        self.select(FullConfig::load(self.config.as_deref())?)?.into_iter().map(without_access).collect()
+        self.select(ProcessConfig::load(self.config.as_deref())?)?.into_iter().map(without_access).collect()
     }
 
     /// The configuration of the target that a plan or an audit record names. Reads no file of another target.
-    pub(crate) fn config_of(&self, target: &str) -> anyhow::Result<FullConfig> {
-        self.complete(target_named(self.select(FullConfig::load(self.config.as_deref())?)?, target)?)
+    pub(crate) fn config_of(&self, target: &str) -> anyhow::Result<ProcessConfig> {
+        self.complete(target_named(self.select(ProcessConfig::load(self.config.as_deref())?)?, target)?)
     }
 
     /// [`Global::process_config`] and the names of `--target`, for a command that finds the targets on the bus. Without
     /// `[targets]`, any name is accepted.
-    pub(crate) fn bus_config(&self) -> anyhow::Result<(FullConfig, &[String])> {
-        let config = FullConfig::load(self.config.as_deref())?;
+    pub(crate) fn bus_config(&self) -> anyhow::Result<(ProcessConfig, &[String])> {
+        let config = ProcessConfig::load(self.config.as_deref())?;
         Ok((if config.targets.is_empty() { self.complete(config) } else { self.process_config() }?, &self.target))
     }
 
-    fn select(&self, mut config: FullConfig) -> Result<Vec<FullConfig>, Usage> {
+    fn select(&self, mut config: ProcessConfig) -> Result<Vec<ProcessConfig>, Usage> {
         let mut all = std::mem::take(&mut config.targets);
         if all.is_empty() && self.target.is_empty() {
             return Ok(vec![config]);
@@ -122,7 +122,7 @@ impl Global {
     }
 
     /// Applies broker.conf, client.conf and these flags.
-    fn complete(&self, mut config: FullConfig) -> anyhow::Result<FullConfig> {
+    fn complete(&self, mut config: ProcessConfig) -> anyhow::Result<ProcessConfig> {
         let named = config.named.clone().unwrap_or_default();
         if let Some(file) = self.broker_conf.as_ref().or(named.broker_conf.as_ref()) {
             broker_conf::apply(&mut config, file)?;

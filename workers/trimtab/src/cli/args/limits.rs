@@ -5,7 +5,7 @@ use trimtab_runtime::values::parse_size;
 
 use super::heading::LIMITS;
 use crate::cli::Usage;
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// The safety limits of one scan.
 #[derive(Debug, Default, Args)]
@@ -25,7 +25,7 @@ pub struct CapArgs {
 }
 
 impl CapArgs {
-    pub(crate) fn apply(&self, config: &mut FullConfig) -> anyhow::Result<()> {
+    pub(crate) fn apply(&self, config: &mut ProcessConfig) -> anyhow::Result<()> {
         let caps = &mut config.caps;
         caps.max_acts = self.max_acts.unwrap_or(caps.max_acts);
         caps.max_share = self.max_share.unwrap_or(caps.max_share);

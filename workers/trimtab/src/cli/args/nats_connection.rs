@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::heading::NATS;
 use crate::config::nats_access::{Access, Login, NatsFlags};
-use crate::config::{ConfigError, FullConfig, System, nats_context};
+use crate::config::{ConfigError, ProcessConfig, System, nats_context};
 
 /// The credentials and TLS settings for NATS.
 #[derive(Debug, clap::Args)]
@@ -53,7 +53,7 @@ impl NatsConnectionArgs {
 }
 
 /// Takes the target's address from `--context` or `NATS_URL`, for a command without `--from`.
-pub(super) fn use_context_as_target(config: &mut FullConfig) {
+pub(super) fn use_context_as_target(config: &mut ProcessConfig) {
     let other_target =
         config.is_explicit("system") || config.pulsar.metadata.is_some() || config.hedwig.metadata.is_some();
     match config.nats_flags.context.as_ref().and_then(Access::address) {
@@ -70,7 +70,7 @@ pub(super) fn use_context_as_target(config: &mut FullConfig) {
 
 /// Takes the bus's address from `--context`. Only for commands that cannot work without a bus: any other command
 /// would silently switch to another store of protections.
-pub(crate) fn use_context_as_bus(config: &mut FullConfig) {
+pub(crate) fn use_context_as_bus(config: &mut ProcessConfig) {
     config.nats_flags.bus_only = true;
     if let Some(url) = config.nats_flags.context.as_ref().and_then(Access::address) {
         config.nats.url = Some(url);

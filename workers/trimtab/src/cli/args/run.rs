@@ -10,7 +10,7 @@ use trimtab_runtime::values::parse_duration;
 use super::heading::{SIGNING, SOURCE};
 use super::{BusArgs, CapArgs, Global, ScopeArgs, SourceArgs};
 use crate::config::types::apply_flag;
-use crate::config::{FullConfig, RunMode, System};
+use crate::config::{ProcessConfig, RunMode, System};
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
+    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<ProcessConfig>> {
         let mut configs = apply_flags(global.configs()?, &self.source, &self.bus, self.apply, self.every, self.follow)?;
         for config in &mut configs {
             self.caps.apply(config)?;
@@ -98,7 +98,7 @@ pub enum ConsoleCommand {
 }
 
 impl ConsoleArgs {
-    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<FullConfig>> {
+    pub(crate) fn configs(&self, global: &Global) -> anyhow::Result<Vec<ProcessConfig>> {
         let mut configs = apply_flags(global.configs()?, &self.source, &self.bus, self.apply, self.every, false)?;
         for config in &mut configs {
             apply_flag(&mut config.keys.seed_file, &self.seed_file);
@@ -148,7 +148,7 @@ pub struct RoleArgs {
 }
 
 impl RoleArgs {
-    pub(crate) fn configs(&self, global: &Global, role: Role) -> anyhow::Result<Vec<FullConfig>> {
+    pub(crate) fn configs(&self, global: &Global, role: Role) -> anyhow::Result<Vec<ProcessConfig>> {
         let configs = if role == Role::Audit { global.configs_without_access() } else { global.configs() }?;
         let mut configs = apply_flags(configs, &self.source, &self.bus, self.apply, self.every, self.follow)?;
         for config in &mut configs {
@@ -163,13 +163,13 @@ impl RoleArgs {
 
 /// Applies the flags that the long-running commands share to the configuration of each target.
 fn apply_flags(
-    mut configs: Vec<FullConfig>,
+    mut configs: Vec<ProcessConfig>,
     source: &SourceArgs,
     bus: &BusArgs,
     apply: bool,
     every: Option<Duration>,
     follow: bool,
-) -> anyhow::Result<Vec<FullConfig>> {
+) -> anyhow::Result<Vec<ProcessConfig>> {
     source.apply_all(&mut configs)?;
     // Without a Pulsar target, the configuration's check explains why --follow is refused.
     let has_pulsar = configs.iter().any(|config| config.system == System::Pulsar);

@@ -9,7 +9,7 @@ use super::nats_connection;
 use crate::cli::Usage;
 use crate::cli::selection::names;
 use crate::config::types::{apply_flag, convert_all};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// The kind of resource that a scan evaluates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -69,7 +69,7 @@ pub struct SourceArgs {
 
 impl SourceArgs {
     /// Applies the flags to every target. Flags with an address or a credential need a single target.
-    pub(crate) fn apply_all(&self, configs: &mut [FullConfig]) -> Result<(), Usage> {
+    pub(crate) fn apply_all(&self, configs: &mut [ProcessConfig]) -> Result<(), Usage> {
         let given = [
             ("--from", self.from.is_some()),
             ("--configuration-metadata", self.configuration_metadata.is_some()),
@@ -87,7 +87,7 @@ impl SourceArgs {
         configs.iter_mut().try_for_each(|config| self.apply(config))
     }
 
-    pub(crate) fn apply(&self, config: &mut FullConfig) -> Result<(), Usage> {
+    pub(crate) fn apply(&self, config: &mut ProcessConfig) -> Result<(), Usage> {
         let (name, system) = (config.target().to_owned(), config.system);
         self.apply_flags(config)?;
         if config.has_fixed_system() && config.system != system {
@@ -99,7 +99,7 @@ impl SourceArgs {
         Ok(())
     }
 
-    fn apply_flags(&self, config: &mut FullConfig) -> Result<(), Usage> {
+    fn apply_flags(&self, config: &mut ProcessConfig) -> Result<(), Usage> {
         match self.from.as_deref().map(|from| (from, from.strip_prefix("hedwig+"))) {
             Some((_, Some(region))) => {
                 config.system = System::Hedwig;

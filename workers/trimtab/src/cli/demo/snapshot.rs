@@ -21,7 +21,7 @@ use crate::cli::deployment::{Deployment, LocalWorkers};
 use crate::cli::process::Process;
 use crate::cli::runtime::{self, ConnectedTarget};
 use crate::cli::table;
-use crate::config::{FullConfig, RunMode};
+use crate::config::{ProcessConfig, RunMode};
 
 /// The ZooKeeper tree of a Pulsar 4.2.4 test cluster.
 const METADATA: &[u8] = include_bytes!("pulsar-metadata.jsonl.gz");
@@ -83,12 +83,12 @@ pub(super) async fn run(directory: &Path) -> anyhow::Result<()> {
 }
 
 /// Writes the bundled files into `directory` and opens them as a target.
-fn unpack(directory: &Path) -> anyhow::Result<(FullConfig, ConnectedTarget)> {
+fn unpack(directory: &Path) -> anyhow::Result<(ProcessConfig, ConnectedTarget)> {
     let (metadata, policies) = (directory.join("metadata.jsonl.gz"), directory.join("topic-policies.json"));
     for (file, bytes) in [(&metadata, METADATA), (&policies, TOPIC_POLICIES)] {
         std::fs::write(file, bytes).with_context(|| format!("cannot write {}", file.display()))?;
     }
-    let mut config = FullConfig::default();
+    let mut config = ProcessConfig::default();
     config.mode = RunMode::DryRun;
     config.state_dir = Some(directory.join("snapshot-state"));
     config.pulsar.topic_policies_file = Some(policies.into());

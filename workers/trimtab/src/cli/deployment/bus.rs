@@ -12,7 +12,7 @@ use super::Deployment;
 #[cfg(feature = "nats")]
 use crate::cli::runtime::targets::target_for;
 #[cfg(feature = "nats")]
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// How long joining the bus continues after a signal. It can split the bus, which should not be left unfinished.
 #[cfg(feature = "nats")]
@@ -32,7 +32,7 @@ impl Deployment {
             // Deciders have no access to the store.
             let registers = matches!(role, Role::Scanner | Role::Executor);
             // A worker that lacks its --config fails to connect next. Its default name must not split the bus.
-            let has_address = |config: &FullConfig| target_for(config.system).is_configured(config);
+            let has_address = |config: &ProcessConfig| target_for(config.system).is_configured(config);
             if !registers || self.targets.iter().all(|target| has_address(&target.process.config)) {
                 let abandoned = async {
                     self.root.stop.cancelled().await;

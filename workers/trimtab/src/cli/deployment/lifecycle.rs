@@ -2,14 +2,14 @@
 
 use super::{Deployment, ProcessKind, watch_start_up};
 use crate::cli::{Context, Exit};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 impl Deployment {
     /// Opens the bus and the store, calls `start` and `work`, and shuts down. `interrupted` is the command's exit code
     /// after a signal during start-up.
     pub(crate) async fn run<T>(
         context: &Context,
-        configs: Vec<FullConfig>,
+        configs: Vec<ProcessConfig>,
         instance: String,
         interrupted: Exit,
         start: impl AsyncFnOnce(&mut Deployment) -> anyhow::Result<T>,
@@ -30,7 +30,7 @@ impl Deployment {
     /// [`Deployment::run`] for a command that runs until it is stopped.
     pub(crate) async fn serve(
         context: &Context,
-        configs: Vec<FullConfig>,
+        configs: Vec<ProcessConfig>,
         instance: String,
         kind: ProcessKind,
         start: impl AsyncFnOnce(&mut Deployment) -> anyhow::Result<()>,

@@ -108,7 +108,7 @@ impl Deployment {
         let root = &self.root;
         let Some(nats) = &root.backends.nats else { return };
         let policy_of =
-            |config: &crate::config::FullConfig| config.policy().ok().map(|policy| policy.hash().to_owned());
+            |config: &crate::config::ProcessConfig| config.policy().ok().map(|policy| policy.hash().to_owned());
         let any_target = self.any_target_names().filter(|_| status.kind == ProcessKind::Worker(Role::Decider));
         let targets = match &any_target {
             Some(names) => names.iter().map(|name| (name.clone(), policy_of(&root.config))).collect(),

@@ -18,7 +18,7 @@ use crate::cli::args::{BookieFiles, CompactArgs};
 use crate::cli::process::Process;
 use crate::cli::runtime::{self, StoreAccess};
 use crate::cli::{Context, Exit, Usage};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -53,7 +53,7 @@ pub(super) async fn compact(context: &Context, args: CompactArgs) -> anyhow::Res
     exit
 }
 
-fn select(config: &FullConfig, ids: Vec<String>, files: BookieFiles) -> anyhow::Result<Selection> {
+fn select(config: &ProcessConfig, ids: Vec<String>, files: BookieFiles) -> anyhow::Result<Selection> {
     if files.ledger_dir.is_empty() {
         return Ok(Selection::Remote(ids));
     }

@@ -9,14 +9,14 @@ use trimtab_target_api::bookie::{Bookie, BookieHttp, Bookies, Registration};
 use trimtab_targets::bookies::{BookieCluster, EntryLogUsage};
 
 use crate::cli::runtime::{CONCURRENT_BOOKIES, connect_bookies};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 type Settings = BTreeMap<String, String>;
 
 const MEASURE: &str = "run `trimtab disk --ledger-dir DIR` on the bookie's host";
 
 /// One report per bookie, including those that cannot be queried.
-pub(super) async fn estimate_all(config: &FullConfig) -> anyhow::Result<Vec<DiskReport>> {
+pub(super) async fn estimate_all(config: &ProcessConfig) -> anyhow::Result<Vec<DiskReport>> {
     let cluster = connect_bookies(config).await?;
     let (bookies, instance_id) = (cluster.list().await?, cluster.instance_id().await?);
     anyhow::ensure!(!bookies.is_empty(), "the metadata lists no bookie; check --from and --bookkeeper-metadata");
@@ -33,7 +33,7 @@ pub(super) async fn estimate_all(config: &FullConfig) -> anyhow::Result<Vec<Disk
 /// The status and the settings of one bookie.
 ///
 /// `None`, without a request to any bookie, if it is not running, has no HTTP server or its address is not allowed.
-pub(super) async fn status_of(config: &FullConfig, id: &str) -> anyhow::Result<Option<(BookieStatus, Settings)>> {
+pub(super) async fn status_of(config: &ProcessConfig, id: &str) -> anyhow::Result<Option<(BookieStatus, Settings)>> {
     // A report from a snapshot has no metadata address.
     if config.pulsar.metadata.is_none()
         || config.pulsar.reads_admin_api()

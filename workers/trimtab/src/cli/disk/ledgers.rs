@@ -19,11 +19,11 @@ use super::measure::Options;
 use crate::cli::process::Process;
 use crate::cli::runtime::{self, StoreAccess};
 use crate::cli::{Usage, plan};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// Looks up every ledger on the bookie. `config` must select Pulsar's topics.
 pub(super) async fn look_up(
-    config: &FullConfig,
+    config: &ProcessConfig,
     disk: &BookieDisk,
     options: &Options<'_>,
 ) -> anyhow::Result<LedgerTable> {
@@ -88,7 +88,7 @@ fn check_plan_cluster(file: &Path, planned: &str, actual: &str) -> Result<(), Us
 }
 
 /// The rules with the stored protections. Those only separate trimmable from retained bytes, so they are optional.
-async fn load_policy(config: &FullConfig, table: &mut LedgerTable) -> anyhow::Result<Policy> {
+async fn load_policy(config: &ProcessConfig, table: &mut LedgerTable) -> anyhow::Result<Policy> {
     let stored = async {
         let process = Process::open_store(config.clone(), StoreAccess::ReadOnly).await?;
         let protections = process.activity().load_protections().await;
@@ -108,7 +108,7 @@ async fn load_policy(config: &FullConfig, table: &mut LedgerTable) -> anyhow::Re
 }
 
 /// Names the former topics of the ledgers that the audit log records as freed.
-fn name_deleted_ledgers(config: &FullConfig, table: &mut LedgerTable) {
+fn name_deleted_ledgers(config: &ProcessConfig, table: &mut LedgerTable) {
     let files = runtime::audit_directory(config).ok().and_then(|directory| journal::list_files(&directory).ok());
     for file in files.unwrap_or_default() {
         let read = journal::read(&file, |record| {

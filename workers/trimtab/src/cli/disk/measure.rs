@@ -10,7 +10,7 @@ use super::bookie_conf::read_settings;
 use super::ledgers;
 use crate::cli::Usage;
 use crate::cli::args::BookieFiles;
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 #[derive(Default)]
 pub(super) struct Options<'a> {
@@ -27,7 +27,7 @@ pub(super) struct Options<'a> {
 }
 
 pub(super) async fn measure(
-    config: &FullConfig,
+    config: &ProcessConfig,
     files: &BookieFiles,
     options: Options<'_>,
 ) -> anyhow::Result<DiskReport> {

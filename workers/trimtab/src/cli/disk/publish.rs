@@ -6,9 +6,9 @@ use trimtab_runtime::clock::Clock;
 use trimtab_state::disks::Disks;
 
 use crate::cli::runtime::{self, StoreAccess};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
-pub(super) async fn publish(config: &FullConfig, reports: &[DiskReport]) -> anyhow::Result<()> {
+pub(super) async fn publish(config: &ProcessConfig, reports: &[DiskReport]) -> anyhow::Result<()> {
     let instance = runtime::instance_name();
     let backends = runtime::open_store_only(config, &instance, StoreAccess::Shared).await?;
     let (disks, source) = (Disks::new(backends.store.clone()), format!("/trimtab/disk/{instance}"));

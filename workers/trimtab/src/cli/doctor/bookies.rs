@@ -9,12 +9,12 @@ use trimtab_targets::bookies::BookieClient;
 
 use crate::cli::runtime::{CONCURRENT_BOOKIES, connect_bookies};
 use crate::cli::text::{count, describe_error};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 const BOOKIES: &str = "bookies";
 const COMPACTION: &str = "bookie compaction";
 
-pub(super) async fn check_bookies(config: &FullConfig) -> Vec<Finding> {
+pub(super) async fn check_bookies(config: &ProcessConfig) -> Vec<Finding> {
     let cluster = match connect_bookies(config).await {
         Ok(cluster) => cluster,
         Err(e) => return vec![Finding::doubtful(BOOKIES, describe_error(&e), "check the section [bookkeeper.http]")],

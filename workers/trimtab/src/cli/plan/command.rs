@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::parser::ValueSource;
 
 use crate::cli::runtime;
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// Every option of this process that `apply` accepts too, without the credentials in URLs.
 pub(crate) struct ApplyCommand {
@@ -15,16 +15,16 @@ pub(crate) struct ApplyCommand {
 
 impl ApplyCommand {
     /// The command for the current directory.
-    pub(crate) fn as_typed(config: &FullConfig) -> anyhow::Result<ApplyCommand> {
+    pub(crate) fn as_typed(config: &ProcessConfig) -> anyhow::Result<ApplyCommand> {
         ApplyCommand::new(config, Path::new(""))
     }
 
     /// The command for any directory.
-    pub(crate) fn with_absolute_paths(config: &FullConfig) -> anyhow::Result<ApplyCommand> {
+    pub(crate) fn with_absolute_paths(config: &ProcessConfig) -> anyhow::Result<ApplyCommand> {
         ApplyCommand::new(config, &std::env::current_dir().unwrap_or_default())
     }
 
-    fn new(config: &FullConfig, directory: &Path) -> anyhow::Result<ApplyCommand> {
+    fn new(config: &ProcessConfig, directory: &Path) -> anyhow::Result<ApplyCommand> {
         let mut root = crate::cli::command();
         root.build();
         let matches = root.clone().try_get_matches()?;

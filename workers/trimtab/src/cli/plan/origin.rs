@@ -7,12 +7,12 @@ use trimtab_events::PlanNotes;
 
 use super::command::ApplyCommand;
 use crate::cli::runtime;
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// Adds what `apply` verifies before its first action. Only a plan that `is_saved` names a local directory.
 pub(super) fn record_origin(
     notes: &mut PlanNotes,
-    config: &FullConfig,
+    config: &ProcessConfig,
     fingerprint: &[String],
     is_saved: bool,
 ) -> std::io::Result<()> {
@@ -28,13 +28,13 @@ pub(super) fn record_origin(
 
 /// The origin of the plans that a console saves.
 pub(crate) struct ConsoleOrigin {
-    config: FullConfig,
+    config: ProcessConfig,
     command: ApplyCommand,
     has_executor: bool,
 }
 
 impl ConsoleOrigin {
-    pub(crate) fn new(config: &FullConfig, has_executor: bool) -> anyhow::Result<ConsoleOrigin> {
+    pub(crate) fn new(config: &ProcessConfig, has_executor: bool) -> anyhow::Result<ConsoleOrigin> {
         Ok(ConsoleOrigin { config: config.clone(), command: ApplyCommand::with_absolute_paths(config)?, has_executor })
     }
 }

@@ -11,13 +11,13 @@ use super::target_plan::TargetPlan;
 use crate::cli::args::PlanArgs;
 use crate::cli::planning::{TargetRow, Total, print_target_heading, print_totals};
 use crate::cli::{Context, Exit};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// Prints the plan of the only target, or the total of several. The lists have an entry for each target.
 pub(super) fn print_result(
     context: &Context,
     args: &PlanArgs,
-    configs: &[FullConfig],
+    configs: &[ProcessConfig],
     files: &[Option<PathBuf>],
     ended: Vec<(TargetRow, Option<TargetPlan>)>,
 ) -> anyhow::Result<Exit> {
@@ -53,7 +53,7 @@ pub(super) fn print_result(
 fn print_only_plan(
     context: &Context,
     args: &PlanArgs,
-    config: &FullConfig,
+    config: &ProcessConfig,
     plan: &mut TargetPlan,
 ) -> anyhow::Result<()> {
     plan.findings.print_warnings("");
@@ -64,7 +64,7 @@ fn print_only_plan(
     print_next_step(plan, args, config)
 }
 
-fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &FullConfig) -> anyhow::Result<()> {
+fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -> anyhow::Result<()> {
     match (&args.out, &args.snapshot) {
         (Some(file), _) => println!("Saved the plan. To execute it: {}", ApplyCommand::as_typed(config)?.line(file)?),
         (None, Some(_)) => {
@@ -91,7 +91,7 @@ fn print_unsaved(has_actions: bool, args: &PlanArgs) {
 pub(super) fn print_section(
     context: &Context,
     args: &PlanArgs,
-    config: &FullConfig,
+    config: &ProcessConfig,
     mut plan: TargetPlan,
 ) -> anyhow::Result<TargetPlan> {
     let prefix = format!("target {}: ", config.target());

@@ -18,7 +18,7 @@ use crate::cli::runtime::ConnectedTarget;
 use crate::cli::snapshot::open_snapshot;
 use crate::cli::text::count;
 use crate::cli::{Exit, table};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// A live target or a snapshot.
 pub(super) struct PlanInput {
@@ -32,7 +32,7 @@ pub(super) struct PlanInput {
 
 impl PlanInput {
     pub(super) async fn open(
-        config: &FullConfig,
+        config: &ProcessConfig,
         args: &PlanArgs,
         evidence_log: Option<&Arc<Journal>>,
     ) -> anyhow::Result<PlanInput> {
@@ -56,7 +56,7 @@ pub(super) struct TargetPlan {
 impl TargetPlan {
     pub(super) async fn create(
         session: &PlanSession,
-        config: &FullConfig,
+        config: &ProcessConfig,
         input: &PlanInput,
         args: &PlanArgs,
         scope: &Scope,
@@ -94,7 +94,7 @@ impl TargetPlan {
     }
 
     /// Prints everything but the next step. `prefix` starts the lines on standard error.
-    pub(super) fn print(&mut self, args: &PlanArgs, config: &FullConfig, prefix: &str) -> anyhow::Result<()> {
+    pub(super) fn print(&mut self, args: &PlanArgs, config: &ProcessConfig, prefix: &str) -> anyhow::Result<()> {
         let (findings, now_ms, system) = (&self.findings, self.head.plan.now_ms, config.system);
         findings.print_result(config);
         match &args.explain {

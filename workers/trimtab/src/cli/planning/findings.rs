@@ -6,7 +6,7 @@ use trimtab_scanner::plan::{Backlogs, PlanSummary};
 use trimtab_state::scans::{check_caps, check_ledger_ids};
 
 use crate::cli::table::{self, Groups};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// The result of a scan, without its items.
 pub(crate) struct Findings {
@@ -34,7 +34,7 @@ impl Findings {
     }
 
     /// Prints the first paragraph of the output.
-    pub(crate) fn print_result(&self, config: &FullConfig) {
+    pub(crate) fn print_result(&self, config: &ProcessConfig) {
         let has_findings = !self.groups.is_empty() || self.backlogs.subscribers.count + self.backlogs.streams.count > 0;
         let over_limit = self.exceeded_limit(config).is_some();
         println!("{}", table::headline(&self.planned.report, has_findings, over_limit, config.system));
@@ -46,7 +46,7 @@ impl Findings {
         self.groups.print_protected();
     }
 
-    pub(crate) fn print_totals(&self, config: &FullConfig) {
+    pub(crate) fn print_totals(&self, config: &ProcessConfig) {
         let system = config.system;
         let report = &self.planned.report;
         self.groups.print_purge_warning();
@@ -59,7 +59,7 @@ impl Findings {
     }
 
     /// Starts the last paragraph, which gives the next steps.
-    pub(crate) fn print_limit_warning(&self, config: &FullConfig) {
+    pub(crate) fn print_limit_warning(&self, config: &ProcessConfig) {
         println!();
         if let Some(why) = self.exceeded_limit(config) {
             println!("A safety limit would stop this plan: {why}.");
@@ -67,7 +67,7 @@ impl Findings {
     }
 
     /// The check that `apply` makes, with the configured limits. It only informs here.
-    pub(crate) fn exceeded_limit(&self, config: &FullConfig) -> Option<String> {
+    pub(crate) fn exceeded_limit(&self, config: &ProcessConfig) -> Option<String> {
         check_ledger_ids(&self.planned.problems)
             .or_else(|| check_caps(&self.planned.report, self.planned.user_topics, None, &config.caps))
     }

@@ -6,7 +6,7 @@ use trimtab_events::Proposed;
 use super::Findings;
 use crate::cli::text::describe_error;
 use crate::cli::{Exit, table};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// The result of one target.
 pub(crate) struct TargetRow {
@@ -26,7 +26,7 @@ pub(crate) struct Figures {
 
 impl TargetRow {
     /// `exit` is the exit code that the command would have for this target alone.
-    pub(crate) fn planned(config: &FullConfig, findings: &Findings, exit: Exit) -> TargetRow {
+    pub(crate) fn planned(config: &ProcessConfig, findings: &Findings, exit: Exit) -> TargetRow {
         let report = &findings.planned.report;
         let figures = Figures {
             proposed: report.proposed,
@@ -38,7 +38,7 @@ impl TargetRow {
     }
 
     /// Also prints the error.
-    pub(crate) fn failed(config: &FullConfig, error: &anyhow::Error) -> TargetRow {
+    pub(crate) fn failed(config: &ProcessConfig, error: &anyhow::Error) -> TargetRow {
         let (name, cause) = (config.target().to_owned(), describe_error(error));
         eprintln!("trimtab: target {name}: {cause}");
         TargetRow { name, system: config.system, result: Err(cause) }
@@ -86,7 +86,7 @@ impl Total {
 }
 
 /// Starts the section of one target.
-pub(crate) fn print_target_heading(config: &FullConfig) {
+pub(crate) fn print_target_heading(config: &ProcessConfig) {
     println!("== Target {} ==", config.target());
 }
 

@@ -18,14 +18,14 @@ use crate::cli::runtime::targets::target_for;
 use crate::cli::runtime::{self, StoreAccess};
 use crate::cli::text::describe_error;
 use crate::config::client_conf::split_hosts;
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 use crate::http::Check;
 
 /// How long a single run waits for protections that cannot be read. Long enough for a restart of the store.
 const UNREADABLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The guard of the configured target on `store`.
-pub(crate) fn open_guard(config: &FullConfig, store: Arc<dyn Store>, access: StoreAccess) -> Arc<Guard> {
+pub(crate) fn open_guard(config: &ProcessConfig, store: Arc<dyn Store>, access: StoreAccess) -> Arc<Guard> {
     // The location of an embedded store omits the path, so that a state directory can be moved.
     let url = config.nats.url.as_deref().map(runtime::without_credentials).unwrap_or_default();
     let location = format!("{url} {}", config.nats.domain.as_deref().unwrap_or_default());
@@ -37,13 +37,13 @@ pub(crate) fn open_guard(config: &FullConfig, store: Arc<dyn Store>, access: Sto
     )
 }
 
-pub(crate) fn guarded_target(config: &FullConfig) -> GuardedTarget {
+pub(crate) fn guarded_target(config: &ProcessConfig) -> GuardedTarget {
     let others = config.other_targets().iter().map(|other| other.name.clone()).collect();
     GuardedTarget { name: config.cluster().to_owned(), system: config.system, addresses: addresses(config), others }
 }
 
 /// Each address includes what separates the clusters behind one server.
-fn addresses(config: &FullConfig) -> BTreeSet<String> {
+fn addresses(config: &ProcessConfig) -> BTreeSet<String> {
     let (address, part) = match config.system {
         System::Pulsar | System::Bookkeeper => (config.pulsar.metadata.as_deref(), String::new()),
         System::Hedwig => {

@@ -15,13 +15,13 @@ use crate::cli::planning::{self, Findings, PlanSession, ScanRequest, TargetRow, 
 use crate::cli::runtime::ConnectedTarget;
 use crate::cli::signals::unless_stopped;
 use crate::cli::{Context, Exit};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 const NEXT_STEP: &str = "Dry run: nothing was changed. To execute actions, add --apply.";
 
 /// A target and its schedule.
 struct Scheduled<'a> {
-    config: &'a FullConfig,
+    config: &'a ProcessConfig,
     /// `None` until a connection succeeds.
     live: Option<ConnectedTarget>,
     /// When the next scan starts; `None` if there is none.
@@ -29,7 +29,7 @@ struct Scheduled<'a> {
 }
 
 /// Scans the targets that are due concurrently, and then prints the latest result of every target.
-pub(super) async fn dry_run(context: &Context, configs: &[FullConfig], scope: &Scope) -> anyhow::Result<Exit> {
+pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope: &Scope) -> anyhow::Result<Exit> {
     let (stop, several) = (&context.stop, configs.len() > 1);
     let _watchdog = watch_start_up(stop, interrupted_exit(configs[0].every.is_some()), None);
     let evidence_log = planning::open_evidence_log(configs)?;
@@ -100,7 +100,7 @@ impl Scheduled<'_> {
 /// Prints the result of one scan, with the target's name if there are `several`.
 fn print_findings(
     context: &Context,
-    config: &FullConfig,
+    config: &ProcessConfig,
     findings: &Findings,
     several: bool,
 ) -> anyhow::Result<TargetRow> {

@@ -7,12 +7,12 @@ use super::once::run_once;
 use crate::cli::deployment::{ConsoleOptions, Deployment, LocalWorkers, ProcessKind};
 use crate::cli::process::PlanSource;
 use crate::cli::{Context, Exit, runtime};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// Runs the workers until they are stopped or, unless `repeats`, for one scan.
 pub(super) async fn run_workers(
     context: &Context,
-    configs: Vec<FullConfig>,
+    configs: Vec<ProcessConfig>,
     scope: Scope,
     repeats: bool,
 ) -> anyhow::Result<Exit> {

@@ -7,13 +7,13 @@ use trimtab_targets::bookies::{BookieCluster, BookieHttpOptions};
 use super::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use super::tls::read_certificates;
 use crate::cli::Usage;
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// The number of bookies that a read-only command queries concurrently.
 pub(crate) const CONCURRENT_BOOKIES: usize = 8;
 
 /// Connects to BookKeeper's metadata. No bookie is contacted yet.
-pub(crate) async fn connect_bookies(config: &FullConfig) -> anyhow::Result<Arc<BookieCluster>> {
+pub(crate) async fn connect_bookies(config: &ProcessConfig) -> anyhow::Result<Arc<BookieCluster>> {
     if !matches!(config.system, System::Pulsar | System::Bookkeeper) {
         anyhow::bail!(Usage("bookies are found through a Pulsar cluster; give --from zk://HOST:PORT".to_owned()));
     }

@@ -10,15 +10,15 @@ use trimtab_targets::stores::Stores;
 use trimtab_targets::{Connection, RateLimiter, Tls, Zk, ZkOptions};
 
 use crate::cli::Usage;
-use crate::config::{FullConfig, ZkAccess, secret};
+use crate::config::{ProcessConfig, ZkAccess, secret};
 
 /// The rate limiter that all stores of a target share.
-pub(super) fn rate_limiter(config: &FullConfig) -> anyhow::Result<Arc<RateLimiter>> {
+pub(super) fn rate_limiter(config: &ProcessConfig) -> anyhow::Result<Arc<RateLimiter>> {
     Ok(Arc::new(RateLimiter::new(config.limits.metadata_rate).map_err(|e| Usage(e.to_string()))?))
 }
 
 /// Fails if the cluster is read through its brokers. `why` says what needs more than they show.
-pub(super) fn require_store(config: &FullConfig, why: &str) -> Result<(), Usage> {
+pub(super) fn require_store(config: &ProcessConfig, why: &str) -> Result<(), Usage> {
     if !config.pulsar.reads_admin_api() {
         return Ok(());
     }
@@ -26,7 +26,7 @@ pub(super) fn require_store(config: &FullConfig, why: &str) -> Result<(), Usage>
 }
 
 /// Connects to the stores of the Pulsar cluster.
-pub(super) async fn stores(config: &FullConfig, pace: &Arc<RateLimiter>) -> anyhow::Result<Stores> {
+pub(super) async fn stores(config: &ProcessConfig, pace: &Arc<RateLimiter>) -> anyhow::Result<Stores> {
     let (local, access) = (config.pulsar.metadata.as_deref(), config.pulsar.zk());
     let mut stores = Stores::new(connect(config, local, access, "pulsar", pace.clone()).await?);
     let local = StoreAddress::parse(stores.local().servers())?;
@@ -46,7 +46,7 @@ pub(super) async fn stores(config: &FullConfig, pace: &Arc<RateLimiter>) -> anyh
 }
 
 /// The BookKeeper store, if one is configured, and the root of the ledgers.
-pub(super) fn bookkeeper_location(config: &FullConfig) -> Result<(Option<StoreAddress>, String), Usage> {
+pub(super) fn bookkeeper_location(config: &ProcessConfig) -> Result<(Option<StoreAddress>, String), Usage> {
     let address = config.pulsar.bookkeeper_metadata.as_ref().filter(|_| !config.pulsar.reads_admin_api());
     let Some(text) = address else { return Ok((None, config.pulsar.ledgers_root.clone())) };
     let (address, root) = StoreAddress::parse_bookkeeper(text).map_err(|e| Usage(e.to_string()))?;
@@ -55,7 +55,7 @@ pub(super) fn bookkeeper_location(config: &FullConfig) -> Result<(Option<StoreAd
 
 /// Connects to a system's single ZooKeeper, with a new rate limiter.
 pub(super) async fn connect_single(
-    config: &FullConfig,
+    config: &ProcessConfig,
     address: Option<&str>,
     access: ZkAccess<'_>,
     system: &str,
@@ -65,7 +65,7 @@ pub(super) async fn connect_single(
 }
 
 async fn connect(
-    config: &FullConfig,
+    config: &ProcessConfig,
     address: Option<&str>,
     access: ZkAccess<'_>,
     system: &str,

@@ -6,11 +6,11 @@ use trimtab_bus::{InProcess, JetStream, KvStore, NatsSettings};
 
 use super::{Backends, StoreAccess, bus_options, nats_login};
 use crate::cli::spawn::{SpawnedServer, running_url};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 /// The address to connect to, and the server if this process had to start one.
 async fn resolve_server(
-    config: &FullConfig,
+    config: &ProcessConfig,
     url: &str,
     access: StoreAccess,
 ) -> anyhow::Result<(String, Option<SpawnedServer>)> {
@@ -28,7 +28,7 @@ async fn resolve_server(
 }
 
 pub(super) async fn store_only(
-    config: &FullConfig,
+    config: &ProcessConfig,
     url: &str,
     instance: &str,
     access: StoreAccess,
@@ -44,7 +44,7 @@ pub(super) async fn store_only(
 }
 
 pub(super) async fn backends(
-    config: &FullConfig,
+    config: &ProcessConfig,
     url: &str,
     instance: &str,
     access: StoreAccess,
@@ -55,18 +55,18 @@ pub(super) async fn backends(
 }
 
 /// The settings that define the streams, without those of a connection.
-pub(crate) fn definition_settings(config: &FullConfig) -> NatsSettings {
+pub(crate) fn definition_settings(config: &ProcessConfig) -> NatsSettings {
     with_streams(NatsSettings::default(), config)
 }
 
-fn settings(config: &FullConfig, url: &str, instance: &str) -> anyhow::Result<NatsSettings> {
+fn settings(config: &ProcessConfig, url: &str, instance: &str) -> anyhow::Result<NatsSettings> {
     let mut settings =
         if config.has_shared_store() { nats_login::bus(config, url) } else { nats_login::spawned_bus(config, url) }?;
     settings.options.name = format!("trimtab-{instance}");
     Ok(with_streams(settings, config))
 }
 
-fn with_streams(mut settings: NatsSettings, config: &FullConfig) -> NatsSettings {
+fn with_streams(mut settings: NatsSettings, config: &ProcessConfig) -> NatsSettings {
     match &config.named {
         Some(named) => {
             settings.targets = named.others.iter().map(|other| other.name.clone()).collect();

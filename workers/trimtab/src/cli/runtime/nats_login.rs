@@ -8,10 +8,10 @@ use trimtab_events::secret::{Secret, SecretUrl};
 use crate::cli::Usage;
 use crate::config::nats_access::{Access, Login, check_domain};
 use crate::config::types::convert;
-use crate::config::{AccountSettings, FullConfig, System, secret};
+use crate::config::{AccountSettings, ProcessConfig, System, secret};
 
 /// The connection to one account of the target.
-pub(super) fn target(config: &FullConfig, url: &str, account: &AccountSettings) -> anyhow::Result<NatsSettings> {
+pub(super) fn target(config: &ProcessConfig, url: &str, account: &AccountSettings) -> anyhow::Result<NatsSettings> {
     let (section, context) = (&config.jetstream, &config.target_context);
     let configured = Access {
         choices: "jetstream.accounts.user with jetstream.accounts.password_file, jetstream.accounts.nkey_file, \
@@ -53,7 +53,7 @@ pub(super) fn target(config: &FullConfig, url: &str, account: &AccountSettings) 
 ///
 /// The account and the domain select the store of protections. `protect` and `apply` must find the same one, so flags
 /// that may be meant for the target never override `[nats]`.
-pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings> {
+pub(super) fn bus(config: &ProcessConfig, url: &str) -> anyhow::Result<NatsSettings> {
     let configured =
         Access { tls_first: config.nats.tls_first, domain: config.nats.domain.clone(), ..bus_section(config) };
     let stored = stored(configured, url, &config.bus_context);
@@ -80,11 +80,11 @@ pub(super) fn bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings
 }
 
 /// The connection to a server that trimtab started itself, which no flag, context or variable is meant for.
-pub(super) fn spawned_bus(config: &FullConfig, url: &str) -> anyhow::Result<NatsSettings> {
+pub(super) fn spawned_bus(config: &ProcessConfig, url: &str) -> anyhow::Result<NatsSettings> {
     combine(url, vec![bus_section(config)])
 }
 
-fn bus_section(config: &FullConfig) -> Access {
+fn bus_section(config: &ProcessConfig) -> Access {
     let section = &config.nats;
     Access {
         choices: "nats.user with nats.password_file, nats.nkey_file, nats.creds_file, nats.token_file".to_owned(),
@@ -105,7 +105,7 @@ fn bus_section(config: &FullConfig) -> Access {
 }
 
 /// The flags, then `--context`. Credentials in the address override those of a context.
-fn command_line(config: &FullConfig, url: &str) -> Vec<Access> {
+fn command_line(config: &ProcessConfig, url: &str) -> Vec<Access> {
     let flags = &config.nats_flags;
     let context = flags.context.iter().flat_map(|context| [in_address(url), context.clone()]);
     [flags.access.clone()].into_iter().chain(context).collect()

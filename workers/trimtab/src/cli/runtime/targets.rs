@@ -16,7 +16,7 @@ use trimtab_targets::snapshot::Contents;
 use trimtab_targets::{Act, Inventory, RateLimiter};
 
 use super::prompt::Prompter;
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// Generates the list and the exhaustive match from one table, so that neither can miss a system.
 macro_rules! register {
@@ -46,12 +46,12 @@ pub(crate) trait Target: Sync {
     /// topics before a request that could change it.
     fn connect<'a>(
         &self,
-        config: &'a FullConfig,
+        config: &'a ProcessConfig,
         journal: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>>;
 
     /// Validates the names in a scope without connecting.
-    fn scope_check(&self, config: &FullConfig) -> ScopeCheck;
+    fn scope_check(&self, config: &ProcessConfig) -> ScopeCheck;
 
     /// The part of a cluster's fingerprint that identifies it permanently.
     fn unique_identity(&self, fingerprint: &[String]) -> Option<String> {
@@ -59,7 +59,7 @@ pub(crate) trait Target: Sync {
     }
 
     /// Whether the configuration has an address for this system. `doctor` checks every such system.
-    fn is_configured(&self, config: &FullConfig) -> bool;
+    fn is_configured(&self, config: &ProcessConfig) -> bool;
 
     /// Specific advice from `doctor` for an error of [`Target::connect`].
     fn connection_advice(&self, _error: &anyhow::Error) -> Option<&'static str> {
@@ -67,11 +67,11 @@ pub(crate) trait Target: Sync {
     }
 
     /// Whether a snapshot contains the configured cluster or region.
-    fn is_in_snapshot(&self, config: &FullConfig, contents: &Contents) -> bool;
+    fn is_in_snapshot(&self, config: &ProcessConfig, contents: &Contents) -> bool;
 
     /// For a snapshot of something else: why it contradicts the configuration, as a clause that follows "but".
     /// `None` lets the snapshot select a Hedwig region.
-    fn snapshot_conflict(&self, config: &FullConfig, contents: &Contents) -> Option<String>;
+    fn snapshot_conflict(&self, config: &ProcessConfig, contents: &Contents) -> Option<String>;
 
     /// Asks the questions of `config init` for this system, and appends its section to `out`.
     fn write_config_section(

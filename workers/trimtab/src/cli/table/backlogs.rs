@@ -5,12 +5,12 @@ use trimtab_scanner::plan::{Backlog, Backlogs, Idle, Largest};
 
 use super::rules::{stale_rule, ttl_rule};
 use super::{print, printable, size, table};
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// A subscriber that was active within this time is the last choice for a suggested rule.
 const RECENT_MS: i64 = 60_000;
 
-pub(crate) fn print_backlogs(backlogs: &Backlogs, config: &FullConfig) {
+pub(crate) fn print_backlogs(backlogs: &Backlogs, config: &ProcessConfig) {
     let system = config.system;
     let in_section = |rule: String| match config.section_name() {
         Some(name) => rule.replacen("[[rules]]", &format!("[[targets.{name}.rules]]"), 1),

@@ -8,8 +8,8 @@ use super::{
 };
 use crate::config::types::{convert, convert_all};
 use crate::config::{
-    AccountSettings, BookkeeperSettings, BusSettings, FullConfig, HedwigSettings, HttpSettings, JetStreamSettings,
-    KeySettings, NotifySettings, PulsarSettings, TelemetryConfig, TelemetrySettings,
+    AccountSettings, BookkeeperSettings, BusSettings, HedwigSettings, HttpSettings, JetStreamSettings, KeySettings,
+    NotifySettings, ProcessConfig, PulsarSettings, TelemetryConfig, TelemetrySettings,
 };
 
 fn convert_section<A: Clone + Into<B>, B>(section: &A) -> B {
@@ -118,7 +118,7 @@ released! {
 }
 
 released! {
-    Config = FullConfig:
+    Config = ProcessConfig:
     mode, state_dir, every, follow, system, pulsar by convert_section, hedwig by convert_section,
     bookkeeper by convert_section, jetstream by convert_section, limits, caps, rules, protect, age_rule, decision_valid,
     nats by convert_section, keys by convert_section, http by convert_section, console, telemetry by convert_section,

@@ -13,16 +13,16 @@ use crate::cli::Usage;
 use crate::cli::args::BookieFiles;
 use crate::cli::disk::measure::{Options, measure};
 use crate::cli::text::describe_error;
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 pub(super) struct LocalFiles {
-    config: FullConfig,
+    config: ProcessConfig,
     files: BookieFiles,
     listing: BookieListing,
 }
 
 impl LocalFiles {
-    pub(super) fn open(config: FullConfig, files: BookieFiles) -> std::result::Result<LocalFiles, Usage> {
+    pub(super) fn open(config: ProcessConfig, files: BookieFiles) -> std::result::Result<LocalFiles, Usage> {
         let listing = BookieListing::open(&files.ledger_dir).map_err(|e| Usage(e.to_string()))?;
         Ok(LocalFiles { config, files, listing })
     }

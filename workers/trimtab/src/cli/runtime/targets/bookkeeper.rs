@@ -14,7 +14,7 @@ use super::pulsar::PulsarTarget;
 use super::{ConnectedTarget, Target};
 use crate::cli::runtime::metadata::{bookkeeper_location, rate_limiter, require_store, stores};
 use crate::cli::runtime::prompt::Prompter;
-use crate::config::{FullConfig, System};
+use crate::config::{ProcessConfig, System};
 
 /// Uses the address, the names and the `[pulsar]` section of the Pulsar cluster.
 pub(super) struct BookkeeperTarget;
@@ -22,7 +22,7 @@ pub(super) struct BookkeeperTarget;
 impl Target for BookkeeperTarget {
     fn connect<'a>(
         &self,
-        config: &'a FullConfig,
+        config: &'a ProcessConfig,
         _: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         async move {
@@ -33,19 +33,19 @@ impl Target for BookkeeperTarget {
         .boxed()
     }
 
-    fn scope_check(&self, config: &FullConfig) -> ScopeCheck {
+    fn scope_check(&self, config: &ProcessConfig) -> ScopeCheck {
         PulsarTarget.scope_check(config)
     }
 
-    fn is_configured(&self, config: &FullConfig) -> bool {
+    fn is_configured(&self, config: &ProcessConfig) -> bool {
         config.pulsar.metadata.is_some() && config.system == System::Bookkeeper
     }
 
-    fn is_in_snapshot(&self, config: &FullConfig, contents: &Contents) -> bool {
+    fn is_in_snapshot(&self, config: &ProcessConfig, contents: &Contents) -> bool {
         PulsarTarget.is_in_snapshot(config, contents)
     }
 
-    fn snapshot_conflict(&self, _: &FullConfig, _: &Contents) -> Option<String> {
+    fn snapshot_conflict(&self, _: &ProcessConfig, _: &Contents) -> Option<String> {
         Some("orphan ledgers (--kind orphan) can be found only for Pulsar".to_owned())
     }
 
@@ -64,7 +64,9 @@ impl Target for BookkeeperTarget {
 }
 
 /// Connects to the metadata of the configured Pulsar cluster's ledgers.
-pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc<LedgerInventory>, Arc<RateLimiter>)> {
+pub(crate) async fn ledger_inventory(
+    config: &ProcessConfig,
+) -> anyhow::Result<(Arc<LedgerInventory>, Arc<RateLimiter>)> {
     require_store(config, "finding orphan ledgers needs the list of all ledgers in BookKeeper")?;
     let pace = rate_limiter(config)?;
     // Revalidation uses its own sessions, under the same rate limit.
@@ -74,7 +76,7 @@ pub(crate) async fn ledger_inventory(config: &FullConfig) -> anyhow::Result<(Arc
 }
 
 /// The root of the ledgers, and the other systems that may reference them.
-pub(crate) fn ledger_options(config: &FullConfig) -> anyhow::Result<LedgerOptions> {
+pub(crate) fn ledger_options(config: &ProcessConfig) -> anyhow::Result<LedgerOptions> {
     let bookkeeper = &config.bookkeeper;
     let others =
         ExternalRoots { distributed_logs: bookkeeper.distributed_logs.clone(), hedwig: bookkeeper.hedwig.clone() };

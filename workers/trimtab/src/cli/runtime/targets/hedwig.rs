@@ -19,33 +19,33 @@ use super::{ConnectedTarget, Target};
 use crate::cli::Usage;
 use crate::cli::runtime::metadata;
 use crate::cli::runtime::prompt::{Prompter, check_readable, check_zk_address, quote_toml, write_optional_key};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 pub(super) struct HedwigTarget;
 
 impl Target for HedwigTarget {
     fn connect<'a>(
         &self,
-        config: &'a FullConfig,
+        config: &'a ProcessConfig,
         _: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         connect_region(config).boxed()
     }
 
-    fn scope_check(&self, config: &FullConfig) -> ScopeCheck {
+    fn scope_check(&self, config: &ProcessConfig) -> ScopeCheck {
         let settings = hedwig_settings(config);
         Arc::new(move |scope| hedwig::check_scope(scope, &settings))
     }
 
-    fn is_configured(&self, config: &FullConfig) -> bool {
+    fn is_configured(&self, config: &ProcessConfig) -> bool {
         config.hedwig.metadata.is_some()
     }
 
-    fn is_in_snapshot(&self, config: &FullConfig, contents: &Contents) -> bool {
+    fn is_in_snapshot(&self, config: &ProcessConfig, contents: &Contents) -> bool {
         contents.hedwig_regions.contains(&config.hedwig.region)
     }
 
-    fn snapshot_conflict(&self, config: &FullConfig, contents: &Contents) -> Option<String> {
+    fn snapshot_conflict(&self, config: &ProcessConfig, contents: &Contents) -> Option<String> {
         let prefix = &config.hedwig.prefix;
         contents.hedwig_regions.is_empty().then(|| format!("no Hedwig region below hedwig.prefix {prefix:?}"))
     }
@@ -80,7 +80,7 @@ impl Target for HedwigTarget {
     }
 }
 
-async fn connect_region(config: &FullConfig) -> anyhow::Result<ConnectedTarget> {
+async fn connect_region(config: &ProcessConfig) -> anyhow::Result<ConnectedTarget> {
     if config.caps.max_bytes != Caps::default().max_bytes {
         warn!(
             "caps.max_bytes (--max-bytes) does not limit target {}, because Hedwig's metadata has no ledger sizes; use \
@@ -109,7 +109,7 @@ async fn connect_region(config: &FullConfig) -> anyhow::Result<ConnectedTarget> 
     Ok(ConnectedTarget { inventory, act, pace, calls })
 }
 
-fn client_options(config: &FullConfig) -> (HubOptions, hedwig::ActOptions) {
+fn client_options(config: &ProcessConfig) -> (HubOptions, hedwig::ActOptions) {
     let (region, hubs, actions) = (&config.hedwig, HubOptions::default(), hedwig::ActOptions::default());
     let first_delivery = response_timeout(region.first_delivery);
     // A longer wait must not use up the attachment's time for revalidation.
@@ -125,7 +125,7 @@ fn client_options(config: &FullConfig) -> (HubOptions, hedwig::ActOptions) {
 }
 
 /// The region's location in ZooKeeper and the settings of its hubs.
-pub(crate) fn hedwig_settings(config: &FullConfig) -> hedwig::Settings {
+pub(crate) fn hedwig_settings(config: &ProcessConfig) -> hedwig::Settings {
     let region = &config.hedwig;
     hedwig::Settings {
         prefix: region.prefix.clone(),
@@ -146,7 +146,7 @@ mod tests {
         for (section, seconds) in [("", [5, 10]), ("first_delivery = '20s'", [20, 25])] {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&file, format!("[hedwig]\n{section}")).unwrap();
-            let (hubs, actions) = client_options(&FullConfig::load(Some(file.path())).unwrap());
+            let (hubs, actions) = client_options(&ProcessConfig::load(Some(file.path())).unwrap());
             assert_eq!([actions.first_delivery, hubs.hold], seconds.map(Duration::from_secs).map(response_timeout));
         }
     }

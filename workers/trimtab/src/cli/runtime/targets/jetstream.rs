@@ -15,7 +15,7 @@ use trimtab_targets::snapshot::Contents;
 use super::{ConnectedTarget, Target};
 use crate::cli::runtime::is_server_too_old;
 use crate::cli::runtime::prompt::{Prompter, check_nats_urls, check_readable, quote_toml};
-use crate::config::FullConfig;
+use crate::config::ProcessConfig;
 
 pub(super) struct JetStreamTarget;
 
@@ -23,7 +23,7 @@ impl Target for JetStreamTarget {
     #[cfg(feature = "nats")]
     fn connect<'a>(
         &self,
-        config: &'a FullConfig,
+        config: &'a ProcessConfig,
         _: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         connect::connect_accounts(config).boxed()
@@ -32,7 +32,7 @@ impl Target for JetStreamTarget {
     #[cfg(not(feature = "nats"))]
     fn connect<'a>(
         &self,
-        _: &'a FullConfig,
+        _: &'a ProcessConfig,
         _: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         let why = "this build has no NATS support; rebuild with the feature nats";
@@ -40,12 +40,12 @@ impl Target for JetStreamTarget {
     }
 
     #[cfg(feature = "nats")]
-    fn scope_check(&self, _: &FullConfig) -> ScopeCheck {
+    fn scope_check(&self, _: &ProcessConfig) -> ScopeCheck {
         Arc::new(trimtab_targets::jetstream::check_scope)
     }
 
     #[cfg(not(feature = "nats"))]
-    fn scope_check(&self, _: &FullConfig) -> ScopeCheck {
+    fn scope_check(&self, _: &ProcessConfig) -> ScopeCheck {
         Arc::new(trimtab_targets::pulsar::check_scope)
     }
 
@@ -54,7 +54,7 @@ impl Target for JetStreamTarget {
         None
     }
 
-    fn is_configured(&self, config: &FullConfig) -> bool {
+    fn is_configured(&self, config: &ProcessConfig) -> bool {
         config.jetstream.url.is_some()
     }
 
@@ -63,11 +63,11 @@ impl Target for JetStreamTarget {
         is_server_too_old(error).then_some(advice)
     }
 
-    fn is_in_snapshot(&self, _: &FullConfig, _: &Contents) -> bool {
+    fn is_in_snapshot(&self, _: &ProcessConfig, _: &Contents) -> bool {
         false
     }
 
-    fn snapshot_conflict(&self, _: &FullConfig, _: &Contents) -> Option<String> {
+    fn snapshot_conflict(&self, _: &ProcessConfig, _: &Contents) -> Option<String> {
         Some("system is \"jetstream\"".to_owned())
     }
 

@@ -28,14 +28,14 @@ use crate::cli::runtime::prompt::{
     Prompter, check_http_url, check_readable, check_zk_address, quote_toml, write_optional_key,
 };
 use crate::cli::{Usage, broker_conf};
-use crate::config::{FullConfig, System, is_web_address};
+use crate::config::{ProcessConfig, System, is_web_address};
 
 pub(super) struct PulsarTarget;
 
 impl Target for PulsarTarget {
     fn connect<'a>(
         &self,
-        config: &'a FullConfig,
+        config: &'a ProcessConfig,
         journal: Option<Arc<Journal>>,
     ) -> BoxFuture<'a, anyhow::Result<ConnectedTarget>> {
         async move {
@@ -51,21 +51,21 @@ impl Target for PulsarTarget {
         .boxed()
     }
 
-    fn scope_check(&self, _: &FullConfig) -> ScopeCheck {
+    fn scope_check(&self, _: &ProcessConfig) -> ScopeCheck {
         Arc::new(check_scope)
     }
 
     /// BookKeeper has the same address, which belongs to whichever of the two is selected.
-    fn is_configured(&self, config: &FullConfig) -> bool {
+    fn is_configured(&self, config: &ProcessConfig) -> bool {
         config.pulsar.metadata.is_some() && config.system != System::Bookkeeper
     }
 
-    fn is_in_snapshot(&self, _: &FullConfig, contents: &Contents) -> bool {
+    fn is_in_snapshot(&self, _: &ProcessConfig, contents: &Contents) -> bool {
         contents.pulsar
     }
 
     /// Pulsar is the default system, so it may not have been chosen deliberately.
-    fn snapshot_conflict(&self, _: &FullConfig, _: &Contents) -> Option<String> {
+    fn snapshot_conflict(&self, _: &ProcessConfig, _: &Contents) -> Option<String> {
         None
     }
 
@@ -77,7 +77,7 @@ impl Target for PulsarTarget {
     ) -> anyhow::Result<()> {
         let broker_conf = broker_conf.map(Path::to_string_lossy).unwrap_or_default();
         let known = prompter.ask("Path of a broker.conf to take defaults from?", &broker_conf, |path| {
-            let mut known = FullConfig::default();
+            let mut known = ProcessConfig::default();
             if !path.is_empty() {
                 broker_conf::apply(&mut known, Path::new(path)).map_err(|e| e.to_string())?;
             }
@@ -123,7 +123,7 @@ impl Target for PulsarTarget {
             out,
             "# The brokers' defaults, which `trimtab doctor` verifies. A key that is set here overrides --broker-conf."
         )?;
-        let (known, stock) = (serde_json::to_value(known)?, serde_json::to_value(FullConfig::default())?);
+        let (known, stock) = (serde_json::to_value(known)?, serde_json::to_value(ProcessConfig::default())?);
         for key in [
             "default_retention_minutes",
             "default_retention_mib",
@@ -159,7 +159,7 @@ fn call_limits(admin: &Admin) -> Vec<(&'static str, Arc<dyn Limited>)> {
     vec![("calls", admin.calls().clone())]
 }
 
-async fn connect_through_brokers(config: &FullConfig, options: ActOptions) -> anyhow::Result<ConnectedTarget> {
+async fn connect_through_brokers(config: &ProcessConfig, options: ActOptions) -> anyhow::Result<ConnectedTarget> {
     let pace = metadata::rate_limiter(config)?;
     let (admin, binary) = brokers::build_clients(config)?;
     let inventory = Arc::new(BrokerInventory::new(admin.clone(), pulsar_settings(config)?, pace.clone()));
@@ -180,7 +180,7 @@ pub(crate) struct PulsarClients {
 
 /// Connects to the metadata store of the configured Pulsar cluster.
 pub(crate) async fn connect_pulsar(
-    config: &FullConfig,
+    config: &ProcessConfig,
     journal: Option<Arc<Journal>>,
 ) -> anyhow::Result<PulsarClients> {
     metadata::require_store(config, "a snapshot needs the raw metadata nodes")?;
@@ -208,7 +208,7 @@ pub(crate) async fn connect_pulsar(
 }
 
 /// The configured broker settings, which cannot be read from the metadata.
-pub(crate) fn pulsar_settings(config: &FullConfig) -> anyhow::Result<Settings> {
+pub(crate) fn pulsar_settings(config: &ProcessConfig) -> anyhow::Result<Settings> {
     let pulsar = &config.pulsar;
     let topic_policies = match &pulsar.topic_policies_file {
         Some(file) => {

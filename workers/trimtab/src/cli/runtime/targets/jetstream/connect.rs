@@ -13,10 +13,10 @@ use trimtab_targets::jetstream::{
 
 use crate::cli::Usage;
 use crate::cli::runtime::{ConnectedTarget, instance_name, metadata, nats_login};
-use crate::config::{AccountSettings, FullConfig};
+use crate::config::{AccountSettings, ProcessConfig};
 
 /// Connects to all configured accounts.
-pub(super) async fn connect_accounts(config: &FullConfig) -> anyhow::Result<ConnectedTarget> {
+pub(super) async fn connect_accounts(config: &ProcessConfig) -> anyhow::Result<ConnectedTarget> {
     let url = config.jetstream.url.as_deref().ok_or_else(|| {
         Usage(
             "no JetStream server is configured; give --from nats://host:port or --context NAME, or set jetstream.url"

@@ -11,10 +11,10 @@ use crate::cli::Usage;
 use crate::cli::runtime::tls::{read_authorities, read_certificates};
 use crate::config::client_conf::split_hosts;
 use crate::config::types::{convert, convert_all};
-use crate::config::{FullConfig, secret};
+use crate::config::{ProcessConfig, secret};
 
 /// The clients for the admin API and the binary protocol. Neither connects yet.
-pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {
+pub(super) fn build_clients(config: &ProcessConfig) -> anyhow::Result<(Arc<Admin>, Arc<Binary>)> {
     let pulsar = &config.pulsar;
     let certificates = read_certificates("pulsar", &pulsar.ca_file, &pulsar.cert_file, &pulsar.key_file)?;
     let urls = web_addresses(config)?;
@@ -46,7 +46,7 @@ pub(super) fn build_clients(config: &FullConfig) -> anyhow::Result<(Arc<Admin>, 
 }
 
 /// A cluster that is read through its brokers is also changed through those addresses, so both are the same cluster.
-fn web_addresses(config: &FullConfig) -> Result<Vec<String>, Usage> {
+fn web_addresses(config: &ProcessConfig) -> Result<Vec<String>, Usage> {
     let pulsar = &config.pulsar;
     let Some(address) = pulsar.metadata.as_deref().filter(|_| pulsar.reads_admin_api()) else {
         return Ok(convert_all(&pulsar.admin));
@@ -71,7 +71,7 @@ fn has_scheme(urls: &[String], scheme: &str) -> bool {
 }
 
 /// Files are read once here so that a wrong path fails at startup.
-fn credentials(config: &FullConfig) -> anyhow::Result<Credentials> {
+fn credentials(config: &ProcessConfig) -> anyhow::Result<Credentials> {
     if let Some(file) = &config.pulsar.token_file {
         secret(file)?;
         return Ok(Credentials::from_token(Secret::File(file.to_path_buf())));
