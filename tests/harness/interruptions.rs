@@ -62,9 +62,17 @@ struct Armed {
 
 /// Holds a chosen request after an action's intent. Repeats of one request count once.
 #[derive(Clone, Default)]
-pub struct Tripwire(Arc<Mutex<Option<Armed>>>);
+pub struct Tripwire {
+    armed: Arc<Mutex<Option<Armed>>>,
+    only: Option<&'static [&'static str]>,
+}
 
 impl Tripwire {
+    /// Holds only the change and the requests that contain one of `parts`, which shortens a sweep.
+    pub fn only(parts: &'static [&'static str]) -> Tripwire {
+        Tripwire { only: Some(parts), ..Tripwire::default() }
+    }
+
     /// Starts a proxy for `host:port`.
     pub fn proxy(&self, protocol: Protocol, target: &str) -> Result<Proxy> {
         let tripwire = self.clone();
@@ -72,7 +80,7 @@ impl Tripwire {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Armed>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.armed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -81,6 +89,10 @@ impl Hook for (Tripwire, Protocol) {
         let Some((request, is_change)) = self.1.classify(message).filter(|_| message.from_client) else {
             return Action::Pass;
         };
+        let text = String::from_utf8_lossy(&request);
+        if !is_change && self.0.only.is_some_and(|parts| !parts.iter().any(|part| text.contains(part))) {
+            return Action::Pass;
+        }
         let armed = self.0.lock().take_if(|armed| {
             if count_intents(&armed.state) == armed.earlier_intents || armed.previous == request {
                 return false;

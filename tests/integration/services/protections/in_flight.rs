@@ -85,7 +85,7 @@ fn clean_up_does_not_load_a_topic_that_has_been_protected() {
         }
         held.discard();
         let (code, output) = finish(process).unwrap();
-        assert_eq!(code, Some(4), "{output}");
+        assert_eq!(code, Some(if crashes { 4 } else { 1 }), "{output}");
         assert_eq!(cluster.requests("/t0/stats"), [""; 0], "{output}");
     }
 }
@@ -127,4 +127,17 @@ fn undo_obeys_a_signal_and_reports_lost_messages() {
     let report = cli.expect_exit(4, &undo).json();
     assert_eq!((&report["done"], &report["messages"]), (&json!(false), &json!("lost")));
     assert_eq!(account.consumers("S"), json!(["billing"]));
+}
+
+#[test]
+#[ignore = "needs nats-server"]
+fn undo_is_complete_while_the_messages_exist() {
+    let (server, account) = start_server();
+    account.seed_stream("S", &["a", "b"]);
+    let cli = Cli::new(Store::Sqlite, &config_with_rule(&server, &format!("{CONSUME}action = \"delete\"\n")));
+    cli.protect("$G/S?consumer=b");
+    cli.plan_until_due(1, &[]);
+    let applied = json_lines(&cli.apply(&[]).exits(0));
+    let report = cli.succeed(&["undo", applied[0]["decision"].as_str().unwrap(), "--by", "ops"]).json();
+    assert_eq!((&report["done"], &report["messages"]), (&json!(true), &json!("kept")));
 }

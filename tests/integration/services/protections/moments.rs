@@ -43,7 +43,10 @@ fn sweep_pulsar(cluster: &Cluster, action: Action) {
         name: TOPIC,
         has_data: &|| if is_orphan { cluster.has_ledger(0) } else { cluster.ledger_count(TOPIC) == 2 },
         is_released: &|| {
-            let last = cluster.requests(TOPIC).into_iter().rfind(|path| !path.ends_with("/internal-info"));
+            let loads = |path: &String| {
+                ["/trim", "/expireMessages/", "/stats", "/unload"].iter().any(|call| path.contains(call))
+            };
+            let last = cluster.requests(TOPIC).into_iter().rfind(loads);
             last.is_none_or(|path| path.ends_with("/unload"))
         },
     };

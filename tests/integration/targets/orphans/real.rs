@@ -292,7 +292,7 @@ fn only_orphans_are_deleted_and_owners_keep_their_data() {
 
     let Fixture { rig, client, .. } = &mut fixture;
     run_in_order(subtests![protections::apply_frees_due_data_and_keeps_protected_data(rig, client)]);
-    run_in_order(subtests![crate::pipeline::moments::subscription_actions_are_withheld_at_every_moment(rig, client)]);
+    run_in_order(subtests![crate::pipeline::moments::attach_and_change_are_withheld(rig, client)]);
 
     owners_can_read_their_data(&mut fixture);
 

@@ -7,7 +7,12 @@ use trimtab_tests::pulsar::{CLUSTER, PulsarRig};
 use trimtab_tests::subtests;
 use trimtab_tests::subtests::run_concurrently;
 
-pub(crate) fn subscription_actions_are_withheld_at_every_moment(rig: &PulsarRig, client: &mut JavaClient) {
+/// Interrupts the request that loads the topic, and the read of its last ledger during the attachment.
+pub(crate) fn attach_and_change_are_withheld(rig: &PulsarRig, client: &mut JavaClient) {
+    sweep_both(rig, client, || Tripwire::only(&["/t/stats", "/ledgers/"]));
+}
+
+fn sweep_both(rig: &PulsarRig, client: &mut JavaClient, tripwire: fn() -> Tripwire) {
     let put = |path: &str, body: &str| drop(rig.rest("PUT", path, Some(body)).unwrap().ok().unwrap());
     put("tenants/moments", &json!({ "allowedClusters": [CLUSTER] }).to_string());
     for action in ["consume", "delete"] {
@@ -17,11 +22,11 @@ pub(crate) fn subscription_actions_are_withheld_at_every_moment(rig: &PulsarRig,
         client.run(&format!("produce moments/{action}/t 25 100")).unwrap();
         put(&format!("persistent/moments/{action}/t/unload"), "");
     }
-    run_concurrently(subtests![sweep(rig, "consume"), sweep(rig, "delete")]);
+    run_concurrently(subtests![sweep(rig, "consume", tripwire()), sweep(rig, "delete", tripwire())]);
 }
 
-fn sweep(rig: &PulsarRig, action: &str) {
-    let (tripwire, topic) = (Tripwire::default(), format!("moments/{action}/t"));
+fn sweep(rig: &PulsarRig, action: &str, tripwire: Tripwire) {
+    let topic = format!("moments/{action}/t");
     let zookeeper = tripwire.proxy(Protocol::ZooKeeper, &rig.zk()).unwrap();
     let admin = tripwire.proxy(Protocol::PulsarAdmin, &rig.web().replace("http://", "")).unwrap();
     let get = |path: &str| rig.rest("GET", path, None).unwrap().json().unwrap();
@@ -52,4 +57,15 @@ fn sweep(rig: &PulsarRig, action: &str) {
         },
     };
     sweep.run().unwrap();
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs Pulsar, BookKeeper, ZooKeeper"]
+    fn subscription_actions_are_withheld_at_every_moment() {
+        let rig = PulsarRig::builder().start().unwrap();
+        sweep_both(&rig, &mut rig.client().unwrap(), Tripwire::default);
+    }
 }
