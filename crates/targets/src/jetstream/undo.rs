@@ -48,17 +48,13 @@ pub(super) async fn undo(act: &JetStreamAct, undo: &Undo, permit: &Permit) -> Re
         return Err(failed(Class::Invalid, why));
     }
     let mut effect = Effect::default();
-    effect.notes.push(match stream.first.checked_sub(saved.floor + 1) {
-        None | Some(0) => "the stream still starts at or before the consumer's old position".to_owned(),
-        Some(gone) => {
-            let noun = if gone == 1 { "sequence" } else { "sequences" };
-            format!(
-                "the stream now starts at {}; {gone} {noun} after the consumer's old position cannot be \
-                     restored",
-                stream.first
-            )
-        }
-    });
+    if let Some(gone @ 1..) = stream.first.checked_sub(saved.floor + 1) {
+        let noun = if gone == 1 { "sequence" } else { "sequences" };
+        effect.notes.push(format!(
+            "the stream now starts at {}; {gone} {noun} after the consumer's old position cannot be restored",
+            stream.first
+        ));
+    }
     match verdict {
         Verdict::Consume => move_back(&admin, &saved, saved.next(&stream), consume, &mut effect).await?,
         _ => recreate(&admin, saved, &stream, consume, &mut effect).await?,

@@ -233,7 +233,7 @@ async fn check_graceful_shutdown(pipeline: &mut Pipeline) -> Shutdown {
         text.lines().filter(|line| line.contains(&format!("\"kind\":\"{kind}\""))).count()
     };
     // An action pauses its consumer for 2 s before it changes anything.
-    eventually!(async "an action starts", records("intent"), |count| *count > 0);
+    eventually!(async "an action starts", records("evidence"), |count| *count > 0);
     let signalled_at = Instant::now();
     pipeline
         .processes

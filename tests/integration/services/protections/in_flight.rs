@@ -2,12 +2,13 @@
 
 use serde_json::json;
 use trimtab_tests::interruptions::{finish, interrupt};
+use trimtab_tests::nats::NatsRig;
 use trimtab_tests::process::Process;
 use trimtab_tests::proxy::{Proxy, nats};
 use trimtab_tests::trimtab::start;
 
 use super::cli::{Cli, Store, json_lines, outcome};
-use super::nats::{CONSUME, config_with_rule, start_server};
+use super::nats::{Account, CONSUME, config_with_rule, start_server};
 use super::pulsar::{Cluster, ZooKeeper};
 
 const TOPIC: &str = "acme/shop/t0";
@@ -25,6 +26,17 @@ fn seed(zookeeper: &ZooKeeper, chroot: &str, topics: usize) -> (Cluster, Proxy, 
     let cli = Cli::new(Store::Sqlite, &cluster.config().replace(&address, proxy.address()));
     cli.plan(&[]);
     (cluster, proxy, cli)
+}
+
+/// Stale consumers of the stream `S`, with a proxy in front of their server.
+fn plan_deletion(consumers: &[&str]) -> (NatsRig, Account, Proxy, Cli) {
+    let (server, account) = start_server();
+    account.seed_stream("S", consumers);
+    let proxy = nats::start(&server.url()).unwrap();
+    let config = config_with_rule(&server, &format!("{CONSUME}action = \"delete\"\n"));
+    let cli = Cli::new(Store::Sqlite, &config.replace(&server.url(), &format!("nats://{}", proxy.address())));
+    cli.plan_until_due(consumers.len(), &[]);
+    (server, account, proxy, cli)
 }
 
 fn launch(cli: &Cli, args: &[&str]) -> Process {
@@ -106,12 +118,7 @@ fn broker_with_another_time_gets_no_action() {
 #[test]
 #[ignore = "needs nats-server"]
 fn undo_obeys_a_signal_and_reports_lost_messages() {
-    let (server, account) = start_server();
-    account.seed_stream("S", &["billing"]);
-    let proxy = nats::start(&server.url()).unwrap();
-    let config = config_with_rule(&server, &format!("{CONSUME}action = \"delete\"\n"));
-    let cli = Cli::new(Store::Sqlite, &config.replace(&server.url(), &format!("nats://{}", proxy.address())));
-    cli.plan_until_due(1, &[]);
+    let (_server, account, proxy, cli) = plan_deletion(&["billing"]);
     let applied = json_lines(&cli.apply(&[]).exits(0));
     let undo = ["undo", applied[0]["decision"].as_str().unwrap(), "--by", "ops"];
 
@@ -132,12 +139,15 @@ fn undo_obeys_a_signal_and_reports_lost_messages() {
 #[test]
 #[ignore = "needs nats-server"]
 fn undo_is_complete_while_the_messages_exist() {
-    let (server, account) = start_server();
-    account.seed_stream("S", &["a", "b"]);
-    let cli = Cli::new(Store::Sqlite, &config_with_rule(&server, &format!("{CONSUME}action = \"delete\"\n")));
-    cli.protect("$G/S?consumer=b");
-    cli.plan_until_due(1, &[]);
-    let applied = json_lines(&cli.apply(&[]).exits(0));
+    let (_server, _account, proxy, cli) = plan_deletion(&["a", "b"]);
+    // The signal spares the second consumer, which keeps the messages.
+    let held = proxy.hold_request(&["CONSUMER.DELETE"]);
+    let mut process = launch(&cli, &["apply", &cli.path("plan.json")]);
+    let held = held.wait();
+    interrupt(&mut process).unwrap();
+    held.release();
+    assert_eq!(finish(process).unwrap().0, Some(4));
+    let applied = json_lines(&cli.succeed(&["audit", "list"]));
     let report = cli.succeed(&["undo", applied[0]["decision"].as_str().unwrap(), "--by", "ops"]).json();
     assert_eq!((&report["done"], &report["messages"]), (&json!(true), &json!("kept")));
 }

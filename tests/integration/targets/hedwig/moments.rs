@@ -16,7 +16,7 @@ fn seed(rig: &HedwigRig, topic: &str) -> HedwigClient {
 
 fn config(zookeeper: &str, settle: &str) -> String {
     format!(
-        "system = \"hedwig\"\n[caps]\nmax_share = 1.0\n[[rules]]\nstale_after = \"1s\"\nsightings = 2\ngrace = \"0s\"\n\
+        "system = \"hedwig\"\n[caps]\nmax_share = 1.0\n[[rules]]\nstale_after = \"1s\"\ntrust = \"field\"\ngrace = \"0s\"\n\
          [hedwig]\nmetadata = \"zk://{zookeeper}\"\nregion = \"{REGION}\"\nsettle = \"{settle}\"\n"
     )
 }
