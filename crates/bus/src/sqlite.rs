@@ -161,7 +161,7 @@ fn acquire_process_lock(path: &Path) -> Result<File> {
         Err(TryLockError::WouldBlock) => Err(BusError::Refused {
             what: what(),
             why: format!(
-                "another process uses it and holds {}; stop that process, or use another file",
+                "another process uses it and holds {}; stop that process, or wait until it has ended",
                 lock_path.display()
             ),
         }),

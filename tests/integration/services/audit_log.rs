@@ -82,7 +82,7 @@ fn applied_actions_have_own_traces_and_are_found_in_sealed_segments() {
         0
     );
     let oldest = records(&cli.state(), RecordKind::Intent).remove(0);
-    assert_eq!(cli.expect_exit(4, &["undo", &oldest.id, "--by", "operator"]).json()["messages"], "lost");
+    assert_eq!(cli.succeed(&["undo", &oldest.id, "--by", "operator"]).json()["messages"], "lost");
     let restored = STREAMS.iter().filter(|stream| fixture.account.consumers(stream)[0] == "billing");
     let restored: Vec<_> = restored.map(|stream| format!("jetstream://$G/{stream}?subscription=billing")).collect();
     assert_eq!(restored, [oldest.subject]);

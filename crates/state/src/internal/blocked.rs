@@ -13,7 +13,8 @@ pub enum Blocked {
     /// The store is not the one that a state directory remembers.
     #[error(
         "{store} {loss}; check that it is the right store, then restore the protections with `trimtab protect \
-         --import {} --by NAME`, or continue without them with `trimtab protect --accept --by NAME`",
+         --import {} --by NAME`, or continue without them with `trimtab protect --accept --by NAME`; give \
+         either command the --config, --nats or --state-dir of that store",
         .memory.display()
     )]
     Store {
@@ -28,7 +29,7 @@ pub enum Blocked {
     #[error(
         "an executor has reported that {store} may have lost protections; restore them with `trimtab protect --import \
          FILE --by NAME`, from an export or from that executor's protections-*.json, or continue without them with \
-         `trimtab protect --accept --by NAME`"
+         `trimtab protect --accept --by NAME`; give either command the --config or --nats of that store"
     )]
     Reported {
         /// The store's location.

@@ -13,6 +13,9 @@ use trimtab_events::LedgerCandidate;
 use super::ServerTime;
 use crate::{Class, Effect, Permit, Result, Skipped, TargetError};
 
+/// Reason code: the process was stopped before the action changed anything.
+pub const CANCELLED: &str = "cancelled";
+
 /// What a request does.
 #[derive(Debug, Clone, Copy)]
 pub enum Purpose<'a> {
@@ -173,7 +176,7 @@ impl LastCheck {
 
 fn cancelled() -> Skipped {
     let says = "trimtab was stopped before the action changed anything; the next run can repeat it".to_owned();
-    Skipped { rule: "cancelled", says, alive: false }
+    Skipped { rule: CANCELLED, says, alive: false }
 }
 
 /// Runs the permit's check and counts the request as sent. The caller must send it without waiting, so `clippy.toml`

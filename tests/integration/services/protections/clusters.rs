@@ -43,7 +43,7 @@ fn undo_is_refused_on_another_server_and_works_with_a_second_address() {
     assert_eq!(other.consumers("ORDERS"), json!(["shipping"]));
     let second = trimtab_tests::proxy::Proxy::plain(server.url().trim_start_matches("nats://")).unwrap();
     let both = format!("nats://{},{}", second.address(), server.url());
-    cli.expect_exit(4, &["undo", decision, "--by", "operator", "--from", &both]);
+    cli.succeed(&["undo", decision, "--by", "operator", "--from", &both]);
     assert_eq!(account.consumers("ORDERS"), json!(["billing"]));
 }
 

@@ -82,7 +82,7 @@ fn old_audit_log_supports_undo_and_new_records() {
     let (_server, account, cli) = restore_jetstream(Store::Sqlite);
     let records = json_lines(&cli.succeed(&["audit", "list", "--subject", "DELETED"]));
     assert_eq!(account.consumers("DELETED"), json!([]));
-    cli.expect_exit(4, &["undo", records[0]["decision"].as_str().unwrap(), "--by", "operator"]);
+    cli.succeed(&["undo", records[0]["decision"].as_str().unwrap(), "--by", "operator"]);
     assert_eq!(account.consumers("DELETED"), json!(["billing"]));
     cli.succeed(&["run", "--apply"]);
     cli.succeed(&["audit", "verify"]);

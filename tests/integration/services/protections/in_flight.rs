@@ -131,7 +131,7 @@ fn undo_obeys_a_signal_and_reports_lost_messages() {
     assert!(code == Some(4) && output.contains("Not undone"), "{output}");
     assert_eq!(account.consumers("S"), json!([]));
 
-    let report = cli.expect_exit(4, &undo).json();
+    let report = cli.succeed(&undo).json();
     assert_eq!((&report["done"], &report["messages"]), (&json!(false), &json!("lost")));
     assert_eq!(account.consumers("S"), json!(["billing"]));
 }

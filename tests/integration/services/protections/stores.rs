@@ -132,3 +132,19 @@ fn a_protection_is_not_shortened_by_mistake() {
     cli.expect_exit(1, &["protect", "acme", "--by", "ops", "--until", "2999-06-30"]);
     assert_eq!(cli.succeed(&["protect", "--list"]).json()["protected"], json!([{ "subject": "acme", "by": "legal" }]));
 }
+
+#[test]
+#[ignore = "needs nats-server"]
+fn protection_in_the_default_directory_binds_a_command_with_another_store() {
+    let (server, account) = start_server();
+    ["HELD", "FREE"].iter().for_each(|name| account.seed_stream(name, &[]));
+    let (cli, default) = (Cli::new(Store::Sqlite, &config_with_rule(&server, PURGE)), Cli::new(Store::Sqlite, ""));
+    cli.plan_until_due(2, &[]);
+    default.protect("jetstream://$G/HELD");
+    let apply = ["apply", &cli.path("plan.json"), "--config", &cli.config_file()];
+    let applied = trimtab_tests::trimtab::spawn(&cli.state(), &apply, &[("STATE_DIRECTORY", &default.path("state"))])
+        .wait()
+        .exits(4);
+    assert!(applied.err.contains(&default.path("state")), "{applied:?}");
+    assert_eq!([account.messages("HELD"), account.messages("FREE")], [MESSAGES, 0]);
+}

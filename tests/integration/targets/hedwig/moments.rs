@@ -56,6 +56,9 @@ pub(super) fn signal_ends_the_wait_for_a_stable_owner(rig: &HedwigRig) {
     process.wait_until(|| count_intents(state) == 1).unwrap();
     interrupt(&mut process).unwrap();
     let (code, output) = finish(process).unwrap();
-    assert!(code == Some(4) && output.contains("Skipped: 1 cancelled"), "{output}");
+    assert!(
+        code == Some(4) && output.contains("Skipped: 1 cancelled") && output.contains("interrupted: 1 of 1"),
+        "{output}"
+    );
     assert_eq!(client.show("settling").unwrap().subscribers["idle"].0, 0);
 }

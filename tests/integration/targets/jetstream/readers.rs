@@ -258,6 +258,6 @@ async fn undo_restores_a_deleted_consumer_at_its_position() {
     let _ = operator.apply().exits(0);
     assert!(fixture.info("S", "stale").await["error"].is_object());
     let id = operator.audit()[0]["decision"].as_str().unwrap().to_owned();
-    let _ = operator.run(&["undo", &id, "--by", "operator"]).exits(4);
+    let _ = operator.run(&["undo", &id, "--by", "operator"]).exits(0);
     assert_eq!(fixture.drain_backlog("S", "stale", 6).await, [5, 6, 7, 8, 9, 10]);
 }

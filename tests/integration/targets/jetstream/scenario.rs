@@ -155,7 +155,7 @@ pub(crate) async fn stale_consumer_is_marked_moved_and_restored() {
 
     // After the undo, the consumer receives the part of its backlog that still exists.
     let id = record["decision"].as_str().unwrap();
-    let undone = run(folder.path(), &operator.with_target(&["undo", id, "--by", "anna"])).exits(4);
+    let undone = run(folder.path(), &operator.with_target(&["undo", id, "--by", "anna"])).exits(0);
     assert!(undone.out.contains("53 sequences after the consumer's old position cannot be restored"), "{undone:?}");
     let _ = run(folder.path(), &["audit", "verify"]).exits(0);
     let shown = run(folder.path(), &["audit", "show", gone]).exits(0).out;

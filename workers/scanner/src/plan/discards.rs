@@ -25,7 +25,9 @@ pub(super) fn describe(candidate: &Candidate, decision: &Decision) -> Option<Rea
     let (undo, consequence) = match (&log.log, decision.verdict) {
         (Log::Pulsar(_), _) => ("no", "this cannot be undone, because the same action has the ledgers deleted"),
         (Log::Hedwig(_), _) | (_, Verdict::Purge) => ("no", "this cannot be undone"),
-        (Log::JetStream(_), _) => ("position-only", "`trimtab undo` restores the consumer, but no deleted messages"),
+        (Log::JetStream(_), _) => {
+            ("position-only", "`trimtab undo` restores the consumer, but not the deleted messages")
+        }
     };
     Some(Reason {
         rule: DISCARDS.into(),

@@ -14,6 +14,7 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_scanner::plan::exceeded_limit;
 use trimtab_target_api::internal::is_same_cluster;
+use trimtab_target_api::internal::last_check::CANCELLED;
 
 use super::args::ApplyArgs;
 use super::deployment::watch_start_up;
@@ -142,6 +143,8 @@ struct Totals {
     done: u64,
     pending: u64,
     skipped: u64,
+    /// Counted in `skipped` too.
+    cancelled: u64,
     failed: u64,
     ledgers: u64,
     bytes: i64,
@@ -156,6 +159,7 @@ impl Totals {
             Status::Skipped => self.skipped += 1,
             Status::Failed => self.failed += 1,
         }
+        self.cancelled += u64::from(outcome.reasons.iter().any(|reason| reason.rule == CANCELLED));
         self.ledgers += outcome.freed.len() as u64;
         self.bytes += outcome.freed_bytes;
         self.storage.merge(&outcome.storage());
@@ -188,10 +192,10 @@ impl Totals {
             println!("\n{done} done, {pending} pending, {skipped} skipped, {failed} failed; {freed}");
             table::print_freed_storage((self.system != System::JetStream).then_some(&self.storage));
         }
-        let not_started = self.planned - (self.done + self.pending + self.skipped + self.failed);
-        if not_started > 0 {
+        let left = self.planned + self.cancelled - (self.done + self.pending + self.skipped + self.failed);
+        if left > 0 {
             let planned = count(self.planned, "planned action");
-            eprintln!("interrupted: {not_started} of {planned} did not start; apply the plan again to continue");
+            eprintln!("interrupted: {left} of {planned} did not run; apply the plan again to continue");
         }
         match (self.done, self.planned - self.done) {
             (_, 0) => Exit::Done,

@@ -1,6 +1,7 @@
 //! A process: its bus, its store and the workers that it runs. Every command builds them through [`Process`].
 
 mod console;
+mod other_stores;
 mod protections;
 mod quota;
 mod shutdown;

@@ -107,6 +107,9 @@ fn print_change(deployment: &Deployment, protection: &Protection, remove: bool) 
         ""
     };
     println!("Target: {}{all}\nStore:  {}", clusters.join(", "), runtime::describe_store(&process.config)?);
+    if !remove && process.config.state_dir.is_none() && process.config.nats.url.is_none() {
+        println!("This is the default store. If your workers use another, repeat the command with their --config.");
+    }
     Ok(())
 }
 

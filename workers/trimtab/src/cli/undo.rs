@@ -185,6 +185,12 @@ fn read_last_action(files: &[PathBuf], decision: Uuid) -> anyhow::Result<(Undo, 
         anyhow::bail!(Usage(format!("action {id} is a request to a bookie, which cannot be undone")));
     }
     let Some(mut undo) = undo else {
+        if let Some(Outcome { status, .. }) = outcome.filter(|outcome| outcome.before.is_none()) {
+            anyhow::bail!(Usage(format!(
+                "decision {id} has no action to undo, because its status is {}",
+                status.name()
+            )));
+        }
         audit::report_archived(files);
         anyhow::bail!(Usage(format!("the audit log has no action for decision {id}; see `trimtab audit list`")));
     };

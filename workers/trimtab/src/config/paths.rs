@@ -47,7 +47,13 @@ impl ProcessConfig {
         self.state_dir = self.state_dir.is_some().then(|| current.clone());
         let Ok(former) = std::path::absolute(Path::new(".").join(written)) else { return Ok(None) };
         if former.canonicalize().ok() == current.canonicalize().ok() || !has_state(&former) {
-            return Ok(None);
+            let has_variable = current.to_string_lossy().contains("/$");
+            return Ok(has_variable.then(|| {
+                format!(
+                    "state_dir means {}, because variables are not expanded; write ~/path or the absolute path",
+                    current.display()
+                )
+            }));
         }
         let (old, new) = (former.display(), current.display());
         if has_state(&current) {

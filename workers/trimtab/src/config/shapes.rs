@@ -94,7 +94,7 @@ fn wrong_shape(node: &Node, key: &Key) -> Invalid {
         return Invalid::of(&key.path, "takes no brackets or quotes in a variable; write first,second");
     }
     let mut why = format!("is {found}; write {expected}, as in {}", key.example());
-    if key.path.ends_with("].protect") && matches!(node.shape, Shape::List(_)) {
+    if key.path.ends_with("].protect") {
         why += ". Below [[rules]], the key belongs to that rule; move a list of names above the first table";
     }
     Invalid::of(&key.path, why)

@@ -1,7 +1,5 @@
 //! Builds and starts the scanner, decider, executor and audit worker.
 
-use std::collections::HashSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +9,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use trimtab_audit::Audit;
 use trimtab_audit::notify::Notifier;
-use trimtab_bus::{Bus, Role, SqliteStore};
+use trimtab_bus::{Bus, Role};
 use trimtab_decider::Decider;
-use trimtab_events::Protection;
 use trimtab_executor::internal::cancelled_by;
 use trimtab_executor::{Executor, ExecutorParts};
 use trimtab_runtime::journal::Journal;
@@ -22,11 +19,9 @@ use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{self, LoopOptions, Publisher};
 use trimtab_scanner::follow::{FollowState, Follower, FollowerParts};
 use trimtab_scanner::{Scanner, ScannerParts};
-use trimtab_state::activity::Activity;
 use trimtab_state::quota::QuotaWorker;
 
 use super::Process;
-use crate::cli::Usage;
 use crate::cli::runtime::{self, ConnectedTarget};
 use crate::config::{ConfigError, secret};
 
@@ -112,28 +107,6 @@ impl Process {
         Ok(())
     }
 
-    /// Refuses to act if a state directory has an unexpired protection that this process's store lacks. That happens
-    /// when `protect` and the acting command were given different stores.
-    pub(crate) async fn require_protections_of(&self, directory: &Path) -> anyhow::Result<()> {
-        let file = directory.join(runtime::STORE_FILE);
-        if !file.exists() {
-            return Ok(());
-        }
-        let other = Activity::new(Arc::new(SqliteStore::open_shared(&file)?), self.config.cluster());
-        let (stored, own) = (other.protections().await?, self.activity().protections().await?);
-        let active = |protection: &&Protection| protection.until_ms.is_none_or(|until| self.clock.now_ms() < until);
-        let own: HashSet<&String> = own.iter().filter(active).map(|protection| &protection.subject).collect();
-        let missing = stored.iter().filter(active).find(|protection| !own.contains(&protection.subject));
-        let Some(missing) = missing else { return Ok(()) };
-        anyhow::bail!(Usage(format!(
-            "{:?} is protected in {}, but this command uses {}; use the same store, or move the protection with \
-                 `trimtab protect`",
-            missing.subject,
-            file.display(),
-            runtime::describe_store(&self.config)?
-        )))
-    }
-
     /// Builds the executor of a command that has no queue to wait on. Fails if the guard blocks.
     pub(crate) async fn build_executor(
         &self,
@@ -165,11 +138,12 @@ impl Process {
         if self.config.nats.url.is_some() {
             self.require_protections_of(&self.config.state_dir()?).await?;
         }
+        let exclusions = [self.exclusions.clone(), self.stray_protections().await].concat();
         let parts = ExecutorParts {
             target: self.config.target().to_owned(),
             inventory: live.inventory.clone(),
             act: live.act.clone(),
-            policy: self.config.policy()?.with_exclusions(&self.exclusions)?,
+            policy: self.config.policy()?.with_exclusions(&exclusions)?,
             caps: self.config.caps,
             mode: self.config.mode.into(),
             scans: self.scans.clone(),

@@ -3,6 +3,7 @@
 use trimtab_bus::Role;
 use trimtab_events::{Scope, StorageTotals};
 use trimtab_scanner::once::{RunResult, RunStatus};
+use trimtab_target_api::internal::last_check::CANCELLED;
 
 use super::{WithStorage, with_notes};
 use crate::cli::deployment::{Deployment, LocalWorkers, Target, watch_start_up};
@@ -127,13 +128,12 @@ async fn print_result(
             for problem in summary.iter().flat_map(|summary| &summary.problems) {
                 eprintln!("{prefix}incomplete: {problem}");
             }
-            if missing > 0 {
-                let proposed = count(gate.proposed.acts, "proposed action");
-                if rest_not_started {
-                    eprintln!("{prefix}interrupted: {missing} of {proposed} did not start; run the command again");
-                } else {
-                    eprintln!("{prefix}no outcome was recorded for {missing} of {proposed}; see the log for the cause");
-                }
+            let proposed = count(gate.proposed.acts, "proposed action");
+            let left = missing + skipped.get(CANCELLED).unwrap_or(&0);
+            if rest_not_started && left > 0 {
+                eprintln!("{prefix}interrupted: {left} of {proposed} did not run; run the command again");
+            } else if missing > 0 {
+                eprintln!("{prefix}no outcome was recorded for {missing} of {proposed}; see the log for the cause");
             }
         }
     }

@@ -120,8 +120,14 @@ fn missing_role(pipeline: &Pipeline, role: Role, target: Option<&str>) -> Option
     let (noun, command) = if role == Role::Audit { ("audit worker", "audit run") } else { (role.name(), role.name()) };
     let missing = format!("no {noun} is running{}", for_target(target));
     // Another decider may lack only the name of the target.
-    let start =
-        format!("start `trimtab {command}`{}", if target.is_some() { " with the target's --config" } else { "" });
+    let start = format!(
+        "start `trimtab {command}`{}",
+        if target.is_some() {
+            " with the target's --config, or see docs/operations.md to remove a former target"
+        } else {
+            ""
+        }
+    );
     let (kind, message) = match pipeline.queue(role, target).map(|queue| queue.depth) {
         // Scanners run the timer, so nothing would scale them up again.
         Some(0) if role != Role::Scanner => {

@@ -74,7 +74,8 @@ impl Report {
         }
     }
 
+    /// A restored position exits with 0 even without its messages, which scripts rely on.
     pub(super) fn exit(&self) -> Exit {
-        if self.done { Exit::Done } else { Exit::Partial }
+        if self.skipped.is_none() { Exit::Done } else { Exit::Partial }
     }
 }

@@ -1,0 +1,65 @@
+//! Finds protections that went to another store, because `protect` and the acting command had different options.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use tracing::warn;
+use trimtab_bus::SqliteStore;
+use trimtab_events::Protection;
+use trimtab_events::names::Pattern;
+use trimtab_state::activity::Activity;
+
+use super::Process;
+use crate::cli::{Usage, runtime};
+use crate::config::default_state_dir;
+
+impl Process {
+    /// The names of the unexpired protections that an embedded store has and this process's store lacks.
+    async fn protected_only_in(&self, file: &Path) -> anyhow::Result<Vec<String>> {
+        if !file.exists() {
+            return Ok(Vec::new());
+        }
+        let other = Activity::new(Arc::new(SqliteStore::open_shared(file)?), self.config.cluster());
+        let (stored, own) = (other.protections().await?, self.activity().protections().await?);
+        let active = |protection: &&Protection| protection.until_ms.is_none_or(|until| self.clock.now_ms() < until);
+        let own: HashSet<&String> = own.iter().filter(active).map(|protection| &protection.subject).collect();
+        let names = stored.iter().filter(active).map(|protection| protection.subject.clone());
+        Ok(names.filter(|name| !own.contains(name)).collect())
+    }
+
+    /// Refuses to act if a state directory has an unexpired protection that this process's store lacks.
+    pub(crate) async fn require_protections_of(&self, directory: &Path) -> anyhow::Result<()> {
+        let file = directory.join(runtime::STORE_FILE);
+        let Some(missing) = self.protected_only_in(&file).await?.into_iter().next() else { return Ok(()) };
+        anyhow::bail!(Usage(format!(
+            "{missing:?} is protected in {}, but this command uses {}; use the same store, or copy the protections \
+             with `trimtab protect --export` and `--import`",
+            file.display(),
+            runtime::describe_store(&self.config)?
+        )))
+    }
+
+    /// The names that a `protect` without `--config` has left in the default state directory. They are excluded instead
+    /// of blocking every action, because that directory may serve another cluster.
+    pub(super) async fn stray_protections(&self) -> Vec<String> {
+        let own = self.config.state_dir().ok();
+        let Some(directory) = default_state_dir().ok().filter(|default| own.as_ref() != Some(default)) else {
+            return Vec::new();
+        };
+        let (file, shown) = (directory.join(runtime::STORE_FILE), directory.display());
+        let mut names = self.protected_only_in(&file).await.unwrap_or_else(|e| {
+            warn!("cannot check {shown} for protections that were stored without --config: {e:#}; repair or remove it");
+            Vec::new()
+        });
+        names.retain(|name| Pattern::parse(name).is_ok());
+        if let Some(first) = names.first() {
+            warn!(
+                count = names.len(),
+                "excluding names such as {first:?} that are protected in {shown} but not in this command's store; \
+                 repeat `trimtab protect` with this configuration, or remove them there"
+            );
+        }
+        names
+    }
+}
