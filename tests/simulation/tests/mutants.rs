@@ -49,28 +49,28 @@ mutants! {
     ignores_changed_decision: [IgnoreDifference] breaks ActionIsDue, seed 0;
     skips_revalidation: [SkipRevalidation] breaks ExecutorCheckPasses, seed 0;
     skips_revalidation_and_check: [SkipRevalidation, SkipCheck] breaks ActionIsDue, seed 0;
-    records_intent_under_new_id: [UseRevalidatedId] breaks IntentHasOutcome, seed 107;
-    treats_read_error_as_absence: [ReadErrorIsAbsence] breaks AbsenceIsReal, seed 127;
+    records_intent_under_new_id: [UseRevalidatedId] breaks IntentHasOutcome, seed 28;
+    treats_read_error_as_absence: [ReadErrorIsAbsence] breaks AbsenceIsReal, seed 93;
     acts_without_intent: [SkipIntent] breaks IntentBeforeAction, seed 0;
     ignores_closed_gate: [IgnoreClosedGate] breaks GateIsOpen, seed 0;
-    accepts_forged_decision: [SkipSignature] breaks DecisionIsAuthentic, seed 64;
+    accepts_forged_decision: [SkipSignature] breaks DecisionIsAuthentic, seed 21;
     ignores_late_protection: [IgnoreStoredProtections] breaks ProtectionIsRespected, seed 14;
-    repeats_finished_action: [ForgetFinishedAction] breaks ActionRunsOnce, seed 103;
+    repeats_finished_action: [ForgetFinishedAction] breaks ActionRunsOnce, seed 24;
     repeats_running_action: [ForgetRunningAction] breaks ActionRunsOnce, seed 24;
-    abandons_open_intent: [AbandonOpenIntent] breaks IntentHasOutcome, seed 409;
+    abandons_open_intent: [AbandonOpenIntent] breaks IntentHasOutcome, seed 42;
     drops_early_decision: [DropEarlyDecision] breaks DueWorkIsDone, seed 1;
     ignores_action_budget: [IgnoreBudget] breaks WithinMaxActs, seed 32;
     ignores_byte_budget: [IgnoreBudget] breaks WithinMaxBytes, seed 36;
 
     ignores_leader_fence: [IgnoreLeaderFence] breaks LeaderIsFenced, seed 28;
     ignores_gate_fence: [IgnoreGateFence] breaks GateIsFenced, seed 383;
-    ignores_shard_error: [IgnoreShardError] breaks ScanIsComplete, seed 15;
+    ignores_shard_error: [IgnoreShardError] breaks ScanIsComplete, seed 10;
     merges_shard_twice: [MergeShardTwice] breaks ShardCountsOnce, seed 125;
     finishes_scan_early: [FinishScanEarly] breaks ScanIsComplete, seed 0;
 
     trusts_zero_time_in_rules: [ZeroTimeInRules] breaks ScannerCheckPasses, seed 0;
     trusts_zero_time_in_rules_and_check: [ZeroTimeInRules, ZeroTimeInCheck] breaks ActionIsDue, seed 0;
-    skips_grace_period: [SkipGracePeriod] breaks GracePeriodIsOver, seed 6;
-    ignores_subscriber_progress: [IgnoreProgress] breaks SubscriberIsStale, seed 33;
+    skips_grace_period: [SkipGracePeriod] breaks GracePeriodIsOver, seed 8;
+    ignores_subscriber_progress: [IgnoreProgress] breaks SubscriberIsStale, seed 64;
     ignores_idle_time: [IgnoreIdleTime] breaks SubscriberIsStale, seed 19;
 }
