@@ -187,7 +187,7 @@ pub(crate) async fn open_store_only(
     return nats::store_only(config, url, instance, access).await;
     #[cfg(not(feature = "nats"))]
     {
-        let (_, url) = (instance, SecretUrl::new(url));
+        let (_, url) = (instance, SecretUrl::new(&**url));
         anyhow::bail!(super::Usage(format!(
             "cannot connect to {url}: this build has no NATS support; rebuild with the feature nats"
         )));
