@@ -96,22 +96,36 @@ pub(crate) async fn nats(
 
 /// A connection to a Hedwig hub.
 pub(crate) trait HubConnection {
-    /// Fails with the reason if the input that has already arrived shows the end of the attachment.
-    fn check_input(&mut self) -> Result<(), String>;
+    /// Why an attachment has ended.
+    type Ended: std::error::Error;
+
+    /// Fails if the input that has already arrived shows the end of the attachment.
+    fn check_input(&mut self) -> Result<(), Self::Ended>;
 
     fn writer(&mut self) -> &mut (impl AsyncWrite + Unpin + Send);
 }
 
-/// Writes frames to a hub in one write. The outer error is why nothing was sent.
-pub(crate) async fn hedwig(
+/// Why nothing was written to a hub.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unsent<E> {
+    #[error(transparent)]
+    Withheld(#[from] Withheld),
+    #[error("the attachment exceeded its time limit")]
+    Late,
+    #[error(transparent)]
+    Ended(E),
+}
+
+/// Writes frames to a hub in one write.
+pub(crate) async fn hedwig<C: HubConnection>(
     checked: Checked<'_>,
-    connection: &mut impl HubConnection,
+    connection: &mut C,
     frames: &[u8],
     deadline: Instant,
-) -> Result<io::Result<()>, String> {
-    let late = || "the attachment exceeded its time limit".to_owned();
-    timeout_at(deadline, checked.pass(None)).await.map_err(|_| late())?.map_err(|withheld| withheld.to_string())?;
-    let is_attached = if Instant::now() < deadline { connection.check_input() } else { Err(late()) };
+) -> Result<io::Result<()>, Unsent<C::Ended>> {
+    timeout_at(deadline, checked.pass(None)).await.map_err(|_| Unsent::Late)??;
+    let is_attached =
+        if Instant::now() < deadline { connection.check_input().map_err(Unsent::Ended) } else { Err(Unsent::Late) };
     is_attached.inspect_err(|_| checked.note_not_executed())?;
     let write = async {
         connection.writer().write_all(frames).await?;

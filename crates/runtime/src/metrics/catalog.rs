@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use trimtab_bus::Role;
 use trimtab_events::{Status, Verdict};
 use trimtab_target_api::Skipped;
+use trimtab_target_api::internal::last_check::CANCELLED;
 
 use super::{Declaration, Kind, Label, Values};
 
@@ -54,7 +55,7 @@ pub(super) const SKIP_REASONS: [&str; 20] = [
     "unknown",
     "repeated",
     "clock",
-    "cancelled",
+    CANCELLED,
     "other",
 ];
 

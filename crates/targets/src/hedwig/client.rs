@@ -217,13 +217,15 @@ impl Connection {
 }
 
 impl HubConnection for Connection {
-    fn check_input(&mut self) -> std::result::Result<(), String> {
+    type Ended = Unexpected;
+
+    fn check_input(&mut self) -> std::result::Result<(), Unexpected> {
         // Tokio's task budget ends this loop while a hub keeps delivering.
         while self.is_attached
             && let Some(input) = self.next().now_or_never()
         {
             if !matches!(input, Ok(Incoming::Delivery(_))) {
-                return Err(describe_unexpected(input));
+                return Err(input.into());
             }
         }
         Ok(())
@@ -352,7 +354,8 @@ impl HubClient {
             Connection { stream, received: BytesMut::new(), limit: self.options.max_frame, is_attached: false };
         let mut frame = Vec::new();
         wire::put_frame(&context.attach(tried), &mut frame);
-        let sent = outgoing::hedwig(checked, &mut connection, &frame, deadline).await.map_err(unreachable)?;
+        let sent = outgoing::hedwig(checked, &mut connection, &frame, deadline).await;
+        let sent = sent.map_err(|unsent| unreachable(unsent.to_string()))?;
         sent.map_err(|e| unreachable(format!("the connection failed: {e}")))?;
         let (status, said, preferences) = match connection.next().await {
             Ok(Incoming::Answer { txn, status, said, preferences, .. }) if txn == context.txn => {
@@ -488,18 +491,18 @@ impl Attached {
         match timeout_at(deadline, self.connection.next()).await {
             Err(_) => FirstDelivery::Silent(self),
             Ok(Ok(Incoming::Delivery(id))) => FirstDelivery::Delivered(self, id),
-            Ok(other) => FirstDelivery::Lost(describe_unexpected(other)),
+            Ok(other) => FirstDelivery::Lost(Unexpected::from(other).to_string()),
         }
     }
 
     /// Discards pending deliveries. Fails with the reason if the attachment has ended.
-    async fn drain(&mut self) -> std::result::Result<(), String> {
+    async fn drain(&mut self) -> std::result::Result<(), Unexpected> {
         let until = Instant::now() + DRAIN_LIMIT;
         while Instant::now() < until {
             match timeout(DRAIN_IDLE, self.connection.next()).await {
                 Err(_) => return Ok(()),
                 Ok(Ok(Incoming::Delivery(_))) => {}
-                Ok(other) => return Err(describe_unexpected(other)),
+                Ok(other) => return Err(other.into()),
             }
         }
         Ok(())
@@ -512,7 +515,7 @@ impl Attached {
 
     pub(super) async fn consume_checked(mut self, to: &MessageId, checked: Checked<'_>) -> ConsumeResult {
         if let Err(why) = self.drain().await {
-            return ConsumeResult::Lost(why);
+            return ConsumeResult::Lost(why.to_string());
         }
         let mut frames = Vec::new();
         wire::put_frame(&self.context(CONSUME).consume(to), &mut frames);
@@ -524,7 +527,7 @@ impl Attached {
             }
             Err(why) => {
                 self.detach().await;
-                return ConsumeResult::Lost(why);
+                return ConsumeResult::Lost(why.to_string());
             }
         }
         let result = timeout_at(self.deadline, self.wait_for_close()).await;
@@ -556,7 +559,7 @@ impl Attached {
                         )),
                     };
                 }
-                other => return ConsumeResult::Uncertain(describe_unexpected(other)),
+                other => return ConsumeResult::Uncertain(Unexpected::from(other).to_string()),
             }
         }
     }
@@ -576,11 +579,24 @@ fn describe_event(event: Event) -> String {
     }
 }
 
-fn describe_unexpected(got: std::result::Result<Incoming, ReadError>) -> String {
-    match got {
-        Ok(Incoming::Event(event)) => describe_event(event),
-        Ok(other) => format!("the hub sent an unexpected {other:?}"),
-        Err(error) => error.to_string(),
+/// Input that ends an attachment.
+#[derive(Debug, thiserror::Error)]
+enum Unexpected {
+    #[error("{}", describe_event(*.0))]
+    Event(Event),
+    #[error("the hub sent an unexpected {0:?}")]
+    Frame(Box<Incoming>),
+    #[error(transparent)]
+    Read(ReadError),
+}
+
+impl From<std::result::Result<Incoming, ReadError>> for Unexpected {
+    fn from(input: std::result::Result<Incoming, ReadError>) -> Unexpected {
+        match input {
+            Ok(Incoming::Event(event)) => Unexpected::Event(event),
+            Ok(other) => Unexpected::Frame(Box::new(other)),
+            Err(error) => Unexpected::Read(error),
+        }
     }
 }
 
