@@ -2,6 +2,7 @@
 
 pub mod glob;
 pub mod input;
+pub mod load;
 
 use serde_json::Value;
 

@@ -1,0 +1,173 @@
+//! What determines the effects of loading a Pulsar topic, and those effects.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Reason, Retention};
+
+/// The reason code that carries [`LoadEffects`] in a decision.
+pub const LOAD_EFFECTS: &str = "load-effects";
+
+/// The policies of one level that matter when a topic is loaded. `None` or empty means that the level does not set one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct LoadPolicies {
+    /// The retention.
+    pub retention: Option<Retention>,
+    /// The message TTL. 0 disables it.
+    pub ttl_s: Option<i64>,
+    /// The subscription expiration. 0 disables it.
+    pub subscription_expiration_minutes: Option<i64>,
+    /// The backlog quota in bytes.
+    pub size_quota: Option<Quota>,
+    /// The backlog quota in seconds.
+    pub age_quota: Option<Quota>,
+    /// The deletion of inactive topics.
+    pub inactivity: Option<Inactivity>,
+    /// The backlog in bytes that starts a compaction. 0 disables it.
+    pub compaction_threshold: Option<i64>,
+    /// How long the bookie copy of an offloaded ledger stays. Negative is forever.
+    pub offload_lag_ms: Option<i64>,
+    /// The replication clusters.
+    pub clusters: Vec<String>,
+    /// The clusters in which the namespace's topics may exist without replication.
+    pub allowed_clusters: Vec<String>,
+    /// The shadow topics.
+    pub shadows: Vec<String>,
+    /// The names of the fields or settings that are set and not known to be harmless.
+    pub unclassified: Vec<String>,
+}
+
+impl LoadPolicies {
+    /// The level of a broker with stock settings.
+    pub fn stock_broker() -> LoadPolicies {
+        LoadPolicies {
+            retention: Some(Retention { minutes: 0, mib: 0 }),
+            inactivity: Some(Inactivity::WithoutSubscriptions { after_s: 60 }),
+            ..LoadPolicies::default()
+        }
+    }
+}
+
+/// What a backlog quota does to a backlog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Quota {
+    /// It has no limit, or acts only on producers.
+    Keeps,
+    /// It discards the backlog beyond this limit.
+    EvictsAbove(i64),
+}
+
+/// When a broker deletes a loaded topic that has no clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Inactivity {
+    /// Never.
+    Keeps,
+    /// If it has no subscriptions.
+    WithoutSubscriptions {
+        /// The time without clients.
+        after_s: i64,
+    },
+    /// If no subscription has a backlog.
+    CaughtUp {
+        /// The time without clients.
+        after_s: i64,
+    },
+}
+
+/// Where the brokers' settings come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Basis {
+    /// A broker has reported them.
+    Read,
+    /// No broker was asked. They are the configured or stock ones, and an executor reads them before it acts.
+    Assumed,
+    /// A broker did not show them to this role.
+    Hidden,
+}
+
+/// What all topics of a namespace share.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct NamespaceFacts {
+    /// `tenant/namespace`.
+    pub name: String,
+    /// The name of the local cluster, if known.
+    pub cluster: Option<String>,
+    /// The brokers' major and minor version, if known.
+    pub release: Option<(u32, u32)>,
+    /// Where `broker` comes from.
+    pub basis: Basis,
+    /// The brokers' settings.
+    pub broker: LoadPolicies,
+    /// The namespace's policies.
+    pub policies: LoadPolicies,
+}
+
+/// The policies that a topic sets for itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct OwnPolicies {
+    /// For this cluster.
+    pub local: LoadPolicies,
+    /// For all clusters.
+    pub global: LoadPolicies,
+}
+
+/// The policies of every level for one topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct LoadFacts {
+    /// The namespace and the brokers.
+    pub namespace: Arc<NamespaceFacts>,
+    /// `None` if the topic may have policies that were not read.
+    pub own: Option<OwnPolicies>,
+}
+
+/// What a broker may remove by itself while an action has the topic loaded, beyond what the action requests.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoadEffects {
+    /// The cursors that may move forward.
+    pub moved_cursors: BTreeSet<String>,
+    /// The cursors that may be deleted.
+    pub deleted_cursors: BTreeSet<String>,
+    /// An upper bound of the unacknowledged entries that one of these cursors loses. `None` if it is unknown.
+    pub entries: Option<i64>,
+    /// All ledgers up to this one may be deleted. `None` if only the decision's ledgers can be.
+    pub through_ledger: Option<i64>,
+    /// The number of those ledgers that the decision does not list.
+    pub ledgers: u64,
+    /// Their known size in bytes, for one replica.
+    pub bytes: u64,
+    /// The topic may be deleted, with its schema and policies.
+    pub deletes_topic: bool,
+}
+
+impl LoadEffects {
+    /// The effects that a decision or plan item lists.
+    pub fn of(reasons: &[Reason]) -> LoadEffects {
+        let decode = |reason: &Reason| {
+            let fields = reason.inputs.iter().map(|(name, json)| Some((name.to_string(), json.parse().ok()?)));
+            serde_json::from_value(serde_json::Value::Object(fields.collect::<Option<_>>()?)).ok()
+        };
+        reasons.iter().find(|reason| reason.rule == LOAD_EFFECTS).and_then(decode).unwrap_or_default()
+    }
+
+    /// The reason that lists these effects. Each input is a field, as JSON.
+    pub fn to_reason(&self, says: String) -> Reason {
+        let fields = serde_json::json!(self);
+        let fields = fields.as_object().into_iter().flatten();
+        let inputs = fields.map(|(name, value)| (name.clone().into(), value.to_string().into())).collect();
+        Reason { rule: LOAD_EFFECTS.into(), says, inputs }
+    }
+
+    /// Whether `listed` includes all of these effects.
+    pub fn is_within(&self, listed: &LoadEffects) -> bool {
+        let may_move = |name: &String| listed.moved_cursors.contains(name) || listed.deleted_cursors.contains(name);
+        self.moved_cursors.iter().all(may_move)
+            && self.deleted_cursors.is_subset(&listed.deleted_cursors)
+            && self.through_ledger <= listed.through_ledger
+            && (listed.deletes_topic || !self.deletes_topic)
+    }
+}
