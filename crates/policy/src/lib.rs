@@ -29,6 +29,7 @@ mod due;
 pub mod internal;
 mod ledger_causes;
 mod lint;
+mod load;
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutation;

@@ -8,6 +8,7 @@ use crate::rules::exclude::{TOPIC_POLICIES_UNKNOWN, UNKNOWN};
 pub(crate) const OWNER_UNKNOWN: &str = "owner-unknown";
 pub(crate) const CONSUMERS_UNKNOWN: &str = "consumers-unknown";
 pub(crate) const NEEDS_METADATA: &str = "needs-metadata";
+pub(crate) const NOT_WOKEN: &str = "not-woken";
 pub(crate) const SEGMENT: &str = "segment";
 
 /// If the reasons of a decision mean that its resource was not evaluated: the cause, and a next step that suits any
@@ -44,10 +45,11 @@ fn step_for_code(code: &str) -> Option<&'static str> {
     Some(match code {
         UNKNOWN => "see each cause with `trimtab plan --explain`; check access with `trimtab doctor`",
         TOPIC_POLICIES_UNKNOWN => "scan with --ask-brokers, or give a current --topic-policies FILE",
-        CONSUMERS_UNKNOWN => "scan with --ask-brokers; if that does not help, check `pulsar-admin topics stats`",
-        OWNER_UNKNOWN => "a broker trims its loaded topics; if the data stays, run `pulsar-admin topics trim-topic`",
-        NEEDS_METADATA => "the admin API omits this; scan with --from zk://…, or run `pulsar-admin topics trim-topic`",
-        SEGMENT => "a broker trims a scalable topic while it is loaded; if the data stays, connect a client to it",
+        CONSUMERS_UNKNOWN => "scan with --ask-brokers; if that does not help, run `trimtab doctor`",
+        OWNER_UNKNOWN => "a broker trims its loaded topics; if the data stays, scan with --from http://BROKER",
+        NEEDS_METADATA => "the admin API omits this; scan with --from zk://… and --ask-brokers",
+        SEGMENT => "Pulsar has no trim call for a scalable topic; its broker trims it when it is next in use",
+        NOT_WOKEN => "scan with --from zk://…, which wakes no namespace, or follow the advice in the example",
         "namespace-missing" => "check the configuration store's address, recreate the namespace, or --exclude it",
         "legacy-name" => "migrate the topic to a current name, or --exclude it",
         "check" => "report this as a bug",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Reason, Retention};
+use crate::{LedgerCandidate, Reason, Retention};
 
 /// The reason code that carries [`LoadEffects`] in a decision.
 pub const LOAD_EFFECTS: &str = "load-effects";
@@ -105,6 +105,40 @@ pub struct NamespaceFacts {
     pub broker: LoadPolicies,
     /// The namespace's policies.
     pub policies: LoadPolicies,
+}
+
+impl NamespaceFacts {
+    /// Whether opening any topic of the namespace starts a replicator.
+    pub fn is_replicated(&self) -> bool {
+        match &self.cluster {
+            Some(local) => self.policies.clusters.iter().any(|cluster| cluster != local),
+            None => self.policies.clusters.len() > 1,
+        }
+    }
+}
+
+/// What determines the effects of any request about a topic of a namespace.
+#[derive(Debug, Clone)]
+pub struct WakeFacts {
+    /// The namespace and the brokers.
+    pub namespace: Arc<NamespaceFacts>,
+    /// Whether a broker already reads the namespace's `__change_events`, or the brokers never preload.
+    pub is_awake: bool,
+    /// Whether this process can leave the namespace without owners again.
+    pub can_release: bool,
+    /// A topic that opening a partitioned `__change_events` would preload.
+    pub preloads: Option<String>,
+    /// All user topics, as far as they can be read without waking the namespace. `None` if they were not read.
+    pub topics: Option<Arc<[Neighbour]>>,
+}
+
+/// A topic that a broker may load together with another.
+#[derive(Debug, Clone)]
+pub struct Neighbour {
+    /// Its metadata.
+    pub topic: LedgerCandidate,
+    /// As [`LoadFacts::own`].
+    pub own: Option<Box<OwnPolicies>>,
 }
 
 /// The policies that a topic sets for itself.

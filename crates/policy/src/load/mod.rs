@@ -1,0 +1,112 @@
+//! Decides whether a Pulsar namespace may be woken and a topic loaded.
+//!
+//! A broker applies all of its policies to a loaded topic. [`may_load`] allows a load only if everything that is set is
+//! known to be harmless, or has effects that reach no kept data. Scans, actions and undo all call it.
+
+pub(crate) mod advice;
+mod causes;
+mod check;
+mod effects;
+mod kept;
+#[cfg(test)]
+mod tests;
+mod unmodelled;
+mod wake;
+
+use trimtab_events::internal::load::{LOAD_EFFECTS, LoadEffects, LoadFacts, OwnPolicies, WakeFacts};
+use trimtab_events::{Decision, LedgerCandidate, Loaded, Reason, TopicClass, Verdict};
+
+pub use self::causes::Cause;
+pub use self::check::check_load;
+pub use self::kept::{Threat, is_held, threats};
+pub use self::wake::{consent_warning, is_namespace_held, needs_topics};
+use crate::context::Context;
+use crate::policy::Policy;
+use crate::rules::exclude::{Ruled, reason};
+use crate::unevaluated::NOT_WOKEN;
+use crate::wording::count;
+
+/// The reason code of a topic that is not known to be harmless to load.
+pub const UNSAFE_LOAD: &str = "unsafe-load";
+
+fn refuse<T>(message: String) -> Result<T, Ruled> {
+    Err((Verdict::Report, reason(UNSAFE_LOAD, message)))
+}
+
+/// A request that loads a topic.
+#[derive(Clone, Copy)]
+pub struct Load<'a> {
+    /// The topic.
+    pub topic: &'a LedgerCandidate,
+    /// As [`LoadFacts::own`].
+    pub own: Option<&'a OwnPolicies>,
+    /// The action, whose own deletions are no side effects. `None` for an undo or a clean-up.
+    pub action: Option<&'a Decision>,
+}
+
+/// Decides whether brokers may be asked about the topics of a namespace and, with `load`, whether that topic may be
+/// loaded. Returns what a broker may then remove by itself.
+///
+/// # Errors
+/// The verdict that replaces the action.
+pub fn may_load(
+    wake: &WakeFacts,
+    load: Option<Load<'_>>,
+    policy: &Policy,
+    context: &Context<'_>,
+) -> Result<LoadEffects, Ruled> {
+    wake::check_namespace(wake, policy, context)?;
+    // A broker already applies its policies to a loaded topic.
+    let Some(load) = load.filter(|load| load.topic.loaded != Loaded::Yes) else { return Ok(LoadEffects::default()) };
+    let facts = LoadFacts { namespace: wake.namespace.clone(), own: load.own.cloned() };
+    unmodelled::check_topic(load.topic, &facts, policy, context)?;
+    effects::predict(load, &facts, policy, context)
+}
+
+/// Adds the effects of loading to an action, or replaces the action with its refusal.
+pub fn admit(
+    decision: &mut Decision,
+    topic: &LedgerCandidate,
+    wake: &WakeFacts,
+    own: Option<&OwnPolicies>,
+    policy: &Policy,
+    context: &Context<'_>,
+) {
+    decision.reasons.retain(|reason| reason.rule != LOAD_EFFECTS);
+    match may_load(wake, Some(Load { topic, own, action: Some(decision) }), policy, context) {
+        // A mark loads nothing, but must not announce an action that would be refused.
+        Ok(effects) if effects == LoadEffects::default() || decision.verdict == Verdict::Mark => {}
+        Ok(effects) => decision.reasons.push(effects.to_reason(effects::describe(&effects))),
+        Err((verdict, mut why)) => {
+            why.says += &format!(" (the {} would free {})", decision.verdict, count(decision.bytes, "byte"));
+            withdraw(decision, verdict, vec![why]);
+        }
+    }
+}
+
+/// Replaces the decision on a topic that was not read because its namespace must not be woken.
+pub fn explain_unread(
+    decision: &mut Decision,
+    topic: &LedgerCandidate,
+    why: &Reason,
+    policy: &Policy,
+    context: &Context<'_>,
+) {
+    match policy.protected(context.target, topic, context.now_ms) {
+        _ if topic.class != TopicClass::User => {}
+        Some(held) => {
+            let says = format!("{}; its size is unknown, because its namespace was not woken", held.says);
+            withdraw(decision, Verdict::Keep, vec![Reason { says, ..held }]);
+        }
+        None => withdraw(decision, Verdict::Report, vec![reason(NOT_WOKEN, why.says.clone())]),
+    }
+}
+
+fn withdraw(decision: &mut Decision, verdict: Verdict, reasons: Vec<Reason>) {
+    (decision.verdict, decision.reasons, decision.bytes) = (verdict, reasons, 0);
+    (decision.ledgers, decision.dropped_by_load, decision.offloaded_copies) = Default::default();
+    (decision.expire, decision.consume, decision.revisit_ms) = Default::default();
+}
+
+pub use self::advice::describe as describe_threats;
+pub use self::effects::describe as describe_effects;
