@@ -3,9 +3,19 @@
 use std::collections::BTreeSet;
 
 use crate::Policy;
+pub use crate::consent::{Consent, LoadSettings};
 
 /// Makes a full scan warn of each topic in a topic policies file that it did not see. The hash does not change.
 pub fn expect_topics(mut policy: Policy, topics: BTreeSet<String>) -> Policy {
     policy.listed_topics = topics.into_iter().collect();
+    policy
+}
+
+/// Adds the consents and harmless settings. The hash changes if there are any.
+pub fn with_load_settings(mut policy: Policy, settings: LoadSettings) -> Policy {
+    if let Some(fingerprint) = settings.fingerprint() {
+        policy.hash = trimtab_events::key_of("policy", &format!("{} {fingerprint}", policy.hash));
+    }
+    policy.load = settings.into();
     policy
 }

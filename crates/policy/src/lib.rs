@@ -20,6 +20,7 @@ mod check_protections;
 mod compiled;
 mod condense;
 mod config;
+mod consent;
 mod context;
 mod coverage;
 mod decide;

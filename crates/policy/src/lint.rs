@@ -10,7 +10,9 @@ impl Policy {
     /// Warnings about unreachable rules. `targets` lists the configured target names.
     pub fn lint(&self, targets: &[&str]) -> Vec<String> {
         let mut warnings = self.shadowed_rules();
-        for CompiledRule { rule, .. } in self.rules.iter() {
+        let rules = || self.rules.iter().map(|compiled| &compiled.rule);
+        let consents = self.load.consents.iter().map(|consent| &consent.rule);
+        for rule in rules().chain(consents.filter(|consent| rules().all(|rule| rule != *consent))) {
             let name = &rule.name;
             if let Some(target) = rule.target.as_deref().filter(|target| !targets.contains(target)) {
                 warnings.push(format!("rule {name} is unreachable: target {target:?} is not one of {targets:?}"));

@@ -11,13 +11,14 @@ use trimtab_events::{LedgerCandidate, Partition};
 
 use crate::compiled::{CompiledRule, names_of};
 use crate::config::{AgeRule, OrphanRules, PolicyConfig, PolicyError, Rule};
+use crate::consent::LoadSettings;
 use crate::stored_protections::StoredProtections;
 
 /// A validated and compiled policy.
 #[derive(Debug, Clone)]
 pub struct Policy {
     config: Arc<PolicyConfig>,
-    hash: String,
+    pub(crate) hash: String,
     pub(crate) rules: Arc<[CompiledRule]>,
     /// The patterns of all rules, with the index of their rule.
     pub(crate) rule_patterns: Arc<PatternSet<usize>>,
@@ -28,6 +29,7 @@ pub struct Policy {
     pub(crate) aliases: Arc<[Alias]>,
     /// The topics of the topic policies file, sorted.
     pub(crate) listed_topics: Arc<[String]>,
+    pub(crate) load: Arc<LoadSettings>,
 }
 
 fn index<T>(key: &str, entries: Vec<(Pattern, T)>) -> Result<Arc<PatternSet<T>>, PolicyError> {
@@ -59,6 +61,7 @@ impl Policy {
             stored: StoredProtections::default(),
             aliases: Arc::default(),
             listed_topics: Arc::default(),
+            load: Arc::default(),
             config: Arc::new(config),
             hash: hash.into(),
         })

@@ -62,13 +62,14 @@ pub(crate) use self::pulsar::PulsarSettings;
 pub(crate) use self::pulsar::is_web_address;
 #[doc(hidden)]
 pub use self::reference::reference;
-pub use self::rules::{ProtectText, RuleText};
+pub use self::rules::ProtectText;
+pub(crate) use self::rules::RuleSettings;
 pub(crate) use self::settings::ProcessConfig;
 pub(crate) use self::telemetry::TelemetrySettings;
 pub use self::zookeeper::ZkAccess;
 pub use crate::compat::config::{
     BookkeeperConfig, Config, HedwigConfig, HttpConfig, JetStreamAccount, JetStreamConfig, KeysConfig, NatsConfig,
-    NotifyConfig, PulsarConfig,
+    NotifyConfig, PulsarConfig, RuleText,
 };
 
 /// Whether actions are executed.

@@ -8,6 +8,7 @@
 
 mod act;
 mod admin;
+mod allow_list;
 mod assemble;
 pub mod auth;
 mod backlog;
@@ -18,6 +19,8 @@ mod cache;
 mod change_events;
 mod confirm;
 mod doctor;
+#[doc(hidden)]
+pub mod internal;
 mod inventory;
 mod last_ledgers;
 mod ledger_ids;

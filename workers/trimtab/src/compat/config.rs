@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use trimtab_policy::{AgeRule, Policy};
+use trimtab_policy::{Action, AgeRule, Policy, Trust};
 use trimtab_runtime::values::field;
 
 use crate::config::{
-    Caps, ConfigError, ConsoleConfig, FollowConfig, HttpSettings, Limits, ProcessConfig, RuleText, RunMode, System,
+    Caps, ConfigError, ConsoleConfig, FollowConfig, HttpSettings, Limits, ProcessConfig, ProtectText, RunMode, System,
     TelemetryConfig, TelemetrySettings, ZkAccess, default_state_dir, schema,
 };
 
@@ -304,4 +304,40 @@ impl HttpConfig {
     pub fn token(&self) -> Result<Option<String>, ConfigError> {
         HttpSettings::from(self.clone()).token()
     }
+}
+
+/// One entry of `[[rules]]`, before it is compiled.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RuleText {
+    pub name: String,
+    #[serde(rename = "match")]
+    pub topics: Vec<String>,
+    pub target: Option<String>,
+    #[schemars(with = "schema::Choice<Action>")]
+    pub action: Action,
+    pub protect: Option<ProtectText>,
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub retention: Option<Duration>,
+    #[schemars(with = "schema::Size")]
+    pub size: Option<String>,
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub ttl: Option<Duration>,
+    #[serde(rename = "override")]
+    pub overrides: bool,
+    #[schemars(with = "schema::Size")]
+    pub min_reclaim: Option<String>,
+    pub subscription: Vec<String>,
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub stale_after: Option<Duration>,
+    pub sightings: Option<u32>,
+    #[schemars(with = "schema::Choice<Trust>")]
+    pub trust: Trust,
+    #[serde(with = "field::optional_duration")]
+    #[schemars(with = "schema::Duration")]
+    pub grace: Option<Duration>,
+    pub allow_unguarded: bool,
 }

@@ -76,6 +76,9 @@ pub(crate) struct PulsarSettings {
     /// Ask brokers for topic-level policies and for the cursor positions of loaded topics. This loads each
     /// namespace's `__change_events` topic, and is refused if the broker could load other topics with it.
     pub(crate) ask_brokers: bool,
+    /// Names of broker settings and policy fields that trimtab cannot classify, and that you have verified to remove no
+    /// data when a topic is loaded. Any other such name makes the topics that it applies to report-only.
+    pub(crate) harmless_settings: Vec<String>,
     /// Address of the configuration store (the brokers' `configurationMetadataStoreUrl`), if it is separate from
     /// `metadata`.
     pub(crate) configuration_metadata: Option<Address>,
@@ -119,6 +122,7 @@ impl Default for PulsarSettings {
             ledgers_root: "/ledgers".to_owned(),
             topic_policies_file: None,
             ask_brokers: false,
+            harmless_settings: Vec::new(),
             configuration_metadata: None,
             bookkeeper_metadata: None,
             oauth2: None,

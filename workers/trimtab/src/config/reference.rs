@@ -10,7 +10,7 @@ use serde_json::Value;
 use trimtab_policy::{GRACE_S, PolicyConfig, SIGHTINGS};
 
 use super::key::SCHEMA;
-use super::{AccountSettings, OAuth2Config, ProcessConfig, ProtectText, RuleText, show_bytes};
+use super::{AccountSettings, OAuth2Config, ProcessConfig, ProtectText, RuleSettings, show_bytes};
 
 const INTRODUCTION: &str = "\
 # Configuration reference
@@ -97,11 +97,11 @@ fn default_values() -> Value {
     config.decision_valid = seconds(policy.valid_s);
     config.pulsar.oauth2 = Some(OAuth2Config::default());
     config.jetstream.accounts.push(AccountSettings::default());
-    config.rules.push(RuleText {
+    config.rules.push(RuleSettings {
         protect: Some(ProtectText { by: REQUIRED.to_owned(), until: None }),
         sightings: Some(SIGHTINGS),
         grace: seconds(GRACE_S),
-        ..RuleText::default()
+        ..RuleSettings::default()
     });
     serde_json::to_value(config).unwrap_or_default()
 }

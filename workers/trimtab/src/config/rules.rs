@@ -5,6 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use trimtab_events::internal::input::Input;
+use trimtab_policy::internal::{Consent, LoadSettings, with_load_settings};
 use trimtab_policy::{Action, OrphanRules, Policy, PolicyConfig, Protect, Rule, Trust};
 use trimtab_runtime::values::field;
 use trimtab_targets::pulsar::topic_policies_file;
@@ -15,63 +16,66 @@ use super::{ConfigError, ProcessConfig, System, parse_bytes, schema};
 /// One entry of `[[rules]]`, before it is compiled.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
-pub struct RuleText {
+pub(crate) struct RuleSettings {
     /// Name of the rule in reasons. Defaults to its position, such as `rules[0]`.
-    pub name: String,
+    pub(crate) name: String,
     /// Globs over `tenant/namespace/topic`. `*` matches within one part and `**` across parts. An empty list matches
     /// every topic.
     #[serde(rename = "match")]
     #[schemars(extend("x-example" = "[\"acme/orders/*\"]"))]
-    pub topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
     /// Apply the rule only to the target with this name.
-    pub target: Option<String>,
+    pub(crate) target: Option<String>,
     /// `reclaim` (or `consume`) trims topics and acknowledges the backlog of stale subscribers. `delete` trims topics
     /// and deletes stale subscribers. `report` lists what could be reclaimed without executing anything. `keep` keeps
     /// everything.
     #[schemars(with = "schema::Choice<Action>")]
-    pub action: Action,
+    pub(crate) action: Action,
     /// Protects everything that the rule matches.
     #[schemars(extend("x-example" = "{ by = \"legal\" }"))]
-    pub protect: Option<ProtectText>,
+    pub(crate) protect: Option<ProtectText>,
     /// Keep each ledger for at least this long after it was closed, regardless of the target's retention.
     #[serde(with = "field::optional_duration")]
     #[schemars(with = "schema::Duration")]
-    pub retention: Option<Duration>,
+    pub(crate) retention: Option<Duration>,
     /// Keep at least this much data per topic, regardless of the target's retention.
     #[schemars(with = "schema::Size")]
-    pub size: Option<String>,
+    pub(crate) size: Option<String>,
     /// Expire messages older than this, at least 1 s. Requires `override` if the target has a longer TTL or none.
     #[serde(with = "field::optional_duration")]
     #[schemars(with = "schema::Duration")]
-    pub ttl: Option<Duration>,
+    pub(crate) ttl: Option<Duration>,
     /// Allow `ttl` and `stale_after` to discard data that the target's own policies would keep.
     #[serde(rename = "override")]
-    pub overrides: bool,
+    pub(crate) overrides: bool,
     /// Skip topics and subscribers that would free less than this.
     #[schemars(with = "schema::Size")]
-    pub min_reclaim: Option<String>,
+    pub(crate) min_reclaim: Option<String>,
     /// Globs over subscription names. If set, the rule applies to these subscribers of the matched topics instead of to
     /// the topics.
-    pub subscription: Vec<String>,
+    pub(crate) subscription: Vec<String>,
     /// A subscriber with no activity for longer than this is stale. If neither this key nor the target's own policies
     /// set an expiration, no subscriber is stale.
     #[serde(with = "field::optional_duration")]
     #[schemars(with = "schema::Duration")]
-    pub stale_after: Option<Duration>,
+    pub(crate) stale_after: Option<Duration>,
     /// Number of scans that must observe a subscriber unchanged before it is stale.
-    pub sightings: Option<u32>,
+    pub(crate) sightings: Option<u32>,
     /// How inactivity is measured. `history` uses the observations of trimtab's own scans. `field` uses the timestamps
     /// that the system stores, which can be wrong in both directions.
     #[schemars(with = "schema::Choice<Trust>")]
-    pub trust: Trust,
+    pub(crate) trust: Trust,
     /// Grace period between the notice about a stale subscriber and the action. `0s` executes the action without a
     /// notice.
     #[serde(with = "field::optional_duration")]
     #[schemars(with = "schema::Duration")]
-    pub grace: Option<Duration>,
+    pub(crate) grace: Option<Duration>,
     /// Allow actions that the server executes even if the subscriber has just reconnected; otherwise they are only
     /// reported. This applies to all actions on JetStream consumers.
-    pub allow_unguarded: bool,
+    pub(crate) allow_unguarded: bool,
+    /// Pulsar: accept that brokers in all clusters of the matched namespaces may load all their topics and apply their
+    /// own policies. Without it, a replicated namespace is only reported. `match` must cover whole namespaces.
+    pub(crate) allow_namespace_load: bool,
 }
 
 /// The `protect` table of a rule.
@@ -86,7 +90,13 @@ pub struct ProtectText {
     pub until: Option<jiff::Timestamp>,
 }
 
-impl RuleText {
+impl RuleSettings {
+    /// Whether `allow_namespace_load` is the rule's only setting. Such a rule is never selected for a topic.
+    pub(crate) fn only_consents(&self) -> bool {
+        let is_bare = |rule| Rule { name: String::new(), topics: Vec::new(), target: None, ..rule } == Rule::default();
+        self.allow_namespace_load && self.compile(0).is_ok_and(is_bare)
+    }
+
     pub(super) fn compile(&self, index: usize) -> Result<Rule, Invalid> {
         // Rules count whole seconds, so 500 ms is zero too.
         if self.ttl.is_some_and(|ttl| ttl.as_secs() == 0) {
@@ -129,7 +139,7 @@ impl RuleText {
 }
 
 impl ProcessConfig {
-    /// Compiles the policy. Its hash is that of the serialised [`PolicyConfig`].
+    /// Compiles the policy. Its hash is that of the serialised [`PolicyConfig`] and of any [`LoadSettings`].
     pub(crate) fn policy(&self) -> Result<Policy, ConfigError> {
         let policy = self.compile_policy().map_err(|invalid| ConfigError(invalid.message))?;
         // Only a scan needs the file, and it reports one that is invalid.
@@ -141,12 +151,15 @@ impl ProcessConfig {
     pub(super) fn compile_policy(&self) -> Result<Policy, Invalid> {
         let mut rules =
             self.rules.iter().enumerate().map(|(index, rule)| rule.compile(index)).collect::<Result<Vec<_>, _>>()?;
+        let load = self.load_settings(&rules)?;
         if self.system == System::Bookkeeper {
             // Rules for the cluster's topics also apply to their ledgers.
             for rule in rules.iter_mut().filter(|rule| rule.target.as_ref() == Some(&self.pulsar.name)) {
                 rule.target = Some(self.bookkeeper.name.clone());
             }
         }
+        let (positions, rules): (Vec<_>, _) =
+            rules.into_iter().enumerate().filter(|(at, _)| !self.rules[*at].only_consents()).unzip();
         let default = PolicyConfig::default();
         let config = PolicyConfig {
             rules,
@@ -163,15 +176,31 @@ impl ProcessConfig {
         };
         let text = serde_json::to_string(&config).map_err(|e| Invalid::at("rules", e.to_string()))?;
         let hash = trimtab_events::key_of("policy", &text);
-        Policy::new(config.clone(), hash).map_err(|e| Invalid::at(find_invalid_key(&config), e.to_string()))
+        let policy = Policy::new(config.clone(), hash)
+            .map_err(|e| Invalid::at(find_invalid_key(&config, &positions), e.to_string()))?;
+        Ok(with_load_settings(policy, load))
+    }
+
+    fn load_settings(&self, rules: &[Rule]) -> Result<LoadSettings, Invalid> {
+        let names = &self.pulsar.harmless_settings;
+        let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "_.-".contains(c));
+        if let Some(at) = names.iter().position(|name| !is_name(name)) {
+            let why = "must be one exact name as the plan shows it, without a value or a glob";
+            return Err(Invalid::of(format!("pulsar.harmless_settings[{at}]"), why));
+        }
+        let consent = |(at, rule)| {
+            Consent::new(rule).map_err(|e| Invalid::at(format!("rules[{at}].allow_namespace_load"), e.to_string()))
+        };
+        let consents = rules.iter().enumerate().filter(|(at, _)| self.rules[*at].allow_namespace_load).map(consent);
+        Ok(LoadSettings { consents: consents.collect::<Result<_, _>>()?, harmless: names.iter().cloned().collect() })
     }
 }
 
-/// The first rule or protection that does not compile on its own.
-fn find_invalid_key(config: &PolicyConfig) -> String {
+/// The first rule or protection that does not compile on its own. `positions` has each rule's index in the file.
+fn find_invalid_key(config: &PolicyConfig, positions: &[usize]) -> String {
     let fails = |rules, protect| Policy::new(PolicyConfig { rules, protect, ..PolicyConfig::default() }, "").is_err();
     if let Some(index) = config.rules.iter().position(|rule| fails(vec![rule.clone()], Vec::new())) {
-        return format!("rules[{index}]");
+        return format!("rules[{}]", positions[index]);
     }
     let index = config.protect.iter().position(|name| fails(Vec::new(), vec![name.clone()]));
     index.map_or("protect".to_owned(), |index| format!("protect[{index}]"))

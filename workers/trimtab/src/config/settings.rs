@@ -18,8 +18,8 @@ use super::targets::{Named, OtherTarget};
 use super::types::Address;
 use super::{
     BookkeeperSettings, BusSettings, Caps, ConfigError, ConsoleConfig, FollowConfig, HedwigSettings, HttpSettings,
-    JetStreamSettings, KeySettings, Limits, NotifySettings, OAuth2Config, PulsarSettings, RuleText, RunMode, System,
-    TelemetrySettings, nats_context, schema,
+    JetStreamSettings, KeySettings, Limits, NotifySettings, OAuth2Config, PulsarSettings, RuleSettings, RunMode,
+    System, TelemetrySettings, nats_context, schema,
 };
 
 /// The configuration of one process. Unknown keys are errors.
@@ -58,7 +58,7 @@ pub(crate) struct ProcessConfig {
     #[schemars(with = "schema::Caps")]
     pub(crate) caps: Caps,
     /// Rules for topics and subscribers. The first matching rule applies.
-    pub(crate) rules: Vec<RuleText>,
+    pub(crate) rules: Vec<RuleSettings>,
     /// Globs over `tenant/namespace/topic` for topics that are never changed. Setting this key replaces the default
     /// list. `TRIMTAB_PROTECT` adds to it.
     #[schemars(extend("x-example" = "[\"acme/audit/**\"]"))]

@@ -4,16 +4,21 @@ use std::fmt;
 
 use super::{
     BookkeeperConfig, Config, HedwigConfig, HttpConfig, JetStreamAccount, JetStreamConfig, KeysConfig, NatsConfig,
-    NotifyConfig, PulsarConfig,
+    NotifyConfig, PulsarConfig, RuleText,
 };
 use crate::config::types::{convert, convert_all};
 use crate::config::{
     AccountSettings, BookkeeperSettings, BusSettings, HedwigSettings, HttpSettings, JetStreamSettings, KeySettings,
-    NotifySettings, ProcessConfig, PulsarSettings, TelemetryConfig, TelemetrySettings,
+    NotifySettings, ProcessConfig, PulsarSettings, RuleSettings, TelemetryConfig, TelemetrySettings,
 };
 
 fn convert_section<A: Clone + Into<B>, B>(section: &A) -> B {
     section.clone().into()
+}
+
+/// Drops a rule that only consents: without its consent, it would hide the rules after it.
+fn convert_rules<A: Clone + Into<RuleSettings>, B: From<RuleSettings>>(rules: &[A]) -> Vec<B> {
+    rules.iter().cloned().map(A::into).filter(|rule| !rule.only_consents()).map(B::from).collect()
 }
 
 macro_rules! field {
@@ -63,6 +68,12 @@ macro_rules! released {
 }
 
 conversions! { TelemetryConfig = TelemetrySettings: otlp_endpoint by convert, trace_link by convert }
+
+conversions! {
+    RuleText = RuleSettings:
+    name, topics, target, action, protect, retention, size, ttl, overrides, min_reclaim, subscription, stale_after,
+    sightings, trust, grace, allow_unguarded
+}
 
 released! {
     PulsarConfig = PulsarSettings:
@@ -120,7 +131,7 @@ released! {
 released! {
     Config = ProcessConfig:
     mode, state_dir, every, follow, system, pulsar by convert_section, hedwig by convert_section,
-    bookkeeper by convert_section, jetstream by convert_section, limits, caps, rules, protect, age_rule, decision_valid,
-    nats by convert_section, keys by convert_section, http by convert_section, console, telemetry by convert_section,
-    notify by convert_section
+    bookkeeper by convert_section, jetstream by convert_section, limits, caps, rules by convert_rules, protect,
+    age_rule, decision_valid, nats by convert_section, keys by convert_section, http by convert_section, console,
+    telemetry by convert_section, notify by convert_section
 }

@@ -1,0 +1,94 @@
+//! What the operator has allowed for loads of Pulsar topics.
+
+use std::collections::BTreeSet;
+
+use trimtab_events::names::Pattern;
+
+use crate::compiled::Globs;
+use crate::{Policy, PolicyError, Rule};
+
+/// A rule's `allow_namespace_load`.
+#[derive(Debug, Clone)]
+pub struct Consent {
+    pub(crate) rule: Rule,
+    /// Globs over `tenant/namespace`.
+    namespaces: Globs,
+}
+
+impl Consent {
+    /// Consents for the namespaces that `rule` matches.
+    ///
+    /// # Errors
+    /// If the rule does not name whole namespaces.
+    pub fn new(rule: &Rule) -> Result<Consent, PolicyError> {
+        let refuse = |fix: &str| {
+            let why = "allow_namespace_load lets brokers load every topic of a namespace";
+            PolicyError(format!("rule {}: {why}, so {fix}", rule.name))
+        };
+        if !rule.subscriptions.is_empty() {
+            return Err(refuse("it cannot be limited by subscription; move it to a rule of its own"));
+        }
+        if rule.topics.is_empty() {
+            return Err(refuse(r#"it needs match; write match = ["tenant/namespace/*"], or ["**"] for all"#));
+        }
+        let glob = |text: &String| {
+            namespace_glob(text).ok_or_else(|| {
+                let whole = suggest_glob(text);
+                refuse(&format!("it cannot be given for {text:?}; put it in a rule with match = [{whole:?}]"))
+            })
+        };
+        let globs = rule.topics.iter().map(glob).collect::<Result<Vec<_>, _>>()?;
+        let namespaces = Globs::new(&globs).map_err(|e| PolicyError(format!("rule {}: {e}", rule.name)))?;
+        Ok(Consent { rule: rule.clone(), namespaces })
+    }
+}
+
+/// The namespaces of a glob over topics, if it matches all their topics.
+fn namespace_glob(text: &str) -> Option<String> {
+    match text.split('/').collect::<Vec<_>>()[..] {
+        ["", ..] | [_, "", ..] => None,
+        ["**"] => Some("*/*".to_owned()),
+        [tenant, "**"] => Some(format!("{tenant}/*")),
+        [tenant, namespace, "*" | "**"] => Some(format!("{tenant}/{namespace}")),
+        _ => None,
+    }
+}
+
+fn suggest_glob(text: &str) -> String {
+    let pattern = Pattern::parse_lenient(text);
+    let mut parts = pattern.path().split('/').filter(|part| !part.is_empty());
+    format!("{}/{}/*", parts.next().unwrap_or("tenant"), parts.next().unwrap_or("*"))
+}
+
+/// The configuration of loads.
+#[derive(Debug, Clone, Default)]
+pub struct LoadSettings {
+    /// The rules with `allow_namespace_load`. Their order does not matter.
+    pub consents: Vec<Consent>,
+    /// `pulsar.harmless_settings`.
+    pub harmless: BTreeSet<String>,
+}
+
+impl LoadSettings {
+    /// The input of the policy hash, or `None` if nothing is set.
+    pub(crate) fn fingerprint(&self) -> Option<String> {
+        let mut words: Vec<&str> = self.harmless.iter().map(String::as_str).collect();
+        for Consent { rule, .. } in &self.consents {
+            words.extend(["\n", rule.target.as_deref().unwrap_or("*")]);
+            words.extend(rule.topics.iter().map(String::as_str));
+        }
+        (!words.is_empty()).then(|| words.join("\0"))
+    }
+}
+
+impl Policy {
+    /// Whether a rule lets brokers load all topics of `tenant/namespace`.
+    pub(crate) fn consents_to_load(&self, target: &str, namespace: &str) -> bool {
+        self.load.consents.iter().any(|one| one.rule.is_for(target) && one.namespaces.find(&[namespace]).is_some())
+    }
+
+    /// Whether the operator has declared an unclassified policy field or broker setting harmless.
+    pub(crate) fn is_harmless(&self, name: &str) -> bool {
+        self.load.harmless.contains(name)
+    }
+}

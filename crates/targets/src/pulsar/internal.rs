@@ -1,0 +1,3 @@
+//! Items that trimtab's crates share. They are unsupported and can change in any release.
+
+pub use super::allow_list::{BROKER, NAMESPACE, Names, TOPIC, of_broker, of_namespace, of_topic};
