@@ -19,3 +19,8 @@ pub fn with_load_settings(mut policy: Policy, settings: LoadSettings) -> Policy 
     policy.load = settings.into();
     policy
 }
+
+/// Whether a Pulsar topic may be loaded.
+pub mod load {
+    pub use crate::load::*;
+}

@@ -27,7 +27,7 @@ enum Source<'a> {
 
 /// A protection from any source.
 pub(crate) struct Hold<'a> {
-    pattern: &'a Pattern,
+    pub(crate) pattern: &'a Pattern,
     source: Source<'a>,
 }
 
@@ -84,14 +84,14 @@ impl Policy {
         holds
     }
 
+    pub(crate) fn names_ledgers(&self) -> bool {
+        self.stored.0.names_ledgers() || self.rule_patterns.names_ledgers() || self.protect.names_ledgers() || self.exclusions.names_ledgers()
+    }
+
     /// A protected ledger protects the topic that lists it, because the broker chooses which ledgers a trim removes.
     fn holds(&self, target: &str, subject: &str, ledgers: impl IntoIterator<Item = i64>, now_ms: i64) -> Holds<'_> {
         let mut holds = self.lookup(target, subject);
-        if self.stored.0.names_ledgers()
-            || self.rule_patterns.names_ledgers()
-            || self.protect.names_ledgers()
-            || self.exclusions.names_ledgers()
-        {
+        if self.names_ledgers() {
             let of_ledgers = ledgers.into_iter().flat_map(|id| self.lookup(target, &ledger_subject(id)));
             holds.extend(of_ledgers.filter(|hold| hold.pattern.names_ledgers()));
         }

@@ -44,7 +44,7 @@ const LIST_PAGE: usize = 1000;
 /// Reads and writes the subscriber state and the protections of one target.
 #[derive(Clone)]
 pub struct Activity {
-    store: Arc<dyn Store>,
+    pub(crate) store: Arc<dyn Store>,
     target: String,
     protection_reads: Batcher<(), (), Result<Vec<Protection>, Failure>>,
     guard: Option<Arc<Guard>>,

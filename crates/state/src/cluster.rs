@@ -93,6 +93,7 @@ struct ClusterStore {
 impl ClusterStore {
     fn key(&self, bucket: &str, key: &str) -> String {
         match (bucket, key.strip_prefix("last/")) {
+            (OWN, _) if key.starts_with(crate::internal::wakes::KEY_PREFIX) => key.to_owned(),
             (PAGES | MARKS | OWN | crate::sightings::BUCKET, _) => format!("{}{key}", self.prefix),
             // NATS permissions go by the first segment. `scan --wait` reads warnings without knowing the cluster.
             (crate::scans::BUCKET, Some(rest)) if !rest.starts_with("warnings/") => {

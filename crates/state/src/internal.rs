@@ -13,6 +13,7 @@ mod name_check;
 pub(crate) mod record;
 mod restore;
 mod scan_store;
+pub mod wakes;
 mod worker;
 
 pub use self::backup::{Backup, BackupError, SavedProtection};

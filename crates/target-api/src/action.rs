@@ -4,10 +4,12 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use trimtab_events::internal::load::LoadFacts;
 use trimtab_events::{Candidate, Decision, LedgerCandidate, Position, TopicState, Verdict};
 
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
+use crate::internal::loading::Loading;
 use crate::internal::last_check::LastCheck;
 
 /// Whether the target may be modified.
@@ -124,6 +126,9 @@ pub struct Confirmation {
     pub differences: Vec<String>,
     /// What the confirmation caused, for the outcome.
     pub side_effects: Vec<String>,
+    /// The policies that decide whether the topic may be loaded. Unsupported outside trimtab.
+    #[doc(hidden)]
+    pub load: Option<LoadFacts>,
 }
 
 /// Executes decisions through the server that owns the resource.
@@ -160,6 +165,12 @@ pub trait Act: Send + Sync {
         _permit: &'a Permit,
     ) -> BoxFuture<'a, Result<Effect>> {
         Box::pin(futures::future::ready(Ok(Effect::default())))
+    }
+
+    /// How to decide and undo the loading of topics. Unsupported outside trimtab.
+    #[doc(hidden)]
+    fn loading(&self) -> Option<&dyn Loading> {
+        None
     }
 
     /// Fails while the target rejects the credentials.

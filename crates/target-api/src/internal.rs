@@ -1,6 +1,7 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
 pub mod last_check;
+pub mod loading;
 mod server_time;
 
 use std::time::Duration;

@@ -8,6 +8,7 @@ use trimtab_events::{Candidate, LedgerCandidate, Replication, Scope, SurveyRepor
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
 use crate::identity::is_same_cluster;
+use crate::internal::loading::Loading;
 use crate::replication::replication_of_orphan;
 
 /// A part of a target that is scanned and resumed as a unit. For Pulsar, a namespace (`tenant/namespace`).
@@ -98,6 +99,12 @@ pub trait Inventory: Send + Sync {
     /// without a survey. Unsupported outside trimtab.
     #[doc(hidden)]
     fn referenced_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// How to decide and undo the loading of topics. Unsupported outside trimtab.
+    #[doc(hidden)]
+    fn loading(&self) -> Option<&dyn Loading> {
         None
     }
 

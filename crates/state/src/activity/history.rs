@@ -74,7 +74,7 @@ impl Activity {
 
 /// The subscriber state that one scan uses.
 pub struct ScanHistory {
-    activity: Activity,
+    pub(crate) activity: Activity,
     own: Arc<HashMap<u64, ActionNote>>,
     /// The protections that were stored when the scan started.
     pub protections: StoredProtections,

@@ -6,6 +6,7 @@ use futures::StreamExt;
 use serde::Serialize;
 use trimtab_events::names::{Naming, Pattern, PatternSet};
 use trimtab_events::{Candidate, Evidence, LedgerCandidate, Scope};
+use trimtab_target_api::internal::loading::scan_asleep;
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{ALL_LEDGERS, Inventory, Item, Reads, TargetError};
 
@@ -82,7 +83,7 @@ async fn search(inventory: &dyn Inventory, pattern: &Pattern) -> Result<NameChec
     }
     let mut result = NameCheck::NoMatch;
     for shard in &shards {
-        let mut items = inventory.scan(shard, &scope, &reads);
+        let mut items = scan_asleep(inventory, shard, &scope, &reads);
         while let Some(item) = items.next().await {
             let found = match item {
                 Ok(Item::Candidate(found)) if covers(found.subject()) => check_subscription(&found, pattern),

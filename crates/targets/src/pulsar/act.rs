@@ -26,6 +26,7 @@ use super::subscriptions::{
 use super::text::counted;
 use super::trim::{self, Load, Visit};
 use crate::{Act, Confirmation, Effect, LoadGuard, Permit, Record, Skipped, Undo};
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::Finding;
 use trimtab_target_api::internal::last_check::has_refused;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -317,7 +318,7 @@ impl PulsarAct {
             return Ok(to_effect(Outcome::Skipped(Skip::NoSuchEntry(format!("the data from {resume_at} on is gone")))));
         }
         let loaded = *loaded(&current) == Loaded::Yes;
-        self.prepare_to_load(&topic).await?;
+        self.prevent_preloading(&topic).await?;
         let job = Restore {
             subscriber: Subscriber { topic, subscription: consume.subscription.clone(), cursor: *seen, loaded },
             left_at: undo.after.as_ref().and_then(|after| after.position),
@@ -329,6 +330,10 @@ impl PulsarAct {
 }
 
 impl Act for PulsarAct {
+    fn loading(&self) -> Option<&dyn Loading> {
+        Some(self)
+    }
+
     fn confirm<'a>(
         &'a self,
         decision: &'a Decision,
@@ -403,7 +408,7 @@ impl Act for PulsarAct {
         let unload = async move {
             let mut effect = Effect::default();
             let name = self.resolve_topic(decision).await?;
-            self.prepare_to_load(&name).await?;
+            self.prevent_preloading(&name).await?;
             let load = if *loaded(seen) == Loaded::Yes { Load::Certain } else { Load::Possible };
             self.unload(&name, &Visit { permit, load }, &mut effect).await;
             Ok(effect)

@@ -6,6 +6,8 @@
 //! Source: the `PersistentTopics` resource of Pulsar 4.2, as captured from a real broker.
 
 mod auth;
+mod bundles;
+mod homes;
 pub(super) mod inventory;
 mod known_hosts;
 pub(super) mod queries;
@@ -24,6 +26,7 @@ use tokio::time::Instant;
 use tracing::{Instrument, field, info_span};
 use trimtab_events::secret::SecretUrl;
 
+use self::homes::Homes;
 use self::known_hosts::KnownHosts;
 use self::reason::{chain, is_certificate_rejection, reason_of};
 use super::auth::{Credentials, redact};
@@ -114,6 +117,7 @@ pub struct Admin {
     unanswered: std::sync::Mutex<Option<TargetError>>,
     release: TtlCache<Option<(u32, u32)>>,
     urls: Vec<Url>,
+    homes: Homes,
     allowed: Mutex<KnownHosts>,
     /// From the latest response of any broker.
     clock: Mutex<Option<ServerTime>>,
@@ -193,6 +197,7 @@ impl Admin {
             discovers_brokers: false,
             unanswered: Default::default(),
             release: TtlCache::new(),
+ homes: Homes::default(),
             options,
             urls,
             allowed: Mutex::new(KnownHosts { configured: allowed, ..KnownHosts::default() }),
@@ -358,8 +363,15 @@ impl Admin {
             let why = "no broker is registered in the metadata; start one, or give its address with --admin";
             return Err(TargetError::new(Class::Invalid, what.to_owned(), why));
         }
-        let first = urls.remove(0);
-        let mut tried = self.call_from(&first, &method, path, what, checked).await;
+        let (first, first_path) = match self.homes.route(path) {
+            // If the home is down, its bundles have no owner, and another broker would preload one.
+            Some(home) => {
+                urls.clear();
+                home
+            }
+            None => (urls.remove(0), path.to_owned()),
+        };
+        let mut tried = self.call_from(&first, &method, &first_path, what, checked).await;
         for other in urls {
             // Fail over only if nothing was sent: a request without a response may have been executed.
             match &tried {

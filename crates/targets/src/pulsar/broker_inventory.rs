@@ -15,7 +15,7 @@ use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use serde_json::Value;
 use tokio::sync::Mutex;
-use trimtab_events::{Candidate, Evidence, LedgerCandidate, Scope, TopicClass, split_subscriber};
+use trimtab_events::{Candidate, Evidence, LedgerCandidate, NOT_READ, Scope, TopicClass, split_subscriber};
 
 use self::namespace::ListedNamespace;
 use self::topic::{unread_topic, unreadable_topic};
@@ -24,10 +24,12 @@ use super::broker_settings::BrokerSettings;
 use super::cache::TtlCache;
 use super::inventory::{Brokers, topic_item, with_subscribers};
 use super::ledger_ids::LedgerIdGuard;
+use super::loading::LoadCaches;
 use super::names::{TopicName, percent};
 use super::scope::ScopeFilter;
 use super::{Admin, subscribers};
 use crate::{Changes, Inventory, Item, RateLimiter, Reads, ReadsOf};
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Finding, Result, TargetError};
 
@@ -43,30 +45,31 @@ pub const CANNOT_FOLLOW: &str = "a broker's admin API reports no changes; omit -
 
 /// The inventory of a Pulsar cluster of which only a broker's or proxy's address is known.
 pub struct BrokerInventory {
-    admin: Arc<Admin>,
+    pub(super) admin: Arc<Admin>,
     pace: Arc<RateLimiter>,
     /// The defaults for settings that the role may not read.
-    configured: Settings,
+    pub(super) configured: Settings,
     matches: FilterMatches,
     namespaces: TtlCache<Arc<ListedNamespace>>,
     /// The namespaces whose `__change_events` was assigned a moment ago.
-    assigned: TtlCache<()>,
+    pub(super) assigned: TtlCache<()>,
     settings: TtlCache<Option<Arc<BrokerSettings>>>,
     /// The binary protocol addresses of the owners that lookups have named, and when.
     owners: Mutex<BTreeMap<String, Instant>>,
+    pub(super) loads: LoadCaches,
     pub(super) ledger_ids: LedgerIdGuard,
 }
 
 impl BrokerInventory {
     /// Reads through `admin`. Each request that makes a broker read a topic's metadata also counts towards `pace`.
     pub fn new(admin: Arc<Admin>, configured: Settings, pace: Arc<RateLimiter>) -> BrokerInventory {
-        let (matches, owners, ledger_ids) = Default::default();
+        let (matches, owners, loads, ledger_ids) = Default::default();
         let (namespaces, assigned, settings) = (TtlCache::new(), TtlCache::new(), TtlCache::new());
-        BrokerInventory { admin, pace, configured, matches, namespaces, assigned, settings, owners, ledger_ids }
+        BrokerInventory { admin, pace, configured, matches, namespaces, assigned, settings, owners, loads, ledger_ids }
     }
 
     /// The runtime settings of a broker. `None` if the role may not read them.
-    async fn broker_settings(&self) -> Result<Option<Arc<BrokerSettings>>> {
+    pub(super) async fn broker_settings(&self) -> Result<Option<Arc<BrokerSettings>>> {
         let read = async {
             match self.admin.runtime_settings(None).await {
                 Err(e) if e.class() == Class::Refused => Ok(None),
@@ -165,6 +168,18 @@ impl BrokerInventory {
         Ok(stream::iter(unlisted.into_iter().map(Ok)).chain(topics).chain(problem.flatten()).boxed())
     }
 
+    /// The topics of a namespace with only their names and the namespace's policies.
+    pub(super) fn scan_names<'a>(&'a self, shard: &'a str, scope: &'a Scope) -> BoxStream<'a, Result<Item>> {
+        let list = async move {
+            let (filter, namespace) = (ScopeFilter::new(scope)?.recording(&self.matches), self.namespace(shard).await?);
+            let mut items = unlisted_items(&namespace, &filter);
+            let wanted = namespace.topics.iter().filter(|name| filter.topic(name));
+            items.extend(wanted.map(|name| topic_item(unreadable_topic(&namespace, name, NOT_READ))));
+            Ok::<_, TargetError>(stream::iter(items).map(Ok))
+        };
+        stream::once(list).try_flatten().boxed()
+    }
+
     async fn observe_subject(&self, subject: &str) -> Result<Option<Candidate>> {
         let (name, is_subscriber) = (subscribers::topic_of_subject(subject)?, split_subscriber(subject).is_some());
         let namespace = &*self.namespace(&name.namespace).await?;
@@ -199,6 +214,10 @@ fn unlisted_items(namespace: &ListedNamespace, filter: &ScopeFilter) -> Vec<Item
 }
 
 impl Inventory for BrokerInventory {
+    fn loading(&self) -> Option<&dyn Loading> {
+        Some(self)
+    }
+
     fn matched_filters(&self, scope: &Scope) -> Vec<String> {
         self.matches.of(scope)
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::{Value, json};
 use trimtab_events::Retention;
+use trimtab_events::internal::load::LoadPolicies;
 
 use super::PulsarInventory;
 use super::assemble::Settings;
@@ -15,6 +16,7 @@ use trimtab_target_api::Finding;
 pub(crate) struct BrokerSettings {
     pub(super) url: String,
     values: HashMap<String, String>,
+    load_policies: LoadPolicies,
 }
 
 /// A setting in which a broker differs from the configuration.
@@ -47,7 +49,7 @@ fn defaults(settings: &Settings) -> [(&'static str, &'static str, String); 7] {
 
 impl BrokerSettings {
     pub(super) fn new(url: String, values: HashMap<String, String>) -> BrokerSettings {
-        BrokerSettings { url, values }
+        BrokerSettings { url, load_policies: super::allow_list::of_broker(&values), values }
     }
 
     /// A setting, unless it is empty.
@@ -80,6 +82,10 @@ impl BrokerSettings {
             system_cursors: cursors.chain(configured.system_cursors.iter().cloned()).collect(),
             ..configured.clone()
         }
+    }
+
+    pub(super) fn load_policies(&self) -> LoadPolicies {
+        self.load_policies.clone()
     }
 
     /// The settings that decisions depend on.

@@ -13,11 +13,20 @@ const VALID_FOR: Duration = Duration::from_secs(5);
 
 type Entry<T> = Arc<OnceCell<(Instant, T)>>;
 
-pub(super) struct TtlCache<T>(Mutex<HashMap<String, Entry<T>>>);
+pub(super) struct TtlCache<T>(Mutex<HashMap<String, Entry<T>>>, Duration);
 
 impl<T: Clone> TtlCache<T> {
     pub(super) fn new() -> TtlCache<T> {
-        TtlCache(Mutex::default())
+        TtlCache::valid_for(VALID_FOR)
+    }
+
+    pub(super) fn valid_for(time: Duration) -> TtlCache<T> {
+        TtlCache(Mutex::default(), time)
+    }
+
+    /// Drops a value, unless it is being computed.
+    pub(super) async fn remove(&self, key: &str) {
+        self.0.lock().await.retain(|name, entry| name != key || !entry.initialized());
     }
 
     /// Returns the recent value, or computes it while other callers wait. Errors are not cached.
@@ -25,7 +34,7 @@ impl<T: Clone> TtlCache<T> {
         let entry = {
             let mut entries = self.0.lock().await;
             entries.retain(|_, entry| match entry.get() {
-                Some((computed, _)) => computed.elapsed() < VALID_FOR,
+                Some((computed, _)) => computed.elapsed() < self.1,
                 None => Arc::strong_count(entry) > 1,
             });
             entries.entry(key.to_owned()).or_default().clone()

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use trimtab_events::{Candidate, Decision, Evidence, LedgerCandidate, Level, Log, Policies, Setting, Verdict};
+use trimtab_events::internal::load::{LoadFacts, OwnPolicies};
+use trimtab_events::{Candidate, Decision, Evidence, LedgerCandidate, Log, Policies, Verdict};
 
 use super::act::PulsarAct;
 use super::assemble::remove_dedup_cursor;
@@ -16,7 +17,8 @@ use super::change_events::Contents;
 use super::names::TopicName;
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use super::preload::Prepared;
-use super::replication::Replication;
+use super::loading::{assumed_facts, with_broker};
+use super::allow_list;
 use super::source::Source;
 use crate::{Confirmation, LoadGuard, Permit, Record, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
@@ -42,6 +44,7 @@ struct Answers {
 struct Check<'a> {
     act: &'a PulsarAct,
     name: &'a TopicName,
+    topic: &'a LedgerCandidate,
     /// The web addresses of the registered brokers.
     registered: Vec<String>,
     /// The action discards unacknowledged messages.
@@ -79,8 +82,8 @@ impl PulsarAct {
         record: &dyn Record,
         permit: &Permit,
     ) -> Result<Confirmation> {
-        let known = seen.topic().and_then(|t| Some((TopicName::of_subject(&t.subject)?, t.policies.present()?)));
-        let Some((name, read)) = known else {
+        let known = seen.topic().and_then(|t| Some((TopicName::of_subject(&t.subject)?, t, t.policies.present()?)));
+        let Some((name, topic, read)) = known else {
             return Err(TargetError::new(Class::Invalid, &decision.subject, "not a Pulsar topic with known policies"));
         };
         if let Source::Brokers(brokers) = &self.source
@@ -98,6 +101,7 @@ impl PulsarAct {
         let mut check = Check {
             act: self,
             name: &name,
+topic,
             registered,
             discards: !matches!(decision.verdict, Verdict::Trim | Verdict::StartClock | Verdict::Mark),
             has_dedup_cursor,
@@ -105,39 +109,15 @@ impl PulsarAct {
             answers: Answers::default(),
             result: Confirmation::default(),
         };
-        match check.run(read, guard, record, permit).await {
-            Ok(policies) => apply_answers(seen, policies, check.answers.deduplication),
-            Err(Stop::Refused(rule, says)) => check.result.refusal = Some(Skipped { rule, says, alive: false }),
+        let result = check.run(read, guard, record, permit).await;
+        let Check { result: mut confirmation, answers, .. } = check;
+        match result {
+            Ok(policies) => apply_answers(seen, policies, answers.deduplication),
+            Err(Stop::Refused(rule, says)) => confirmation.refusal = Some(Skipped { rule, says, alive: false }),
             Err(Stop::Failed(error)) => return Err(error),
         }
-        let mut confirmation = check.result;
-        confirmation.answers = json!(check.answers);
+        confirmation.answers = json!(answers);
         Ok(confirmation)
-    }
-
-    /// The checks of a confirmation that make it safe to load a topic, for an undo or a clean-up after a crash.
-    pub(super) async fn prepare_to_load(&self, name: &TopicName) -> Result<()> {
-        let refused = |why| TargetError::new(Class::Refused, format!("loading {}", name.subject()), why);
-        let broker = self.broker_settings(None).await.ok();
-        let namespace = self.source.namespace_policies(&self.admin, &name.namespace).await?;
-        let replication = Replication::new(&namespace, broker.as_deref());
-        replication.check_namespace(name).map_err(refused)?;
-        self.prevent_preloading(name).await?;
-        if self.source.policy_evidence(&name.namespace, std::slice::from_ref(name)).await? != Contents::Empty {
-            self.check_topic_clusters(name, &replication).await.map_err(refused)?;
-        }
-        Ok(())
-    }
-
-    async fn check_topic_clusters(
-        &self,
-        name: &TopicName,
-        replication: &Replication,
-    ) -> std::result::Result<(), String> {
-        let clusters = self.admin.topic_clusters(name).await.map_err(|e| {
-            format!("loading deletes a topic whose replication clusters leave out this one, and they are unknown: {e}")
-        })?;
-        replication.check_topic(name, &clusters)
     }
 
     /// The runtime settings of a broker, or of the first that answers.
@@ -158,22 +138,22 @@ impl Check<'_> {
         permit: &Permit,
     ) -> Step<Policies> {
         self.check_broker(None).await?;
-        self.check_local_store().await?;
         let namespace = self.read_namespace().await?;
-        let replication = Replication::new(&namespace, self.broker.as_deref());
-        replication.check_namespace(self.name).map_err(unconfirmed)?;
         self.require_agreement()?;
         self.check_version().await?;
 
         let (broker, side_effects) = (self.broker.as_deref(), &mut self.result.side_effects);
-        let topic = match self
+        let change_events = match self
             .act
             .prepare_namespace(&self.name.namespace, broker, guard, record, Some(permit), side_effects)
             .await?
         {
             Prepared::Refused(why) => return Err(Stop::Refused(Skipped::PRELOAD, why)),
-            Prepared::Ready { change_events } => self.read_topic(&change_events, &replication).await?,
+            Prepared::Ready { change_events } => change_events,
         };
+        // This asks about the topic, which preloads unless the bundles are assigned.
+        self.check_local_store().await?;
+        let own = self.read_topic(&change_events).await?;
         if self.has_dedup_cursor {
             self.answers.deduplication = self.answered(self.act.admin.deduplicates(self.name).await);
         }
@@ -181,16 +161,15 @@ impl Check<'_> {
 
         let configured = &self.act.source.settings(&self.name.namespace).await?;
         let settings = self.broker.as_ref().map_or_else(|| configured.clone(), |broker| broker.applied_to(configured));
-        let own = topic.unwrap_or_else(|| topic_level_of(read));
-        let level = TopicLevel::Known(Arc::new([(self.name.base_subject(), own)].into()));
-        let Evidence::Present(mut effective) = policies::effective(&parse(&namespace), &level, self.name, &settings)
+        let level = TopicLevel::Known(Arc::new([(self.name.base_subject(), TopicPolicies::of(&own))].into()));
+        let Evidence::Present(effective) = policies::effective(&parse(&namespace), &level, self.name, &settings)
         else {
             let why = format!("the policies of {} cannot be decoded; check the namespace", self.name.namespace);
             return Err(unconfirmed(why));
         };
-        if topic.is_none() {
-            effective.topic_level_unknown.clone_from(&read.topic_level_unknown);
-        }
+        let assumed = assumed_facts(&self.name.namespace, allow_list::of_namespace(&namespace), &settings);
+        let namespace = Arc::new(with_broker(assumed, self.broker.as_deref(), &self.act.admin).await);
+        self.result.load = Some(LoadFacts { namespace, own: Some(own) });
         let Answers { differences, unanswered, .. } = &self.answers;
         self.result.differences = [&changed_policies(read, &effective)[..], differences, unanswered].concat();
         if self.answers.deduplication == Some(false) {
@@ -298,49 +277,33 @@ impl Check<'_> {
         Ok(live)
     }
 
-    /// The topic's own policies, or `None` if the broker did not report them.
-    async fn read_topic(
-        &mut self,
-        change_events: &[TopicName],
-        replication: &Replication,
-    ) -> Step<Option<TopicPolicies>> {
+    /// The topic's own policies.
+    async fn read_topic(&mut self, change_events: &[TopicName]) -> Step<OwnPolicies> {
         let PulsarAct { admin, source, .. } = self.act;
-        // Most namespaces have no topic policies, which takes at most one request to show instead of eight.
+        // Most namespaces have no topic policies, which takes at most one request to show instead of 15.
         if !self.discards {
             let topic = std::slice::from_ref(self.name);
             match (source.policy_evidence(&self.name.namespace, topic).await?, change_events) {
-                (Contents::Empty, _) => return Ok(Some(TopicPolicies::default())),
+                (Contents::Empty, _) => return Ok(OwnPolicies::default()),
                 (Contents::Open, [events]) if admin.is_empty(events).await => {
-                    return Ok(Some(TopicPolicies::default()));
+                    return Ok(OwnPolicies::default());
                 }
                 _ => {}
             }
         }
-        self.act.check_topic_clusters(self.name, replication).await.map_err(unconfirmed)?;
-        let Some((own, owner)) = self.answered(admin.topic_policies_and_owner(self.name).await) else {
-            return Ok(None);
-        };
+        let (own, owner) = admin.own_policies(self.name, self.topic).await.map_err(|e| {
+            unconfirmed(format!("the topic's policies can delete it on loading, and they are unknown: {e}"))
+        })?;
         // Brokers can differ, for example during a rolling restart.
         if self.broker.as_ref().is_some_and(|broker| broker.url != owner) {
             self.check_broker(Some(&owner)).await?;
         }
-        Ok(Some(own))
+        Ok(own)
     }
 }
 
 fn parse(namespace: &Value) -> Evidence<NamespacePolicies> {
     NamespacePolicies::parse(namespace.to_string().as_bytes()).map_or_else(Evidence::Unknown, Evidence::Present)
-}
-
-fn topic_level_of(policies: &Policies) -> TopicPolicies {
-    fn own<T>(setting: Setting<T>) -> Option<T> {
-        (setting.level == Level::Topic).then_some(setting.value)
-    }
-    TopicPolicies {
-        retention: own(policies.retention),
-        ttl_s: own(policies.ttl_s),
-        subscription_expiration_minutes: policies.subscription_expiration_minutes.and_then(own),
-    }
 }
 
 fn changed_policies(read: &Policies, effective: &Policies) -> Vec<String> {

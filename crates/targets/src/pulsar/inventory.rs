@@ -3,6 +3,7 @@
 pub(super) mod ask;
 mod doctor;
 mod namespace;
+mod shard;
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ use super::assemble::{self, Namespace, Settings};
 use super::last_ledgers::LastLedgers;
 use super::metadata::{CursorInfo, ManagedLedger};
 use super::names::{self, SegmentName, TopicName};
-use super::policies::TopicLevel;
+use super::cache::TtlCache;
+use super::loading::LoadCaches;
 use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
 use super::watches::Watches;
@@ -28,6 +30,7 @@ use crate::bookkeeper::{Layout, layout_of};
 use crate::stores::Stores;
 use crate::zk::{Stat, Zk};
 use crate::{Changes, Inventory, Item, Reads, ReadsOf};
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::Finding;
 use trimtab_target_api::filter::FilterMatches;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -63,6 +66,9 @@ pub struct PulsarInventory {
     ask: Option<Arc<dyn AskBrokers>>,
     layout: OnceCell<std::result::Result<Layout, String>>,
     last_ledgers: LastLedgers,
+    pub(super) loads: LoadCaches,
+    /// By namespace: whether a broker showed an empty `__change_events` when its bundle was assigned a moment ago.
+    pub(super) has_no_events: TtlCache<bool>,
 }
 
 impl PulsarInventory {
@@ -73,8 +79,8 @@ impl PulsarInventory {
 
     /// An inventory of a cluster whose metadata may be spread over several stores.
     pub fn with_stores(stores: Stores, settings: Settings, ask: Option<Arc<dyn AskBrokers>>) -> PulsarInventory {
-        let (layout, matches, last_ledgers) = Default::default();
-        PulsarInventory { stores, settings, ask, layout, matches, last_ledgers }
+        let (layout, matches, last_ledgers, loads) = Default::default();
+        PulsarInventory { stores, settings, ask, layout, matches, last_ledgers, loads, has_no_events: TtlCache::new() }
     }
 
     /// The client of the local metadata store.
@@ -142,6 +148,22 @@ impl PulsarInventory {
             .map_err(|e| TargetError::new(Class::Invalid, format!("reading the ledgers of {}", name.subject()), e))?;
         let last = self.last_ledger(&list.ledgers).await?;
         Ok(Some((list, last)))
+    }
+
+    /// Whether the owner of `bundle` has a topic loaded. `None` if the metadata does not show that.
+    pub(super) async fn is_loaded(&self, name: &TopicName, bundle: &str) -> Result<Option<bool>> {
+        let Some((value, stat)) = self.stores.get(&name.path()).await? else { return Ok(Some(false)) };
+        let list = super::metadata::managed_ledger_info(&value).ok();
+        // Loading opens a ledger, except in these.
+        let Some(list) = list.filter(|list| !list.terminated && !list.shadow) else { return Ok(None) };
+        Ok(match self.last_ledger(&list.ledgers).await? {
+            LastLedger::Open => {
+                let lock = self.stores.stat(&format!("/namespace/{}/{bundle}", name.namespace)).await?;
+                Some(lock.is_some_and(|lock| stat.modified_zxid > lock.created_zxid))
+            }
+            LastLedger::Unknown { .. } => None,
+            LastLedger::Closed { .. } | LastLedger::Missing => Some(false),
+        })
     }
 
     /// Reads the latest value of a cursor, given its decoded name. `None` if the cursor does not exist.
@@ -376,6 +398,10 @@ fn unreadable_topic(name: &TopicName, facts: &Namespace, settings: &Settings, er
 }
 
 impl Inventory for PulsarInventory {
+    fn loading(&self) -> Option<&dyn Loading> {
+        Some(self)
+    }
+
     fn replication(&self, candidate: &Candidate) -> Option<Replication> {
         self.last_ledgers.replication(candidate)
     }
@@ -417,59 +443,7 @@ impl Inventory for PulsarInventory {
     }
 
     fn scan<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
-        let whole = ScopeFilter::new(scope).is_ok_and(|filter| filter.whole_topics());
-        let opened = async move {
-            let filter = ScopeFilter::new(scope)?.recording(&self.matches);
-            let (mut names, mut extra_items) = (Vec::new(), Vec::new());
-            let scan = if let Some(topics) = filter.only_topics() {
-                names.extend(topics.iter().filter(|name| name.namespace == shard && filter.topic(name)).cloned());
-                self.begin_topic_scan(shard, &names).await?
-            } else {
-                let mut scan = self.begin_scan(shard).await?;
-                names.reserve(scan.paths.len());
-                for path in std::mem::take(&mut scan.paths) {
-                    if let Some(segment) = SegmentName::of_managed_ledger(&path) {
-                        if filter.topic(&segment.topic) {
-                            extra_items.extend(self.read_segment(&scan, segment, &path).await?.map(topic_item).map(Ok));
-                        }
-                        continue;
-                    }
-                    match TopicName::of_managed_ledger(&path) {
-                        Some(name) if filter.topic(&name) => names.push(name),
-                        Some(_) => {}
-                        None => {
-                            extra_items.push(Ok(Item::Problem(format!(
-                                "skipped /managed-ledgers/{path}: not a valid topic name"
-                            ))));
-                        }
-                    }
-                }
-                scan
-            };
-            // Keep the partitions of a topic together and in index order.
-            names.sort_by(|a, b| (a.base(), a.partition).cmp(&(b.base(), b.partition)));
-            if self.ask.is_some()
-                && scan.facts.policies.present().is_some()
-                && matches!(scan.facts.topic_level, TopicLevel::Unknown(_))
-            {
-                extra_items.extend(self.scan_with_broker_policies(&scan, &names, reads).await?.into_iter().map(Ok));
-                return Ok(stream::iter(extra_items).boxed());
-            }
-            let scan = Arc::new(scan);
-            let problem =
-                stream::iter([scan.clone()]).filter_map(|scan| futures::future::ready(scan.problem().map(Ok)));
-            let read = move |name: TopicName| {
-                let scan = scan.clone();
-                async move { Ok(self.scan_topic(&scan, &name, reads).await?.map(topic_item)) }
-            };
-            let topics = stream::iter(names).map(read).buffered(self.stores.window());
-            let topics = topics.filter_map(|got| futures::future::ready(got.transpose()));
-            Ok::<_, TargetError>(stream::iter(extra_items).chain(topics).chain(problem).boxed())
-        };
-        let items = stream::once(opened)
-            .flat_map(|opened| opened.unwrap_or_else(|e| stream::once(futures::future::ready(Err(e))).boxed()))
-            .boxed();
-        with_subscribers(items, whole, reads)
+ self.scan_shard(shard, scope, reads, true)
     }
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {

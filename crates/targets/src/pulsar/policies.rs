@@ -1,13 +1,14 @@
 //! Decodes namespace and topic policies, and resolves the effective policies of a topic.
 //!
-//! Source: the JSON forms of `Policies`, `LocalPolicies` and `TopicPolicies` in Pulsar 4.2. Unknown fields are ignored,
-//! because other broker versions write more.
+//! Source: the JSON forms of `Policies`, `LocalPolicies` and `TopicPolicies` in Pulsar 4.2. The allow list judges the
+//! other fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
+use trimtab_events::internal::load::{LoadPolicies, OwnPolicies};
 use trimtab_events::{Evidence, Level, Policies, Retention, Setting};
 
 use super::assemble::Settings;
@@ -113,6 +114,26 @@ pub struct TopicPolicies {
 }
 
 impl TopicPolicies {
+    /// Those of the effective policies that the topic sets.
+    pub(crate) fn within(policies: &Policies) -> TopicPolicies {
+        fn own<T>(setting: Setting<T>) -> Option<T> {
+            (setting.level == Level::Topic).then_some(setting.value)
+        }
+        TopicPolicies {
+            retention: own(policies.retention),
+            ttl_s: own(policies.ttl_s),
+            subscription_expiration_minutes: policies.subscription_expiration_minutes.and_then(own),
+        }
+    }
+
+    /// A local policy takes precedence over a global one.
+    pub(crate) fn of(OwnPolicies { local, global }: &OwnPolicies) -> TopicPolicies {
+        let level = |&LoadPolicies { retention, ttl_s, subscription_expiration_minutes, .. }: &LoadPolicies| {
+            TopicPolicies { retention, ttl_s, subscription_expiration_minutes }
+        };
+        level(local).or(level(global))
+    }
+
     /// Takes each policy that is not set from `fallback`.
     pub(crate) fn or(self, fallback: TopicPolicies) -> TopicPolicies {
         TopicPolicies {

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::broker_settings::BrokerSettings;
 use super::names::{SYSTEM, TopicName};
-use super::policies;
+use super::{Admin, policies};
 use crate::stores::Stores;
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -41,6 +41,7 @@ pub(super) trait NamespaceLayout: Sync {
     /// Empty if they are unknown.
     fn boundaries(&self, namespace: &str) -> impl Future<Output = Result<Vec<u32>>> + Send;
     fn owned_bundles(&self, namespace: &str) -> impl Future<Output = Result<BTreeSet<String>>> + Send;
+    fn is_owned(&self, namespace: &str, bundle: &str) -> impl Future<Output = Result<bool>> + Send;
     fn topics(&self, namespace: &str) -> impl Future<Output = Result<Vec<TopicName>>> + Send;
     fn uses_extensible_load_manager(&self) -> impl Future<Output = Result<bool>> + Send;
     fn has_run_transactions(&self) -> impl Future<Output = Result<bool>> + Send;
@@ -70,6 +71,10 @@ impl NamespaceLayout for Stores {
 
     async fn owned_bundles(&self, namespace: &str) -> Result<BTreeSet<String>> {
         Ok(self.children(&format!("/namespace/{namespace}")).await?.into_iter().flatten().collect())
+    }
+
+    async fn is_owned(&self, namespace: &str, bundle: &str) -> Result<bool> {
+        Ok(self.stat(&format!("/namespace/{namespace}/{bundle}")).await?.is_some())
     }
 
     async fn topics(&self, namespace: &str) -> Result<Vec<TopicName>> {
@@ -108,6 +113,20 @@ impl<'a, L: NamespaceLayout> SystemBundles<'a, L> {
             return Err(TargetError::new(Class::Refused, "no request was sent", why));
         }
         Ok(partitions)
+    }
+
+    /// Assigns the bundles of [`SystemBundles::change_events_without_preloading`], and returns those partitions.
+    pub(super) async fn assign_change_events(&self, admin: &Admin) -> Result<Vec<TopicName>> {
+        let partitions = self.change_events_without_preloading().await?;
+        for partition in &partitions {
+            admin.assign_bundle(partition).await?;
+        }
+        Ok(partitions)
+    }
+
+    /// Whether `__change_events` exists and is partitioned.
+    pub(super) async fn is_partitioned(&self) -> Result<bool> {
+        Ok(matches!(self.layout.system_topic(&self.system_topic(SYSTEM[0])?).await?, SystemTopic::Partitioned(_)))
     }
 
     /// The partitions of `__change_events`, and the exposed bundles if preloading cannot be ruled out.

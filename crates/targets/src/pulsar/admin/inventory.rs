@@ -18,6 +18,8 @@ use trimtab_target_api::{Class, Result, TargetError};
 /// Attempts of a request that a busy broker rejects. The client backs off between them.
 const MAX_ATTEMPTS: usize = 4;
 
+pub(super) const LOAD_STATE: &str = "/admin/v3/transactions/transactionBufferInternalStats/";
+
 /// Whether the owner of a topic has it loaded.
 pub(in crate::pulsar) enum LoadState {
     Loaded,
@@ -168,7 +170,7 @@ impl Admin {
     pub(in crate::pulsar) async fn load_state(&self, name: &TopicName) -> Result<LoadState> {
         let what = format!("asking whether {} is loaded", name.subject());
         let topic = format!("{}/{}", name.namespace, percent(&name.local));
-        let path = format!("/admin/v3/transactions/transactionBufferInternalStats/{topic}");
+        let path = format!("{LOAD_STATE}{topic}");
         let answer = self.get_patiently(None, &path, &what, Checked::No).await?;
         let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let reason = body["reason"].as_str().unwrap_or_default();
@@ -183,14 +185,6 @@ impl Admin {
             Err(_) if reason.starts_with("Transaction buffer Snapshot") => LoadState::Loaded,
             Err(e) => LoadState::Unknown(format!("{e}; this needs Pulsar 4.0 or later, and /admin/v3 on any proxy")),
         })
-    }
-
-    /// Whether a bundle has an owner. Asking assigns none.
-    pub(in crate::pulsar) async fn is_owned(&self, namespace: &str, bundle: &str) -> Result<bool> {
-        let what = format!("asking whether {namespace}/{bundle} has an owner");
-        let answer =
-            self.get_patiently(None, &format!("non-persistent/{namespace}/{bundle}"), &what, Checked::No).await?;
-        self.check_status(&answer, &what).map(|()| answer.status != StatusCode::NO_CONTENT)
     }
 
     /// Looks up the owner of a topic. Unlike a lookup over the binary protocol, this preloads nothing.
@@ -221,11 +215,7 @@ impl Admin {
             return false;
         };
         match self.check_status(&answer, what).and_then(|()| answer.decode::<Vec<String>>(what)) {
-            Ok(brokers) => brokers.iter().filter_map(|id| id.rsplit_once(':')).any(|(host, port)| {
-                // The list has only one port of each broker, and not the TLS port if both are open.
-                to.host_str().is_some_and(|name| name.eq_ignore_ascii_case(host))
-                    && (to.scheme() == "https" || port.parse().ok() == to.port_or_known_default())
-            }),
+            Ok(brokers) => brokers.iter().any(|id| super::homes::is_address_of(to, id)),
             // A tenant admin may not list brokers, so the redirect is the cluster's only statement about them.
             Err(_) => matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
         }

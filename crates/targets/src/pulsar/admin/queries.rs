@@ -3,16 +3,36 @@
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-use trimtab_events::Retention;
+use serde_json::{Value, json};
+use trimtab_events::internal::load::OwnPolicies;
+use trimtab_events::{LedgerCandidate, Retention};
 
 use super::auth::VERSION;
 use super::{Admin, Answer};
 use crate::outgoing::Checked;
+use crate::pulsar::allow_list;
 use crate::pulsar::broker_settings::BrokerSettings;
 use crate::pulsar::names::{TopicName, percent};
 use crate::pulsar::policies::TopicPolicies;
 use trimtab_target_api::{Class, Result, TargetError};
+
+const EXPIRATION: &str = "subscriptionExpirationTime";
+const OFFLOAD: &str = "offloadPolicies";
+const SHADOWS: &str = "shadowTopics";
+/// The resource and the field of each topic policy that matters for a load.
+const LOAD_POLICIES: [(&str, &str); 9] = [
+    ("replication", "replicationClusters"),
+    (EXPIRATION, "subscriptionExpirationTimeInMinutes"),
+    ("retention", "retentionPolicies"),
+    ("backlogQuotaMap", "backLogQuotaMap"),
+    ("inactiveTopicPolicies", "inactiveTopicPolicies"),
+    ("compactionThreshold", "compactionThreshold"),
+    (SHADOWS, SHADOWS),
+    (OFFLOAD, OFFLOAD),
+    ("messageTTL", "messageTTLInSeconds"),
+];
+/// The newest release whose topic policies are classified.
+const NEWEST_RELEASE: (u32, u32) = (5, 0);
 
 #[derive(Deserialize)]
 struct RawRetention {
@@ -56,20 +76,14 @@ impl Admin {
     /// # Errors
     /// If the broker does not answer or the answer is not understood.
     pub async fn topic_policies(&self, name: &TopicName) -> Result<TopicPolicies> {
-        self.topic_policies_and_owner(name).await.map(|(policies, _)| policies)
-    }
-
-    /// As [`Admin::topic_policies`], with the address of the broker that answered.
-    pub(crate) async fn topic_policies_and_owner(&self, name: &TopicName) -> Result<(TopicPolicies, String)> {
-        // Brokers before 4.2 may lack this policy. A 404 from a newer one comes from a proxy, or the topic is missing.
-        let subscription_expiration_minutes = match self.topic_policy(name, "subscriptionExpirationTime").await {
-            Err(e) if e.class() == Class::Gone && self.release().await.is_some_and(|release| release < (4, 2)) => None,
+        let subscription_expiration_minutes = match self.topic_policy(name, EXPIRATION).await {
+            Err(e) if self.lacks_expiration(&e).await => None,
             answer => answer?.0,
         };
         let (retention, _) = self.topic_policy(name, "retention").await?;
         let retention = retention.map(|RawRetention { minutes, mib }| Retention { minutes, mib });
-        let (ttl_s, owner) = self.topic_policy(name, "messageTTL").await?;
-        Ok((TopicPolicies { retention, ttl_s, subscription_expiration_minutes }, owner))
+        let (ttl_s, _) = self.topic_policy(name, "messageTTL").await?;
+        Ok(TopicPolicies { retention, ttl_s, subscription_expiration_minutes })
     }
 
     /// The policies that apply to a topic at any level except the global one. A broker omits those that it cannot report.
@@ -105,9 +119,30 @@ impl Admin {
         }
     }
 
-    /// The replication clusters that a topic sets for itself; empty if it sets none.
-    pub(crate) async fn topic_clusters(&self, name: &TopicName) -> Result<Vec<String>> {
-        Ok(self.topic_policy(name, "replication").await?.0.unwrap_or_default())
+    /// Both levels of the policies that matter when a topic is loaded, and the address of the broker that answered.
+    pub(crate) async fn own_policies(&self, name: &TopicName, topic: &LedgerCandidate) -> Result<(OwnPolicies, String)> {
+        let is_offloaded = topic.ledgers.present().into_iter().flatten().any(|info| info.offload.is_some());
+        let (mut levels, mut owner) = ([json!({}), json!({})], String::new());
+        for (policy, field) in LOAD_POLICIES.into_iter().filter(|(policy, _)| is_offloaded || *policy != OFFLOAD) {
+            let scopes = if policy == SHADOWS { &[""][..] } else { &["", "?isGlobal=true"] };
+            for (level, query) in levels.iter_mut().zip(scopes) {
+                match self.scoped_policy::<Value>(name, policy, query).await {
+                    Err(e) if policy == EXPIRATION && self.lacks_expiration(&e).await => {}
+                    answer => (level[field], owner) = answer.map(|(value, by)| (value.unwrap_or_default(), by))?,
+                }
+            }
+        }
+        let [mut local, global] = levels.map(|level| allow_list::of_topic(&level));
+        // The API has one resource for each policy, so a new one would go unseen.
+        if let Some((major, minor)) = self.release().await.filter(|release| *release > NEWEST_RELEASE) {
+            local.unclassified.push(format!("topic-policies-{major}.{minor}"));
+        }
+        Ok((OwnPolicies { local, global }, owner))
+    }
+
+    /// Brokers before 4.2 may lack this policy. A 404 from a newer one comes from a proxy, or the topic is missing.
+    async fn lacks_expiration(&self, error: &TargetError) -> bool {
+        error.class() == Class::Gone && self.release().await.is_some_and(|release| release < (4, 2))
     }
 
     /// Whether a broker would deduplicate the topic's messages.
@@ -188,21 +223,6 @@ impl Admin {
         let what = format!("reading the internal-info of {}", name.subject());
         let info: Info = self.get_json(&format!("{}/internal-info", name.admin_path()), what).await?;
         Ok(info.ledgers.into_iter().map(|ledger| ledger.ledger_id).collect())
-    }
-
-    /// Gives the bundle of a system topic an owner without preloading the bundle. The topic need not exist.
-    ///
-    /// # Errors
-    /// If the broker does not answer, or does not serve the namespace.
-    pub async fn assign_bundle(&self, system_topic: &TopicName) -> Result<()> {
-        self.assign_bundle_checked(system_topic, Checked::No).await
-    }
-
-    pub(crate) async fn assign_bundle_checked(&self, system_topic: &TopicName, checked: Checked<'_>) -> Result<()> {
-        match self.topic_stats(system_topic, checked).await {
-            Err(e) if e.class() != Class::Gone => Err(e),
-            _ => Ok(()),
-        }
     }
 
     /// Whether the broker shows that a system topic has no entries, compacted ones included.

@@ -49,7 +49,7 @@ pub(in crate::pulsar) struct Prepared {
 
 impl BrokerInventory {
     /// Lists a namespace. None of these requests assigns a bundle or opens a topic.
-    pub(super) async fn list_namespace(&self, name: &str) -> Result<ListedNamespace> {
+    pub(in crate::pulsar) async fn list_namespace(&self, name: &str) -> Result<ListedNamespace> {
         self.pace.acquire().await;
         let (mut topics, mut invalid) = (Vec::new(), Vec::new());
         for subject in self.admin.list_topics(name).await? {
@@ -105,14 +105,14 @@ impl BrokerInventory {
     /// Returns the partitions of `__change_events`.
     async fn assign(&self, namespace: &ListedNamespace) -> Result<Vec<TopicName>> {
         let system = SystemBundles::new(namespace, &namespace.name, namespace.broker.as_deref());
-        let partitions = system.change_events_without_preloading().await?;
-        for partition in &partitions {
-            self.admin.assign_bundle(partition).await?;
-        }
-        Ok(partitions)
+        system.assign_change_events(&self.admin).await
     }
 
     async fn prepare_first(&self, namespace: &ListedNamespace) -> Result<Prepared> {
+        if namespace.policies.present().is_none() {
+            let why = "the namespace's policies are missing or cannot be decoded; check the namespace";
+            return Err(TargetError::new(Class::Refused, format!("reading the topics of {}", namespace.name), why));
+        }
         let change_events = self.assign(namespace).await?;
         self.assigned.get(&namespace.name, async { Ok(()) }).await?;
         // Where the topic is absent, the brokers may keep topic policies in their metadata store.
@@ -228,11 +228,15 @@ impl NamespaceLayout for ListedNamespace {
         let (boundaries, mut owned) = (self.boundaries(namespace).await?, BTreeSet::new());
         let starts = boundaries.iter().take(boundaries.len().saturating_sub(1));
         for bundle in starts.filter_map(|start| policies::bundle_of(&boundaries, *start)).collect::<Vec<_>>() {
-            if self.admin.is_owned(namespace, &bundle).await? {
+            if self.is_owned(namespace, &bundle).await? {
                 owned.insert(bundle);
             }
         }
         Ok(owned)
+    }
+
+    async fn is_owned(&self, namespace: &str, bundle: &str) -> Result<bool> {
+        Ok(self.admin.non_persistent_topics(namespace, bundle).await?.is_some())
     }
 
     async fn topics(&self, _: &str) -> Result<Vec<TopicName>> {

@@ -61,6 +61,15 @@ impl PulsarInventory {
         Ok(differences)
     }
 
+    pub(in crate::pulsar) fn asked_brokers(&self) -> Option<&Admin> {
+        self.ask.as_ref()?.admin()
+    }
+
+    /// Without its policies, a namespace may be replicated.
+    pub(super) fn ask_in(&self, scan: &NamespaceScan) -> Option<&dyn AskBrokers> {
+        self.ask.as_deref().filter(|_| scan.may_ask && scan.facts.policies.present().is_some())
+    }
+
     async fn discover_brokers(&self, ask: &dyn AskBrokers) -> Result<()> {
         if let Some(admin) = ask.admin() {
             admin.allow(&self.brokers().await?.web).await;
@@ -76,7 +85,7 @@ impl PulsarInventory {
         name: &TopicName,
         topic: &mut LedgerCandidate,
     ) -> Result<()> {
-        let Some(ask) = &self.ask else { return Ok(()) };
+        let Some(ask) = self.ask_in(scan) else { return Ok(()) };
         let is_subscription = |cursor: &Cursor| cursor.kind == CursorKind::Subscription;
         if !topic.cursors.present().is_some_and(|cursors| cursors.iter().any(is_subscription))
             || topic.loaded != Loaded::Yes
@@ -88,7 +97,7 @@ impl PulsarInventory {
         let mut reported = ask.standing(name).await;
         if reported.is_err() {
             // The owner may have registered since the brokers were listed.
-            self.discover_brokers(ask.as_ref()).await?;
+            self.discover_brokers(ask).await?;
             reported = ask.standing(name).await;
         }
         if let Some(reported) = scan.answered(reported) {
@@ -105,7 +114,7 @@ impl PulsarInventory {
         reads: ReadsOf<'_>,
     ) -> Result<Option<LedgerCandidate>> {
         let Some(mut topic) = self.read_topic(scan, name, reads).await? else { return Ok(None) };
-        if let Some(ask) = self.ask.as_deref()
+        if let Some(ask) = self.ask_in(scan)
             && let Some(admin) = ask.admin()
             && topic.class == TopicClass::User
             && matches!(topic.loaded, Loaded::No | Loaded::LeftOver)
@@ -154,7 +163,7 @@ impl PulsarInventory {
         names: &[TopicName],
         reads: ReadsOf<'_>,
     ) -> Result<Vec<Item>> {
-        let Some(ask) = self.ask.as_deref() else { return Ok(Vec::new()) };
+        let Some(ask) = self.ask_in(scan) else { return Ok(Vec::new()) };
         let mut asked: Vec<_> = names.iter().filter(|name| name.class == TopicClass::User).cloned().collect();
         asked.dedup_by(|a, b| a.base() == b.base());
         let prepared = &if asked.is_empty() { Ok(true) } else { self.prepare_once(ask, scan).await };

@@ -1,6 +1,7 @@
 //! Reads what all topics of a namespace share: policies, partition counts and bundle owners.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use tokio::sync::{Mutex, OnceCell};
 use trimtab_events::{Evidence, LedgerCandidate, Partition};
@@ -8,6 +9,7 @@ use trimtab_events::{Evidence, LedgerCandidate, Partition};
 use super::PulsarInventory;
 use crate::pulsar::assemble::Namespace;
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
+use crate::pulsar::loading::{StoredPolicies, add_stored};
 use crate::pulsar::metadata::managed_ledger_info;
 use crate::pulsar::names::{self, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
@@ -17,6 +19,7 @@ use trimtab_target_api::{Result, TargetError};
 pub(super) struct NamespaceScan {
     pub(super) name: String,
     pub(super) facts: Namespace,
+    pub(super) may_ask: bool,
     /// The managed ledgers to scan, as paths below `/managed-ledgers/`.
     pub(super) paths: Vec<String>,
     partitioned: Evidence<Vec<String>>,
@@ -36,6 +39,7 @@ impl NamespaceScan {
         NamespaceScan {
             name: name.to_owned(),
             facts,
+ may_ask: true,
             paths: Vec::new(),
             partitioned: Evidence::not_read(),
             counts,
@@ -100,7 +104,7 @@ impl PulsarInventory {
         let contents = self.namespace_contents(namespace, change_events).await?;
         let file = self.settings.topic_policies.as_ref().filter(|_| self.ask.is_none());
         let stored = self.stored_topic_policies(namespace, only).await?;
-        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| contents.topic_level(stored, file)))
+        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| contents.topic_level(stored.iter().map(|(name, own)| (name.clone(), TopicPolicies::of(own))).collect(), file)))
     }
 
     /// Whether any of these topics can have policies of its own. The `--topic-policies` file does not count, because it
@@ -113,6 +117,14 @@ impl PulsarInventory {
             Ok(_) => Ok(Contents::Policies),
             Err(why) => Ok(Contents::Unreadable(why)),
         }
+    }
+
+    /// What `__change_events` contains, and the topic policies that are in the metadata instead.
+    pub(in crate::pulsar) async fn load_policies(&self, namespace: &str) -> Result<(Contents, Arc<StoredPolicies>)> {
+        Ok(match self.stored_topic_policies(namespace, None).await? {
+            Ok(all) => (self.namespace_contents(namespace, &self.change_events(namespace).await?).await?, all.into()),
+            Err(why) => (Contents::Unreadable(why), Arc::default()),
+        })
     }
 
     async fn namespace_contents(&self, namespace: &str, change_events: &[String]) -> Result<Contents> {
@@ -134,17 +146,17 @@ impl PulsarInventory {
         Ok(listed.max(cursor.map_or(Contents::Empty, |(value, _)| Contents::of_compaction_cursor(&list, &value))))
     }
 
-    /// The policies below `/admin/topic-policies`, or why they cannot be decoded. Local ones take precedence.
+    /// The policies below `/admin/topic-policies`, or why they cannot be decoded.
     async fn stored_topic_policies(
         &self,
         namespace: &str,
         only: Option<&[TopicName]>,
-    ) -> Result<std::result::Result<BTreeMap<String, TopicPolicies>, String>> {
+    ) -> Result<std::result::Result<StoredPolicies, String>> {
         if self.stores.separate_configuration().is_none() && self.stores.stat("/admin/topic-policies").await?.is_none()
         {
             return Ok(Ok(BTreeMap::new()));
         }
-        let mut all: BTreeMap<String, TopicPolicies> = BTreeMap::new();
+        let mut all = StoredPolicies::new();
         for kind in ["global", "local"] {
             let root = format!("/admin/topic-policies/{kind}/{namespace}/persistent");
             let nodes = match only {
@@ -157,10 +169,7 @@ impl PulsarInventory {
                     return Ok(Err(format!("{root}/{encoded} is not a valid topic name")));
                 };
                 match policies::stored_topic_policies(&value) {
-                    Ok(own) => {
-                        let entry = all.entry(format!("persistent://{namespace}/{local}")).or_default();
-                        *entry = own.or(*entry);
-                    }
+Ok(_) => add_stored(&mut all, format!("persistent://{namespace}/{local}"), kind == "local", &value),
                     Err(why) => return Ok(Err(format!("{root}/{encoded}: {why}"))),
                 }
             }

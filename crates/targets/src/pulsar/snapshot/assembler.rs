@@ -1,14 +1,17 @@
 //! Builds candidates from the nodes of a snapshot in scan order. A topic's dependencies precede it, and its cursors
 //! follow it.
 //!
-//! Only one namespace's metadata, one topic and the ledgers since the previous topic are held, so memory use does not
-//! grow with the file.
+//! Only one namespace's metadata, one topic and the ledgers since the previous topic are held, besides the policies,
+//! so memory use does not grow with the topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use trimtab_events::{Candidate, Cursor, Evidence, LastLedger, LedgerCandidate, Loaded, Partition, TopicClass};
 
+use super::loading::SharedPolicies;
+use crate::pulsar::allow_list;
+use crate::pulsar::loading::add_stored;
 use super::sort::{Place, place};
 use crate::Item;
 use crate::pulsar::assemble::{self, Namespace, Settings};
@@ -27,6 +30,7 @@ pub(super) struct Assembler<'f> {
     settings: Arc<Settings>,
     filter: &'f ScopeFilter,
     last_ledgers: LastLedgers,
+shared: SharedPolicies,
     /// Which subtrees the file contains. A node that is missing from an omitted subtree is unknown, not absent.
     has_policies: bool,
     has_ledgers: bool,
@@ -64,11 +68,11 @@ struct PendingTopic {
 }
 
 impl<'f> Assembler<'f> {
-    pub(super) fn new(settings: Arc<Settings>, filter: &'f ScopeFilter, last_ledgers: LastLedgers) -> Assembler<'f> {
+    pub(super) fn new(settings: Arc<Settings>, filter: &'f ScopeFilter, last_ledgers: LastLedgers, shared: SharedPolicies) -> Assembler<'f> {
         Assembler {
             settings,
             filter,
-            last_ledgers,
+last_ledgers, shared,
             has_policies: false,
             has_ledgers: false,
             has_partitioned: false,
@@ -108,6 +112,9 @@ impl<'f> Assembler<'f> {
             }
             Place::Policies(shard) => {
                 self.enter_namespace(shard, emit)?;
+                if let Ok(raw) = serde_json::from_slice(node.value) {
+                    self.shared.lock().namespaces.insert(shard.to_owned(), allow_list::of_namespace(&raw));
+                }
                 self.facts.policies =
                     NamespacePolicies::parse(node.value).map_or_else(Evidence::Unknown, Evidence::Present);
             }
@@ -217,7 +224,9 @@ impl<'f> Assembler<'f> {
         let own = names::decode(encoded).ok_or_else(|| format!("{encoded} is not a valid topic name"));
         match own.and_then(|name| policies::stored_topic_policies(value).map(|own| (name, own))) {
             Ok((name, own)) => {
-                let entry = self.stored.entry(format!("persistent://{}/{name}", self.shard)).or_default();
+                let subject = format!("persistent://{}/{name}", self.shard);
+add_stored(&mut self.shared.lock().topics, subject.clone(), local, value);
+let entry = self.stored.entry(subject).or_default();
                 *entry = if local { own.or(*entry) } else { entry.or(own) };
             }
             Err(why) => self.stored_error = Some(format!("stored topic policies: {why}")),

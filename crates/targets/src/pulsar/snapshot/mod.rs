@@ -4,6 +4,7 @@
 //! in another order is first sorted on disk.
 
 mod assembler;
+mod loading;
 mod sort;
 mod write;
 
@@ -16,6 +17,7 @@ use futures::stream::{self, BoxStream, StreamExt};
 use trimtab_events::{Candidate, LedgerCandidate, Replication, Scope, split_subscriber};
 
 use self::assembler::Assembler;
+use self::loading::SharedPolicies;
 pub use self::write::write;
 use super::assemble::Settings;
 use super::last_ledgers::LastLedgers;
@@ -23,6 +25,7 @@ use super::names::TopicName;
 use super::scope::ScopeFilter;
 use crate::snapshot::{Header, Lines, Node, header, items};
 use crate::{Inventory, Item, ReadsOf};
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::Result;
 use trimtab_target_api::filter::FilterMatches;
 
@@ -37,6 +40,7 @@ pub struct Snapshot {
     header: Header,
     lines: Arc<AtomicU64>,
     last_ledgers: LastLedgers,
+policies: SharedPolicies,
     /// The read that [`Snapshot::start_full_scan`] has started.
     started: Mutex<Option<BoxStream<'static, Result<Item>>>>,
 }
@@ -54,7 +58,7 @@ impl Snapshot {
             header,
             lines: Arc::default(),
             started: Mutex::default(),
-            last_ledgers: LastLedgers::default(),
+            last_ledgers: LastLedgers::default(),policies: SharedPolicies::default(),
             matches: FilterMatches::default(),
         })
     }
@@ -81,7 +85,7 @@ impl Snapshot {
             settings: self.settings.clone(),
             header: self.header.clone(),
             lines: self.lines.clone(),
-            last_ledgers: self.last_ledgers.clone(),
+            last_ledgers: self.last_ledgers.clone(),policies: self.policies.clone(),
             started: Mutex::default(),
         };
         items(move |sink| this.read(&filter, sink))
@@ -92,7 +96,7 @@ impl Snapshot {
     /// # Errors
     /// If the file is damaged. The error names the line, and the items already passed on must be discarded.
     fn read(&self, filter: &ScopeFilter, sink: &mut dyn FnMut(Vec<Item>) -> bool) -> Result<()> {
-        let mut assembler = Assembler::new(self.settings.clone(), filter, self.last_ledgers.clone());
+        let mut assembler = Assembler::new(self.settings.clone(), filter, self.last_ledgers.clone(), self.policies.clone());
         let mut batch = Vec::with_capacity(BATCH);
         let mut wanted = true;
         let mut emit = |item: Item| {
@@ -127,6 +131,10 @@ impl Snapshot {
 }
 
 impl Inventory for Snapshot {
+    fn loading(&self) -> Option<&dyn Loading> {
+        Some(self)
+    }
+
     fn replication(&self, candidate: &Candidate) -> Option<Replication> {
         self.last_ledgers.replication(candidate)
     }

@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use trimtab_events::names::Alias;
 use trimtab_events::{Candidate, Replication, Scope};
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::{Changes, Finding, Inventory, Item, ReadsOf, Result, Shard};
 
 use super::Sample;
@@ -84,6 +85,10 @@ impl Inventory for TrackedInventory {
 
     fn referenced_bytes(&self) -> Option<u64> {
         self.inner.referenced_bytes()
+    }
+
+    fn loading(&self) -> Option<&dyn Loading> {
+        self.inner.loading()
     }
 
     fn has_bookies(&self) -> bool {

@@ -1,0 +1,66 @@
+//! The side of a target whose servers act by themselves on what a request makes them load. Only Pulsar has it.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use tokio_util::sync::CancellationToken;
+use trimtab_events::internal::load::{Neighbour, OwnPolicies, WakeFacts};
+use trimtab_events::{LedgerCandidate, Scope};
+
+use crate::{Inventory, Item, ReadsOf, Result};
+
+/// The result of [`Loading::release`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Release {
+    /// No bundle has an owner.
+    Done,
+    /// A topic is loaded, so a client may be connected.
+    InUse,
+    /// A broker would open the namespace again, for this cause.
+    Blocked(String),
+}
+
+/// Reads the facts that decide a load, and undoes the waking of a namespace.
+pub trait Loading: Send + Sync {
+    /// The address through which brokers are asked, and which identifies them. `None` if reads wake nothing.
+    fn address(&self) -> Option<String>;
+
+    /// The facts of a namespace, without its topics. Wakes nothing. `None` if it has no readable policies.
+    fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<WakeFacts>>>;
+
+    /// The value for [`WakeFacts::topics`].
+    fn topics<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<Arc<[Neighbour]>>>;
+
+    /// A topic's own policies, or `None` if they are unknown. With an address, this wakes the namespace.
+    fn own_policies<'a>(&'a self, topic: &'a LedgerCandidate) -> BoxFuture<'a, Result<Option<OwnPolicies>>>;
+
+    /// As [`Inventory::scan`], without a request that wakes the namespace.
+    fn scan_asleep<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>>;
+
+    /// Drops what is cached about a namespace's owners, which another process may have released.
+    fn forget<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, ()>;
+
+    /// Unloads the namespace's bundles unless that disconnects a client or preloads a topic. Stops early once `wanted`
+    /// is cancelled.
+    fn release<'a>(&'a self, namespace: &'a str, wanted: &'a CancellationToken) -> BoxFuture<'a, Result<Release>>;
+}
+
+/// The namespace of a Pulsar topic or subscription.
+pub fn namespace_of(subject: &str) -> Option<&str> {
+    let path = subject.strip_prefix("persistent://")?;
+    path.match_indices('/').nth(1).map(|(end, _)| &path[..end])
+}
+
+/// Scans a shard of any target without waking anything.
+pub fn scan_asleep<'a>(
+    inventory: &'a dyn Inventory,
+    shard: &'a str,
+    scope: &'a Scope,
+    reads: ReadsOf<'a>,
+) -> BoxStream<'a, Result<Item>> {
+    match inventory.loading() {
+        Some(loading) => loading.scan_asleep(shard, scope, reads),
+        None => inventory.scan(shard, scope, reads),
+    }
+}

@@ -1,0 +1,63 @@
+//! Admin API calls that assign and unload bundles without preloading them.
+
+use reqwest::{Method, StatusCode};
+use serde_json::Value;
+
+use super::Admin;
+use super::homes::is_address_of;
+use crate::outgoing::Checked;
+use crate::pulsar::names::{SYSTEM, TopicName, percent};
+use trimtab_target_api::{Class, Result};
+
+impl Admin {
+    /// Gives the bundle of a system topic an owner without preloading the bundle. The topic need not exist.
+    ///
+    /// # Errors
+    /// If the broker does not answer, or does not serve the namespace.
+    pub async fn assign_bundle(&self, system_topic: &TopicName) -> Result<()> {
+        self.assign_bundle_checked(system_topic, Checked::No).await
+    }
+
+    pub(crate) async fn assign_bundle_checked(&self, system_topic: &TopicName, checked: Checked<'_>) -> Result<()> {
+        let what = format!("reading the statistics of {}", system_topic.subject());
+        let path = format!("{}/stats", system_topic.admin_path());
+        let answer = self.call_or_repeat(Method::GET, &path, &what, checked).await?;
+        let stats: Value = match self.check_status(&answer, &what) {
+            Ok(()) => answer.decode(&what)?,
+            Err(e) if e.class() == Class::Gone => Value::Null,
+            Err(e) => return Err(e),
+        };
+        if system_topic.base() == SYSTEM[0] {
+            self.homes.record(&system_topic.namespace, &answer.url, stats["ownerBroker"].as_str());
+        }
+        Ok(())
+    }
+
+    /// The number of loaded non-persistent topics in a bundle. `None` if it has no owner. Asking assigns none.
+    pub(in crate::pulsar) async fn non_persistent_topics(&self, namespace: &str, bundle: &str) -> Result<Option<usize>> {
+        let what = format!("asking whether {namespace}/{bundle} has an owner");
+        let path = format!("non-persistent/{namespace}/{bundle}");
+        let answer = self.expect_success(Method::GET, &path, what.clone(), Checked::No).await?;
+        let topics: Option<Vec<String>> = answer.decode(&what)?;
+        Ok((answer.status != StatusCode::NO_CONTENT).then(|| topics.unwrap_or_default().len()))
+    }
+
+    /// Unloads a bundle, if it has an owner. Its next owner is `next`, if that is given. Needs a superuser.
+    pub(in crate::pulsar) async fn unload_bundle(&self, namespace: &str, bundle: &str, next: Option<&str>) -> Result<()> {
+        let query = next.map(|broker| format!("?destinationBroker={}", percent(broker))).unwrap_or_default();
+        let path = format!("namespaces/{namespace}/{bundle}/unload{query}");
+        self.expect_success(Method::PUT, &path, format!("unloading {namespace}/{bundle}"), Checked::No).await.map(drop)
+    }
+
+    /// The ids of the running brokers. Needs a superuser.
+    pub(in crate::pulsar) async fn list_brokers(&self) -> Result<Vec<String>> {
+        Ok(self.find::<Option<_>>("brokers", "listing the brokers").await?.flatten().unwrap_or_default())
+    }
+
+    /// Whether a proxy or load balancer may spread requests over several brokers.
+    pub(in crate::pulsar) async fn may_spread_requests(&self) -> bool {
+        let is_listed = |brokers: &[String], url| brokers.iter().any(|id| is_address_of(url, id));
+        let is_direct = |all: Vec<String>| all.len() <= 1 || self.urls.iter().all(|url| is_listed(&all, url));
+        !self.urls.is_empty() && !self.list_brokers().await.is_ok_and(is_direct)
+    }
+}

@@ -1,0 +1,308 @@
+//! Reads the facts that decide a load, from either live source.
+
+mod release;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{self, BoxFuture, FutureExt};
+use futures::stream::{BoxStream, TryStreamExt};
+use serde_json::Value;
+use tokio_util::sync::CancellationToken;
+use trimtab_events::internal::load::{Basis, LoadPolicies, NamespaceFacts, Neighbour, OwnPolicies, WakeFacts};
+use trimtab_events::{Candidate, LedgerCandidate, Scope, TopicClass};
+
+use super::broker_settings::BrokerSettings;
+use super::cache::TtlCache;
+use super::change_events::Contents;
+use super::names::TopicName;
+use super::policies::{TopicPolicies, bundle_of};
+use super::source::Source;
+use super::system_bundles::{NamespaceLayout, SystemBundles, shield_one};
+use super::{Admin, BrokerInventory, PulsarAct, PulsarInventory, Settings, allow_list};
+use crate::{Item, Reads, ReadsOf};
+use trimtab_target_api::internal::loading::{Loading, Release};
+use trimtab_target_api::{Class, Result, TargetError};
+
+/// Listing all topics is expensive, and only a loaded topic gets new cursors or ledgers.
+const TOPICS_VALID_FOR: Duration = Duration::from_secs(60);
+
+/// The policies below `/admin/topic-policies`, by the topic's name without a partition.
+pub(super) type StoredPolicies = BTreeMap<String, OwnPolicies>;
+
+/// What a burst of decisions about one namespace shares.
+pub(super) struct LoadCaches {
+    namespaces: TtlCache<Option<WakeFacts>>,
+    topics: TtlCache<Arc<[Neighbour]>>,
+    stored: TtlCache<(Contents, Arc<StoredPolicies>)>,
+    broker: TtlCache<Option<Arc<BrokerSettings>>>,
+}
+
+impl Default for LoadCaches {
+    fn default() -> LoadCaches {
+        let topics = TtlCache::valid_for(TOPICS_VALID_FOR);
+        LoadCaches { namespaces: TtlCache::new(), topics, stored: TtlCache::new(), broker: TtlCache::new() }
+    }
+}
+
+/// The facts of a namespace whose brokers were not asked.
+pub(super) fn assumed_facts(name: &str, policies: LoadPolicies, settings: &Settings) -> NamespaceFacts {
+    let broker = LoadPolicies {
+        retention: Some(settings.default_retention),
+        ttl_s: Some(settings.default_ttl_s),
+        subscription_expiration_minutes: Some(settings.default_subscription_expiration_minutes),
+        ..LoadPolicies::stock_broker()
+    };
+    NamespaceFacts { name: name.to_owned(), cluster: None, release: None, basis: Basis::Assumed, broker, policies }
+}
+
+/// `assumed` with what a broker has reported, or refused to.
+pub(super) async fn with_broker(assumed: NamespaceFacts, broker: Option<&BrokerSettings>, admin: &Admin) -> NamespaceFacts {
+    let release = admin.release().await;
+    let Some(broker) = broker else { return NamespaceFacts { basis: Basis::Hidden, release, ..assumed } };
+    let cluster = broker.get("clusterName").map(str::to_owned);
+    NamespaceFacts { basis: Basis::Read, release, cluster, broker: broker.load_policies(), ..assumed }
+}
+
+/// A topic's own policies as far as the metadata or the `--topic-policies` file shows them.
+pub(super) fn recorded_policies(topic: &LedgerCandidate, stored: &StoredPolicies) -> Option<OwnPolicies> {
+    let policies = topic.policies.present().filter(|policies| policies.topic_level_unknown.is_none())?;
+    let TopicPolicies { retention, ttl_s, subscription_expiration_minutes } = TopicPolicies::within(policies);
+    let local = LoadPolicies { retention, ttl_s, subscription_expiration_minutes, ..LoadPolicies::default() };
+    let found = TopicName::of_subject(&topic.subject).and_then(|name| stored.get(&name.base_subject()).cloned());
+    found.or(Some(OwnPolicies { local, ..OwnPolicies::default() }))
+}
+
+/// The user topics of a scan.
+pub(super) async fn user_topics(items: BoxStream<'_, Result<Item>>) -> Result<Vec<LedgerCandidate>> {
+    let topic = |item| match item {
+        Item::Candidate(Candidate::Ledger(topic)) if topic.class != TopicClass::System => future::ok(Some(*topic)),
+        _ => future::ok(None),
+    };
+    items.try_filter_map(topic).try_collect().await
+}
+
+#[derive(Clone, Copy)]
+enum Metadata<'a> {
+    Store(&'a PulsarInventory),
+    Brokers(&'a BrokerInventory),
+}
+
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    metadata: Metadata<'a>,
+    /// `None` if no broker may be asked.
+    admin: Option<&'a Admin>,
+    caches: &'a LoadCaches,
+}
+
+impl<'a> Reader<'a> {
+    fn address(self) -> Option<String> {
+        self.admin.map(|admin| match self.metadata {
+            Metadata::Store(store) => store.zk().servers().to_owned(),
+            Metadata::Brokers(_) => admin.configured().join(","),
+        })
+    }
+
+    async fn broker(self) -> Result<Option<Arc<BrokerSettings>>> {
+        match (self.metadata, self.admin) {
+            (Metadata::Brokers(brokers), _) => brokers.broker_settings().await,
+            (Metadata::Store(_), None) => Ok(None),
+            (Metadata::Store(store), Some(admin)) => {
+                let read = async {
+                    admin.allow(&store.brokers().await?.web).await;
+                    Ok(admin.runtime_settings(None).await.ok().map(Arc::new))
+                };
+                self.caches.broker.get("", read).await
+            }
+        }
+    }
+
+    async fn namespace(self, name: &str) -> Result<Option<WakeFacts>> {
+        match self.metadata {
+            // A scan that asks no broker reads these once for each namespace.
+            Metadata::Store(store) if self.admin.is_none() => self.describe(store.stores(), name, store.settings()).await,
+            Metadata::Store(store) => {
+                self.caches.namespaces.get(name, self.describe(store.stores(), name, store.settings())).await
+            }
+            // The admin API does not serve names from before Pulsar 2.0.
+            Metadata::Brokers(_) if name.matches('/').count() > 1 => Ok(None),
+            Metadata::Brokers(brokers) => {
+                let read = async { self.describe(&*brokers.namespace(name).await?, name, &brokers.configured).await };
+                self.caches.namespaces.get(name, read).await
+            }
+        }
+    }
+
+    async fn describe(self, layout: &impl NamespaceLayout, name: &str, settings: &Settings) -> Result<Option<WakeFacts>> {
+        let policies = layout.policies(name).await?;
+        if !policies.is_object() {
+            return Ok(None);
+        }
+        let mut namespace = assumed_facts(name, allow_list::of_namespace(&policies), settings);
+        let broker = self.broker().await?;
+        let system = SystemBundles::new(layout, name, broker.as_deref());
+        let (mut partitions, exposed) = match self.admin.is_some() || system.is_partitioned().await? {
+            true => system.change_events().await?,
+            false => Default::default(),
+        };
+        let preloads = shield_one(&mut partitions, exposed, <[_]>::len).first().map(TopicName::subject);
+        let (mut is_awake, mut can_release) = (false, true);
+        if let Some(admin) = self.admin {
+            namespace = with_broker(namespace, broker.as_deref(), admin).await;
+            let boundaries = layout.boundaries(name).await?;
+            // Every owner of a bundle reads `__change_events`, whose bundle therefore has an owner too.
+            let bundle = partitions.first().and_then(|topic| bundle_of(&boundaries, topic.bundle_hash()));
+            is_awake = layout.uses_extensible_load_manager().await?
+                || match bundle {
+                    Some(bundle) => layout.is_owned(name, &bundle).await?,
+                    None => false,
+                };
+            // Closing a further broker's reader takes a second bundle.
+            can_release = broker.is_some()
+                && partitions.len() == 1
+                && (is_awake || boundaries.len() != 2 || !admin.may_spread_requests().await);
+        }
+        Ok(Some(WakeFacts { namespace: Arc::new(namespace), is_awake, can_release, preloads, topics: None }))
+    }
+
+    async fn stored(self, store: &PulsarInventory, namespace: &str) -> Result<(Contents, Arc<StoredPolicies>)> {
+        self.caches.stored.get(namespace, store.load_policies(namespace)).await
+    }
+
+    async fn topics(self, namespace: &str) -> Result<Arc<[Neighbour]>> {
+        let read = async {
+            let (scope, reads) = (Scope::default(), |_: &LedgerCandidate| Reads { last: false, ..Reads::ALL });
+            let topics = user_topics(self.scan_asleep(namespace, &scope, &reads)).await?;
+            // The `--topic-policies` file lacks policies such as quotas, so it secures nothing.
+            let stored = match self.metadata {
+                Metadata::Store(store) => Some(self.stored(store, namespace).await?).filter(|all| all.0 == Contents::Empty),
+                Metadata::Brokers(_) => None,
+            };
+            let own = |topic: &LedgerCandidate| recorded_policies(topic, &stored.as_ref()?.1).map(Box::new);
+            Ok(topics.into_iter().map(|topic| Neighbour { own: own(&topic), topic }).collect())
+        };
+        self.caches.topics.get(namespace, read).await
+    }
+
+    async fn own_policies(self, topic: &LedgerCandidate) -> Result<Option<OwnPolicies>> {
+        let name = TopicName::of_subject(&topic.subject)
+            .ok_or_else(|| TargetError::new(Class::Invalid, format!("reading {}", topic.subject), "not a topic name"))?;
+        let admin = match self.metadata {
+            Metadata::Store(store) => {
+                let (contents, stored) = self.stored(store, &name.namespace).await?;
+                let Some(admin) = self.admin.filter(|_| contents != Contents::Empty) else {
+                    return Ok(recorded_policies(topic, &stored));
+                };
+                let broker = self.broker().await?;
+                let system = SystemBundles::new(store.stores(), &name.namespace, broker.as_deref());
+                let assign = async {
+                    let partitions = system.assign_change_events(admin).await?;
+                    Ok(matches!(&partitions[..], [only] if contents == Contents::Open && admin.is_empty(only).await))
+                };
+                if store.has_no_events.get(&name.namespace, assign).await? && stored.is_empty() {
+                    return Ok(Some(OwnPolicies::default()));
+                }
+                admin
+            }
+            Metadata::Brokers(brokers) => {
+                if !brokers.prepare(&*brokers.namespace(&name.namespace).await?).await?.may_have_topic_policies {
+                    return Ok(Some(OwnPolicies::default()));
+                }
+                &brokers.admin
+            }
+        };
+        Ok(Some(admin.own_policies(&name, topic).await?.0))
+    }
+
+    fn scan_asleep(self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
+        match self.metadata {
+            Metadata::Store(store) => store.scan_shard(shard, scope, reads, false),
+            Metadata::Brokers(brokers) => brokers.scan_names(shard, scope),
+        }
+    }
+
+    async fn forget(self, namespace: &str) {
+        self.caches.namespaces.remove(namespace).await;
+        self.caches.stored.remove(namespace).await;
+        match self.metadata {
+            Metadata::Store(store) => store.has_no_events.remove(namespace).await,
+            Metadata::Brokers(brokers) => brokers.assigned.remove(namespace).await,
+        }
+    }
+}
+
+/// Decodes a node below `/admin/topic-policies` into its level of `all`.
+pub(super) fn add_stored(all: &mut StoredPolicies, subject: String, is_local: bool, value: &[u8]) {
+    let own = all.entry(subject).or_default();
+    let level = if is_local { &mut own.local } else { &mut own.global };
+    *level = allow_list::of_topic(&serde_json::from_slice::<Value>(value).unwrap_or_default());
+}
+
+impl PulsarInventory {
+    fn reader(&self) -> Reader<'_> {
+        Reader { metadata: Metadata::Store(self), admin: self.asked_brokers(), caches: &self.loads }
+    }
+}
+
+impl BrokerInventory {
+    fn reader(&self) -> Reader<'_> {
+        Reader { metadata: Metadata::Brokers(self), admin: Some(&self.admin), caches: &self.loads }
+    }
+}
+
+impl PulsarAct {
+    fn reader(&self) -> Reader<'_> {
+        match &self.source {
+            Source::Store(store) => Reader { admin: Some(&self.admin), ..store.reader() },
+            Source::Brokers(brokers) => brokers.reader(),
+        }
+    }
+}
+
+macro_rules! impl_loading {
+    ($type:ty $(, $cache:ident)?) => {
+        impl Loading for $type {
+            fn address(&self) -> Option<String> {
+                self.reader().address()
+            }
+
+            fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<WakeFacts>>> {
+                self.reader().namespace(name).boxed()
+            }
+
+            fn topics<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<Arc<[Neighbour]>>> {
+                self.reader().topics(namespace).boxed()
+            }
+
+            fn own_policies<'a>(&'a self, topic: &'a LedgerCandidate) -> BoxFuture<'a, Result<Option<OwnPolicies>>> {
+                self.reader().own_policies(topic).boxed()
+            }
+
+            fn scan_asleep<'a>(
+                &'a self,
+                shard: &'a str,
+                scope: &'a Scope,
+                reads: ReadsOf<'a>,
+            ) -> BoxStream<'a, Result<Item>> {
+                self.reader().scan_asleep(shard, scope, reads)
+            }
+
+            fn forget<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, ()> {
+                Box::pin(async move {
+                    $(self.$cache.remove(namespace).await;)?
+                    self.reader().forget(namespace).await;
+                })
+            }
+
+            fn release<'a>(&'a self, name: &'a str, wanted: &'a CancellationToken) -> BoxFuture<'a, Result<Release>> {
+                self.reader().release(name, wanted).boxed()
+            }
+        }
+    };
+}
+
+impl_loading!(PulsarInventory);
+impl_loading!(BrokerInventory);
+impl_loading!(PulsarAct, prepared);

@@ -1,0 +1,187 @@
+//! Leaves a namespace without owners again.
+//!
+//! A client of a system topic reconnects when its bundle is unloaded, and that lookup preloads the bundle. So the bundle
+//! of `__change_events` goes last, and only when its owner has the last reader.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use serde_json::Value;
+use tokio_util::sync::CancellationToken;
+use trimtab_events::TopicClass;
+
+use super::{Metadata, Reader};
+use crate::outgoing::Checked;
+use crate::pulsar::Admin;
+use crate::pulsar::admin::inventory::LoadState;
+use crate::pulsar::names::TopicName;
+use crate::pulsar::policies::bundle_of;
+use crate::pulsar::system_bundles::{NamespaceLayout, SystemBundles};
+use trimtab_target_api::internal::loading::Release;
+use trimtab_target_api::{Class, Result};
+
+/// Topics that are checked concurrently.
+const WINDOW: usize = 16;
+/// A broker opens and closes its reader in the background. These are the pauses between the checks for that.
+const READER_DELAYS_MS: [u64; 5] = [20, 50, 100, 300, 1000];
+
+struct Namespace<'a> {
+    metadata: Metadata<'a>,
+    admin: &'a Admin,
+    name: &'a str,
+    boundaries: Vec<u32>,
+    change_events: &'a TopicName,
+    wanted: &'a CancellationToken,
+}
+
+impl Reader<'_> {
+    pub(super) async fn release(self, name: &str, wanted: &CancellationToken) -> Result<Release> {
+        match self.metadata {
+            Metadata::Store(store) => self.release_in(store.stores(), name, wanted).await,
+            Metadata::Brokers(brokers) => self.release_in(&brokers.list_namespace(name).await?, name, wanted).await,
+        }
+    }
+
+    async fn release_in(self, layout: &impl NamespaceLayout, name: &str, wanted: &CancellationToken) -> Result<Release> {
+        let mut owned = layout.owned_bundles(name).await?;
+        let Some(admin) = self.admin.filter(|_| !owned.is_empty()) else { return Ok(Release::Done) };
+        let (broker, boundaries) = (self.broker().await?, layout.boundaries(name).await?);
+        let (partitions, _) = SystemBundles::new(layout, name, broker.as_deref()).change_events().await?;
+        let clusters = layout.policies(name).await?["replication_clusters"].as_array().map_or(0, Vec::len);
+        let ([change_events], 0..=1) = (&partitions[..], clusters) else {
+            return Ok(Release::Blocked("__change_events is partitioned or replicated".to_owned()));
+        };
+        let namespace = Namespace { metadata: self.metadata, admin, name, boundaries, change_events, wanted };
+        let Some(last) = namespace.bundle_of(change_events) else {
+            return Ok(Release::Blocked("the bundle boundaries are unknown".to_owned()));
+        };
+        owned.remove(&last);
+        admin.assign_bundle(change_events).await?;
+        let topics = layout.topics(name).await?;
+        for bundle in &owned {
+            match namespace.obstacle(bundle, &topics).await? {
+                Some(obstacle) => return Ok(obstacle),
+                None => admin.unload_bundle(name, bundle, None).await?,
+            }
+        }
+        if !namespace.close_other_readers(layout, &last).await? {
+            return Ok(Release::Blocked("another broker or client has __change_events open".to_owned()));
+        }
+        if let Some(obstacle) = namespace.obstacle(&last, &topics).await? {
+            return Ok(obstacle);
+        }
+        // The owner keeps its reader if it has got another bundle meanwhile.
+        if layout.owned_bundles(name).await?.iter().any(|bundle| *bundle != last) {
+            return Ok(Release::InUse);
+        }
+        admin.unload_bundle(name, &last, None).await.map(|()| Release::Done)
+    }
+}
+
+impl Namespace<'_> {
+    fn bundle_of(&self, topic: &TopicName) -> Option<String> {
+        bundle_of(&self.boundaries, topic.bundle_hash())
+    }
+
+    /// Why an owned bundle must not be unloaded now.
+    async fn obstacle(&self, bundle: &str, topics: &[TopicName]) -> Result<Option<Release>> {
+        let is_member = |topic: &&TopicName| self.bundle_of(topic).as_deref() == Some(bundle);
+        let members: Vec<_> = topics.iter().filter(is_member).filter(|one| *one != self.change_events).cloned().collect();
+        let check = async {
+            let checks = stream::iter(members).map(|topic| self.topic_obstacle(bundle, topic)).buffer_unordered(WINDOW);
+            if let Some(obstacle) = checks.try_filter_map(future::ok).try_next().await? {
+                return Ok(Some(obstacle));
+            }
+            let known: BTreeSet<String> = topics.iter().map(TopicName::subject).collect();
+            let has_new = self.list().await?.iter().any(|one| !known.contains(one) && *one != self.change_events.subject());
+            let is_used = has_new || self.admin.non_persistent_topics(self.name, bundle).await? > Some(0);
+            Ok(is_used.then_some(Release::InUse))
+        };
+        self.wanted.run_until_cancelled(check).await.unwrap_or(Ok(Some(Release::InUse)))
+    }
+
+    /// The persistent topics. Segments of scalable topics count as new ones, because their bundles are unknown.
+    async fn list(&self) -> Result<Vec<String>> {
+        Ok(match self.metadata {
+            Metadata::Store(store) => {
+                let paths = store.managed_ledgers(self.name).await?.into_iter();
+                paths.map(|path| TopicName::of_managed_ledger(&path).map_or(path, |name| name.subject())).collect()
+            }
+            Metadata::Brokers(_) => {
+                [self.admin.list_topics(self.name).await?, self.admin.list_scalable(self.name).await?].concat()
+            }
+        })
+    }
+
+    async fn topic_obstacle(&self, bundle: &str, topic: TopicName) -> Result<Option<Release>> {
+        let stored = match self.metadata {
+            Metadata::Store(store) => store.is_loaded(&topic, bundle).await?,
+            Metadata::Brokers(_) => None,
+        };
+        let is_loaded = match stored {
+            Some(is_loaded) => is_loaded,
+            None => match self.admin.load_state(&topic).await? {
+                LoadState::Loaded => true,
+                LoadState::Unloaded { .. } => false,
+                LoadState::Unknown(why) => return Ok(Some(Release::Blocked(why))),
+            },
+        };
+        if is_loaded && topic.class == TopicClass::System {
+            let is_open = self.clients(&topic).await? != Some((0, 0));
+            return Ok(is_open.then(|| Release::Blocked(format!("a broker still has {} open", topic.subject()))));
+        }
+        Ok(is_loaded.then_some(Release::InUse))
+    }
+
+    /// The producers and consumers of a system topic. `None` if it does not exist.
+    async fn clients(&self, topic: &TopicName) -> Result<Option<(usize, usize)>> {
+        match self.admin.topic_stats(topic, Checked::No).await {
+            Err(e) if e.class() == Class::Gone => Ok(None),
+            stats => stats.map(|stats| Some((stats.producers, stats.consumers))),
+        }
+    }
+
+    /// Waits briefly until only the owner reads `__change_events`. A reader that is still connecting would preload too.
+    async fn has_one_reader(&self) -> Result<bool> {
+        let mut delays = READER_DELAYS_MS.into_iter();
+        loop {
+            match (self.clients(self.change_events).await?, delays.next()) {
+                (Some((0, 1)), _) => return Ok(true),
+                (_, Some(delay)) => tokio::time::sleep(Duration::from_millis(delay)).await,
+                // The brokers do not use the topic.
+                (clients, None) => return Ok(clients.is_none_or(|clients| clients == (0, 0))),
+            }
+        }
+    }
+
+    /// A broker without bundles keeps its reader until it has owned and lost one, so each broker in turn gets one.
+    async fn close_other_readers(&self, layout: &impl NamespaceLayout, last: &str) -> Result<bool> {
+        if self.has_one_reader().await? {
+            return Ok(true);
+        }
+        // A lookup of a non-persistent topic assigns its bundle, and neither needs nor creates the topic.
+        let elsewhere = (0..1000).find_map(|number| {
+            let topic = format!("{}/trimtab-{number}", self.name);
+            let bundle = bundle_of(&self.boundaries, crc32fast::hash(format!("non-persistent://{topic}").as_bytes()))?;
+            (bundle != last).then_some((format!("/lookup/v2/topic/non-persistent/{topic}"), bundle))
+        });
+        let Some((lookup, bundle)) = elsewhere else { return Ok(false) };
+        let topics = layout.topics(self.name).await?;
+        for broker in self.admin.list_brokers().await? {
+            if layout.is_owned(self.name, &bundle).await? {
+                return Ok(false);
+            }
+            self.admin.unload_bundle(self.name, &bundle, Some(&broker)).await?;
+            self.admin.find::<Value>(&lookup, &format!("assigning {}/{bundle}", self.name)).await?;
+            if self.obstacle(&bundle, &topics).await?.is_some() {
+                return Ok(false);
+            }
+            self.admin.unload_bundle(self.name, &bundle, None).await?;
+        }
+        // A broker that had no reader has begun to open one, which it closes once it is connected.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        self.has_one_reader().await
+    }
+}
