@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::internal::v1::{Gap, HasGap};
+
 /// The cause of unknown evidence that has not been read, usually because it cannot change the decision.
 pub const NOT_READ: &str = "not read";
 
@@ -45,7 +47,7 @@ impl<T> Evidence<T> {
 
     /// Whether the evidence has not been read. See [`NOT_READ`].
     pub fn is_not_read(&self) -> bool {
-        self.unknown() == Some(NOT_READ)
+        self.gap() == Some(Gap::NotRead)
     }
 
     /// The cause, if the evidence is unknown.

@@ -3,6 +3,7 @@
 pub mod glob;
 pub mod input;
 pub mod load;
+pub mod v1;
 
 use serde_json::Value;
 

@@ -5,6 +5,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Evidence;
+use crate::internal::v1::{Delayed, Gap, HasGap};
 
 /// Deserialises a field that may be missing but must not be `null`.
 fn deserialize_non_null<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
@@ -213,16 +214,14 @@ pub enum LastLedger {
 }
 
 impl LastLedger {
-    const OMITTED: &str = "brokers before Pulsar 5.0 cannot safely report the last ledger of an unloaded topic";
-
     /// The last ledger of an unloaded topic whose broker must not be asked about it.
     pub fn omitted() -> LastLedger {
-        LastLedger::Unknown { why: LastLedger::OMITTED.to_owned() }
+        LastLedger::Unknown { why: Gap::Omitted.to_string() }
     }
 
     /// Whether this is [`LastLedger::omitted`].
     pub fn is_omitted(&self) -> bool {
-        matches!(self, LastLedger::Unknown { why } if why == LastLedger::OMITTED)
+        self.gap() == Some(Gap::Omitted)
     }
 }
 
@@ -267,12 +266,12 @@ pub struct Cursor {
 impl Cursor {
     /// Whether the cursor's node lists buckets of delayed messages. The in-memory tracker leaves no such trace.
     pub fn has_delayed_messages(&self) -> bool {
-        self.detail.as_ref().is_some_and(|detail| detail.progress.ends_with(crate::DELAYED_SUFFIX))
+        Delayed::of(self) != Delayed::None
     }
 
     /// Whether [`Cursor::has_delayed_messages`] is only assumed, because the source of the scan does not show them.
     pub fn are_delayed_messages_unknown(&self) -> bool {
-        self.detail.as_ref().is_some_and(|detail| detail.progress.ends_with(crate::DELAYED_UNKNOWN_SUFFIX))
+        Delayed::of(self) == Delayed::Unknown
     }
 }
 

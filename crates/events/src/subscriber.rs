@@ -8,6 +8,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::internal::v1::Delayed;
 use crate::{Evidence, JetStreamStream, LedgerCandidate, Partition, Position, Seen};
 
 /// Why a scan does not know the consumers of a subscriber. Revalidation never reports this: another action may have
@@ -77,7 +78,7 @@ impl SubscriberCandidate {
     pub fn has_delayed_messages(&self, subscriber: &Subscriber) -> bool {
         let Log::Pulsar(topic) = &self.log else { return false };
         let mut cursors = topic.cursors.present().into_iter().flatten();
-        subscriber.progress.present().is_some_and(|progress| progress.ends_with(crate::DELAYED_SUFFIX))
+        subscriber.progress.present().is_some_and(|progress| Delayed::parse(progress) != Delayed::None)
             || cursors.any(|cursor| cursor.name == subscriber.name && cursor.has_delayed_messages())
     }
 

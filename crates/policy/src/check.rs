@@ -3,9 +3,10 @@
 //! Nothing here calls the rules. If this check refuses a decision that [`crate::decide`] made, one of the two has a
 //! bug, and the decision is not executed.
 
+use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
-    CHANGE_EVENTS_OPEN, Decision, Evidence, Expire, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition,
-    TopicClass, Verdict, show_ledgers,
+    Decision, Evidence, Expire, LastLedger, LedgerCandidate, LedgerInfo, Loaded, Partition, TopicClass, Verdict,
+    show_ledgers,
 };
 
 /// A safety invariant that a decision would violate.
@@ -71,7 +72,7 @@ fn check_loadable(decision: &Decision, topic: &LedgerCandidate) -> Result<(), Vi
         // The broker applies topic policies that only it has read when it trims, but not when it expires messages.
         Some(policies)
             if !policies.deleted
-                && policies.topic_level_unknown.as_deref() == Some(CHANGE_EVENTS_OPEN)
+                && policies.gap() == Some(Gap::ChangeEventsOpen)
                 && decision.expire.is_empty()
                 && decision.verdict != Verdict::ExpireThenTrim => {}
         _ => return violation("the topic's policies are not fully known, or its namespace is being deleted".into()),

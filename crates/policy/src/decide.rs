@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
+use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
     Cursor, Decision, Evidence, Expire, Holder, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Level, Loaded,
-    NOT_REPORTED, Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
+    Policies, Reason, Retention, Verdict, decision_id, show_ledgers,
 };
 
 use crate::config::{Action, AgeRule, Rule};
@@ -354,7 +355,7 @@ fn evaluate_nothing_due(
         found.add_reason(policies, "retention", || NOTHING_DUE.to_owned());
         return Ok(Verdict::Keep);
     }
-    if matches!(&inputs.topic.last, LastLedger::Unknown { why } if why.starts_with(NOT_REPORTED))
+    if matches!(inputs.topic.last.gap(), Some(Gap::NotReported(_)))
         && could_be_due(inputs.topic, inputs.list, inputs.retention, inputs.now_ms)
     {
         require_known_ledgers(inputs)?;

@@ -1,8 +1,8 @@
 //! Finds what holds the data of topics that trimtab does not trim: loaded topics, system topics and segments.
 
+use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
-    CHANGE_EVENTS_OPEN, Cursor, CursorKind, Holder, LastLedger, LedgerCandidate, Loaded, Reason, Retention, TopicClass,
-    Verdict,
+    Cursor, CursorKind, Holder, LastLedger, LedgerCandidate, Loaded, Reason, Retention, TopicClass, Verdict,
 };
 
 use crate::rules::cursors;
@@ -90,8 +90,8 @@ pub(crate) fn evaluate_segment(topic: &LedgerCandidate, now_ms: i64) -> Option<R
         ));
     }
     let overdue = is_segment(topic).then(|| Overdue::of(topic, now_ms))??;
-    let unknown = topic.policies.present().and_then(|policies| policies.topic_level_unknown.as_deref());
-    Some(if overdue.ids.is_empty() && unknown.is_some_and(|why| why != CHANGE_EVENTS_OPEN) {
+    let gap = topic.policies.present().and_then(HasGap::gap);
+    Some(if overdue.ids.is_empty() && gap.is_some_and(|gap| gap != Gap::ChangeEventsOpen) {
         (Verdict::Report, reason(SEGMENT, "the scalable topic may set its own retention, which trimtab does not read"))
     } else if overdue.ids.is_empty() {
         (Verdict::Keep, reason("retention", format!("{NOTHING_DUE} in this segment of a scalable topic")))

@@ -1,9 +1,8 @@
 //! Determines what else must be read before a topic can be decided. Metadata operations are rate limited, so a topic
 //! with no data old enough to matter costs only one read.
 
-use trimtab_events::{
-    CursorKind, Evidence, LastLedger, LedgerCandidate, LedgerInfo, NOT_READ, Partition, Policies, Retention, TopicClass,
-};
+use trimtab_events::internal::v1::{Gap, HasGap};
+use trimtab_events::{CursorKind, Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Retention, TopicClass};
 
 use crate::context::Context;
 use crate::diagnose::{Overdue, is_segment};
@@ -79,7 +78,7 @@ pub fn report_needs(topic: &LedgerCandidate, now_ms: i64) -> Needs {
 }
 
 fn is_last_unread(topic: &LedgerCandidate) -> bool {
-    matches!(&topic.last, LastLedger::Unknown { why } if why == NOT_READ)
+    topic.last.gap() == Some(Gap::NotRead)
 }
 
 /// Whether the size of the last ledger matters for the report on a topic that cannot be evaluated.

@@ -6,7 +6,7 @@ mod gate;
 mod incremental;
 mod leader;
 mod limits;
-mod progress;
+pub(crate) mod progress;
 mod revisits;
 mod shards;
 mod summary;

@@ -7,6 +7,7 @@ use trimtab_policy::Coverage;
 use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_runtime::{telemetry, timers};
+use trimtab_state::internal::scan_stop;
 use trimtab_state::scans::{Baseline, Gate, Leader, Progress, check_caps, check_clock_skew, check_shrink};
 use uuid::Uuid;
 
@@ -38,6 +39,7 @@ impl Scanner {
         }
         let (scan, caps) = (ScanRef { id, fence: lease.fence }, &self.parts.caps);
         self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: self.now_ms() }).await?;
+        let stop = scan_stop(&progress).map(ToString::to_string);
         let Progress {
             trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, coverage, accounting, ..
         } = progress;
@@ -50,7 +52,7 @@ impl Scanner {
         if more_failed > 0 {
             report.failed_shards.insert("…".to_owned(), format!("{more_failed} more could not be read"));
         }
-        report.stopped = check_clock_skew(newest_ms, behind_ms, report.ended_ms, caps);
+        report.stopped = stop.or_else(|| check_clock_skew(newest_ms, behind_ms, report.ended_ms, caps));
         if report.stopped.is_none() {
             report.stopped = self.check_limits(trigger, &report, user_topics, last).await?;
         }

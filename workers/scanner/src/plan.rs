@@ -229,7 +229,9 @@ fn history_error(failure: Failure) -> TargetError {
 impl PlanSummary {
     fn add_problem(&mut self, says: String) {
         self.report.complete = false;
-        if self.problems.len() < MAX_PROBLEMS {
+        // `apply` must find a stop, however many problems precede it.
+        let is_stop = |problem: &String| trimtab_events::internal::v1::ScanStop::parse(problem).is_some();
+        if self.problems.len() < MAX_PROBLEMS || (is_stop(&says) && !self.problems.iter().any(is_stop)) {
             self.problems.push(says);
         }
     }

@@ -1,8 +1,7 @@
 //! Excludes topics that are not user topics, and topics with unknown facts, from further evaluation.
 
-use trimtab_events::{
-    CHANGE_EVENTS_OPEN, Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict,
-};
+use trimtab_events::internal::v1::{Gap, HasGap};
+use trimtab_events::{Evidence, LedgerCandidate, LedgerInfo, Partition, Policies, Reason, TopicClass, Verdict};
 
 use crate::config::Rule;
 use crate::wording::count;
@@ -58,7 +57,7 @@ pub fn readable(topic: &LedgerCandidate) -> Result<(&Policies, &[LedgerInfo]), R
     }
     // A broker that has `__change_events` open applies the policies set since then when it trims. It does not apply
     // them to expiry; see `expires_unseen`.
-    if let Some(why) = policies.topic_level_unknown.as_ref().filter(|why| *why != CHANGE_EVENTS_OPEN) {
+    if let Some(why) = policies.topic_level_unknown.as_ref().filter(|_| policies.gap() != Some(Gap::ChangeEventsOpen)) {
         return Err(policies_unknown("retention or TTL", why));
     }
     match &topic.ledgers {

@@ -1,8 +1,7 @@
 //! Reports topics as not evaluated where the decision depends on a fact that a broker's admin API omits.
 
-use trimtab_events::{
-    Cursor, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Reason, Retention, TIME_OMITTED, Verdict,
-};
+use trimtab_events::internal::v1::LedgerTime;
+use trimtab_events::{Cursor, LastLedger, LedgerCandidate, LedgerInfo, LedgerSet, Reason, Retention, Verdict};
 
 use super::cursors::old_enough;
 use super::exclude::{Ruled, reason};
@@ -12,7 +11,8 @@ use crate::unevaluated::NEEDS_METADATA;
 /// Fails if `ledger` may be older than `limit_s`, and its close time is unknown. The last ledger was closed no earlier
 /// than the list was written, at `listed_ms`.
 pub(crate) fn require_close_time(ledger: &Ledger, listed_ms: i64, limit_s: i64, now_ms: i64) -> Result<(), Ruled> {
-    if ledger.last && ledger.really_closed_ms == Some(TIME_OMITTED) && old_enough(Some(listed_ms), limit_s, now_ms) {
+    let is_omitted = ledger.really_closed_ms.map(LedgerTime::parse) == Some(LedgerTime::Omitted);
+    if ledger.last && is_omitted && old_enough(Some(listed_ms), limit_s, now_ms) {
         let message = format!("the close time of the last ledger, {}, is unknown, and it may be due", ledger.id);
         return Err((Verdict::Skip, reason(NEEDS_METADATA, message)));
     }
@@ -21,7 +21,8 @@ pub(crate) fn require_close_time(ledger: &Ledger, listed_ms: i64, limit_s: i64, 
 
 /// Fails if the last ledger was reported as empty, and the trim would free more if that were wrong.
 pub(crate) fn require_last_size(last: &LastLedger, retention: Retention) -> Result<(), Ruled> {
-    let is_unverified = matches!(last, LastLedger::Closed { entries: 0, closed_ms: TIME_OMITTED, .. });
+    let is_unverified = matches!(last, LastLedger::Closed { entries: 0, closed_ms, .. }
+        if LedgerTime::parse(*closed_ms) == LedgerTime::Omitted);
     if is_unverified && (retention.minutes == 0 || retention.mib >= 0) {
         let message = "a rule keeps data, and the broker reports an unreadable last ledger like an empty one";
         return Err((Verdict::Skip, reason(NEEDS_METADATA, message)));
@@ -31,7 +32,9 @@ pub(crate) fn require_last_size(last: &LastLedger, retention: Retention) -> Resu
 
 /// The reason for a topic that keeps an offloaded ledger whose copy on the bookies may be due.
 pub(crate) fn unknown_offload(list: &[LedgerInfo], freed: &[i64], lag_ms: i64) -> Option<Reason> {
-    let is_unknown = |info: &&LedgerInfo| info.offload.is_some_and(|copy| copy.offloaded_ms == TIME_OMITTED);
+    let is_unknown = |info: &&LedgerInfo| {
+        info.offload.is_some_and(|copy| LedgerTime::parse(copy.offloaded_ms) == LedgerTime::Omitted)
+    };
     let mut unknown = list.iter().filter(is_unknown).filter(|_| lag_ms >= 0).peekable();
     unknown.peek()?;
     let freed = LedgerSet::new(freed);

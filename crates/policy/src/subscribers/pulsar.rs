@@ -2,9 +2,10 @@
 //! depend on whether the topic is read or loaded meanwhile. Loading adds a new last ledger, and the next scan handles
 //! the old one.
 
+use trimtab_events::internal::v1::{Gap, HasGap};
 use trimtab_events::{
-    BROKER_NOT_ASKED, Consume, Cursor, Evidence, Holder, LastLedger, LedgerCandidate, LedgerInfo, Policies, Position,
-    Stale, Subscriber, SubscriberCandidate, Verdict,
+    Consume, Cursor, Evidence, Holder, LastLedger, LedgerCandidate, LedgerInfo, Policies, Position, Stale, Subscriber,
+    SubscriberCandidate, Verdict,
 };
 
 use super::grace::grace_period_s;
@@ -105,8 +106,8 @@ fn check_abandoned(
     if let Some(why) = policies.topic_level_unknown.as_ref().filter(|_| !ignores_expiration) {
         return Err(exclude::policies_unknown("subscription expiration", why));
     }
-    match subscriber.connected.unknown() {
-        Some(BROKER_NOT_ASKED) => Err((Verdict::Skip, reason(CONSUMERS_UNKNOWN, BROKER_NOT_ASKED))),
+    match subscriber.connected.gap() {
+        Some(gap @ Gap::BrokerNotAsked) => Err((Verdict::Skip, reason(CONSUMERS_UNKNOWN, gap.to_string()))),
         _ => Ok(()),
     }
 }

@@ -1,6 +1,7 @@
 //! Checks a finished scan against the safety limits. Each check returns why the scan must be stopped, or `None`.
 
-use trimtab_events::{LEDGER_IDS_BEHIND, Proposed, ScanReport};
+use trimtab_events::internal::v1::ScanStop;
+use trimtab_events::{Proposed, ScanReport};
 use trimtab_runtime::values::show_bytes;
 
 use super::Baseline;
@@ -49,7 +50,7 @@ pub fn check_shrink(report: &ScanReport, last_topics: Option<u64>, caps: &Caps) 
 
 /// Finds the problem that rules out every action of a scan, not only those in one shard.
 pub fn check_ledger_ids<'a>(problems: impl IntoIterator<Item = &'a String>) -> Option<String> {
-    problems.into_iter().find_map(|problem| Some(problem[problem.find(LEDGER_IDS_BEHIND)?..].to_owned()))
+    problems.into_iter().find_map(|problem| ScanStop::parse(problem)).map(|stop| stop.to_string())
 }
 
 /// Checks `max_shrink`, `max_acts`, `max_bytes` and `max_share`, and that the scan found the ledger ids in order.

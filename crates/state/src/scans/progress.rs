@@ -6,6 +6,7 @@ use std::ops::Range;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
+use trimtab_events::internal::v1::ScanStop;
 use trimtab_events::{Accounting, ScanRef, ScanReport, Trigger};
 use trimtab_policy::{Coverage, mutant};
 
@@ -50,6 +51,9 @@ pub struct Progress {
     /// Where the bytes of the finished shards are.
     #[serde(default)]
     pub accounting: Accounting,
+    /// Kept apart from the report's failed shards, which are limited in number and length.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stop: Option<ScanStop>,
     /// The finished shards.
     done: BitSet,
     /// For each unfinished shard, the number of actions whose candidates it has emitted.
@@ -119,6 +123,11 @@ impl<'de> Deserialize<'de> for BitSet {
     }
 }
 
+/// What rules out every action of the scan, if a finished shard has found it.
+pub fn scan_stop(progress: &Progress) -> Option<&ScanStop> {
+    progress.stop.as_ref()
+}
+
 impl Progress {
     /// The progress of a scan that has just started.
     pub fn begun(trigger: Trigger, report: ScanReport, shards: u32) -> Progress {
@@ -133,6 +142,7 @@ impl Progress {
             emitted: shards.min(SHARDS_PAGE as u32),
             coverage: None,
             accounting: Accounting::default(),
+            stop: None,
             done: BitSet::default(),
             in_flight: BTreeMap::new(),
             round: 0,
@@ -199,6 +209,7 @@ impl Progress {
         to.complete &= from.complete;
         to.shards += 1;
         for (shard, why) in &from.failed_shards {
+            self.stop = self.stop.take().or_else(|| ScanStop::parse(why));
             if to.failed_shards.len() < MAX_FAILED_SHARDS {
                 let end = why.floor_char_boundary(MAX_REASON_BYTES);
                 to.failed_shards.insert(shard.clone(), why[..end].to_owned());
@@ -329,6 +340,19 @@ mod tests {
         assert_eq!(again, [1, 3, 6, 11, 20, 37, 70, 135, 200, 265, 330, 395, 460, 525, 590]);
         let _ = progress.merge(0, &result(1, 0), 600 * 60_000);
         assert!(!progress.retry_if_stalled(600 * 60_000 + 30_000) && progress.retry_if_stalled(600 * 60_000 + 30_001));
+    }
+
+    #[test]
+    fn stop_survives_any_number_of_failed_shards() {
+        let (mut progress, stop) = (progress(600), ScanStop::LedgerIdsBehind("evidence ".repeat(50)));
+        for index in 0..600 {
+            let mut result = result(1, 0);
+            let why = if index == 550 { stop.to_string() } else { "unreadable".to_owned() };
+            result.report.failed_shards.insert(index.to_string(), why);
+            let _ = progress.merge(index, &result, 0);
+        }
+        let stored = serde_json::from_slice(&serde_json::to_vec(&progress).unwrap()).unwrap();
+        assert_eq!(scan_stop(&stored), Some(&stop));
     }
 
     #[test]

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use trimtab_events::internal::v1::{Delayed, Gap};
 use trimtab_events::{
-    Cursor, CursorDetail, CursorKind, DELAYED_SUFFIX, DELAYED_UNKNOWN_SUFFIX, Evidence, LastLedger, LedgerCandidate,
-    Loaded, NOT_READ, Partition, Retention, TopicClass,
+    Cursor, CursorDetail, CursorKind, Evidence, LastLedger, LedgerCandidate, Loaded, Partition, Retention, TopicClass,
 };
 
 use super::admin::topics::BrokerCursor;
@@ -68,7 +68,7 @@ impl Namespace {
         Namespace {
             policies: Evidence::not_read(),
             boundaries: Evidence::not_read(),
-            topic_level: TopicLevel::Unknown(NOT_READ.to_owned()),
+            topic_level: TopicLevel::Unknown(Gap::NotRead.to_string()),
             scalable: BTreeSet::new(),
         }
     }
@@ -120,8 +120,8 @@ pub(crate) fn topic(
             Ok(list) => Evidence::Present(list.ledgers),
             Err(e) => Evidence::Unknown(format!("cannot decode the topic's node: {e}")),
         },
-        last: LastLedger::Unknown { why: NOT_READ.to_owned() },
-        loaded: Loaded::Unknown { why: NOT_READ.to_owned() },
+        last: LastLedger::Unknown { why: Gap::NotRead.to_string() },
+        loaded: Loaded::Unknown { why: Gap::NotRead.to_string() },
         cursors: if stat.children == 0 { Evidence::Absent } else { Evidence::not_read() },
         terminated,
         shadow,
@@ -182,7 +182,7 @@ pub(crate) fn cursor(encoded: &str, stat: Stat, value: &[u8], settings: &Setting
 
 /// Builds a cursor from its decoded node.
 pub(super) fn cursor_of_node(name: String, CursorNode { seen, info }: &CursorNode, settings: &Settings) -> Cursor {
-    let suffix = if info.has_delayed_messages() { DELAYED_SUFFIX } else { "" };
+    let delayed = Delayed::known(info.has_delayed_messages());
     Cursor {
         kind: cursor_kind(&name, settings),
         name,
@@ -192,7 +192,7 @@ pub(super) fn cursor_of_node(name: String, CursorNode { seen, info }: &CursorNod
         last_active_ms: info.last_active_ms,
         detail: Some(CursorDetail {
             seen: *seen,
-            progress: format!("{:x}.{}{suffix}", seen.created_zxid, info.digest),
+            progress: delayed.progress(format_args!("{:x}.{}", seen.created_zxid, info.digest)),
             replicated: info.replicated(),
             idle_since_ms: info.idle_since_ms,
             told: None,
@@ -207,9 +207,8 @@ pub(super) fn apply_broker_cursors(topic: &mut LedgerCandidate, reported: &HashM
         let (Some(reported), Some(detail)) = (reported.get(&cursor.name), &mut cursor.detail) else { continue };
         if cursor.lower_bound || cursor.mark_delete.present() != Some(&reported.mark_delete) {
             let digest = metadata::digest_of(reported.mark_delete, &reported.holes);
-            let suffix =
-                [DELAYED_UNKNOWN_SUFFIX, DELAYED_SUFFIX].into_iter().find(|end| detail.progress.ends_with(end));
-            detail.progress = format!("{:x}.{digest}{}", detail.seen.created_zxid, suffix.unwrap_or_default());
+            let delayed = Delayed::parse(&detail.progress);
+            detail.progress = delayed.progress(format_args!("{:x}.{digest}", detail.seen.created_zxid));
         }
         detail.told = Some(reported.told);
         cursor.mark_delete = Evidence::Present(reported.mark_delete);

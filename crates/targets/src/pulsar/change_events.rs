@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use trimtab_events::{CHANGE_EVENTS_OPEN, LastLedger, LedgerInfo};
+use trimtab_events::internal::v1::Gap;
+use trimtab_events::{LastLedger, LedgerInfo};
 
 use super::metadata::cursor_info;
 use super::policies::{TopicLevel, TopicPolicies};
@@ -62,7 +63,7 @@ impl Contents {
             (Contents::Empty, _) => TopicLevel::Known(Arc::new(stored)),
             (_, Some(file)) if stored.is_empty() => TopicLevel::Known(file.clone()),
             (_, Some(file)) => TopicLevel::Known(Arc::new(BTreeMap::clone(file).into_iter().chain(stored).collect())),
-            (Contents::Open, None) if stored.is_empty() => TopicLevel::Unknown(CHANGE_EVENTS_OPEN.to_owned()),
+            (Contents::Open, None) if stored.is_empty() => TopicLevel::Unknown(Gap::ChangeEventsOpen.to_string()),
             (Contents::Open | Contents::Policies, None) => TopicLevel::Unknown(
                 "they are kept in the namespace's __change_events topic; give --topic-policies FILE or --ask-brokers"
                     .to_owned(),

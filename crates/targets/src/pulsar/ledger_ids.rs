@@ -6,7 +6,7 @@
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use tokio::time::Instant;
-use trimtab_events::LEDGER_IDS_BEHIND;
+use trimtab_events::internal::v1::ScanStop;
 
 use super::broker_inventory::BrokerInventory;
 use super::broker_inventory::stored::{CLOCK_TOLERANCE_MS, StoredTopic};
@@ -50,10 +50,11 @@ impl LedgerIdGuard {
 
     fn stop(&self, name: &TopicName, existing: i64, new: i64) {
         let why = format!(
-            "{LEDGER_IDS_BEHIND}: {} has ledger {existing}, but id {new} was issued later; loading a topic can hide \
+            "{} has ledger {existing}, but id {new} was issued later; loading a topic can hide \
              its backlog, so no action runs; see docs/pulsar-admin-api.md#ledger-ids-after-a-migration",
             name.subject()
         );
+        let why = ScanStop::LedgerIdsBehind(why).to_string();
         if self.stopped.set(why.clone()).is_ok() {
             tracing::error!("{why}");
         }

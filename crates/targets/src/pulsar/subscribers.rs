@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trimtab_events::internal::v1::{Delayed, Gap};
 use trimtab_events::{
-    BROKER_NOT_ASKED, Candidate, Cursor, CursorKind, DELAYED_SUFFIX, Evidence, LedgerCandidate, Loaded, Log, NOT_READ,
-    Partition, Policies, Subscriber, SubscriberCandidate, SubscriberClass, split_subscriber,
+    Candidate, Cursor, CursorKind, Evidence, LedgerCandidate, Loaded, Log, Partition, Policies, Subscriber,
+    SubscriberCandidate, SubscriberClass, split_subscriber,
 };
 use trimtab_target_api::{Class, Result, TargetError};
 
@@ -74,7 +75,7 @@ pub(crate) fn candidates(group: &[LedgerCandidate], whole: bool) -> Vec<Candidat
         let mut log = subscribers_of(topic, group, incomplete);
         for subscriber in &mut log.subscribers {
             if subscriber.connected.is_not_read() && unasked.contains(subscriber.name.as_str()) {
-                subscriber.connected = Evidence::Unknown(BROKER_NOT_ASKED.to_owned());
+                subscriber.connected = Evidence::Unknown(Gap::BrokerNotAsked.to_string());
             }
         }
         Candidate::Subscriber(Box::new(log))
@@ -86,7 +87,7 @@ pub(crate) fn candidates(group: &[LedgerCandidate], whole: bool) -> Vec<Candidat
 fn unasked_subscriptions(group: &[LedgerCandidate]) -> BTreeSet<&str> {
     let may_be_loaded = |part: &&LedgerCandidate| match &part.loaded {
         Loaded::Yes => true,
-        Loaded::Unknown { why } => why != NOT_READ,
+        Loaded::Unknown { why } => Gap::parse(why) != Gap::NotRead,
         Loaded::No | Loaded::LeftOver => false,
     };
     let cursors = group.iter().filter(may_be_loaded).filter_map(|part| part.cursors.present()).flatten();
@@ -131,7 +132,9 @@ pub(crate) fn without_details(mut topic: LedgerCandidate) -> LedgerCandidate {
     if let Evidence::Present(cursors) = &mut topic.cursors {
         // Expiry needs to know which subscriptions are replicated or have delayed messages.
         cursors.iter_mut().for_each(|cursor| {
-            drop(cursor.detail.take_if(|detail| !detail.replicated && !detail.progress.ends_with(DELAYED_SUFFIX)))
+            drop(
+                cursor.detail.take_if(|detail| !detail.replicated && Delayed::parse(&detail.progress) == Delayed::None),
+            )
         });
     }
     topic
@@ -235,5 +238,5 @@ fn progress(parts: &[(&LedgerCandidate, Option<&Cursor>)]) -> Evidence<String> {
     let digest = hex::encode(&hash.finalize()[..8]);
     // The other partitions may have delayed messages that are not in a bucket yet.
     let delayed = parts.iter().any(|(_, cursor)| cursor.is_some_and(Cursor::has_delayed_messages));
-    Evidence::Present(if delayed { digest + DELAYED_SUFFIX } else { digest })
+    Evidence::Present(Delayed::known(delayed).progress(digest))
 }

@@ -72,7 +72,7 @@ pub enum Exit {
 
 /// The message for a plan or scan that exceeded a safety limit.
 fn describe_exceeded_limit(why: &str) -> String {
-    let is_cap = !why.starts_with(trimtab_events::LEDGER_IDS_BEHIND);
+    let is_cap = trimtab_events::internal::v1::ScanStop::parse(why).is_none();
     let hint = if is_cap { ". Limits can also be set under [caps] in the configuration" } else { "" };
     format!("stopped before the first action: {why}{hint}")
 }

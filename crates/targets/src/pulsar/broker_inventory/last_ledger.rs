@@ -1,6 +1,7 @@
 //! Derives the state of an unloaded topic's last ledger, which the ledger list does not record.
 
-use trimtab_events::{LastLedger, NOT_REPORTED, TIME_OMITTED};
+use trimtab_events::LastLedger;
+use trimtab_events::internal::v1::{Gap, LedgerTime};
 
 use super::stored::StoredTopic;
 use crate::pulsar::admin::inventory::OfflineTotals;
@@ -9,7 +10,7 @@ use crate::pulsar::admin::inventory::OfflineTotals;
 const CLOCK_TOLERANCE_MS: i64 = 1_000;
 
 pub(super) fn unknown(why: &str) -> LastLedger {
-    LastLedger::Unknown { why: format!("{NOT_REPORTED}: {why}") }
+    LastLedger::Unknown { why: Gap::NotReported(why).to_string() }
 }
 
 /// The state, if the metadata alone determines it.
@@ -41,6 +42,6 @@ pub(super) fn from_totals(topic: &StoredTopic, totals: &OfflineTotals) -> LastLe
         return unknown("which ledger a trim keeps, because the topic was terminated on an empty one");
     }
     // A broker that fails to open the ledger may report it as empty too, so the rules must not rely on that.
-    let closed_ms = topic.unloaded_ms().filter(|_| entries > 0).unwrap_or(TIME_OMITTED);
+    let closed_ms = topic.unloaded_ms().filter(|_| entries > 0).map_or(LedgerTime::Omitted, LedgerTime::At).stored();
     LastLedger::Closed { entries, bytes, closed_ms }
 }

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use trimtab_events::{LedgerInfo, Offload, Position, Seen, TIME_OMITTED};
+use trimtab_events::internal::v1::LedgerTime;
+use trimtab_events::{LedgerInfo, Offload, Position, Seen};
 
 use crate::pulsar::inventory::CursorNode;
 use crate::pulsar::metadata::{CursorInfo, Hole, ManagedLedger, SHADOW_SOURCE, digest_of};
@@ -122,7 +123,7 @@ impl TryFrom<RawTopic> for StoredTopic {
             offload: raw.is_offloaded.then_some(Offload {
                 complete: false,
                 bookkeeper_deleted: false,
-                offloaded_ms: TIME_OMITTED,
+                offloaded_ms: LedgerTime::Omitted.stored(),
             }),
         };
         let list = ManagedLedger {

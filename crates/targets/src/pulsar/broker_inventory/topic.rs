@@ -1,9 +1,7 @@
 //! Reads one topic without loading it.
 
-use trimtab_events::{
-    CursorKind, DELAYED_UNKNOWN_SUFFIX, Evidence, LastLedger, LedgerCandidate, Loaded, NOT_READ, Partition, Seen,
-    TopicClass,
-};
+use trimtab_events::internal::v1::{Delayed, Gap};
+use trimtab_events::{CursorKind, Evidence, LastLedger, LedgerCandidate, Loaded, Partition, Seen, TopicClass};
 
 use super::namespace::ListedNamespace;
 use super::stored::StoredTopic;
@@ -155,8 +153,8 @@ pub(super) fn unread_topic(name: &TopicName, why: &str) -> LedgerCandidate {
         seen: Seen { version: -1, created_zxid: 0, modified_zxid: 0, modified_ms: 0 },
         partition: name.partition.map_or(Partition::None, |index| Partition::Of { index, count: Evidence::not_read() }),
         ledgers: Evidence::Unknown(why.to_owned()),
-        last: LastLedger::Unknown { why: NOT_READ.to_owned() },
-        loaded: Loaded::Unknown { why: NOT_READ.to_owned() },
+        last: LastLedger::Unknown { why: Gap::NotRead.to_string() },
+        loaded: Loaded::Unknown { why: Gap::NotRead.to_string() },
         cursors: Evidence::Unknown(why.to_owned()),
         terminated: false,
         shadow: false,
@@ -180,7 +178,7 @@ fn assemble_topic(
         if namespace.scalable.contains(name.base()) {
             cursor.kind = CursorKind::System;
         } else if let Some(detail) = cursor.detail.as_mut().filter(|_| may_have_buckets) {
-            detail.progress += DELAYED_UNKNOWN_SUFFIX;
+            detail.progress = Delayed::Unknown.progress(&detail.progress);
         }
     }
     LedgerCandidate {
@@ -189,6 +187,6 @@ fn assemble_topic(
         cursors: if cursors.is_empty() { Evidence::Absent } else { Evidence::Present(cursors) },
         terminated: stored.list.terminated,
         shadow: stored.list.shadow,
-        ..unread_topic(name, NOT_READ)
+        ..unread_topic(name, &Gap::NotRead.to_string())
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use trimtab_events::{CHANGE_EVENTS_OPEN, Cursor, CursorKind, LedgerCandidate, Loaded, TopicClass};
+use trimtab_events::internal::v1::Gap;
+use trimtab_events::{Cursor, CursorKind, LedgerCandidate, Loaded, TopicClass};
 
 use super::{NamespaceScan, PulsarInventory, topic_item};
 use crate::pulsar::assemble::{apply_broker_cursors, remove_dedup_cursor};
@@ -149,7 +150,7 @@ impl PulsarInventory {
             }
         }
         Ok(match (&scan.facts.topic_level, ask.admin(), partitions.as_slice()) {
-            (TopicLevel::Unknown(why), Some(admin), [topic]) if why == CHANGE_EVENTS_OPEN => {
+            (TopicLevel::Unknown(why), Some(admin), [topic]) if Gap::parse(why) == Gap::ChangeEventsOpen => {
                 admin.is_empty(topic).await
             }
             _ => false,
