@@ -83,6 +83,10 @@ pub struct PlanNotes {
     /// release 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageTotals>,
+    /// The ledgers that brokers may delete by their own policies while the actions have topics loaded. They count
+    /// towards the limits, in addition to the proposed ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub side_effects: Option<Proposed>,
     /// Facts that never affect which actions run, by name. A reader ignores those that it does not know.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub annotations: serde_json::Map<String, serde_json::Value>,

@@ -85,7 +85,10 @@ impl Policy {
     }
 
     pub(crate) fn names_ledgers(&self) -> bool {
-        self.stored.0.names_ledgers() || self.rule_patterns.names_ledgers() || self.protect.names_ledgers() || self.exclusions.names_ledgers()
+        self.stored.0.names_ledgers()
+            || self.rule_patterns.names_ledgers()
+            || self.protect.names_ledgers()
+            || self.exclusions.names_ledgers()
     }
 
     /// A protected ledger protects the topic that lists it, because the broker chooses which ledgers a trim removes.

@@ -49,7 +49,7 @@ fn step_for_code(code: &str) -> Option<&'static str> {
         OWNER_UNKNOWN => "a broker trims its loaded topics; if the data stays, scan with --from http://BROKER",
         NEEDS_METADATA => "the admin API omits this; scan with --from zk://… and --ask-brokers",
         SEGMENT => "Pulsar has no trim call for a scalable topic; its broker trims it when it is next in use",
-        NOT_WOKEN => "scan with --from zk://…, which wakes no namespace, or follow the advice in the example",
+        NOT_WOKEN => "see the cause and its remedy with `trimtab plan --explain`; --from zk://… shows the sizes",
         "namespace-missing" => "check the configuration store's address, recreate the namespace, or --exclude it",
         "legacy-name" => "migrate the topic to a current name, or --exclude it",
         "check" => "report this as a bug",

@@ -9,8 +9,8 @@ use trimtab_events::{Candidate, Decision, LedgerCandidate, Position, TopicState,
 
 use crate::error::{Class, Result, TargetError};
 use crate::finding::Finding;
-use crate::internal::loading::Loading;
 use crate::internal::last_check::LastCheck;
+use crate::internal::loading::Loading;
 
 /// Whether the target may be modified.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

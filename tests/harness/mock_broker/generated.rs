@@ -26,6 +26,8 @@ pub struct BrokerState {
     pub brokers: Vec<String>,
     /// The `host:port` that requests about a topic are redirected to.
     pub owner: Option<String>,
+    /// The namespaces whose only bundle has an owner.
+    pub awake: BTreeSet<String>,
     namespaces: BTreeSet<String>,
 }
 
@@ -57,7 +59,21 @@ impl BrokerState {
                 _ => not_found(&format!("Topic not found persistent://{name}")),
             };
         }
+        if let ["persistent", tenant, namespace, _, _] = parts[..] {
+            self.awake.insert(format!("{tenant}/{namespace}"));
+        }
         match parts[..] {
+            ["non-persistent", tenant, namespace, _] if self.awake.contains(&format!("{tenant}/{namespace}")) => {
+                ok(json!([]))
+            }
+            ["non-persistent", _, _, _] => ResponseTemplate::new(204),
+            ["namespaces", tenant, namespace, _, "unload"] => {
+                self.awake.remove(&format!("{tenant}/{namespace}"));
+                ResponseTemplate::new(204)
+            }
+            ["persistent", _, _, CHANGE_EVENTS, "stats"] => {
+                ok(json!({ "publishers": [], "subscriptions": { "reader": { "consumers": [{}] } } }))
+            }
             ["brokers"] => ok(json!(self.brokers)),
             ["brokers", "version"] => ResponseTemplate::new(200).set_body_string("5.0.1"),
             ["brokers", "configuration", "runtime"] => {
@@ -111,6 +127,7 @@ impl BrokerState {
             ("GET", "backlog") => return ok(topic.backlog()),
             ("GET", "stats") => return no_clients(),
             ("GET", "retention" | "messageTTL" | "subscriptionExpirationTime" | "replication") => {}
+            ("GET", "backlogQuotaMap" | "inactiveTopicPolicies" | "compactionThreshold" | "shadowTopics") => {}
             ("POST", "trim") => topic.trim(RETENTION_MINUTES),
             ("PUT", "unload") => topic.is_loaded = false,
             _ => return error_page(404),

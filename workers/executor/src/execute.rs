@@ -12,6 +12,7 @@ use trimtab_target_api::{Class, Permit};
 use crate::conclusion::{Conclusion, GONE, reason};
 use crate::executor::Executor;
 use crate::intents::IntentState;
+use crate::load::{Origin, TopicFacts, budget_of, skipped};
 use crate::records::action_key;
 use crate::retry::has_reservation;
 use crate::verify::state_of;
@@ -33,13 +34,22 @@ impl Executor {
     /// recorded, which leaves its intent open in the audit log. In both cases a retry is safe: the action runs at most
     /// once.
     pub async fn execute(&self, decision: &Decision, out: &Publisher) -> Result<Outcome, Failure> {
+        self.execute_from(Origin::Plan, decision, out).await
+    }
+
+    pub(crate) async fn execute_from(
+        &self,
+        origin: Origin,
+        decision: &Decision,
+        out: &Publisher,
+    ) -> Result<Outcome, Failure> {
         let key = action_key(decision);
         match self.intents.claim(&key).await? {
             None => {
                 let _claim = self.intents.guard(&key);
                 let started = self.now_ms();
                 let reserved = self.intents.earlier_reservation(&key);
-                let conclusion = self.attempt_action(decision, reserved.is_some(), out).await?;
+                let conclusion = self.attempt_action(origin, decision, reserved.is_some(), out).await?;
                 let outcome = self.finish_action(decision, conclusion, started, out).await?;
                 if let Some(bytes) = reserved.filter(|_| !has_reservation(&outcome)) {
                     self.release_reservation(decision, bytes).await;
@@ -77,6 +87,7 @@ impl Executor {
     /// Runs the steps of one action in order: read, revalidate, reserve the budget, record the intent, call.
     async fn attempt_action(
         &self,
+        origin: Origin,
         decision: &Decision,
         is_reserved: bool,
         out: &Publisher,
@@ -98,6 +109,11 @@ impl Executor {
             let why = format!("the decision becomes valid in {} ms by this host's clock", early.as_millis());
             return Err(Failure::Later { after: early, why });
         }
+        let access = self.stop.run_until_cancelled(self.enter_namespace(decision)).await.ok_or_else(not_started)??;
+        if let Some(refusal) = access.as_ref().and_then(|access| access.refusal.clone()).map(skipped) {
+            return Ok(Conclusion::skipped(refusal.rule, refusal.says));
+        }
+        let mut facts = access.as_ref().map(|access| TopicFacts { wake: access.facts.clone(), own: None });
         let seen =
             self.stop.run_until_cancelled(parts.inventory.observe(&decision.subject)).await.ok_or_else(not_started)?;
         let seen = if mutant!(ReadErrorIsAbsence) { seen.or(Ok(None)) } else { seen };
@@ -111,14 +127,15 @@ impl Executor {
             Candidate::Subscriber(log) => self.restore_history(log, &mut decision).await?,
             Candidate::Orphan(ledger) => reinstate_orphan(ledger, &decision),
         }
-        let (revalidated, confirmation) = match self.revalidate(&decision, &mut seen, &permit).await? {
-            Ok(confirmed) => confirmed,
-            Err(conclusion) => return Ok(*conclusion),
-        };
+        let (revalidated, confirmation) =
+            match self.revalidate(origin, &decision, &mut seen, &mut facts, &permit).await? {
+                Ok(confirmed) => confirmed,
+                Err(conclusion) => return Ok(*conclusion),
+            };
         let before = state_of(&revalidated, &seen);
         // The intent must stay in the live log for as long as the original decision can be executed.
         let logged = Decision { expires_ms: revalidated.expires_ms.max(decision.expires_ms), ..revalidated.clone() };
-        let check = self.action_check(&decision, Some((seen.clone(), revalidated.decided_ms)));
+        let check = self.action_check(&decision, facts, Some((seen.clone(), revalidated.decided_ms)));
         let (last_check, permit) = LastCheck::attach(&permit, check, self.stop.clone());
         if revalidated.verdict == Verdict::Mark {
             if let Err(Withheld(refusal)) = last_check.before_start().await {
@@ -133,7 +150,7 @@ impl Executor {
             parts.activity.set_undo_deadline(deadline_ms).await?;
         }
         let records = parts.activity.record_action(&revalidated, &seen).await?;
-        let bytes = u64::try_from(revalidated.bytes).unwrap_or(0);
+        let bytes = budget_of(&revalidated);
         if !is_reserved && !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
             parts.activity.withdraw_action(records).await;
             let says = "the action would exceed max_acts or max_bytes for its scan";

@@ -16,6 +16,7 @@ use trimtab_state::scans::Scans;
 use trimtab_target_api::{Act, Inventory, Mode};
 
 use crate::intents::Intents;
+use crate::namespaces::Namespaces;
 
 /// The dependencies and settings of an [`Executor`].
 pub struct ExecutorParts {
@@ -54,6 +55,7 @@ pub struct Executor {
     /// The identity of the cluster, if known.
     pub(crate) cluster: Option<String>,
     pub(crate) intents: Intents,
+    pub(crate) namespaces: Arc<Namespaces>,
     /// The last write to the audit log failed, so the executor pauses before it takes the next decision.
     pub(crate) audit_log_failed: AtomicBool,
     /// Cancels the actions that have changed nothing.
@@ -77,6 +79,7 @@ impl Executor {
         let intents = Intents::load(parts.journal.clone(), &parts.target, cluster.as_deref())?;
         let source = source("executor", &parts.instance);
         Ok(Executor {
+            namespaces: Namespaces::new(parts.act.clone(), &parts.activity),
             source,
             cluster,
             parts,

@@ -15,6 +15,7 @@ use trimtab_target_api::{Class, Skipped};
 
 use crate::conclusion::EXPIRED;
 use crate::executor::Executor;
+use crate::load::{TopicFacts, forbids_preloading};
 use crate::revalidate::{decide_again, with_protections};
 
 /// The delays before a failed read of the store is repeated. They are short, because a subscriber may be locked out.
@@ -58,28 +59,26 @@ impl Protections {
     fn context(&self, now_ms: i64) -> Context<'_> {
         Context { scan: self.scan, target: &self.target, now_ms }
     }
-
-    fn check_loading(&self, topic: &LedgerCandidate, policy: &Policy, rule: &'static str) -> Result<(), Skipped> {
-        let Some(why) = forbids_loading(topic, policy, &self.context(self.clock.now_ms())) else { return Ok(()) };
-        let says = format!(
-            "loading {} could make its broker delete data that must stay ({}); give the topic's namespace infinite \
-             retention and no TTL first, or remove the protection",
-            topic.subject, why.says
-        );
-        Err(refusal(rule, says))
-    }
 }
 
 /// The last check of an undo or a clean-up, which can do harm only by loading this topic.
-pub struct LoadCheck(pub Option<(Protections, LedgerCandidate)>);
+pub struct LoadCheck(pub Option<(Protections, LedgerCandidate, Option<TopicFacts>)>);
 
 impl Check for LoadCheck {
     fn check<'a>(&'a self, next: NextRequest<'a>) -> BoxFuture<'a, Result<(), Skipped>> {
         async move {
             // Once a subscription has been moved back, the undo must verify it.
-            let Some((protections, topic)) = self.0.as_ref().filter(|_| !next.sent.any_change()) else { return Ok(()) };
+            let Some((protections, topic, facts)) = self.0.as_ref().filter(|_| !next.sent.any_change()) else {
+                return Ok(());
+            };
             let policy = read_store(|| with_protections(&protections.policy, &protections.activity)).await?;
-            protections.check_loading(topic, &policy, PROTECTED)
+            let context = protections.context(protections.clock.now_ms());
+            match facts {
+                Some(facts) => facts.effects(topic, None, &policy, &context).map(drop),
+                None => {
+                    forbids_loading(topic, &policy, &context).map_or(Ok(()), |why| Err(refusal(PROTECTED, why.says)))
+                }
+            }
         }
         .boxed()
     }
@@ -100,6 +99,7 @@ pub(crate) struct ActionCheck {
     scans: Scans,
     caps: Caps,
     decision: Decision,
+    facts: Option<TopicFacts>,
     /// The metadata and the time of the revalidation. `None` until it has ended.
     revalidated: Option<(Candidate, i64)>,
 }
@@ -116,9 +116,14 @@ impl Executor {
         }
     }
 
-    pub(crate) fn action_check(&self, decision: &Decision, revalidated: Option<(Candidate, i64)>) -> ActionCheck {
+    pub(crate) fn action_check(
+        &self,
+        decision: &Decision,
+        facts: Option<TopicFacts>,
+        revalidated: Option<(Candidate, i64)>,
+    ) -> ActionCheck {
         let (protections, scans) = (self.protections(decision), self.parts.scans.clone());
-        ActionCheck { protections, scans, caps: self.parts.caps, decision: decision.clone(), revalidated }
+        ActionCheck { protections, scans, caps: self.parts.caps, decision: decision.clone(), facts, revalidated }
     }
 }
 
@@ -131,12 +136,26 @@ impl ActionCheck {
 
     fn check_protections(&self, policy: &Policy, purpose: Purpose<'_>) -> Result<(), Skipped> {
         if let Purpose::Preload(topics) = purpose {
-            topics.iter().try_for_each(|topic| self.protections.check_loading(topic, policy, Skipped::PRELOAD))?;
+            let (wake, now) = (self.facts.as_ref().map(|facts| &facts.wake), self.protections.clock.now_ms());
+            for topic in topics {
+                if let Some(why) = forbids_preloading(topic, wake, policy, &self.protections.context(now)) {
+                    let says = format!(
+                        "a broker could preload {} ({why}); retry while clients use the namespace",
+                        topic.subject
+                    );
+                    return Err(refusal(Skipped::PRELOAD, says));
+                }
+            }
         }
         let Some((seen, at_ms)) = &self.revalidated else { return Ok(()) };
         // With the same metadata and time, only a change of the protections can change the decision.
-        let Err(conclusion) = decide_again(&self.decision, seen, policy, &self.protections.context(*at_ms)) else {
-            return Ok(());
+        let context = self.protections.context(*at_ms);
+        let conclusion = match (decide_again(&self.decision, seen, policy, &context), &self.facts, seen.topic()) {
+            (Ok(action), Some(facts), Some(topic)) => {
+                return facts.effects(topic, Some(&action), policy, &context).map(drop);
+            }
+            (Ok(_), ..) => return Ok(()),
+            (Err(conclusion), ..) => conclusion,
         };
         let why = conclusion.reasons.into_iter().next();
         let rule = if why.as_ref().is_some_and(|why| why.rule == PROTECTED) { PROTECTED } else { "changed" };

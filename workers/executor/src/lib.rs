@@ -29,7 +29,9 @@ mod intents;
 #[doc(hidden)]
 pub mod internal;
 mod last_check;
+mod load;
 mod mark;
+mod namespaces;
 mod outcome;
 mod records;
 mod resume;

@@ -1,7 +1,7 @@
 //! Verifies actions that were interrupted between their intent and their outcome.
 
 use tokio_util::sync::CancellationToken;
-use trimtab_events::Outcome;
+use trimtab_events::{Loaded, Outcome, Status};
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_target_api::{Class, Permit};
@@ -9,6 +9,7 @@ use trimtab_target_api::{Class, Permit};
 use crate::conclusion::{Conclusion, GONE, reason};
 use crate::executor::Executor;
 use crate::last_check::LoadCheck;
+use crate::load::TopicFacts;
 use crate::records::StoredIntent;
 use crate::verify::{VERIFIED_LATER, state_if_deleted, state_of, status_after_restart};
 
@@ -41,6 +42,15 @@ impl Executor {
             return Ok(outcome);
         };
         let decision = decision.ok_or_else(missing)?;
+        let access = self.enter_namespace(&decision).await?;
+        let refusal =
+            access.as_ref().filter(|access| !access.facts.is_awake).and_then(|access| access.refusal.as_ref());
+        let reads_wake = self.parts.inventory.loading().is_some_and(|loading| loading.address().is_some());
+        if let Some((_, why)) = refusal.filter(|_| reads_wake) {
+            let says = format!("the result of the interrupted action is unknown: {}", why.says);
+            let conclusion = Conclusion { status: Status::Pending, before, ..Conclusion::skipped("restart", says) };
+            return self.finish_action(&decision, conclusion, decision.decided_ms, out).await;
+        }
         let seen = self.parts.inventory.observe(&decision.subject).await?;
         let after = seen.as_ref().map(|seen| state_of(&decision, seen)).or_else(|| state_if_deleted(&decision));
         let status = status_after_restart(&decision, before.as_ref(), after.as_ref());
@@ -49,11 +59,20 @@ impl Executor {
             reasons.push(reason("verify", GONE));
         }
         let mut unloaded = false;
-        if let (Some(seen), Some(permit)) = (&seen, Permit::for_mode(self.parts.mode)) {
-            let check = LoadCheck(seen.topic().map(|topic| (self.protections(&decision), topic.clone())));
-            // A signal does not cancel a clean-up.
-            let (_, permit) = LastCheck::attach(&permit, check, CancellationToken::new());
-            match self.parts.act.tidy(&decision, seen, &permit).await {
+        if let (Some(seen), Some(permit), None) = (&seen, Permit::for_mode(self.parts.mode), refusal) {
+            let tidy = async {
+                let facts = match access.as_ref().zip(seen.topic().filter(|topic| topic.loaded != Loaded::No)) {
+                    Some((access, topic)) => {
+                        Some(TopicFacts::read(&*self.parts.act, access.facts.clone(), topic).await?)
+                    }
+                    None => None,
+                };
+                let check = LoadCheck(seen.topic().map(|topic| (self.protections(&decision), topic.clone(), facts)));
+                // A signal does not cancel a clean-up.
+                let (_, permit) = LastCheck::attach(&permit, check, CancellationToken::new());
+                self.parts.act.tidy(&decision, seen, &permit).await
+            };
+            match tidy.await {
                 Ok(effect) => {
                     unloaded = effect.unloaded;
                     reasons.extend(effect.notes.into_iter().map(|note| reason("call", note)));

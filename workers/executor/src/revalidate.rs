@@ -1,10 +1,13 @@
 //! Decides again before an action: on fresh metadata, then with the answers of the target's server.
 
 use tracing::warn;
-use trimtab_events::{Candidate, Decision, LedgerCandidate, Status, is_abridgement, show_ledgers};
-use trimtab_policy::{Context, PROTECTED, Policy, check_any, decide_any, forbids_loading, mutant, protection_of};
+use trimtab_events::internal::load::{LoadEffects, WakeFacts};
+use trimtab_events::{Candidate, CursorKind, Decision, LedgerCandidate, Status, is_abridgement, show_ledgers};
+use trimtab_policy::internal::load::with_more_exclusions;
+use trimtab_policy::{Context, PROTECTED, Policy, check_any, decide_any, mutant, protection_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::Activity;
+use trimtab_state::internal::wakes::Access;
 use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_target_api::{Class, Confirmation, Permit};
 
@@ -12,16 +15,35 @@ use crate::audit_log::EvidenceRecorder;
 use crate::conclusion::{Conclusion, EXPIRED, GONE};
 use crate::execute::not_started;
 use crate::executor::Executor;
+use crate::load::{Origin, TopicFacts, forbids_preloading};
 
 /// The error is the outcome of a decision that must not be executed.
 type Valid<T> = Result<T, Box<Conclusion>>;
 
 impl Executor {
-    /// Returns the decision to execute and the server's answers. `seen` is corrected with those answers.
+    /// `policy` with the exclusions of the decision's scan too.
+    async fn with_scope(&self, policy: &Policy, decision: &Decision) -> Result<Policy, Failure> {
+        let excluded = self.parts.scans.exclusions(decision.scan.id).await?;
+        with_more_exclusions(policy, excluded).map_err(|e| Failure::new(Class::Invalid, e))
+    }
+
+    /// Decides whether the namespace of a decision may be woken. Even a read can wake it.
+    pub(crate) async fn enter_namespace(&self, decision: &Decision) -> Result<Option<Access>, Failure> {
+        if self.parts.act.loading().is_none() {
+            return Ok(None);
+        }
+        let policy =
+            self.with_scope(&with_protections(&self.parts.policy, &self.parts.activity).await?, decision).await?;
+        Ok(self.namespaces.enter(&decision.subject, &policy, &self.context(decision)).await?)
+    }
+
+    /// Returns the decision to execute and the server's answers. `seen` and `facts` are corrected with those answers.
     pub(crate) async fn revalidate(
         &self,
+        origin: Origin,
         decision: &Decision,
         seen: &mut Candidate,
+        facts: &mut Option<TopicFacts>,
         permit: &Permit,
     ) -> Result<Valid<(Decision, Confirmation)>, Failure> {
         let parts = &self.parts;
@@ -35,16 +57,16 @@ impl Executor {
         };
 
         let context = self.context(decision);
-        let excluded = parts.scans.exclusions(decision.scan.id).await?;
-        let of_scan = policy.with_exclusions(&excluded).map_err(|e| Failure::new(Class::Invalid, e))?;
-        let guard = |topic: &LedgerCandidate| {
-            [&policy, &of_scan]
-                .into_iter()
-                .find_map(|policy| forbids_loading(topic, policy, &context))
-                .map(|why| why.says)
-        };
+        let scoped = self.with_scope(&policy, decision).await?;
+        let wake = facts.as_ref().map(|facts| facts.wake.clone());
+        let guard = |topic: &LedgerCandidate| forbids_preloading(topic, wake.as_ref(), &scoped, &context);
+        let mut cursors = seen.topic().and_then(|topic| topic.cursors.present()).into_iter().flatten();
+        let dedup_hold = cursors
+            .find(|cursor| cursor.kind == CursorKind::Dedup)
+            .and_then(|cursor| scoped.protection(&parts.target, seen.subject(), Some(&cursor.name), context.now_ms));
         let record = EvidenceRecorder { journal: &parts.journal, decision };
-        let (last_check, permit) = LastCheck::attach(permit, self.action_check(decision, None), self.stop.clone());
+        let (last_check, permit) =
+            LastCheck::attach(permit, self.action_check(decision, facts.clone(), None), self.stop.clone());
         let confirmed = last_check.unless_cancelled(parts.act.confirm(decision, seen, &guard, &record, &permit)).await;
         if let Some(refusal) = last_check.refusal() {
             return Ok(Err(Conclusion::skipped(refusal.rule, refusal.says).into()));
@@ -57,11 +79,25 @@ impl Executor {
                 ));
             }
         };
+        if let Some(hold) = dedup_hold.filter(|_| !seen.topic().is_some_and(LedgerCandidate::has_dedup_cursor)) {
+            let says = format!("deduplication is disabled, so loading the topic deletes its cursor: {}", hold.says);
+            return Ok(Err(Conclusion::skipped(PROTECTED, says).into()));
+        }
         let revalidated = match &confirmation.refusal {
             Some(refusal) => Err(Conclusion::skipped(refusal.rule, &refusal.says).into()),
             None if confirmation.answers.is_null() => unconfirmed,
             None => decide_again(decision, seen, &policy, &self.context(decision)),
         };
+        let revalidated = revalidated.and_then(|mut revalidated| {
+            let Some((confirmed, topic)) = confirmation.load.clone().zip(seen.topic()) else { return Ok(revalidated) };
+            let wake =
+                wake.ok_or_else(|| Conclusion::skipped("changed", "the namespace's policies have just changed"))?;
+            let facts = facts
+                .insert(TopicFacts { wake: WakeFacts { namespace: confirmed.namespace, ..wake }, own: confirmed.own });
+            let listed = (origin == Origin::Plan).then(|| LoadEffects::of(&decision.reasons));
+            let admitted = facts.admit(&mut revalidated, topic, listed, &scoped, &self.context(decision));
+            admitted.map(|()| revalidated).map_err(|refusal| Conclusion::skipped(refusal.rule, refusal.says).into())
+        });
         Ok(match revalidated {
             Ok(revalidated) => Ok((revalidated, confirmation)),
             Err(conclusion) => {

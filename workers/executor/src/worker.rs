@@ -8,7 +8,7 @@ use tracing::warn;
 use trimtab_bus::Role;
 use trimtab_events::{Body, Event};
 use trimtab_policy::mutant;
-use trimtab_runtime::worker::{Failure, Publisher, Worker};
+use trimtab_runtime::worker::{Failure, Publisher, Worker, source};
 use trimtab_state::scans::LEADER_SILENCE_MS;
 use trimtab_target_api::Class;
 
@@ -16,6 +16,7 @@ use crate::conclusion::{Conclusion, EXPIRED};
 use crate::execute::RETRY_DELAY;
 use crate::executor::Executor;
 use crate::intents::IntentState;
+use crate::load::Origin;
 use crate::records::action_key;
 
 impl Executor {
@@ -103,7 +104,8 @@ impl Worker for Executor {
                 self.finish_action(&decision, Conclusion::skipped("caps", why), self.now_ms(), out).await?;
                 return Ok(());
             }
-            self.execute(&decision, out).await.map(|_| ())
+            let origin = if event.source.starts_with(&source("decider", "")) { Origin::Decider } else { Origin::Plan };
+            self.execute_from(origin, &decision, out).await.map(|_| ())
         }
         .boxed()
     }

@@ -13,10 +13,12 @@ use trimtab_runtime::clock::timestamp;
 use trimtab_runtime::telemetry;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::activity::ClearedMark;
+use trimtab_state::internal::wakes::Wakes;
 use trimtab_state::sightings::Sightings;
 use trimtab_target_api::{Reads, TargetError};
 
 use crate::due::horizon_ms;
+use crate::evaluate::loads::Loads;
 use crate::evaluate::{Evaluator, History, ScanPolicy};
 use crate::publish::{Pages, TOO_LARGE, needs_own_page, prepare};
 use crate::scanner::Scanner;
@@ -56,8 +58,14 @@ impl Scanner {
         let history = History::leased(&watch, shard, whole, scan.fence).await?;
         // Likewise, a pass over some ledgers cannot tell whether the others are referenced by now.
         let sightings = Sightings::new(parts.store.clone(), &parts.target, scan.report.scan.id, scope.is_all());
-        let mut evaluator = Evaluator::new(parts.inventory.as_ref(), &policy, Some(history), Some(sightings));
-        let mut items = parts.inventory.scan(shard, &scope, &reads);
+        let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
+        let (inventory, wakes) = (parts.inventory.as_ref(), Wakes::of_scan(Some(&watch)));
+        let loads = match Loads::begin(inventory, shard, wakes, &policy.effective, &context).await {
+            Ok(loads) => loads,
+            Err(e) => return Ok(Err(e)),
+        };
+        let mut items = loads.scan(shard, &scope, &reads);
+        let mut evaluator = Evaluator::new(inventory, &policy, loads, Some(history), Some(sightings));
         while let Some(item) = items.next().await {
             // A snapshot's items are always ready, and the lease is renewed only when this loop yields.
             tokio::task::coop::consume_budget().await;
@@ -68,8 +76,10 @@ impl Scanner {
             };
             let ScanReport { topics, unknown, proposed, .. } = scan.report;
             let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
-            let Some((candidate, decisions)) = evaluator.evaluate(item, &mut scan.report, &context).await? else {
-                continue;
+            let (candidate, decisions) = match evaluator.evaluate(item, &mut scan.report, &context).await? {
+                Ok(Some(evaluated)) => evaluated,
+                Ok(None) => continue,
+                Err(e) => return Ok(Err(e)),
             };
             let (mut repeated, mut own_page) = (false, false);
             match (&candidate, decisions.as_slice()) {

@@ -4,17 +4,20 @@
 
 mod counts;
 mod history;
+pub(crate) mod loads;
 
+use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{
-    Accounting, Candidate, Decision, LedgerCandidate, Reason, ScanRef, ScanReport, Scope, TopicClass, Verdict,
+    Accounting, Candidate, Decision, LedgerCandidate, Proposed, Reason, ScanRef, ScanReport, Scope, TopicClass, Verdict,
 };
 use trimtab_policy::rules::exclude::UNKNOWN;
 use trimtab_policy::{
     Context, Coverage, Policy, StoredProtections, account, check_any, decide_any, decide_orphan, needs, not_evaluated,
     report_needs,
 };
-use trimtab_target_api::{Class, Inventory, Item, Reads};
+use trimtab_target_api::{Class, Inventory, Item, Reads, TargetError};
 
+use self::loads::Loads;
 pub(crate) use history::History;
 
 use trimtab_runtime::worker::Failure;
@@ -77,6 +80,9 @@ pub(crate) struct Summary {
     /// What could not be evaluated: the part, unless it is the shard itself, and the cause.
     pub(crate) problems: Vec<(Option<String>, String)>,
     pub(crate) cleared: Vec<ClearedMark>,
+    /// What brokers may delete beyond the proposed actions.
+    pub(crate) side_effects: Proposed,
+    pub(crate) warnings: Vec<String>,
 }
 
 pub(crate) struct Evaluator<'a> {
@@ -84,6 +90,7 @@ pub(crate) struct Evaluator<'a> {
     policy: &'a ScanPolicy,
     pub(crate) history: Option<History<'a>>,
     sightings: Option<Sightings>,
+    loads: Loads<'a>,
     summary: Summary,
 }
 
@@ -91,19 +98,21 @@ impl<'a> Evaluator<'a> {
     pub(crate) fn new(
         inventory: &'a dyn Inventory,
         policy: &'a ScanPolicy,
-        history: Option<History<'a>>,
+        loads: Loads<'a>,
+        mut history: Option<History<'a>>,
         sightings: Option<Sightings>,
     ) -> Evaluator<'a> {
-        Evaluator { inventory, policy, history, sightings, summary: Summary::default() }
+        history.iter_mut().for_each(|history| history.complete &= !loads.is_partial());
+        Evaluator { loads, inventory, policy, history, sightings, summary: Summary::default() }
     }
 
-    /// Adds an item to the report. Returns a candidate with its decisions.
+    /// Adds an item to the report. Returns a candidate with its decisions. The inner error is from reading the target.
     pub(crate) async fn evaluate(
         &mut self,
         item: Item,
         report: &mut ScanReport,
         context: &Context<'_>,
-    ) -> Result<Option<(Candidate, Vec<Decision>)>, Failure> {
+    ) -> Result<Result<Option<(Candidate, Vec<Decision>)>, TargetError>, Failure> {
         let mut candidate = match item {
             Item::Candidate(candidate) => candidate,
             Item::Problem(problem) => {
@@ -111,7 +120,7 @@ impl<'a> Evaluator<'a> {
                 if let Some(history) = &mut self.history {
                     history.complete = false;
                 }
-                return Ok(None);
+                return Ok(Ok(None));
             }
             Item::Surveyed(survey) => {
                 if let Some(sightings) = self.sightings.take() {
@@ -119,15 +128,19 @@ impl<'a> Evaluator<'a> {
                 }
                 let problems = counts::add_survey(report, *survey, self.inventory.referenced_bytes()).into_iter();
                 self.summary.problems.extend(problems.map(|(part, why)| (Some(part), why)));
-                return Ok(None);
+                return Ok(Ok(None));
             }
         };
         self.add_history(&mut candidate, context).await?;
         let policy = &self.policy.effective;
         self.summary.coverage.record(&candidate, policy);
         let mut decisions = decide_any(&candidate, policy, context);
+        let loadable = match self.loads.review(&candidate, &mut decisions, context).await {
+            Ok(loadable) => loadable,
+            Err(e) => return Ok(Err(e)),
+        };
         for decision in decisions.iter_mut().filter(|decision| decision.verdict.acts()) {
-            if let Err(violation) = check_any(decision, &candidate, policy, context.now_ms) {
+            if let Err(violation) = check_any(decision, &candidate, policy, context.now_ms).and(loadable.clone()) {
                 let says =
                     format!("kept, because the safety check refused the action: {violation}; report this as a bug");
                 self.summary.problems.push((Some(decision.subject.clone()), says.clone()));
@@ -137,7 +150,7 @@ impl<'a> Evaluator<'a> {
         }
         account(&mut self.summary.accounting, &candidate, &decisions, policy, context);
         self.count(&candidate, &decisions, report);
-        Ok(Some((candidate, decisions)))
+        Ok(Ok(Some((candidate, decisions))))
     }
 
     async fn add_history(&mut self, candidate: &mut Candidate, context: &Context<'_>) -> Result<(), Failure> {
@@ -171,6 +184,9 @@ impl<'a> Evaluator<'a> {
             }
         };
         report.unknown += decisions.iter().filter_map(|decision| not_evaluated(&decision.reasons)).count() as u64;
+        for LoadEffects { ledgers, bytes, .. } in decisions.iter().map(|decision| LoadEffects::of(&decision.reasons)) {
+            self.summary.side_effects = self.summary.side_effects.and(Proposed { acts: 0, ledgers, bytes });
+        }
         self.summary.user_topics += user_topics;
         self.summary.newest_ms = self.summary.newest_ms.max(modified_ms);
     }
@@ -181,6 +197,7 @@ impl<'a> Evaluator<'a> {
             self.summary.behind_ms = history.current().map_or(0, |watch| watch.behind_ms());
             self.summary.cleared = history.finish().await?;
         }
-        Ok(self.summary)
+        self.summary.problems.extend(self.loads.failure.map(|e| (None, format!("cannot read topic policies: {e}"))));
+        Ok(Summary { warnings: self.loads.warnings, ..self.summary })
     }
 }

@@ -41,7 +41,16 @@ impl Scanner {
         self.scans.lead(&self.parts.target, &Leader { scan, ended: false, at_ms: self.now_ms() }).await?;
         let stop = scan_stop(&progress).map(ToString::to_string);
         let Progress {
-            trigger, mut report, user_topics, newest_ms, behind_ms, more_failed, coverage, accounting, ..
+            trigger,
+            mut report,
+            user_topics,
+            newest_ms,
+            behind_ms,
+            more_failed,
+            coverage,
+            accounting,
+            side_effects,
+            ..
         } = progress;
         if let Some(coverage) = coverage {
             self.while_leading(lease, scan, self.report_unmatched(&coverage, &report)).await??;
@@ -54,7 +63,8 @@ impl Scanner {
         }
         report.stopped = stop.or_else(|| check_clock_skew(newest_ms, behind_ms, report.ended_ms, caps));
         if report.stopped.is_none() {
-            report.stopped = self.check_limits(trigger, &report, user_topics, last).await?;
+            let at_most = ScanReport { proposed: report.proposed.and(side_effects), ..report.clone() };
+            report.stopped = self.check_limits(trigger, &at_most, user_topics, last).await?;
         }
         let gate = Gate {
             scan,

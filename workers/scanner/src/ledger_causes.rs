@@ -1,14 +1,16 @@
 //! Evaluates all topics, to tell why each ledger on a bookie is kept.
 
 use futures::StreamExt;
-use trimtab_events::{Candidate, DiskCause, LedgerCandidate, ScanRef, Scope};
+use trimtab_events::{Candidate, Decision, DiskCause, LedgerCandidate, ScanRef, Scope};
 use trimtab_policy::{Context, Policy, decide, ledger_causes, next_step, not_evaluated};
 use trimtab_runtime::worker::Failure;
+use trimtab_state::internal::wakes::Wakes;
 use trimtab_target_api::ledger_table::LedgerTable;
-use trimtab_target_api::{Inventory, Item, Reads};
+use trimtab_target_api::{Inventory, Item, Reads, TargetError};
 use uuid::Uuid;
 
 use crate::evaluate::ScanPolicy;
+use crate::evaluate::loads::{Loads, release};
 
 /// Records the topic and the cause of each ledger in `table` that a topic lists. An unreadable namespace becomes a
 /// problem in the table, and leaves its ledgers as they were.
@@ -22,6 +24,19 @@ pub async fn record_ledger_causes(
     now_ms: i64,
     table: &mut LedgerTable,
 ) -> Result<(), Failure> {
+    record_ledger_causes_with(inventory, Wakes::of_scan(None), policy, target, now_ms, table).await
+}
+
+/// As [`record_ledger_causes`], beside other processes that wake namespaces. Unsupported outside trimtab.
+#[doc(hidden)]
+pub async fn record_ledger_causes_with(
+    inventory: &dyn Inventory,
+    wakes: Wakes,
+    policy: &Policy,
+    target: &str,
+    now_ms: i64,
+    table: &mut LedgerTable,
+) -> Result<(), Failure> {
     let scope = Scope::default();
     let policy = ScanPolicy::new(policy, inventory, &scope, None)?;
     let context = Context { scan: ScanRef { id: Uuid::nil(), fence: 0 }, target, now_ms };
@@ -29,23 +44,30 @@ pub async fn record_ledger_causes(
         |topic: &LedgerCandidate| Reads { subscribers: false, ..policy.reads(topic, context.scan, target, now_ms) };
     let (mut doubtful_topics, mut example) = (0_u64, None);
     for shard in inventory.shards(&scope).await? {
-        let mut items = inventory.scan(&shard, &scope, &reads);
-        while let Some(item) = items.next().await {
-            match item {
-                Ok(Item::Candidate(Candidate::Ledger(topic))) => {
-                    if let Some(doubt) = record_topic(&topic, &policy.effective, &context, table) {
-                        doubtful_topics += 1;
-                        example.get_or_insert(doubt);
+        let read = async {
+            let mut loads = Loads::begin(inventory, &shard, wakes.clone(), &policy.effective, &context).await?;
+            let mut items = loads.scan(&shard, &scope, &reads);
+            while let Some(item) = items.next().await {
+                match item? {
+                    Item::Candidate(ref candidate @ Candidate::Ledger(ref topic)) => {
+                        let mut decisions = [decide(topic, &policy.effective, &context)];
+                        // A plan reports a failed check.
+                        let _ = loads.review(candidate, &mut decisions, &context).await?;
+                        if let Some(doubt) = record_topic(topic, &decisions[0], &context, table) {
+                            doubtful_topics += 1;
+                            example.get_or_insert(doubt);
+                        }
                     }
-                }
-                Ok(Item::Candidate(_) | Item::Surveyed(_)) => {}
-                Ok(Item::Problem(problem)) => table.add_problem(problem),
-                Err(e) => {
-                    table.add_problem(format!("cannot read all topics, so some may be shown as retained: {e}"));
-                    break;
+                    Item::Candidate(_) | Item::Surveyed(_) => {}
+                    Item::Problem(problem) => table.add_problem(problem),
                 }
             }
+            Ok::<_, TargetError>(())
+        };
+        if let Err(e) = read.await {
+            table.add_problem(format!("cannot read all topics, so some may be shown as retained: {e}"));
         }
+        release(inventory, &wakes).await;
     }
     if let Some(example) = example {
         table.add_warning(format!("topics that were not evaluated: {doubtful_topics}, such as {example}"));
@@ -56,13 +78,12 @@ pub async fn record_ledger_causes(
 /// Returns the reason and the next step if the topic leaves a ledger in the table unknown.
 fn record_topic(
     topic: &LedgerCandidate,
-    policy: &Policy,
+    decision: &Decision,
     context: &Context<'_>,
     table: &mut LedgerTable,
 ) -> Option<String> {
-    let decision = decide(topic, policy, context);
     let mut has_unknown = false;
-    for (id, cause) in ledger_causes(topic, &decision, context.now_ms) {
+    for (id, cause) in ledger_causes(topic, decision, context.now_ms) {
         // A topic can list a ledger that the listing of all ledgers did not find. That one stays unknown or deleted.
         let Some(row) = table.get_mut(id).filter(|row| row.cause.is_some()) else { continue };
         row.cause = Some(cause);

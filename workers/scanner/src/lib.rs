@@ -33,5 +33,5 @@ pub mod triggers;
 mod worker;
 
 pub use evaluate::has_read_errors;
-pub use ledger_causes::record_ledger_causes;
+pub use ledger_causes::{record_ledger_causes, record_ledger_causes_with};
 pub use scanner::{Scanner, ScannerParts};

@@ -22,6 +22,7 @@ use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::ScanHistory;
 use trimtab_state::cluster::SHARD_TRIES;
+use trimtab_state::internal::wakes::Wakes;
 use trimtab_state::sightings::Sightings;
 use trimtab_target_api::{ALL_LEDGERS, Class, Inventory, Reads, TargetError};
 
@@ -33,7 +34,8 @@ pub use self::spool::Spool;
 use self::storage::StorageCounter;
 #[allow(deprecated, reason = "released name")]
 pub use crate::compat::Planned;
-use crate::evaluate::{Evaluator, History, ScanPolicy};
+use crate::evaluate::loads::{Loads, release};
+use crate::evaluate::{Evaluator, History, ScanPolicy, Summary};
 
 /// The inputs of one plan.
 pub struct Planning<'a> {
@@ -96,21 +98,27 @@ impl Planning<'_> {
         let shards = self.inventory.shards(self.scope).await?;
         // A namespace can be sorted in memory. A snapshot, or the list of all ledgers, is one shard that is too large.
         let unsorted = shards.iter().any(|shard| shard.is_empty() || shard == ALL_LEDGERS);
+        let (wakes, mut notes) = (Wakes::of_scan(self.watch.map(|(watch, _)| watch)), PlanNotes::default());
         for shard in shards {
             let (mut items, mut tries) = (Vec::new(), 0);
             let before = planned.clone();
             loop {
                 let read = self
-                    .plan_shard(&shard, &policy, &mut planned, &mut |item| {
+                    .plan_shard(&shard, &wakes, &policy, &mut planned, &mut |item| {
                         if unsorted { each(item) } else { items.push(item) }
                     })
                     .await;
+                release(self.inventory, &wakes).await;
                 tries += 1;
                 match read {
-                    Ok((matched, bytes, held, freed)) => {
+                    Ok((summary, held, freed)) => {
                         planned.report.shards += 1;
-                        coverage.merge(&matched);
-                        accounting.merge(&bytes);
+                        coverage.merge(&summary.coverage);
+                        accounting.merge(&summary.accounting);
+                        notes.warnings.extend(summary.warnings);
+                        if summary.side_effects.ledgers > 0 {
+                            notes.side_effects = Some(notes.side_effects.unwrap_or_default().and(summary.side_effects));
+                        }
                         backlogs.merge(held);
                         storage.merge(&freed);
                     }
@@ -133,8 +141,7 @@ impl Planning<'_> {
         }
         planned.report.operations = self.inventory.operations();
         coverage.record_filters(&self.inventory.matched_filters(self.scope));
-        let mut notes = PlanNotes::default();
-        notes.warnings = coverage.warnings(&policy.effective, &planned.report);
+        notes.warnings.extend(coverage.warnings(&policy.effective, &planned.report));
         notes.user_resources = Some(planned.user_topics);
         notes.accounting = Some(accounting);
         notes.storage = self.inventory.has_bookies().then_some(storage);
@@ -144,10 +151,11 @@ impl Planning<'_> {
     async fn plan_shard(
         &self,
         shard: &str,
+        wakes: &Wakes,
         policy: &ScanPolicy,
         planned: &mut PlanSummary,
         each: &mut (dyn FnMut(PlanItem) + '_),
-    ) -> Result<(Coverage, Accounting, Backlogs, StorageTotals), TargetError> {
+    ) -> Result<(Summary, Backlogs, StorageTotals), TargetError> {
         let scan = planned.report.scan;
         let context = Context { scan, target: self.target, now_ms: self.now_ms };
         let reads = |topic: &LedgerCandidate| {
@@ -157,7 +165,9 @@ impl Planning<'_> {
         let history = self.watch.map(|(watch, record)| History::on_demand(watch, shard, record));
         let sightings =
             self.sightings.clone().map(|(store, record)| Sightings::new(store, self.target, scan.id, record));
-        let mut evaluator = Evaluator::new(self.inventory, policy, history, sightings);
+        let loads = Loads::begin(self.inventory, shard, wakes.clone(), &policy.effective, &context).await?;
+        let mut items = loads.scan(shard, self.scope, &reads);
+        let mut evaluator = Evaluator::new(self.inventory, policy, loads.checking_holds(), history, sightings);
         let mut backlogs = Backlogs::default();
         let mut storage = StorageCounter {
             inventory: self.inventory,
@@ -165,10 +175,9 @@ impl Planning<'_> {
             context: &context,
             total: StorageTotals::default(),
         };
-        let mut items = self.inventory.scan(shard, self.scope, &reads);
         while let Some(item) = items.next().await {
             let evaluated = evaluator.evaluate(item?, &mut planned.report, &context).await.map_err(history_error)?;
-            let Some((candidate, decisions)) = evaluated else { continue };
+            let Some((candidate, decisions)) = evaluated? else { continue };
             if let Candidate::Subscriber(log) = &candidate {
                 backlogs.add(log, &decisions, &policy.effective, &context);
             }
@@ -179,12 +188,12 @@ impl Planning<'_> {
                 each(item);
             }
         }
-        let summary = evaluator.finish().await.map_err(history_error)?;
+        let mut summary = evaluator.finish().await.map_err(history_error)?;
         planned.user_topics += summary.user_topics;
-        for (part, problem) in summary.problems {
+        for (part, problem) in std::mem::take(&mut summary.problems) {
             planned.add_problem(part.map(|part| format!("{part}: {problem}")).unwrap_or(problem));
         }
-        Ok((summary.coverage, summary.accounting, backlogs, storage.total))
+        Ok((summary, backlogs, storage.total))
     }
 
     /// The plan item for a decision, if the plan lists it.
@@ -198,6 +207,7 @@ impl Planning<'_> {
         let acts = decision.verdict.acts();
         let notable = matches!(decision.verdict, Verdict::Blocked | Verdict::Report)
             || decision.holder.is_some()
+            || decision.reasons.iter().any(|reason| reason.rule == "unsecured")
             || not_evaluated(&decision.reasons).is_some()
             || protection_of(decision.verdict, &decision.reasons).is_some();
         (acts || notable || self.explain).then(|| PlanItem {

@@ -11,12 +11,13 @@ use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_state::activity::ScanHistory;
 use trimtab_state::caps::Caps;
 use trimtab_state::cluster::SHARD_TRIES;
+use trimtab_state::internal::wakes::Wakes;
 use trimtab_state::scans::{MergeResult, Progress, SHARDS_PAGE, ShardResult};
 use trimtab_target_api::Class;
 use uuid::Uuid;
 
 use crate::due::DueRecorder;
-use crate::evaluate::Summary;
+use crate::evaluate::{Summary, loads};
 use crate::scanner::{QUEUE_TIMEOUT, Scanner};
 
 enum ShardStart {
@@ -171,6 +172,7 @@ impl Scanner {
             let is_new = matches!(merged, MergeResult::In(_));
             if is_new {
                 progress.accounting.merge(&scan.summary.accounting);
+                progress.side_effects = progress.side_effects.and(scan.summary.side_effects);
             }
             (is_new, (merged, progress.clone()))
         });
@@ -206,7 +208,9 @@ impl Scanner {
         let shard = &shard_request.shard;
         let before = scan.report.clone();
         for tries in 1.. {
-            let Err(e) = self.publish_candidates(shard, scan, out).await? else { return Ok(()) };
+            let read = self.publish_candidates(shard, scan, out).await;
+            loads::release(self.parts.inventory.as_ref(), &Wakes::of_scan(Some(&scan.watch))).await;
+            let Err(e) = read? else { return Ok(()) };
             // Discard the totals of the failed pass. A retry reads the shard from the start.
             (scan.report, scan.emitted) = (before.clone(), 0);
             if e.class() != Class::Transient || tries == SHARD_TRIES {

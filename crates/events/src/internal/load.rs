@@ -11,7 +11,7 @@ use crate::{LedgerCandidate, Reason, Retention};
 pub const LOAD_EFFECTS: &str = "load-effects";
 
 /// The policies of one level that matter when a topic is loaded. `None` or empty means that the level does not set one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoadPolicies {
     /// The retention.
     pub retention: Option<Retention>,
@@ -51,8 +51,7 @@ impl LoadPolicies {
 }
 
 /// What a backlog quota does to a backlog.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quota {
     /// It has no limit, or acts only on producers.
     Keeps,
@@ -61,8 +60,7 @@ pub enum Quota {
 }
 
 /// When a broker deletes a loaded topic that has no clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Inactivity {
     /// Never.
     Keeps,
@@ -79,8 +77,7 @@ pub enum Inactivity {
 }
 
 /// Where the brokers' settings come from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Basis {
     /// A broker has reported them.
     Read,
@@ -91,7 +88,7 @@ pub enum Basis {
 }
 
 /// What all topics of a namespace share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamespaceFacts {
     /// `tenant/namespace`.
     pub name: String,
@@ -142,7 +139,7 @@ pub struct Neighbour {
 }
 
 /// The policies that a topic sets for itself.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OwnPolicies {
     /// For this cluster.
     pub local: LoadPolicies,
@@ -151,7 +148,7 @@ pub struct OwnPolicies {
 }
 
 /// The policies of every level for one topic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadFacts {
     /// The namespace and the brokers.
     pub namespace: Arc<NamespaceFacts>,

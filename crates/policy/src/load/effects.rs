@@ -140,7 +140,10 @@ impl Prediction<'_> {
         let was_open = closed.ledgers.last_mut().and_then(|last| std::mem::take(&mut last.open).then_some(last.id));
         let first_kept = Some(self.first_kept).filter(|first| Some(*first) != was_open);
         let freed = |one| retention::freed(topic, &closed, one, first_kept, self.context.now_ms).len();
-        causes::retentions(self.facts).into_iter().map(|one| (freed(one), Cause::Retention(one))).max_by_key(|one| one.0)
+        causes::retentions(self.facts)
+            .into_iter()
+            .map(|one| (freed(one), Cause::Retention(one)))
+            .max_by_key(|one| one.0)
     }
 
     /// The policy that can delete the topic during the action, if `left` ledgers remain.
@@ -200,7 +203,11 @@ pub fn describe(effects: &LoadEffects) -> String {
             None => Some("discard an unknown number of unacknowledged entries".to_owned()),
         },
         effects.through_ledger.map(|id| {
-            format!("delete {} up to ledger {id} (at least {} bytes)", count(effects.ledgers, "more ledger"), effects.bytes)
+            format!(
+                "delete {} up to ledger {id} (at least {} bytes)",
+                count(effects.ledgers, "more ledger"),
+                effects.bytes
+            )
         }),
         effects.deletes_topic.then(|| "delete the topic with its schema and policies".to_owned()),
     ];

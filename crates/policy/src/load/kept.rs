@@ -104,7 +104,9 @@ fn keeps_data(rule: &Rule) -> bool {
 impl Policy {
     /// Whether any hold, exclusion or rule keeps data.
     pub(super) fn keeps_anything(&self) -> bool {
-        !(self.protect.entries().is_empty() && self.exclusions.entries().is_empty() && self.stored.0.entries().is_empty())
+        !(self.protect.entries().is_empty()
+            && self.exclusions.entries().is_empty()
+            && self.stored.0.entries().is_empty())
             || self.rules.iter().any(|compiled| keeps_data(&compiled.rule))
     }
 }

@@ -8,16 +8,16 @@ mod causes;
 mod check;
 mod effects;
 mod kept;
-#[cfg(test)]
-mod tests;
 mod unmodelled;
 mod wake;
 
-use trimtab_events::internal::load::{LOAD_EFFECTS, LoadEffects, LoadFacts, OwnPolicies, WakeFacts};
+use trimtab_events::internal::load::{LoadEffects, LoadFacts, OwnPolicies, WakeFacts};
 use trimtab_events::{Decision, LedgerCandidate, Loaded, Reason, TopicClass, Verdict};
 
+pub use self::advice::describe as describe_threats;
 pub use self::causes::Cause;
 pub use self::check::check_load;
+pub use self::effects::describe as describe_effects;
 pub use self::kept::{Threat, is_held, threats};
 pub use self::wake::{consent_warning, is_namespace_held, needs_topics};
 use crate::context::Context;
@@ -63,17 +63,20 @@ pub fn may_load(
     effects::predict(load, &facts, policy, context)
 }
 
-/// Adds the effects of loading to an action, or replaces the action with its refusal.
+/// Adds the effects of loading to an action, or replaces the action with its refusal. `refusal` is what
+/// [`may_load`] returned for the namespace, whose topics are not judged again for each action.
 pub fn admit(
     decision: &mut Decision,
     topic: &LedgerCandidate,
     wake: &WakeFacts,
+    refusal: Option<&Ruled>,
     own: Option<&OwnPolicies>,
     policy: &Policy,
     context: &Context<'_>,
 ) {
-    decision.reasons.retain(|reason| reason.rule != LOAD_EFFECTS);
-    match may_load(wake, Some(Load { topic, own, action: Some(decision) }), policy, context) {
+    let (wake, load) =
+        (WakeFacts { topics: Some([].into()), ..wake.clone() }, Load { topic, own, action: Some(decision) });
+    match refusal.cloned().map_or_else(|| may_load(&wake, Some(load), policy, context), Err) {
         // A mark loads nothing, but must not announce an action that would be refused.
         Ok(effects) if effects == LoadEffects::default() || decision.verdict == Verdict::Mark => {}
         Ok(effects) => decision.reasons.push(effects.to_reason(effects::describe(&effects))),
@@ -94,6 +97,7 @@ pub fn explain_unread(
 ) {
     match policy.protected(context.target, topic, context.now_ms) {
         _ if topic.class != TopicClass::User => {}
+        Some(held) if !topic.ledgers.is_not_read() => withdraw(decision, Verdict::Keep, vec![held]),
         Some(held) => {
             let says = format!("{}; its size is unknown, because its namespace was not woken", held.says);
             withdraw(decision, Verdict::Keep, vec![Reason { says, ..held }]);
@@ -108,5 +112,14 @@ fn withdraw(decision: &mut Decision, verdict: Verdict, reasons: Vec<Reason>) {
     (decision.expire, decision.consume, decision.revisit_ms) = Default::default();
 }
 
-pub use self::advice::describe as describe_threats;
-pub use self::effects::describe as describe_effects;
+/// A policy with further exclusions, such as those of an action's scan.
+///
+/// # Errors
+/// If an exclusion is malformed.
+pub fn with_more_exclusions(policy: &Policy, mut more: Vec<String>) -> Result<Policy, crate::PolicyError> {
+    if more.is_empty() {
+        return Ok(policy.clone());
+    }
+    more.extend(policy.exclusions.entries().iter().map(|(pattern, ())| pattern.text().to_owned()));
+    policy.with_exclusions(&more)
+}

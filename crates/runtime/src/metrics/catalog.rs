@@ -36,10 +36,11 @@ const LOG_DIR: Values = Values::Few("the path of a log directory");
 const STATUSES: [Status; 4] = [Status::Done, Status::Pending, Status::Skipped, Status::Failed];
 
 /// The reason codes of skipped actions. Any code that is not listed counts as `other`.
-pub(super) const SKIP_REASONS: [&str; 20] = [
+pub(super) const SKIP_REASONS: [&str; 21] = [
     "changed",
     Skipped::UNCONFIRMED,
     Skipped::PRELOAD,
+    "unsafe-load",
     Skipped::LEDGER_IDS,
     "gone",
     "protected",

@@ -54,7 +54,7 @@ impl Wakes {
 
     /// Uses the store of a scan's history, or memory if there is none.
     pub fn of_scan(history: Option<&ScanHistory>) -> Wakes {
-        history.map_or_else(|| Wakes::new(Arc::new(MemoryStore::new()), "local"), |one| Wakes::of(&one.activity))
+        history.map_or_else(|| Wakes::new(Arc::new(MemoryStore::default()), "local"), |one| Wakes::of(&one.activity))
     }
 
     fn new(store: Arc<dyn Store>, cluster: &str) -> Wakes {
@@ -82,7 +82,6 @@ impl Wakes {
         if let Some(address) = address.filter(|_| !facts.namespace.is_replicated())
             && (was_recorded || !facts.is_awake || self.0.may_have(name).await)
         {
-            facts.is_awake = false;
             match self.claim(name, facts.can_release.then_some(address)).await {
                 Ok(new) => claim = Some(Arc::new(new)),
                 Err(error) => {
@@ -91,6 +90,9 @@ impl Wakes {
                 }
             }
             loading.forget(name).await;
+            if facts.is_awake {
+                facts.is_awake = loading.namespace(name).await?.is_some_and(|fresh| fresh.is_awake);
+            }
         }
         if needs_topics(&facts, policy, context) {
             let mut topics = loading.topics(name).await?;
@@ -170,7 +172,9 @@ impl Wakes {
             let last = RETRY_MINUTES.last().filter(|_| result != Release::InUse);
             match RETRY_MINUTES.get(entry.attempts).or(last).filter(|_| result != Release::Done) {
                 _ if !entry.users.is_empty() => {}
-                Some(minutes) => (entry.attempts, entry.retry_ms) = (entry.attempts + 1, wall_clock_ms() + minutes * 60_000),
+                Some(minutes) => {
+                    (entry.attempts, entry.retry_ms) = (entry.attempts + 1, wall_clock_ms() + minutes * 60_000)
+                }
                 None => entry.addresses.clear(),
             }
         });

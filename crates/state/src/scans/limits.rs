@@ -180,7 +180,7 @@ fn share(part: u64, total: u64) -> f64 {
 
 /// Bytes cannot be freed from a total of 0, so such a total was not measured.
 fn byte_share(freed: u64, total: u64) -> Option<f64> {
-    (total > 0 || freed == 0).then(|| share(freed, total))
+    (total > 0 || freed == 0).then(|| share(freed.min(total), total))
 }
 
 fn percent(share: f64) -> String {

@@ -51,6 +51,10 @@ pub struct Progress {
     /// Where the bytes of the finished shards are.
     #[serde(default)]
     pub accounting: Accounting,
+    /// What brokers may delete beyond the proposed actions. Unsupported outside trimtab.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub side_effects: trimtab_events::Proposed,
     /// Kept apart from the report's failed shards, which are limited in number and length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stop: Option<ScanStop>,
@@ -143,6 +147,7 @@ impl Progress {
             coverage: None,
             accounting: Accounting::default(),
             stop: None,
+            side_effects: Default::default(),
             done: BitSet::default(),
             in_flight: BTreeMap::new(),
             round: 0,

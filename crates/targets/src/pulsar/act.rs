@@ -26,9 +26,9 @@ use super::subscriptions::{
 use super::text::counted;
 use super::trim::{self, Load, Visit};
 use crate::{Act, Confirmation, Effect, LoadGuard, Permit, Record, Skipped, Undo};
-use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::Finding;
 use trimtab_target_api::internal::last_check::has_refused;
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// How an action waits for its result.

@@ -197,7 +197,7 @@ impl Admin {
             discovers_brokers: false,
             unanswered: Default::default(),
             release: TtlCache::new(),
- homes: Homes::default(),
+            homes: Homes::default(),
             options,
             urls,
             allowed: Mutex::new(KnownHosts { configured: allowed, ..KnownHosts::default() }),

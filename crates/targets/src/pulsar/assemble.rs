@@ -235,7 +235,10 @@ pub(super) fn cursor_kind(name: &str, settings: &Settings) -> CursorKind {
         "__pending_ack_state" | "transaction.subscription" => CursorKind::Transaction,
         _ if settings.system_cursors.iter().any(|system| system == name) => CursorKind::System,
         // A broker takes every cursor with the prefix for a replicator. That of a shadow topic continues with `-`.
-        _ if name.strip_prefix(settings.replicator_prefix.as_str()).is_some_and(|rest| rest.starts_with(['.', '-'])) => {
+        _ if name
+            .strip_prefix(settings.replicator_prefix.as_str())
+            .is_some_and(|rest| rest.starts_with(['.', '-'])) =>
+        {
             CursorKind::Replicator
         }
         _ => CursorKind::Subscription,

@@ -29,8 +29,8 @@ use super::names::{TopicName, percent};
 use super::scope::ScopeFilter;
 use super::{Admin, subscribers};
 use crate::{Changes, Inventory, Item, RateLimiter, Reads, ReadsOf};
-use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::{Class, Finding, Result, TargetError};
 
 /// A broker that has left must stop getting the credentials. This is longer than the waits of one action.

@@ -3,6 +3,7 @@
 //! A broker checks a trim against its own policies. It checks neither the age given to an expiry nor the move of a
 //! subscription, so these run only if everything is confirmed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -11,14 +12,14 @@ use trimtab_events::internal::load::{LoadFacts, OwnPolicies};
 use trimtab_events::{Candidate, Decision, Evidence, LedgerCandidate, Log, Policies, Verdict};
 
 use super::act::PulsarAct;
+use super::allow_list;
 use super::assemble::remove_dedup_cursor;
 use super::broker_settings::BrokerSettings;
 use super::change_events::Contents;
+use super::loading::{assumed_facts, with_broker};
 use super::names::TopicName;
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use super::preload::Prepared;
-use super::loading::{assumed_facts, with_broker};
-use super::allow_list;
 use super::source::Source;
 use crate::{Confirmation, LoadGuard, Permit, Record, Skipped};
 use trimtab_target_api::{Class, Result, TargetError};
@@ -101,7 +102,7 @@ impl PulsarAct {
         let mut check = Check {
             act: self,
             name: &name,
-topic,
+            topic,
             registered,
             discards: !matches!(decision.verdict, Verdict::Trim | Verdict::StartClock | Verdict::Mark),
             has_dedup_cursor,
@@ -162,8 +163,7 @@ impl Check<'_> {
         let configured = &self.act.source.settings(&self.name.namespace).await?;
         let settings = self.broker.as_ref().map_or_else(|| configured.clone(), |broker| broker.applied_to(configured));
         let level = TopicLevel::Known(Arc::new([(self.name.base_subject(), TopicPolicies::of(&own))].into()));
-        let Evidence::Present(effective) = policies::effective(&parse(&namespace), &level, self.name, &settings)
-        else {
+        let Evidence::Present(effective) = policies::effective(&parse(&namespace), &level, self.name, &settings) else {
             let why = format!("the policies of {} cannot be decoded; check the namespace", self.name.namespace);
             return Err(unconfirmed(why));
         };
@@ -265,6 +265,13 @@ impl Check<'_> {
                 self.answers.unanswered.push(format!("the broker returned no policies for {namespace}"));
             }
             return Ok(stored);
+        }
+        let clusters = |policies: &Value| BTreeSet::from_iter(allow_list::of_namespace(policies).clusters);
+        if !clusters(&live).is_subset(&clusters(&stored)) {
+            return Err(unconfirmed(format!(
+                "the broker has other replication clusters for {namespace} than the store that was read; give the \
+                 broker's configurationMetadataStoreUrl with --configuration-metadata"
+            )));
         }
         let keys = ["retention_policies", "message_ttl_in_seconds", "subscription_expiration_time_minutes"];
         for key in keys.into_iter().filter(|key| live[key] != stored[key]) {

@@ -18,11 +18,11 @@ use trimtab_events::{
 use self::ask::AskBrokers;
 use self::namespace::NamespaceScan;
 use super::assemble::{self, Namespace, Settings};
+use super::cache::TtlCache;
 use super::last_ledgers::LastLedgers;
+use super::loading::LoadCaches;
 use super::metadata::{CursorInfo, ManagedLedger};
 use super::names::{self, SegmentName, TopicName};
-use super::cache::TtlCache;
-use super::loading::LoadCaches;
 use super::scope::ScopeFilter;
 use super::subscribers::{self, Grouper};
 use super::watches::Watches;
@@ -30,9 +30,9 @@ use crate::bookkeeper::{Layout, layout_of};
 use crate::stores::Stores;
 use crate::zk::{Stat, Zk};
 use crate::{Changes, Inventory, Item, Reads, ReadsOf};
-use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::Finding;
 use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Concurrent cursor reads per topic.
@@ -443,7 +443,7 @@ impl Inventory for PulsarInventory {
     }
 
     fn scan<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {
- self.scan_shard(shard, scope, reads, true)
+        self.scan_shard(shard, scope, reads, true)
     }
 
     fn observe<'a>(&'a self, subject: &'a str) -> BoxFuture<'a, Result<Option<Candidate>>> {

@@ -58,7 +58,11 @@ pub(super) fn assumed_facts(name: &str, policies: LoadPolicies, settings: &Setti
 }
 
 /// `assumed` with what a broker has reported, or refused to.
-pub(super) async fn with_broker(assumed: NamespaceFacts, broker: Option<&BrokerSettings>, admin: &Admin) -> NamespaceFacts {
+pub(super) async fn with_broker(
+    assumed: NamespaceFacts,
+    broker: Option<&BrokerSettings>,
+    admin: &Admin,
+) -> NamespaceFacts {
     let release = admin.release().await;
     let Some(broker) = broker else { return NamespaceFacts { basis: Basis::Hidden, release, ..assumed } };
     let cluster = broker.get("clusterName").map(str::to_owned);
@@ -122,7 +126,9 @@ impl<'a> Reader<'a> {
     async fn namespace(self, name: &str) -> Result<Option<WakeFacts>> {
         match self.metadata {
             // A scan that asks no broker reads these once for each namespace.
-            Metadata::Store(store) if self.admin.is_none() => self.describe(store.stores(), name, store.settings()).await,
+            Metadata::Store(store) if self.admin.is_none() => {
+                self.describe(store.stores(), name, store.settings()).await
+            }
             Metadata::Store(store) => {
                 self.caches.namespaces.get(name, self.describe(store.stores(), name, store.settings())).await
             }
@@ -135,7 +141,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    async fn describe(self, layout: &impl NamespaceLayout, name: &str, settings: &Settings) -> Result<Option<WakeFacts>> {
+    async fn describe(
+        self,
+        layout: &impl NamespaceLayout,
+        name: &str,
+        settings: &Settings,
+    ) -> Result<Option<WakeFacts>> {
         let policies = layout.policies(name).await?;
         if !policies.is_object() {
             return Ok(None);
@@ -154,14 +165,20 @@ impl<'a> Reader<'a> {
             let boundaries = layout.boundaries(name).await?;
             // Every owner of a bundle reads `__change_events`, whose bundle therefore has an owner too.
             let bundle = partitions.first().and_then(|topic| bundle_of(&boundaries, topic.bundle_hash()));
-            is_awake = layout.uses_extensible_load_manager().await?
-                || match bundle {
-                    Some(bundle) => layout.is_owned(name, &bundle).await?,
-                    None => false,
-                };
+            let is_owned = match bundle {
+                _ if layout.uses_extensible_load_manager().await? => Ok(true),
+                Some(bundle) => layout.is_owned(name, &bundle).await,
+                None => Ok(false),
+            };
+            // A proxy may not pass this request on.
+            let is_owned =
+                is_owned.map(Some).or_else(|e| if e.class() == Class::Transient { Err(e) } else { Ok(None) })?;
+            is_awake = is_owned == Some(true);
             // Closing a further broker's reader takes a second bundle.
             can_release = broker.is_some()
+                && is_owned.is_some()
                 && partitions.len() == 1
+                && (is_awake || !layout.has_scalable_topics(name).await?)
                 && (is_awake || boundaries.len() != 2 || !admin.may_spread_requests().await);
         }
         Ok(Some(WakeFacts { namespace: Arc::new(namespace), is_awake, can_release, preloads, topics: None }))
@@ -177,7 +194,9 @@ impl<'a> Reader<'a> {
             let topics = user_topics(self.scan_asleep(namespace, &scope, &reads)).await?;
             // The `--topic-policies` file lacks policies such as quotas, so it secures nothing.
             let stored = match self.metadata {
-                Metadata::Store(store) => Some(self.stored(store, namespace).await?).filter(|all| all.0 == Contents::Empty),
+                Metadata::Store(store) => {
+                    Some(self.stored(store, namespace).await?).filter(|all| all.0 == Contents::Empty)
+                }
                 Metadata::Brokers(_) => None,
             };
             let own = |topic: &LedgerCandidate| recorded_policies(topic, &stored.as_ref()?.1).map(Box::new);
@@ -187,8 +206,9 @@ impl<'a> Reader<'a> {
     }
 
     async fn own_policies(self, topic: &LedgerCandidate) -> Result<Option<OwnPolicies>> {
-        let name = TopicName::of_subject(&topic.subject)
-            .ok_or_else(|| TargetError::new(Class::Invalid, format!("reading {}", topic.subject), "not a topic name"))?;
+        let name = TopicName::of_subject(&topic.subject).ok_or_else(|| {
+            TargetError::new(Class::Invalid, format!("reading {}", topic.subject), "not a topic name")
+        })?;
         let admin = match self.metadata {
             Metadata::Store(store) => {
                 let (contents, stored) = self.stored(store, &name.namespace).await?;

@@ -44,6 +44,7 @@ pub(super) trait NamespaceLayout: Sync {
     fn is_owned(&self, namespace: &str, bundle: &str) -> impl Future<Output = Result<bool>> + Send;
     fn topics(&self, namespace: &str) -> impl Future<Output = Result<Vec<TopicName>>> + Send;
     fn uses_extensible_load_manager(&self) -> impl Future<Output = Result<bool>> + Send;
+    fn has_scalable_topics(&self, namespace: &str) -> impl Future<Output = Result<bool>> + Send;
     fn has_run_transactions(&self) -> impl Future<Output = Result<bool>> + Send;
 }
 
@@ -85,6 +86,10 @@ impl NamespaceLayout for Stores {
 
     async fn uses_extensible_load_manager(&self) -> Result<bool> {
         Stores::uses_extensible_load_manager(self).await
+    }
+
+    async fn has_scalable_topics(&self, namespace: &str) -> Result<bool> {
+        Ok(self.children(&format!("/topics/{namespace}")).await?.is_some_and(|all| !all.is_empty()))
     }
 
     async fn has_run_transactions(&self) -> Result<bool> {

@@ -62,14 +62,24 @@ impl<'a> Loads<'a> {
         self.stays_asleep.is_some()
     }
 
-    pub(crate) fn scan(&self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item, TargetError>> {
+    pub(crate) fn scan(
+        &self,
+        shard: &'a str,
+        scope: &'a Scope,
+        reads: ReadsOf<'a>,
+    ) -> BoxStream<'a, Result<Item, TargetError>> {
         match self.is_partial() {
             true => scan_asleep(self.inventory, shard, scope, reads),
             false => self.inventory.scan(shard, scope, reads),
         }
     }
 
-    async fn access(&mut self, loading: &dyn Loading, name: &str, at: &Context<'_>) -> Result<Option<Access>, TargetError> {
+    async fn access(
+        &mut self,
+        loading: &dyn Loading,
+        name: &str,
+        at: &Context<'_>,
+    ) -> Result<Option<Access>, TargetError> {
         if self.current.as_ref().is_none_or(|(current, _)| current != name) {
             let access = Box::pin(self.wakes.enter(loading, name, None, self.policy, at)).await?;
             let allowed = access.as_ref().filter(|access| access.refusal.is_none());

@@ -21,7 +21,7 @@ pub fn exceeded_limit(
     let report = ScanReport {
         topics: totals.topics,
         bytes: totals.bytes,
-        proposed,
+        proposed: proposed.and(notes.side_effects.unwrap_or_default()),
         survey: plan.survey.clone(),
         ..ScanReport::begun(scan, &plan.target, &plan.scope, plan.now_ms)
     };

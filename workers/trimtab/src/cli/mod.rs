@@ -210,7 +210,7 @@ async fn dispatch(context: &Context, command: FullCommand) -> anyhow::Result<Exi
         FullCommand::Released(command) => *command,
     };
     match command {
-        Command::Plan(plan) => plan::plan(context, plan).await,
+        Command::Plan(plan) => signals::partial_if_interrupted(plan::plan(context, plan).await),
         Command::Apply(apply) => signals::partial_if_interrupted(apply::apply(context, apply).await),
         Command::Recover(recover) => recover::run(context, recover).await,
         Command::Recovery(recovery) => recovery::run(context, recovery).await,

@@ -58,12 +58,16 @@ async fn plan_targets(
     }
     let opened = async {
         let evidence_log = if args.snapshot.is_none() { open_evidence_log(configs)? } else { None };
-        anyhow::Ok((evidence_log, PlanSession::open(&configs[0], args.remember).await?))
+        anyhow::Ok((evidence_log, PlanSession::open(configs, args.remember, &context.stop).await?))
     };
     let retire_all = |_: &_| files.iter().flatten().filter(|_| several).for_each(|file| retire(file));
     let (evidence_log, session) = opened.await.inspect_err(retire_all)?;
+    if args.snapshot.is_none() && configs.iter().any(super::planning::wakes_namespaces) {
+        super::signals::stop_on_signals(context.stop.clone())?;
+    }
     let create = async |config: &ProcessConfig, file: &Option<PathBuf>| {
-        let input = PlanInput::open(config, args, evidence_log.as_ref()).await?;
+        let input =
+            super::signals::unless_stopped(&context.stop, PlanInput::open(config, args, evidence_log.as_ref())).await?;
         let mut plan = TargetPlan::create(&session, config, &input, args, scope, !several).await?;
         file.iter().try_for_each(|file| plan.save(file))?;
         if several { output::print_section(context, args, config, plan) } else { Ok(plan) }

@@ -6,10 +6,12 @@ mod totals;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use tokio_util::sync::CancellationToken;
 use trimtab_events::{PlanItem, ScanRef, Scope};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 use trimtab_scanner::plan::{Planner, Spool};
+use trimtab_state::internal::wakes::Wakes;
 use trimtab_targets::Inventory;
 use uuid::Uuid;
 
@@ -18,8 +20,9 @@ pub(super) use self::totals::{TargetRow, Total, print_target_heading, print_tota
 use super::process::Process;
 use super::progress::PlanProgress;
 use super::runtime::{self, ConnectedTarget, StoreAccess};
+use super::signals::unless_stopped;
 use super::table::Groups;
-use crate::config::ProcessConfig;
+use crate::config::{ProcessConfig, System};
 
 /// Opens the audit log for the evidence of targets that query their brokers, if there are any.
 pub(super) fn open_evidence_log(configs: &[ProcessConfig]) -> anyhow::Result<Option<Arc<Journal>>> {
@@ -33,6 +36,11 @@ pub(super) async fn connect(
     evidence_log: Option<&Arc<Journal>>,
 ) -> anyhow::Result<ConnectedTarget> {
     runtime::connect_target(config, evidence_log.filter(|_| config.pulsar.ask_brokers).cloned()).await
+}
+
+/// Whether a scan of this target sends requests about topics.
+pub(super) fn wakes_namespaces(config: &ProcessConfig) -> bool {
+    config.system == System::Pulsar && config.pulsar.scan_calls_brokers()
 }
 
 /// What to scan on one target.
@@ -56,20 +64,31 @@ pub(super) struct PlanSession {
     root: Process,
     remember: bool,
     writes_history: bool,
+    pub(super) stop: CancellationToken,
 }
 
 impl PlanSession {
     /// With `remember`, scans are added to the history if the store can be locked.
-    pub(super) async fn open(config: &ProcessConfig, remember: bool) -> anyhow::Result<PlanSession> {
-        let (root, writes_history) = open_store(config, remember).await.context("cannot read the protections")?;
-        Ok(PlanSession { root, remember, writes_history })
+    pub(super) async fn open(
+        configs: &[ProcessConfig],
+        remember: bool,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<PlanSession> {
+        // The store records what a scan wakes, for a release after a crash.
+        if configs.iter().any(wakes_namespaces)
+            && let Err(e) = runtime::create_local_store(&configs[0])
+        {
+            eprintln!("warning: if this scan is killed, the namespace that it reads is not released: {e:#}");
+        }
+        let (root, writes_history) = open_store(&configs[0], remember).await.context("cannot read the protections")?;
+        Ok(PlanSession { root, remember, writes_history, stop: stop.clone() })
     }
 
     /// Scans one target, and also returns the planner that did so. Several scans can run concurrently.
     pub(super) async fn scan(&self, request: ScanRequest<'_>) -> anyhow::Result<(Findings, Planner)> {
         let ScanRequest { config, inventory, live, scope, now_ms, explain, mut spool, shows_progress } = request;
         let (mut process, _quotas) = self.root.for_target(config.clone()).with_own_quotas();
-        let mut planner = self.prepare_planner(&mut process, inventory, live).await?;
+        let mut planner = unless_stopped(&self.stop, self.prepare_planner(&mut process, inventory, live)).await?;
         let progress = shows_progress.then(|| PlanProgress::attach(&mut planner, config.system));
         let mut groups = Groups::default();
         let mut each = |item: PlanItem| {
@@ -78,10 +97,15 @@ impl PlanSession {
         };
         let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
         let planning = process.while_store_answers(planner.plan_with_notes(scan, scope, now_ms, explain, &mut each));
-        let (planned, notes, backlogs) = match progress {
+        let planning = unless_stopped(&self.stop, planning);
+        let planned = match progress {
             Some(progress) => progress.show_during(planning).await,
             None => planning.await,
-        }??;
+        };
+        if let Some(loading) = planner.inventory.loading().filter(|_| self.stop.is_cancelled()) {
+            Wakes::of(&process.activity()).release_unused(loading).await;
+        }
+        let (planned, notes, backlogs) = planned??;
         let accounting = notes.accounting.clone().unwrap_or_default();
         Ok((Findings { planned, notes, groups, backlogs, accounting, fingerprint: process.fingerprint }, planner))
     }

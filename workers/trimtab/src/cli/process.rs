@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use trimtab_bus::Bus;
+use trimtab_executor::internal::Namespaces;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::Journal;
 use trimtab_runtime::metrics::Metrics;
@@ -56,6 +57,8 @@ pub(crate) struct Process {
     pub(crate) status_tasks: TaskTracker,
     /// The bus of each target, to be closed at shutdown.
     target_buses: Arc<Mutex<Vec<Arc<dyn Bus>>>>,
+    /// What the scans and actions of each target wake, to be released at shutdown.
+    namespaces: Arc<Mutex<Vec<Arc<Namespaces>>>>,
     quotas: Vec<Arc<Quota>>,
     /// The tasks that renew `quotas`, and the token that stops them.
     quota_tasks: TaskTracker,
@@ -97,6 +100,7 @@ impl Process {
             ended: CancellationToken::new(),
             status_tasks: TaskTracker::new(),
             target_buses: Arc::default(),
+            namespaces: Arc::default(),
             quotas: Vec::new(),
             quota_tasks: TaskTracker::new(),
             stop_quotas: CancellationToken::new(),
@@ -188,6 +192,9 @@ impl Process {
     ) -> anyhow::Result<ConnectedTarget> {
         let live = runtime::connect_target(&self.config, journal).await?;
         self.select_cluster(live.inventory.as_ref(), register).await?;
+        if self.scan_loads_topics() {
+            self.release_at_shutdown(Namespaces::new(live.act.clone(), &self.activity()));
+        }
         Ok(live)
     }
 

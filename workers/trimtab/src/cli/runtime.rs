@@ -132,6 +132,14 @@ fn open_local_store(config: &ProcessConfig, access: StoreAccess) -> anyhow::Resu
     Ok(if access == StoreAccess::Exclusive { SqliteStore::open(file) } else { SqliteStore::open_shared(file) }?)
 }
 
+/// Creates the SQLite store if it is the configured one and does not exist.
+pub(crate) fn create_local_store(config: &ProcessConfig) -> anyhow::Result<()> {
+    if config.nats.url.is_none() && !config.state_dir()?.join(STORE_FILE).exists() {
+        open_local_store(config, StoreAccess::Shared)?;
+    }
+    Ok(())
+}
+
 /// Where the configured store is, without credentials.
 pub(crate) fn describe_store(config: &ProcessConfig) -> anyhow::Result<String> {
     Ok(match config.nats.url.as_deref() {

@@ -1,17 +1,16 @@
 //! `undo`: reverses an action, using its records in the audit log.
 
+mod load;
 mod report;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::internal::FromJson;
-use trimtab_events::{Candidate, Decision, Loaded, Outcome, Status, TopicState, Verdict};
+use trimtab_events::{Decision, Outcome, Status, TopicState, Verdict};
 use trimtab_executor::compaction;
-use trimtab_executor::internal::{LoadCheck, Protections};
-use trimtab_policy::{Context as PolicyContext, Policy, PolicyConfig, decide};
+use trimtab_executor::internal::LoadCheck;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, Entry, Journal, RecordKind};
 use trimtab_target_api::internal::is_same_cluster;
@@ -19,6 +18,7 @@ use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_targets::{Class, Effect, Mode, Permit, Record, Skipped, TargetError, Undo};
 use uuid::Uuid;
 
+use self::load::TopicLoad;
 use self::report::Report;
 use super::args::UndoArgs;
 use super::deployment::watch_start_up;
@@ -26,7 +26,7 @@ use super::process::Process;
 use super::runtime::{ConnectedTarget, StoreAccess};
 use super::signals::unless_stopped;
 use super::{Context, Exit, Usage, audit, runtime};
-use crate::config::{ProcessConfig, System};
+use crate::config::ProcessConfig;
 
 pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Exit> {
     let watchdog = watch_start_up(&context.stop, Exit::Partial, None);
@@ -61,23 +61,49 @@ pub(crate) async fn undo(context: &Context, args: UndoArgs) -> anyhow::Result<Ex
         Verdict::DeleteOrphan => check_compactions(&config, &live, &outcome, cluster.as_deref()).await?,
         _ => None,
     };
-    // The process may own the server of the store.
-    let (check, _process) = load_check(&config, &live, &undo.decision).await?;
+    let mut load = TopicLoad::open(&config, &live, &undo.decision).await?;
     drop(watchdog);
+    let exit = async {
+        let (check, refusal) = match (refusal, &mut load) {
+            (Some((rule, says)), _) => (LoadCheck(None), Some(Skipped { rule, says, alive: false })),
+            (None, Some(load)) => load.check(&live, &undo.decision).await?,
+            (None, None) => (LoadCheck(None), None),
+        };
+        let log = UndoLog { journal, decision: undo.decision.clone() };
+        log.write(
+            RecordKind::Undo,
+            serde_json::json!({ "by": args.by, "decision": undo.decision, "before": undo.before }),
+        )
+        .await?;
+        execute(context, &live, &undo, &outcome, &log, check, refusal).await
+    }
+    .await;
+    if let Some(load) = load {
+        load.release().await;
+    }
+    exit
+}
+
+async fn execute(
+    context: &Context,
+    live: &ConnectedTarget,
+    undo: &Undo,
+    outcome: &Outcome,
+    log: &UndoLog,
+    check: LoadCheck,
+    refusal: Option<Skipped>,
+) -> anyhow::Result<Exit> {
     // Naming an action enables the undo; there is no --apply.
     let Some(permit) = Permit::for_mode(Mode::Apply) else {
         anyhow::bail!("internal error: cannot get a permit to execute the undo")
     };
     let (last_check, permit) = LastCheck::attach(&permit, check, context.stop.clone());
-    let log = UndoLog { journal, decision: undo.decision.clone() };
-    log.write(RecordKind::Undo, serde_json::json!({ "by": args.by, "decision": undo.decision, "before": undo.before }))
-        .await?;
     let result = match refusal {
-        Some((rule, says)) => Ok(Effect { skipped: Some(Skipped { rule, says, alive: false }), ..Effect::default() }),
-        None => last_check.run(|| live.act.undo(&undo, &log, &permit)).await,
+        Some(_) => Ok(Effect { skipped: refusal, ..Effect::default() }),
+        None => last_check.run(|| live.act.undo(undo, log, &permit)).await,
     };
     let report = match result {
-        Ok(effect) => Report::new(effect, &undo, &outcome, live.inventory.as_ref()).await,
+        Ok(effect) => Report::new(effect, undo, outcome, live.inventory.as_ref()).await,
         Err(e) => {
             log.write(RecordKind::Undone, serde_json::json!({ "done": false, "error": e.to_string() })).await?;
             return Err(e.into());
@@ -120,35 +146,6 @@ async fn read_collected_until(config: &ProcessConfig, live: &ConnectedTarget) ->
     .await;
     process.shut_down().await;
     end_ms
-}
-
-/// Undoing a Pulsar move loads the topic. The check refuses that if the broker could then delete protected data.
-async fn load_check(
-    config: &ProcessConfig,
-    live: &ConnectedTarget,
-    decision: &Decision,
-) -> anyhow::Result<(LoadCheck, Option<Process>)> {
-    let Some(consume) = decision.consume.as_ref().filter(|_| config.system == System::Pulsar) else {
-        return Ok((LoadCheck(None), None));
-    };
-    let seen = live.inventory.observe(&consume.log).await?;
-    let Some(topic) = seen.as_ref().and_then(Candidate::topic).filter(|topic| topic.loaded != Loaded::Yes) else {
-        return Ok((LoadCheck(None), None));
-    };
-    let context = PolicyContext { scan: decision.scan, target: &decision.target, now_ms: Clock::system().now_ms() };
-    let without_rules = decide(topic, &Policy::new(PolicyConfig::default(), "")?, &context);
-    if matches!(without_rules.verdict, Verdict::Keep | Verdict::Blocked | Verdict::Nothing | Verdict::StartClock) {
-        return Ok((LoadCheck(None), None));
-    }
-    let opened = Process::open_store(config.clone(), StoreAccess::ReadOnly).await;
-    let mut process = opened.context("cannot read the protections")?;
-    process.select_cluster(live.inventory.as_ref(), false).await?;
-    let activity = process.activity();
-    // A store that is unusable from the start is an error, not a refusal.
-    activity.load_protections().await?;
-    let (policy, target) = (config.policy()?, decision.target.clone());
-    let protections = Protections { activity, policy, target, scan: decision.scan, clock: Clock::system() };
-    Ok((LoadCheck(Some((protections, topic.clone()))), Some(process)))
 }
 
 /// Reads the last action of a decision from the audit log, with the identity of its cluster.

@@ -34,7 +34,11 @@ impl Admin {
     }
 
     /// The number of loaded non-persistent topics in a bundle. `None` if it has no owner. Asking assigns none.
-    pub(in crate::pulsar) async fn non_persistent_topics(&self, namespace: &str, bundle: &str) -> Result<Option<usize>> {
+    pub(in crate::pulsar) async fn non_persistent_topics(
+        &self,
+        namespace: &str,
+        bundle: &str,
+    ) -> Result<Option<usize>> {
         let what = format!("asking whether {namespace}/{bundle} has an owner");
         let path = format!("non-persistent/{namespace}/{bundle}");
         let answer = self.expect_success(Method::GET, &path, what.clone(), Checked::No).await?;
@@ -43,7 +47,12 @@ impl Admin {
     }
 
     /// Unloads a bundle, if it has an owner. Its next owner is `next`, if that is given. Needs a superuser.
-    pub(in crate::pulsar) async fn unload_bundle(&self, namespace: &str, bundle: &str, next: Option<&str>) -> Result<()> {
+    pub(in crate::pulsar) async fn unload_bundle(
+        &self,
+        namespace: &str,
+        bundle: &str,
+        next: Option<&str>,
+    ) -> Result<()> {
         let query = next.map(|broker| format!("?destinationBroker={}", percent(broker))).unwrap_or_default();
         let path = format!("namespaces/{namespace}/{bundle}/unload{query}");
         self.expect_success(Method::PUT, &path, format!("unloading {namespace}/{bundle}"), Checked::No).await.map(drop)

@@ -120,7 +120,11 @@ impl Admin {
     }
 
     /// Both levels of the policies that matter when a topic is loaded, and the address of the broker that answered.
-    pub(crate) async fn own_policies(&self, name: &TopicName, topic: &LedgerCandidate) -> Result<(OwnPolicies, String)> {
+    pub(crate) async fn own_policies(
+        &self,
+        name: &TopicName,
+        topic: &LedgerCandidate,
+    ) -> Result<(OwnPolicies, String)> {
         let is_offloaded = topic.ledgers.present().into_iter().flatten().any(|info| info.offload.is_some());
         let (mut levels, mut owner) = ([json!({}), json!({})], String::new());
         for (policy, field) in LOAD_POLICIES.into_iter().filter(|(policy, _)| is_offloaded || *policy != OFFLOAD) {

@@ -248,6 +248,10 @@ impl NamespaceLayout for ListedNamespace {
         Ok(class.is_some_and(|class| class.contains("ExtensibleLoadManager")))
     }
 
+    async fn has_scalable_topics(&self, _: &str) -> Result<bool> {
+        Ok(!self.scalable.is_empty())
+    }
+
     async fn has_run_transactions(&self) -> Result<bool> {
         Ok(self.topics.iter().any(|topic| SYSTEM[1..].contains(&topic.base())))
     }

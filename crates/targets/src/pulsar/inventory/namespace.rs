@@ -39,7 +39,7 @@ impl NamespaceScan {
         NamespaceScan {
             name: name.to_owned(),
             facts,
- may_ask: true,
+            may_ask: true,
             paths: Vec::new(),
             partitioned: Evidence::not_read(),
             counts,
@@ -104,7 +104,10 @@ impl PulsarInventory {
         let contents = self.namespace_contents(namespace, change_events).await?;
         let file = self.settings.topic_policies.as_ref().filter(|_| self.ask.is_none());
         let stored = self.stored_topic_policies(namespace, only).await?;
-        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| contents.topic_level(stored.iter().map(|(name, own)| (name.clone(), TopicPolicies::of(own))).collect(), file)))
+        Ok(stored.map_or_else(TopicLevel::Unknown, |stored| {
+            contents
+                .topic_level(stored.iter().map(|(name, own)| (name.clone(), TopicPolicies::of(own))).collect(), file)
+        }))
     }
 
     /// Whether any of these topics can have policies of its own. The `--topic-policies` file does not count, because it
@@ -169,7 +172,7 @@ impl PulsarInventory {
                     return Ok(Err(format!("{root}/{encoded} is not a valid topic name")));
                 };
                 match policies::stored_topic_policies(&value) {
-Ok(_) => add_stored(&mut all, format!("persistent://{namespace}/{local}"), kind == "local", &value),
+                    Ok(_) => add_stored(&mut all, format!("persistent://{namespace}/{local}"), kind == "local", &value),
                     Err(why) => return Ok(Err(format!("{root}/{encoded}: {why}"))),
                 }
             }

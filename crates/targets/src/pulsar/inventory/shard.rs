@@ -14,7 +14,13 @@ use trimtab_target_api::{Result, TargetError};
 
 impl PulsarInventory {
     /// Brokers are asked only with `may_ask`.
-    pub(in crate::pulsar) fn scan_shard<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>, may_ask: bool) -> BoxStream<'a, Result<Item>> {
+    pub(in crate::pulsar) fn scan_shard<'a>(
+        &'a self,
+        shard: &'a str,
+        scope: &'a Scope,
+        reads: ReadsOf<'a>,
+        may_ask: bool,
+    ) -> BoxStream<'a, Result<Item>> {
         let whole = ScopeFilter::new(scope).is_ok_and(|filter| filter.whole_topics());
         let opened = async move {
             let filter = ScopeFilter::new(scope)?.recording(&self.matches);
@@ -47,10 +53,7 @@ impl PulsarInventory {
             scan.may_ask = may_ask;
             // Keep the partitions of a topic together and in index order.
             names.sort_by(|a, b| (a.base(), a.partition).cmp(&(b.base(), b.partition)));
-            if self.ask_in(&scan).is_some()
-                
-                && matches!(scan.facts.topic_level, TopicLevel::Unknown(_))
-            {
+            if self.ask_in(&scan).is_some() && matches!(scan.facts.topic_level, TopicLevel::Unknown(_)) {
                 extra_items.extend(self.scan_with_broker_policies(&scan, &names, reads).await?.into_iter().map(Ok));
                 return Ok(stream::iter(extra_items).boxed());
             }
@@ -70,5 +73,4 @@ impl PulsarInventory {
             .boxed();
         with_subscribers(items, whole, reads)
     }
-
 }

@@ -44,7 +44,12 @@ impl Reader<'_> {
         }
     }
 
-    async fn release_in(self, layout: &impl NamespaceLayout, name: &str, wanted: &CancellationToken) -> Result<Release> {
+    async fn release_in(
+        self,
+        layout: &impl NamespaceLayout,
+        name: &str,
+        wanted: &CancellationToken,
+    ) -> Result<Release> {
         let mut owned = layout.owned_bundles(name).await?;
         let Some(admin) = self.admin.filter(|_| !owned.is_empty()) else { return Ok(Release::Done) };
         let (broker, boundaries) = (self.broker().await?, layout.boundaries(name).await?);
@@ -88,14 +93,16 @@ impl Namespace<'_> {
     /// Why an owned bundle must not be unloaded now.
     async fn obstacle(&self, bundle: &str, topics: &[TopicName]) -> Result<Option<Release>> {
         let is_member = |topic: &&TopicName| self.bundle_of(topic).as_deref() == Some(bundle);
-        let members: Vec<_> = topics.iter().filter(is_member).filter(|one| *one != self.change_events).cloned().collect();
+        let members: Vec<_> =
+            topics.iter().filter(is_member).filter(|one| *one != self.change_events).cloned().collect();
         let check = async {
             let checks = stream::iter(members).map(|topic| self.topic_obstacle(bundle, topic)).buffer_unordered(WINDOW);
             if let Some(obstacle) = checks.try_filter_map(future::ok).try_next().await? {
                 return Ok(Some(obstacle));
             }
             let known: BTreeSet<String> = topics.iter().map(TopicName::subject).collect();
-            let has_new = self.list().await?.iter().any(|one| !known.contains(one) && *one != self.change_events.subject());
+            let has_new =
+                self.list().await?.iter().any(|one| !known.contains(one) && *one != self.change_events.subject());
             let is_used = has_new || self.admin.non_persistent_topics(self.name, bundle).await? > Some(0);
             Ok(is_used.then_some(Release::InUse))
         };

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use trimtab_events::{Candidate, Cursor, Evidence, LastLedger, LedgerCandidate, Loaded, Partition, TopicClass};
 
 use super::loading::SharedPolicies;
-use crate::pulsar::allow_list;
-use crate::pulsar::loading::add_stored;
 use super::sort::{Place, place};
 use crate::Item;
+use crate::pulsar::allow_list;
 use crate::pulsar::assemble::{self, Namespace, Settings};
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
 use crate::pulsar::last_ledgers::LastLedgers;
+use crate::pulsar::loading::add_stored;
 use crate::pulsar::names::{self, SegmentName, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::pulsar::scope::ScopeFilter;
@@ -30,7 +30,7 @@ pub(super) struct Assembler<'f> {
     settings: Arc<Settings>,
     filter: &'f ScopeFilter,
     last_ledgers: LastLedgers,
-shared: SharedPolicies,
+    shared: SharedPolicies,
     /// Which subtrees the file contains. A node that is missing from an omitted subtree is unknown, not absent.
     has_policies: bool,
     has_ledgers: bool,
@@ -68,11 +68,17 @@ struct PendingTopic {
 }
 
 impl<'f> Assembler<'f> {
-    pub(super) fn new(settings: Arc<Settings>, filter: &'f ScopeFilter, last_ledgers: LastLedgers, shared: SharedPolicies) -> Assembler<'f> {
+    pub(super) fn new(
+        settings: Arc<Settings>,
+        filter: &'f ScopeFilter,
+        last_ledgers: LastLedgers,
+        shared: SharedPolicies,
+    ) -> Assembler<'f> {
         Assembler {
             settings,
             filter,
-last_ledgers, shared,
+            last_ledgers,
+            shared,
             has_policies: false,
             has_ledgers: false,
             has_partitioned: false,
@@ -225,8 +231,8 @@ last_ledgers, shared,
         match own.and_then(|name| policies::stored_topic_policies(value).map(|own| (name, own))) {
             Ok((name, own)) => {
                 let subject = format!("persistent://{}/{name}", self.shard);
-add_stored(&mut self.shared.lock().topics, subject.clone(), local, value);
-let entry = self.stored.entry(subject).or_default();
+                add_stored(&mut self.shared.lock().topics, subject.clone(), local, value);
+                let entry = self.stored.entry(subject).or_default();
                 *entry = if local { own.or(*entry) } else { entry.or(own) };
             }
             Err(why) => self.stored_error = Some(format!("stored topic policies: {why}")),

@@ -25,9 +25,9 @@ use super::names::TopicName;
 use super::scope::ScopeFilter;
 use crate::snapshot::{Header, Lines, Node, header, items};
 use crate::{Inventory, Item, ReadsOf};
-use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::Result;
 use trimtab_target_api::filter::FilterMatches;
+use trimtab_target_api::internal::loading::Loading;
 
 /// Items per batch from the reading thread to the consumer.
 const BATCH: usize = 256;
@@ -40,7 +40,7 @@ pub struct Snapshot {
     header: Header,
     lines: Arc<AtomicU64>,
     last_ledgers: LastLedgers,
-policies: SharedPolicies,
+    policies: SharedPolicies,
     /// The read that [`Snapshot::start_full_scan`] has started.
     started: Mutex<Option<BoxStream<'static, Result<Item>>>>,
 }
@@ -58,7 +58,8 @@ impl Snapshot {
             header,
             lines: Arc::default(),
             started: Mutex::default(),
-            last_ledgers: LastLedgers::default(),policies: SharedPolicies::default(),
+            last_ledgers: LastLedgers::default(),
+            policies: SharedPolicies::default(),
             matches: FilterMatches::default(),
         })
     }
@@ -85,7 +86,8 @@ impl Snapshot {
             settings: self.settings.clone(),
             header: self.header.clone(),
             lines: self.lines.clone(),
-            last_ledgers: self.last_ledgers.clone(),policies: self.policies.clone(),
+            last_ledgers: self.last_ledgers.clone(),
+            policies: self.policies.clone(),
             started: Mutex::default(),
         };
         items(move |sink| this.read(&filter, sink))
@@ -96,7 +98,8 @@ impl Snapshot {
     /// # Errors
     /// If the file is damaged. The error names the line, and the items already passed on must be discarded.
     fn read(&self, filter: &ScopeFilter, sink: &mut dyn FnMut(Vec<Item>) -> bool) -> Result<()> {
-        let mut assembler = Assembler::new(self.settings.clone(), filter, self.last_ledgers.clone(), self.policies.clone());
+        let mut assembler =
+            Assembler::new(self.settings.clone(), filter, self.last_ledgers.clone(), self.policies.clone());
         let mut batch = Vec::with_capacity(BATCH);
         let mut wanted = true;
         let mut emit = |item: Item| {

@@ -8,7 +8,8 @@ use trimtab_events::{Verdict, ledger_of_subject, split_subscriber};
 use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, RecordKind};
-use trimtab_scanner::record_ledger_causes;
+use trimtab_scanner::record_ledger_causes_with;
+use trimtab_state::internal::wakes::Wakes;
 use trimtab_target_api::ledger_table::LedgerTable;
 use trimtab_target_api::{Class, TargetError};
 use trimtab_targets::Inventory;
@@ -55,9 +56,12 @@ pub(super) async fn look_up(
     };
     // A BookKeeper cluster without Pulsar has no topics to evaluate.
     if looked_up.map_err(classify_error)? > 0 && !forecast_only {
-        let policy = load_policy(config, &mut table).await?;
+        let (policy, process) = load_policy(config, &mut table).await?;
+        let wakes = process.as_ref().map_or_else(|| Wakes::of_scan(None), |process| Wakes::of(&process.activity()));
         let now_ms = taken_ms.unwrap_or_else(|| clock.now_ms());
-        if let Err(e) = record_ledger_causes(topics.as_ref(), &policy, config.target(), now_ms, &mut table).await {
+        if let Err(e) =
+            record_ledger_causes_with(topics.as_ref(), wakes, &policy, config.target(), now_ms, &mut table).await
+        {
             table.add_problem(format!("cannot read the topics, so their ledgers are shown as retained: {e}"));
         }
     }
@@ -87,22 +91,22 @@ fn check_plan_cluster(file: &Path, planned: &str, actual: &str) -> Result<(), Us
     Err(Usage(format!("{} is a plan for cluster {planned:?}, but this is {actual:?}; check --plan", file.display())))
 }
 
-/// The rules with the stored protections. Those only separate trimmable from retained bytes, so they are optional.
-async fn load_policy(config: &ProcessConfig, table: &mut LedgerTable) -> anyhow::Result<Policy> {
+/// The rules with the stored protections. Those are optional unless brokers are asked.
+async fn load_policy(config: &ProcessConfig, table: &mut LedgerTable) -> anyhow::Result<(Policy, Option<Process>)> {
     let stored = async {
         let process = Process::open_store(config.clone(), StoreAccess::ReadOnly).await?;
         let protections = process.activity().load_protections().await;
-        process.shut_down().await;
-        anyhow::Ok(protections?)
+        anyhow::Ok((protections?, process))
     };
     let policy = config.policy()?;
     Ok(match stored.await {
-        Ok(protections) => policy.with_stored(protections),
+        Ok((protections, process)) => (policy.with_stored(protections), Some(process)),
+        Err(e) if config.pulsar.ask_brokers => return Err(e.context("cannot read the protections; omit --ask-brokers")),
         Err(e) => {
             table.add_warning(format!(
                 "cannot read the protections, so protected data may be shown as trimmable: {e:#}"
             ));
-            policy
+            (policy, None)
         }
     })
 }

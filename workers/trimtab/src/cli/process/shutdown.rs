@@ -1,12 +1,13 @@
 //! Stops a process gracefully.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use trimtab_bus::Role;
+use trimtab_executor::internal::Namespaces;
 use trimtab_target_api::internal::response_timeout;
 
 use super::Process;
@@ -40,12 +41,26 @@ impl Process {
         counted
     }
 
+    pub(super) fn release_at_shutdown(&self, namespaces: Arc<Namespaces>) {
+        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner).push(namespaces);
+    }
+
+    async fn release_namespaces(&self) {
+        let all = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        futures::future::join_all(all.iter().map(|namespaces| namespaces.release())).boxed().await;
+    }
+
     /// Stops all workers and waits up to [`DRAIN_TIMEOUT`] for the work in flight.
     pub(crate) async fn shut_down(self) {
+        // A command that ends by itself has the time to release a large namespace.
+        if !self.stop.is_cancelled() {
+            self.release_namespaces().await;
+        }
         self.stop.cancel();
         let drained = tokio::time::timeout(response_timeout(DRAIN_TIMEOUT), async {
             self.tasks.close();
             self.tasks.wait().await;
+            self.release_namespaces().await;
             // The work in flight needed the quotas until now.
             self.stop_quotas.cancel();
             self.quota_tasks.close();

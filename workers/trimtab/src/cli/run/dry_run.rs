@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::future::try_join_all;
+use futures::future::join_all;
 use serde_json::json;
 use tokio::time::Instant;
 use trimtab_events::Scope;
@@ -38,17 +38,18 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
     let mut rows: Vec<TargetRow> = Vec::new();
     loop {
         // Opened for each round, so that other commands can use the state directory in between.
-        let session = unless_stopped(stop, PlanSession::open(&configs[0], true)).await?;
+        let session = unless_stopped(stop, PlanSession::open(configs, true, stop)).await?;
         let now = Instant::now();
         let mut due: Vec<_> = targets.iter_mut().filter(|target| target.due.is_some_and(|due| due <= now)).collect();
         let scans = due.iter_mut().map(async |target| {
             let findings = target.scan(&session, evidence_log.as_ref(), scope, !several).await;
             match findings.and_then(|findings| print_findings(context, target.config, &findings, several)) {
-                Err(e) if several => Ok(TargetRow::failed(target.config, &e)),
+                Err(e) if several && !stop.is_cancelled() => Ok(TargetRow::failed(target.config, &e)),
                 row => row,
             }
         });
-        let scanned = unless_stopped(stop, try_join_all(scans)).await;
+        // A scan that is stopped first releases what it has woken.
+        let scanned = join_all(scans).await.into_iter().collect::<anyhow::Result<Vec<_>>>();
         session.close().await;
         // From one instant, so that targets with the same interval stay in the same round.
         let ended = Instant::now();
@@ -88,7 +89,7 @@ impl Scheduled<'_> {
         let config = self.config;
         let live = match &mut self.live {
             Some(live) => live,
-            none => none.insert(planning::connect(config, evidence_log).await?),
+            none => none.insert(unless_stopped(&session.stop, planning::connect(config, evidence_log)).await?),
         };
         let (inventory, live, now_ms) = (live.inventory.clone(), Some(&*live), Clock::system().now_ms());
         let request =
