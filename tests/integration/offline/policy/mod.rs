@@ -24,6 +24,7 @@ mod cases;
 mod checked;
 mod due;
 mod generators;
+mod loads;
 mod properties;
 mod reference;
 

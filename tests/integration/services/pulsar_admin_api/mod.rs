@@ -5,3 +5,4 @@ mod commands;
 pub(crate) mod fixture;
 mod ledger_ids;
 mod requests;
+mod waking;

@@ -31,6 +31,11 @@ fn leftover_cursor_holds_nothing() {
     cluster.answer("/deduplicationEnabled?isGlobal=true", 200, json!(true));
     assert_eq!(verdict(&cli.plan(&["--ask-brokers"]), SUBJECT).0, "blocked");
 
+    let (_cluster, cli) = seed_with_cursor(&zookeeper, "held", 0);
+    cli.plan(&["--ask-brokers"]);
+    cli.protect(&format!("{SUBJECT}?subscription=pulsar.dedup"));
+    assert_eq!(outcome(&cli.apply(&[]), SUBJECT), "skipped/protected");
+
     // The broker would free more than a plan that counts on the cursor.
     let (cluster, cli) = seed_with_cursor(&zookeeper, "unasked", 1);
     assert_eq!(verdict(&cli.plan(&[]), SUBJECT).0, "trim");

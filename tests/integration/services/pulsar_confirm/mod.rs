@@ -1,6 +1,7 @@
 //! What brokers must confirm before an action.
 
 mod deduplication;
+mod loads;
 mod preload;
 mod questions;
 mod replication;
@@ -12,6 +13,7 @@ use crate::protections::pulsar::{Cluster, ZooKeeper};
 
 pub(crate) const BACKLOG: &str = "persistent://shop/orders/backlog";
 pub(crate) const CONSUMED: &str = "persistent://shop/orders/consumed";
+const CONSENT: &str = "[[rules]]\nmatch = [\"shop/orders/*\"]\nallow_namespace_load = true\n";
 
 /// A namespace with a TTL of one day, in which one topic is due for an expiry and one for a trim.
 pub(crate) fn seed(zookeeper: &ZooKeeper, chroot: &str) -> (Cluster, Cli) {
@@ -50,7 +52,7 @@ fn expiry_runs_only_if_the_broker_confirms_it() {
         ("/messageTTL?isGlobal=true", 404, json!({}), UNCONFIRMED, "done", "messageTTL"),
         ("/subscriptionExpirationTime", 404, json!({}), UNCONFIRMED, "done", "subscriptionExpirationTime"),
         ("/messageTTL", 405, json!({}), UNCONFIRMED, "done", "messageTTL"),
-        ("/backlog/replication", 200, json!(["elsewhere"]), UNCONFIRMED, "done", "replication clusters"),
+        ("/backlog/replication", 200, json!(["elsewhere"]), "skipped/unsafe-load", "done", "replication clusters"),
     ];
     for (number, (request, status, body, expiry, trim, named)) in cases.into_iter().enumerate() {
         let (cluster, cli) = seed(&zookeeper, &format!("case-{number}"));

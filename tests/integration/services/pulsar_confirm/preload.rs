@@ -3,7 +3,7 @@
 use serde_json::json;
 use trimtab_targets::pulsar::TopicName;
 
-use crate::protections::cli::{Cli, Store, outcome};
+use crate::protections::cli::{Cli, Store, outcome, verdict};
 use crate::protections::pulsar::{Cluster, ZooKeeper};
 
 fn bundle(topic: &str) -> u32 {
@@ -23,7 +23,7 @@ fn seed(zookeeper: &ZooKeeper, chroot: &str, topics: &[&String]) -> (Cluster, Cl
     for topic in topics {
         cluster.seed_topic(topic, 4);
     }
-    let cli = Cli::new(Store::Sqlite, &cluster.config());
+    let cli = Cli::new(Store::Sqlite, &(cluster.config() + super::CONSENT));
     (cluster, cli)
 }
 
@@ -49,7 +49,7 @@ fn protected_bundle_is_assigned_first_or_the_action_is_refused() {
         assert_eq!(outcome(&cli.apply(&[]), &subject), "skipped/preload");
         cluster.seed_topic("shop/orders/__change_events-partition-0", 1);
         cli.expect_exit(4, &["plan", "--ask-brokers"]);
-        assert_eq!(cluster.requests("/persistent/"), cluster.requests("/internal-info"));
+        assert_eq!(cluster.requests("/persistent/"), [""; 0]);
 
         // Bundles that have an owner are not preloaded.
         cluster.put("/namespace/shop/orders/0x00000000_0x80000000", b"{}");
@@ -99,4 +99,13 @@ fn neighbour_that_may_have_its_own_policies_is_not_preloaded() {
     assert_eq!(outcome(&applied, &due), "skipped/preload");
     assert!(applied.out.contains(&neighbour), "{applied:?}");
     assert_eq!(cluster.requests("/stats"), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn preloading_needs_consent() {
+    let zookeeper = ZooKeeper::start();
+    let (cluster, cli, [due, _]) = seed_with_neighbour(&zookeeper, "consent");
+    cli.configure(&cluster.config());
+    assert_eq!(verdict(&cli.plan(&[]), &due), ("report", "unsafe-load"));
 }

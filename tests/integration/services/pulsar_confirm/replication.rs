@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{CONSUMED, seed};
+use super::{CONSENT, CONSUMED, seed};
 use crate::protections::cli::outcome;
 use crate::protections::pulsar::ZooKeeper;
 
@@ -31,13 +31,15 @@ fn topic_is_loaded_only_if_it_belongs_to_this_cluster() {
         let (cluster, cli) = seed(&zookeeper, &format!("case-{number}"));
         cluster.seed_namespace("shop/orders", namespace);
         cluster.answer("/runtime", if superuser { 200 } else { 403 }, json!({ "clusterName": "east" }));
+        cli.configure(&(cluster.config() + CONSENT));
+        let refused = if matches!(answer, Some((400.., _))) { "skipped/unconfirmed" } else { "skipped/unsafe-load" };
         if let Some((status, body)) = answer {
             cluster.put(STORED_POLICY, b"{}");
             cluster.answer("/consumed/replication?isGlobal=true", status, body);
         }
         cli.plan(&[]);
         let applied = cli.apply(&[]);
-        let expected = if trimmed { ("done", 1) } else { ("skipped/unconfirmed", 4) };
+        let expected = if trimmed { ("done", 1) } else { (refused, 4) };
         assert_eq!((&*outcome(&applied, CONSUMED), cluster.ledger_count(TOPIC)), expected, "{number}: {applied:?}");
         let loads = ["trim", "stats"].map(|call| cluster.requests(&format!("{TOPIC}/{call}"))).concat();
         assert_eq!(!loads.is_empty(), trimmed, "{number}: {loads:?}");

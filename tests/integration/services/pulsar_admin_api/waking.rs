@@ -1,0 +1,83 @@
+//! Which namespaces a command wakes, and that it releases them.
+
+use serde_json::json;
+use trimtab_tests::interruptions::{finish, interrupt};
+use trimtab_tests::proxy::Proxy;
+use trimtab_tests::trimtab;
+
+use super::fixture::{edit_topic, start, subject, topic};
+use crate::protections::cli::{actions, verdict};
+
+#[test]
+fn commands_release_only_what_they_woke_and_no_client_uses() {
+    let (broker, cli) = start(2);
+    for command in [&["plan"][..], &["run"], &["run", "--apply"]] {
+        let before = broker.count_requests("0xffffffff/unload");
+        cli.succeed(command);
+        assert!(broker.state().awake.is_empty() && broker.count_requests("0xffffffff/unload") > before, "{command:?}");
+    }
+    for has_client in [false, true] {
+        let (broker, cli) = start(2);
+        match has_client {
+            true => edit_topic(&broker, 1, |topic| topic.is_loaded = true),
+            false => drop(broker.state().awake.insert("shop/orders".into())),
+        }
+        cli.plan(&[]);
+        assert_eq!(broker.count_requests("/unload"), 0);
+    }
+}
+
+#[test]
+fn interrupted_plan_releases_and_the_next_scan_does_so_for_a_killed_one() {
+    for is_killed in [false, true] {
+        let (broker, cli) = start(1);
+        broker.seed_topic("zoo/other/topic", 1);
+        let proxy = Proxy::plain(&broker.address()).unwrap();
+        cli.configure(&format!("[pulsar]\nmetadata = \"http://{}\"", proxy.address()));
+        let held = proxy.hold_request(&["t0/internal-info"]);
+        let mut plan = trimtab::start("plan", &cli.state(), &["plan", "--config", &cli.config_file()], &[]).unwrap();
+        let _held = held.wait();
+        assert!(!broker.state().awake.is_empty());
+        if is_killed {
+            drop(plan);
+            cli.plan(&["--namespace", "zoo/other"]);
+        } else {
+            interrupt(&mut plan).unwrap();
+            assert_eq!(finish(plan).unwrap().0, Some(4));
+        }
+        assert!(broker.state().awake.is_empty(), "killed: {is_killed}");
+    }
+}
+
+#[test]
+fn bundle_is_not_unloaded_under_another_brokers_reader() {
+    let (broker, cli) = start(1);
+    broker.answer("/__change_events/stats", 200, json!({ "subscriptions": { "readers": { "consumers": [{}, {}] } } }));
+    let planned = cli.succeed(&["plan"]);
+    assert!(broker.count_requests("/unload") == 0 && planned.err.contains("cannot release"), "{planned:?}");
+}
+
+#[test]
+fn namespace_stays_asleep_if_it_is_replicated_held_or_cannot_be_released() {
+    for case in ["replicated", "held", "tenant admin"] {
+        let (broker, cli) = start(2);
+        let mut expected = ("report", "not-woken");
+        match case {
+            "replicated" => {
+                broker.answer("/namespaces/shop/orders", 200, json!({ "replication_clusters": ["mock", "west"] }))
+            }
+            "held" => {
+                cli.protect("shop");
+                expected = ("keep", "protected");
+            }
+            _ => {
+                broker.answer("/runtime", 403, json!({}));
+                cli.protect(&topic(1));
+            }
+        }
+        let plan = cli.plan(&[]);
+        assert_eq!((verdict(&plan, &subject(0)), actions(&plan).len()), (expected, 0), "{case}");
+        cli.succeed(&["run", "--apply"]);
+        assert_eq!(broker.paths("/persistent/shop/orders/"), [""; 0], "{case}");
+    }
+}

@@ -1,0 +1,93 @@
+//! What a broker does by itself to a loaded topic is refused or listed.
+
+use serde_json::{Value, json};
+
+use super::{BACKLOG, CONSENT, CONSUMED, seed};
+use crate::protections::cli::{Cli, outcome, verdict};
+use crate::protections::pulsar::{Cluster, ZooKeeper};
+
+const TOPIC: &str = "shop/orders/backlog";
+
+fn quota() -> Value {
+    json!({ "backlog_quota_map": { "message_age": { "limitSize": -1, "limitTime": 60, "policy": "consumer_backlog_eviction" } } })
+}
+
+/// One ledger of the topic is due, and `billing` holds two more.
+fn seed_with(zookeeper: &ZooKeeper, chroot: &str, policies: Value) -> (Cluster, Cli) {
+    let (cluster, cli) = seed(zookeeper, chroot);
+    cluster.seed_namespace("shop/orders", policies);
+    cluster.set_cursor(TOPIC, 1001, 0);
+    (cluster, cli)
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn hold_after_the_plan_stops_a_load_that_could_reach_it() {
+    let zookeeper = ZooKeeper::start();
+    let expiration = json!({ "subscription_expiration_time_minutes": 100_000_000 });
+    for (number, policies) in [quota(), expiration].into_iter().enumerate() {
+        let (cluster, cli) = seed_with(&zookeeper, &format!("held-{number}"), policies);
+        assert_eq!(verdict(&cli.plan(&[]), BACKLOG).0, "trim");
+        cli.protect(&format!("{BACKLOG}?subscription=billing"));
+        let applied = cli.apply(&[]);
+        assert_eq!([outcome(&applied, BACKLOG), outcome(&applied, CONSUMED)], ["skipped/protected", "done"]);
+        assert_eq!((verdict(&cli.plan(&[]), BACKLOG), cluster.ledger_count(TOPIC)), (("keep", "protected"), 4));
+    }
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn effects_must_be_listed_and_count_towards_the_limits() {
+    let zookeeper = ZooKeeper::start();
+    let (cluster, cli) = seed_with(&zookeeper, "listed", json!({}));
+    assert_eq!(cli.plan(&["--topic", BACKLOG])["side_effects"], Value::Null);
+    cluster.seed_namespace("shop/orders", quota());
+    assert_eq!(outcome(&cli.apply(&[]), BACKLOG), "skipped/changed");
+
+    let plan = cli.plan(&["--topic", BACKLOG]);
+    assert_eq!([&plan["totals"]["proposed"]["bytes"], &plan["side_effects"]["bytes"]], [1000, 2000]);
+    cli.apply(&["--max-bytes", "2999B"]).exits(3);
+    cli.expect_exit(3, &["run", "--apply", "--topic", BACKLOG, "--max-bytes", "2999B"]);
+    cli.succeed(&["run", "--apply", "--topic", BACKLOG, "--max-bytes", "3000B"]);
+    assert_eq!(cluster.ledger_count(TOPIC), 1);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn unclassified_name_is_reported_until_it_is_declared_harmless() {
+    let zookeeper = ZooKeeper::start();
+    let (cluster, cli) = seed_with(&zookeeper, "names", json!({ "purge_on_load": true }));
+    cluster.answer("/runtime", 200, json!({ "vendorSweepEnabled": "true" }));
+    let declare =
+        |names| cli.configure(&cluster.config().replace("[pulsar]", &format!("[pulsar]\nharmless_settings = {names}")));
+    let plan = cli.plan(&[]);
+    assert!(verdict(&plan, CONSUMED) == ("report", "unsafe-load") && plan.to_string().contains("purge_on_load"));
+    declare(json!(["purge_on_load"]));
+    cli.plan(&[]);
+    let applied = cli.apply(&[]);
+    assert!(outcome(&applied, CONSUMED) == "skipped/unsafe-load" && applied.out.contains("vendorSweepEnabled"));
+    declare(json!(["purge_on_load", "vendorSweepEnabled"]));
+    cli.plan(&["--topic", CONSUMED]);
+    assert_eq!(outcome(&cli.apply(&[]), CONSUMED), "done");
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn replicated_namespace_needs_consent_and_secured_holds() {
+    let zookeeper = ZooKeeper::start();
+    let (cluster, cli) = seed_with(&zookeeper, "replicated", json!({}));
+    cli.plan(&[]);
+    cluster.seed_namespace("shop/orders", json!({ "replication_clusters": ["east", "west"] }));
+    assert_eq!(outcome(&cli.apply(&[]), CONSUMED), "skipped/unsafe-load");
+    assert_eq!(verdict(&cli.plan(&["--ask-brokers"]), CONSUMED), ("report", "unsafe-load"));
+
+    cli.configure(&(cluster.config() + CONSENT));
+    assert_eq!(verdict(&cli.plan(&["--exclude", TOPIC]), CONSUMED), ("report", "unsafe-load"));
+    assert_eq!(cluster.requests("/persistent/"), [""; 0]);
+
+    // Without a TTL or a quota, Pulsar keeps a backlog.
+    cli.protect(&format!("{BACKLOG}?subscription=billing"));
+    assert!(cli.plan(&["--topic", CONSUMED])["warnings"].to_string().contains("all its clusters"));
+    assert_eq!(outcome(&cli.apply(&[]), CONSUMED), "done");
+    assert!(cluster.requests("/persistent/")[0].contains("__change_events"));
+}
