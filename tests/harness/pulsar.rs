@@ -15,6 +15,7 @@
 //! topics, tiny delayed message buckets, and transactions enabled. Any setting can be overridden. The bookie is
 //! identified by name (`rig-bookie`), so the state on disk does not depend on ports.
 
+pub mod classes;
 mod config;
 mod install;
 pub mod standalone;

@@ -61,7 +61,7 @@ impl Overdue {
 /// Explains which cursor holds ledgers and what the operator can do about it.
 pub(crate) fn describe_holder(topic: &LedgerCandidate, cursor: &Cursor, holder: &Holder, ledgers: usize) -> String {
     let next_step = match cursor.kind {
-        _ if cursor.lower_bound => "that is its last stored position; `pulsar-admin topics stats` shows its backlog",
+        _ if cursor.lower_bound => "that is its last stored position, and its consumer may be further ahead",
         CursorKind::Dedup => {
             "if deduplication is disabled, the cursor is left over, and a scan with --ask-brokers proposes the trim"
         }

@@ -3,6 +3,7 @@
 // The fuzz targets import `fuzz_target!` from this name. `fuzz.rs` defines the macro.
 extern crate self as libfuzzer_sys;
 
+mod allow_list;
 mod audit_log;
 mod batching;
 mod docs;

@@ -1,5 +1,6 @@
 //! Tests of each target system: Pulsar, BookKeeper, Hedwig, JetStream and Kafka.
 
+mod allow_list;
 mod attach;
 mod disk;
 mod hedwig;

@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use maud::{Markup, html};
 use trimtab_events::Verdict;
 
-use super::plan::left_out_cause;
+use super::plan::{left_out_cause, side_effects};
 use super::plan_file::file_section;
 use super::storage::storage_figures;
 use super::{ConsoleState, EmptyQuery, PageResult, Terms, count, format_time, resource_size, tag};
@@ -49,6 +49,13 @@ pub(crate) async fn approve(
                 @if selection.left_out > 0 { "; " (count(selection.left_out, "item", "items")) " excluded" }
             }
             (storage_figures(index.selected_storage()))
+            @for warning in &index.notes.warnings { p class="note warn" { "Warning: " (warning) } }
+            @if index.with_load_effects > 0 {
+                p class="note warn" {
+                    (count(index.with_load_effects, "action", "actions")) " of the whole plan can make a broker remove "
+                    "more by its own policies. See the side effects in the list of actions."
+                }
+            }
             @if !index.head.complete {
                 p class="note warn" { "Some metadata could not be read: " (index.head.problems.join("; ")) }
             }
@@ -163,7 +170,7 @@ fn item_table(base: &str, title: &str, items: &[Item], all: u64, list: &str) -> 
                                 }
                                 td data-label="Verdict" { (tag(&item.verdict)) }
                                 td class="n" data-label="Frees" { (resource_size(&item.subject, item.bytes)) }
-                                td data-label="Reason" { (item.says) }
+                                td data-label="Reason" { (item.says) (side_effects(item.load_effects.as_deref())) }
                             }
                         }
                     }

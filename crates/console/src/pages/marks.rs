@@ -6,6 +6,7 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use maud::{Markup, html};
 
+use super::holds::unsecured_section;
 use super::{ConsoleState, FlashQuery, PageResult, format_time, protect_form, resource_size, timeline_url};
 use crate::Console;
 use crate::access::{Grade, User};
@@ -49,6 +50,7 @@ pub(crate) async fn marks(
                 } }
             }
         }
+        (unsecured_section(&console))
         @if user.grade == Grade::Operator {
             section class="card" {
                 h2 { "Add a protection" }

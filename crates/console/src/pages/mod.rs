@@ -4,6 +4,7 @@ mod acts;
 mod approve;
 mod dead;
 mod disks;
+mod holds;
 mod item;
 mod layout;
 mod limits;
@@ -23,6 +24,7 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use trimtab_policy::internal::advice::Advice;
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -252,7 +254,8 @@ fn reasons(all: &[trimtab_events::Reason]) -> Markup {
                 @for reason in all {
                     li {
                         strong { (reason.rule) } ": " (reason.says)
-                        @if !reason.inputs.is_empty() {
+                        @if let Some(advice) = Advice::of(std::slice::from_ref(reason)) { (holds::script(&advice)) }
+                        @else if !reason.inputs.is_empty() {
                             div class="quiet small" {
                                 @for (name, value) in &reason.inputs { code { (name) "=" (value) } " " }
                             }

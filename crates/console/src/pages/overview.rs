@@ -13,6 +13,7 @@ use super::{
 };
 use crate::access::User;
 use crate::api::ListQuery;
+use crate::plan_index::PlanIndex;
 use crate::treemap::{Area, squarified};
 use crate::views::{OVERVIEW_ACTIONS, PlanView, Status, SumView};
 
@@ -53,8 +54,13 @@ pub(crate) async fn overview(
                 a href={ (base) "/acts" } { "See the outcomes" } ", or refresh the plan to see what remains."
             }
         }
+        @if plan.as_ref().is_some_and(|plan| plan.unsecured.namespaces().next().is_some()) {
+            p class="note warn" {
+                "Pulsar's own policies may delete protected data. " a href={ (base) "/marks#unsecured" } { "Secure it" }
+            }
+        }
         @match &plan {
-            Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, &PlanView::of(plan), terms))),
+            Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, plan, terms))),
             None if awaits_plan || planning.since_ms.is_some() => p class="card" data-awaits-plan[awaits_plan] { "The first plan is being created." },
             None if planning.can_look => p class="card" { "There is no plan yet." },
             None => p class="card" { "This console has no metadata source to plan from (see --from)." },
@@ -76,7 +82,8 @@ pub(crate) async fn overview(
     Ok(console.site.page(Some(&user), "/", "Reclaimable storage", query.done.as_deref(), body))
 }
 
-fn plan_summary(base: &str, plan: &PlanView, terms: Terms) -> Markup {
+fn plan_summary(base: &str, index: &PlanIndex, terms: Terms) -> Markup {
+    let plan = PlanView::of(index);
     let held: Vec<SumView> = {
         let mut held: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
         held.sort_by_key(|sum| std::cmp::Reverse(sum.held_bytes));
@@ -139,6 +146,17 @@ fn plan_summary(base: &str, plan: &PlanView, terms: Terms) -> Markup {
                 @let verdicts: Vec<SumView> =
                     plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
                 (bars(base, &verdicts, "verdict", Measure::Freed, terms))
+            }
+            @if index.reported().next().is_some() {
+                section class="card" {
+                    h2 { "Report only" }
+                    @for (reason, items) in index.reported() {
+                        p {
+                            a href={ (base) "/plan?verdict=report&reason=" (percent_encode(reason)) } { (reason) }
+                            " · " (count(items, "item", "items"))
+                        }
+                    }
+                }
             }
             @if !held.is_empty() {
                 section class="card" {

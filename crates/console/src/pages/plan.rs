@@ -151,6 +151,10 @@ pub(super) fn left_out_cause(excluded: Option<&str>) -> Markup {
     html! { @if let Some(name) = excluded { div class="quiet small" { "Would affect the excluded " (name) } } }
 }
 
+pub(super) fn side_effects(says: Option<&str>) -> Markup {
+    html! { @if let Some(says) = says { div { span class="tag warn" { "side effects" } " " (says) } } }
+}
+
 fn item_row(base: &str, item: &ItemView, selectable: bool, terms: Terms) -> Markup {
     html! {
         tr {
@@ -177,7 +181,10 @@ fn item_row(base: &str, item: &ItemView, selectable: bool, terms: Terms) -> Mark
             td class="n" data-label="Held" {
                 @if item.held_bytes > 0 { (terms.size(item.held_bytes)) } @else { "–" }
             }
-            td data-label="Reason" { @if !item.reason.is_empty() { strong { (item.reason) } ": " } (item.says) }
+            td data-label="Reason" {
+                @if !item.reason.is_empty() { strong { (item.reason) } ": " } (item.says)
+                (side_effects(item.load_effects.as_deref()))
+            }
         }
     }
 }

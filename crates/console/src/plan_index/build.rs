@@ -6,6 +6,8 @@ use std::sync::{Mutex, OnceLock};
 use rusqlite::{Connection, params};
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef};
+use trimtab_events::internal::load::LOAD_EFFECTS;
+use trimtab_policy::internal::advice::UnsecuredHolds;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::group_of_item;
 
@@ -22,7 +24,7 @@ const TABLES: &str = "
         held INTEGER NOT NULL, holder TEXT NOT NULL, hash BLOB, sort INTEGER NOT NULL,
         -- The list order: largest first, then by item number. `place` repeats `id` because SQLite cannot seek to a
         -- pair that includes the rowid: among many items of one size, each page would read all earlier pages.
-        sink INTEGER NOT NULL, place INTEGER NOT NULL
+        sink INTEGER NOT NULL, place INTEGER NOT NULL, load_effects TEXT
     );
     CREATE TABLE bodies (id INTEGER PRIMARY KEY, json TEXT NOT NULL);
     CREATE TABLE storage (id INTEGER PRIMARY KEY, alone TEXT NOT NULL, after_trim TEXT, topic TEXT);
@@ -62,10 +64,11 @@ impl PlanIndex {
         let text = serde_json::to_string(&head).map_err(index_failure)?;
         all.execute("INSERT INTO plan VALUES (?1, ?2)", params![text, scan.id.to_string()]).map_err(index_failure)?;
         let mut categories = Vec::new();
+        let (mut unsecured, mut with_load_effects) = (UnsecuredHolds::default(), 0);
         {
             let mut row = all
                 .prepare(
-                    "INSERT INTO items VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?1)",
+                    "INSERT INTO items VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?1, ?16)",
                 )
                 .map_err(index_failure)?;
             let mut body = all.prepare("INSERT INTO bodies VALUES (?1, ?2)").map_err(index_failure)?;
@@ -80,6 +83,9 @@ impl PlanIndex {
                 let size = if acts { item.bytes } else { held };
                 let reason = first.map_or("", |reason| reason.rule.as_ref());
                 let category = intern_category(&mut categories, item.verdict.name(), acts, reason);
+                let load_effects = item.reasons.iter().find(|reason| reason.rule == LOAD_EFFECTS);
+                with_load_effects += u64::from(load_effects.is_some());
+                unsecured.add(&item);
                 row.execute(params![
                     id,
                     item.subject,
@@ -96,6 +102,7 @@ impl PlanIndex {
                     hash,
                     category,
                     size.saturating_neg(),
+                    load_effects.map(|reason| &reason.says),
                 ])
                 .map_err(index_failure)?;
                 storage::insert(&all, id, &item)?;
@@ -118,6 +125,8 @@ impl PlanIndex {
             notes: PlanNotes::default(),
             scan,
             summary,
+            unsecured,
+            with_load_effects,
             shown,
             selected_storage: Mutex::default(),
             categories,

@@ -21,7 +21,8 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use maud::Markup;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
 use trimtab_events::internal::FromJson;
-use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef, StorageTotals};
+use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef, StorageTotals, Verdict};
+use trimtab_policy::internal::advice::UnsecuredHolds;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
@@ -31,7 +32,7 @@ pub(crate) use totals::{Summary, Totals};
 
 /// The columns that `read_item` reads, in order.
 const COLUMNS: &str = "items.id, subject, namespace, kind, verdict, acts, reason, says, ledgers, bytes, held, holder, \
-                       left_out.id IS NOT NULL, left_out.cause";
+                       left_out.id IS NOT NULL, left_out.cause, load_effects";
 
 /// The maximum number of idle connections.
 const MAX_IDLE_CONNECTIONS: usize = 8;
@@ -66,6 +67,8 @@ pub(crate) struct Item {
     pub(crate) left_out: bool,
     /// The excluded resource that this action would affect, if that is why it is left out.
     pub(crate) left_out_with: Option<String>,
+    /// What a broker may remove by itself while the action has the topic loaded.
+    pub(crate) load_effects: Option<String>,
 }
 
 /// A combination of the filterable properties other than the namespace. A plan of any size has few of them.
@@ -87,6 +90,9 @@ pub(crate) struct PlanIndex {
     /// The scan reference that the plan's decisions carry.
     pub(crate) scan: ScanRef,
     pub(crate) summary: Summary,
+    pub(crate) unsecured: UnsecuredHolds,
+    /// The number of actions that have [`Item::load_effects`].
+    pub(crate) with_load_effects: u64,
     /// The rendered summary, cached on first use.
     pub(crate) shown: OnceLock<Markup>,
     /// What the selection frees, once a user has changed it.
@@ -107,6 +113,12 @@ impl PlanIndex {
             name.push(end);
             let _ = std::fs::remove_file(name);
         }
+    }
+
+    /// The number of report-only items for each reason code.
+    pub(crate) fn reported(&self) -> impl Iterator<Item = (&str, u64)> {
+        let reported = self.categories.iter().filter(|category| category.verdict == Verdict::Report.name());
+        reported.map(|category| (category.reason.as_str(), category.sum.items))
     }
 
     fn with_connection<T>(&self, work: impl FnOnce(&Connection) -> Result<T, Failure>) -> Result<T, Failure> {
@@ -142,7 +154,7 @@ impl PlanIndex {
         let found = self.with_connection(|db| {
             let mut query = db.prepare_cached(&sql).map_err(index_failure)?;
             query
-                .query_row([id], |row| Ok((read_item(row)?, row.get::<_, String>(14)?)))
+                .query_row([id], |row| Ok((read_item(row)?, row.get::<_, String>(15)?)))
                 .optional()
                 .map_err(index_failure)
         })?;
@@ -179,6 +191,7 @@ fn read_item(row: &rusqlite::Row<'_>) -> rusqlite::Result<Item> {
         holder: row.get(11)?,
         left_out: row.get(12)?,
         left_out_with: row.get(13)?,
+        load_effects: row.get(14)?,
     })
 }
 

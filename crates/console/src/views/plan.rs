@@ -136,6 +136,9 @@ pub(crate) struct ItemView {
     /// The excluded resource that this action would affect, if that is why it is left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) left_out_with: Option<String>,
+    /// What a broker may remove by itself while the action has the topic loaded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) load_effects: Option<String>,
 }
 
 impl From<Item> for ItemView {
@@ -172,6 +175,7 @@ impl From<Item> for ItemView {
             holder,
             left_out,
             left_out_with: item.left_out_with,
+            load_effects: item.load_effects,
         }
     }
 }

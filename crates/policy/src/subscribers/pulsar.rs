@@ -99,7 +99,8 @@ fn check_abandoned(
 ) -> Result<(), Ruled> {
     if log.has_delayed_messages(subscriber) {
         let message = "the subscription is idle, but cannot advance before its delayed messages are due; if it is \
-                    abandoned, delete it with `pulsar-admin topics unsubscribe`";
+                    abandoned, run `pulsar-admin topics unsubscribe`, but only while clients use the topic: loading an \
+                    idle one lets the broker delete other data";
         return Err((Verdict::Report, reason("delayed-messages", message)));
     }
     let ignores_expiration = rule.is_some_and(|rule| rule.overrides && rule.stale_after_s.is_some());

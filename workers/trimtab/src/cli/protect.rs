@@ -1,5 +1,6 @@
 //! `protect`: adds, removes and lists protections.
 
+mod secured;
 mod store;
 
 use std::collections::BTreeSet;
@@ -21,11 +22,12 @@ use super::selection::{clusters_of_name, only_target};
 use super::table::{print, printable, table};
 use super::text::describe_error;
 use super::{Context, Exit};
+use crate::config::ProcessConfig;
 
 pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Result<Exit> {
     let selected = context.global.configs_without_access()?;
     let mut configs = clusters_of_name(selected.clone(), args.subject.as_deref().unwrap_or_default())?;
-    let clusters: Vec<String> = configs.iter().map(|config| config.target().to_owned()).collect();
+    let clusters = configs.clone();
     configs.iter_mut().for_each(|config| args.bus.apply(config));
     if args.subject.as_ref().is_some_and(|name| !name.contains("://")) {
         // One entry is enough, because a name without a scheme applies to all targets.
@@ -39,7 +41,8 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     let root = &deployment.root;
     // A renamed target is recognised only if the guards know its address.
     selected.iter().for_each(|config| drop(root.guard.for_target(guarded_target(config))));
-    match (args.subject, args.by) {
+    let mut checks = Vec::new();
+    match (args.subject.clone(), args.by) {
         (Some(subject), Some(by)) => {
             let protection = Protection { subject, by, until_ms: args.until.map(|until| until.0) };
             let journal = runtime::open_audit_log(&root.config, "protect", root.clock.clone())?;
@@ -47,32 +50,41 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
             apply_to_all(&services.collect::<Vec<_>>(), &protection, args.remove).await?;
             print_change(&deployment, &protection, args.remove)?;
             if !args.remove {
-                report_match(context, root, &clusters, &protection.subject).await;
+                checks = report_match(context, root, &clusters, &protection.subject).await;
+            }
+            if protection.until_ms.is_some_and(|until| until <= root.clock.now_ms()) {
+                checks.clear();
             }
         }
         _ => list_protections(context, root).await?,
     }
     warn_if_blocked(&deployment).await;
     deployment.shut_down().await?;
+    for (mut config, name) in checks {
+        args.bus.apply(&mut config);
+        secured::report(config, args.subject.as_deref().unwrap_or_default(), &name).await;
+    }
     Ok(Exit::Done)
 }
 
-/// Prints whether a name matches anything on these targets.
-async fn report_match(context: &Context, root: &Process, targets: &[String], subject: &str) {
+/// Prints whether a name matches anything on these targets, and returns the result for each.
+async fn report_match(context: &Context, root: &Process, targets: &[ProcessConfig], subject: &str) -> Vec<(ProcessConfig, NameCheck)> {
     // The credentials are read only now, so that a user without them can still store a protection.
-    let check = async |target: &String| match context.global.config_of(target) {
+    let check = async |target: &ProcessConfig| match context.global.config_of(target.target()) {
         Ok(mut config) => {
             config.select_system_of(subject);
-            root.for_target(config).check_protected_name(subject).await
+            (config.clone(), root.for_target(config).check_protected_name(subject).await)
         }
-        Err(e) => NameCheck::NotChecked(format!("target {target}: {}", describe_error(&e))),
+        Err(e) => (target.clone(), NameCheck::NotChecked(format!("target {}: {}", target.target(), describe_error(&e)))),
     };
-    let Some(result) = join_all(targets.iter().map(check)).await.into_iter().min() else { return };
+    let checks = join_all(targets.iter().map(check)).await;
+    let Some(result) = checks.iter().map(|(_, result)| result).min() else { return checks };
     match result.warning(subject) {
         None => println!("The name matches a resource in the cluster."),
-        Some(warning) if result == NameCheck::NoMatch => eprintln!("warning: {}", printable(&warning)),
+        Some(warning) if *result == NameCheck::NoMatch => eprintln!("warning: {}", printable(&warning)),
         Some(note) => println!("{}.", printable(&note)),
     }
+    checks
 }
 
 /// Returns whether the guard of any target blocks.

@@ -103,7 +103,7 @@ impl Survey {
         {
             return unknown(&format!(
                 "{CURSOR_LEDGER}: cursor {path} may reference this ledger in its cursor ledger, which trimtab does \
-                 not read; run `pulsar-admin topics unload {}`, which writes the cursor to its node, and scan again",
+                 not read; scan again after a broker has next unloaded {}, which writes the cursor to its node",
                 owned.owner.topic
             ));
         }

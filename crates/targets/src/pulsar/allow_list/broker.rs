@@ -57,10 +57,9 @@ impl<'a> Reader<'a> {
         self.require(name, self.text(name)?.parse().ok())
     }
 
-    /// A number that 0 disables. A negative one is malformed: a broker expires everything with a negative TTL.
+    /// A number that is in force only if it is positive.
     fn enabled(&mut self, name: &'a str) -> Option<i64> {
-        let number: i64 = self.parse(name)?;
-        self.require(name, (number >= 0).then_some(number)).filter(|number| *number > 0)
+        self.parse(name).filter(|number| *number > 0)
     }
 
     fn quota_bytes(&mut self) -> Option<i64> {

@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Holder, ImpliedReader, PlanItem, show_ledgers};
+use trimtab_policy::internal::advice::Advice;
 use trimtab_runtime::clock::{ago, timestamp};
 use trimtab_scanner::plan::Spool;
 
@@ -35,7 +36,9 @@ pub(crate) fn print_explanations(spool: &mut Spool, now_ms: i64, truncate: bool,
         }
         for reason in &item.reasons {
             println!("                 {}: {}", reason.rule, strip_code(&reason.rule, &reason.says));
-            if !reason.inputs.is_empty() {
+            if let Some(advice) = Advice::of(std::slice::from_ref(reason)) {
+                advice.script().iter().for_each(|line| println!("                 {}", printable(line)));
+            } else if !reason.inputs.is_empty() {
                 let inputs: Vec<String> = reason.inputs.iter().map(|(k, v)| format!("{k}={v}")).collect();
                 println!("                 {}", inputs.join(" "));
             }

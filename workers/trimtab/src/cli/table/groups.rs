@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use trimtab_events::internal::load::LOAD_EFFECTS;
 use trimtab_events::names::Naming;
 use trimtab_events::{PlanItem, Verdict};
+use trimtab_policy::internal::UNSAFE_LOAD;
+use trimtab_policy::internal::advice::UnsecuredHolds;
 use trimtab_policy::not_evaluated;
 use trimtab_scanner::plan::{DISCARDS, group_of_item};
 
-use super::{REMOTE_COPIES, print, printable, purges_stream, table};
+use super::{REMOTE_COPIES, print, print_unsecured, printable, purges_stream, table};
 use crate::config::{System, show_bytes};
 
 /// The totals of one namespace.
@@ -26,6 +29,9 @@ pub(crate) struct Groups {
     groups: BTreeMap<String, Group>,
     protected: Listing,
     discards: Listing,
+    load_effects: Listing,
+    unsecured: UnsecuredHolds,
+    refused_loads: RefusedLoads,
     /// The number of report-only items and the first of them, by reason code.
     reported: BTreeMap<String, (u64, String)>,
     purges_stream: bool,
@@ -59,8 +65,39 @@ impl Listing {
     }
 }
 
+/// The actions that would load a topic unsafely. They share one reason code, but each cause has its own next step.
+#[derive(Debug, Default)]
+struct RefusedLoads {
+    /// The first subject and the number of further ones, by cause.
+    causes: BTreeMap<String, (String, u64)>,
+    unlisted: usize,
+}
+
+impl RefusedLoads {
+    fn add(&mut self, subject: &str, says: &str) {
+        // The message ends with the item's own size in parentheses.
+        let cause = says.strip_suffix(')').and_then(|text| text.rsplit_once(" (")).map_or(says, |(cause, _)| cause);
+        if let Some((_, more)) = self.causes.get_mut(cause) {
+            *more += 1;
+        } else if self.causes.len() < LISTED {
+            self.causes.insert(cause.to_owned(), (subject.to_owned(), 0));
+        } else {
+            self.unlisted += 1;
+        }
+    }
+
+    fn print(&self) {
+        let mut listing = Listing { count: self.unlisted, ..Listing::default() };
+        for (cause, (first, more)) in &self.causes {
+            listing.add(&if *more > 0 { format!("{first} and {more} more") } else { first.clone() }, cause);
+        }
+        listing.print(&format!("Report only ({UNSAFE_LOAD})"));
+    }
+}
+
 impl Groups {
     pub(crate) fn add(&mut self, item: &PlanItem) {
+        self.unsecured.add(item);
         if let Some(reason) = trimtab_policy::protection_of(item.verdict, &item.reasons) {
             return self.protected.add(&item.subject, &reason.says);
         }
@@ -68,9 +105,14 @@ impl Groups {
             let freed = if item.bytes > 0 { format!(" (frees {})", show_bytes(item.bytes)) } else { String::new() };
             self.discards.add(&format!("{}{freed}", item.subject), &reason.says);
         }
+        if let Some(reason) = item.reasons.iter().find(|reason| reason.rule == LOAD_EFFECTS) {
+            self.load_effects.add(&item.subject, &reason.says);
+        }
         self.purges_stream |= purges_stream(item.verdict, &item.subject);
         let evaluated = not_evaluated(&item.reasons).is_none();
-        if let Some(reason) = item.reasons.first().filter(|_| evaluated && item.verdict == Verdict::Report) {
+        if let Some(reason) = item.reasons.first().filter(|reason| reason.rule == UNSAFE_LOAD) {
+            self.refused_loads.add(&item.subject, &reason.says);
+        } else if let Some(reason) = item.reasons.first().filter(|_| evaluated && item.verdict == Verdict::Report) {
             let first = || (0, printable(&format!("{}: {}", item.subject, reason.says)));
             self.reported.entry(reason.rule.to_string()).or_insert_with(first).0 += 1;
         }
@@ -125,6 +167,8 @@ impl Groups {
         } else {
             "Actions on subscribers discard"
         });
+        self.load_effects.print("Side effects of actions");
+        self.refused_loads.print();
         for (code, (count, example)) in &self.reported {
             println!("\nReport only ({code}): {count}\n  Example: {example}");
         }
@@ -132,6 +176,7 @@ impl Groups {
 
     pub(crate) fn print_protected(&self) {
         self.protected.print("Kept by a protection");
+        print_unsecured(&self.unsecured);
     }
 
     pub(crate) fn print_purge_warning(&self) {

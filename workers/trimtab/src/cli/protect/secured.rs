@@ -1,0 +1,113 @@
+//! Tells whether Pulsar's own policies keep what a new protection covers. It reads through a plan, for the plan's guards.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use trimtab_events::internal::FromJson;
+use trimtab_events::names::{Pattern, PatternSet};
+use trimtab_events::{PlanItem, Scope};
+use trimtab_policy::internal::advice::UnsecuredHolds;
+use trimtab_runtime::clock::Clock;
+use trimtab_scanner::plan::Spool;
+use trimtab_state::internal::NameCheck;
+use trimtab_target_api::internal::response_timeout;
+
+use crate::cli::planning::{PlanSession, ScanRequest, connect, open_evidence_log};
+use crate::cli::table::{print_unsecured, printable};
+use crate::cli::text::{count, describe_error};
+use crate::config::{ProcessConfig, System};
+
+/// A user waits for the result.
+const TIME_LIMIT: Duration = Duration::from_secs(15);
+
+/// The result for the topics that a name covers.
+#[derive(Default)]
+struct Checked {
+    topics: u64,
+    unsecured: UnsecuredHolds,
+    is_partial: bool,
+}
+
+/// Prints the result for one target. The protection must be stored already.
+pub(super) async fn report(mut config: ProcessConfig, subject: &str, name: &NameCheck) {
+    if !matches!(config.system, System::Pulsar | System::Bookkeeper) || !config.system.accepts_name(subject) {
+        return;
+    }
+    config.system = System::Pulsar;
+    let target = config.target();
+    let print_unchecked = |cause: &str| {
+        println!(
+            "It was not checked whether the brokers of target {target} would delete the data by their own \
+             policies{cause}. `trimtab plan` checks that, and prints the commands that secure it."
+        );
+    };
+    match name {
+        NameCheck::NoMatch => {}
+        NameCheck::NotChecked(_) => print_unchecked(""),
+        NameCheck::Matched => match check(&config, &Pattern::parse_lenient(subject)).await {
+            Err(e) => print_unchecked(&format!(" ({})", printable(&describe_error(&e)))),
+            Ok(Checked { topics, unsecured, is_partial }) => {
+                if !unsecured.is_empty() {
+                    eprintln!("warning: the brokers of target {target} may still delete {}", printable(subject));
+                    print_unsecured(&unsecured);
+                }
+                if is_partial {
+                    print_unchecked(" (some topics could not be read)");
+                } else if unsecured.is_empty() {
+                    let basis = if config.pulsar.scan_calls_brokers() { "" } else { ", given the configured broker defaults" };
+                    println!("The policies of target {target} keep the data too ({}){basis}.", count(topics, "topic"));
+                }
+            }
+        },
+    }
+}
+
+async fn check(config: &ProcessConfig, pattern: &Pattern) -> anyhow::Result<Checked> {
+    let (session, limit) = (PlanSession::open(config, false).await?, response_timeout(TIME_LIMIT));
+    let checked = tokio::time::timeout(limit, plan(&session, config, pattern)).await;
+    session.close().await;
+    checked.ok().with_context(|| format!("that takes more than {} s", limit.as_secs()))?
+}
+
+async fn plan(session: &PlanSession, config: &ProcessConfig, pattern: &Pattern) -> anyhow::Result<Checked> {
+    let live = connect(config, open_evidence_log(std::slice::from_ref(config))?.as_ref()).await?;
+    let (mut spool, mut checked) = (Spool::new()?, Checked::default());
+    let request = ScanRequest {
+        config,
+        inventory: live.inventory.clone(),
+        live: Some(&live),
+        scope: &scope_of(pattern.path()),
+        now_ms: Clock::system().now_ms(),
+        explain: true,
+        spool: Some(&mut spool),
+        shows_progress: false,
+    };
+    checked.is_partial = session.scan(request).await?.0.has_read_errors();
+    let covered = PatternSet::new(vec![(pattern.clone(), ())])?;
+    for line in spool.lines()? {
+        let item = PlanItem::from_json(&line?)?;
+        if item.kind == "topic" && !covered.matching(&item.subject, &[]).is_empty() {
+            checked.topics += 1;
+            checked.unsecured.add(&item);
+        }
+    }
+    ensure!(checked.topics > 0, "no topic could be read");
+    Ok(checked)
+}
+
+/// A small scope that contains everything that a protection of `path` covers.
+fn scope_of(path: &str) -> Scope {
+    let is_literal = |segment: &&str| !segment.contains(['*', '?', '[', '{', '\\']);
+    let literal: Vec<_> = path.splitn(3, '/').take_while(is_literal).collect();
+    let mut scope = Scope::default();
+    match literal[..] {
+        [_, _, _] => scope.topic = Some(format!("persistent://{path}")),
+        [tenant, namespace] => scope.namespace = Some(format!("{tenant}/{namespace}")),
+        [tenant] if tenant != path => scope.tenant = Some(tenant.to_owned()),
+        _ => {
+            let paths = [path.to_owned(), format!("public/default/{path}")];
+            scope.include = paths.iter().flat_map(|one| ["", "/**", "-partition-*"].map(|end| one.clone() + end)).collect();
+        }
+    }
+    scope
+}

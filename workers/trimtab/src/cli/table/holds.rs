@@ -1,0 +1,18 @@
+//! Prints the protections that Pulsar's own policies do not secure.
+
+use trimtab_policy::internal::advice::UnsecuredHolds;
+
+use super::printable;
+
+pub(crate) fn print_unsecured(holds: &UnsecuredHolds) {
+    if holds.is_empty() {
+        return;
+    }
+    println!("\n{}:", UnsecuredHolds::TITLE);
+    for namespace in holds.namespaces() {
+        println!("  {}\n    {}", printable(&namespace.heading()), printable(&namespace.example()));
+        namespace.advice.script().iter().for_each(|line| println!("    {}", printable(line)));
+    }
+    holds.remainder().iter().for_each(|line| println!("  {}", printable(line)));
+    println!("  `trimtab plan --explain TOPIC` shows the steps for one topic, and any that spare its neighbours.");
+}
