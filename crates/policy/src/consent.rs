@@ -92,3 +92,23 @@ impl Policy {
         self.load.harmless.contains(name)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PolicyConfig;
+    use crate::internal::with_load_settings;
+
+    #[test]
+    fn consent_covers_only_its_namespaces_and_target() {
+        let all = ["a/b", "a/bb", "c/b"];
+        for (glob, covered) in [("a/b/*", 1), ("a/{b,x}/**", 1), ("a/b*/*", 2), ("a/**", 2), ("**", 3)] {
+            let rule = Rule { topics: vec![glob.to_owned()], target: Some("east".to_owned()), ..Rule::default() };
+            let settings = LoadSettings { consents: vec![Consent::new(&rule).unwrap()], ..LoadSettings::default() };
+            let policy = with_load_settings(Policy::new(PolicyConfig::default(), "").unwrap(), settings);
+            let found = Vec::from_iter(all.into_iter().filter(|name| policy.consents_to_load("east", name)));
+            assert_eq!(found, all[..covered], "{glob}");
+            assert!(!policy.consents_to_load("west", "a/b"));
+        }
+    }
+}

@@ -83,6 +83,17 @@ impl StandaloneRig {
         self.request("POST", &path, &messages).map(drop)
     }
 
+    /// Runs the real `pulsar-admin` without a token. Spaces separate the arguments.
+    pub fn pulsar_admin(&self, arguments: &str) -> Result<()> {
+        let tools = crate::cache::maven_classpath("pulsar-admin", include_str!("../java/pulsar/pom-admin.xml"))?;
+        self.base.write("client.conf", &format!("webServiceUrl={}", self.web()))?;
+        let mut java = std::process::Command::new(&self.base.servers.java);
+        java.args(["-XX:TieredStopAtLevel=1", "-cp", &format!("{}:{tools}", self.base.servers.classpath)]);
+        java.args(["org.apache.pulsar.admin.cli.PulsarAdminTool", "client.conf"]).args(arguments.split(' '));
+        let ended = crate::cache::run(java.current_dir(self.base.folder()), "install a JDK, 21 or newer");
+        ended.map(drop).with_context(|| format!("pulsar-admin {arguments}"))
+    }
+
     /// The topics that are loaded now, including system topics.
     pub fn loaded_topics(&self) -> Result<BTreeSet<String>> {
         let metrics = self.request("GET", "metrics/", &Value::Null)?.body;

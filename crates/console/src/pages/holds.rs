@@ -1,7 +1,7 @@
 //! The protections that Pulsar's own policies do not secure.
 
 use maud::{Markup, html};
-use trimtab_policy::internal::advice::{Advice, UnsecuredHolds};
+use trimtab_policy::internal::load::advice::{Advice, UnsecuredHolds};
 
 use super::format_time;
 use crate::Console;

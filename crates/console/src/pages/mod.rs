@@ -24,11 +24,11 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use trimtab_policy::internal::advice::Advice;
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
+use trimtab_policy::internal::load::advice::Advice;
 
 use super::access::{Grade, User};
 use super::outcome_feed::FeedStatus;

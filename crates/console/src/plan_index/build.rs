@@ -5,9 +5,9 @@ use std::sync::{Mutex, OnceLock};
 
 use rusqlite::{Connection, params};
 use trimtab_events::internal::FromJson;
-use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef};
 use trimtab_events::internal::load::LOAD_EFFECTS;
-use trimtab_policy::internal::advice::UnsecuredHolds;
+use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef};
+use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_runtime::worker::Failure;
 use trimtab_scanner::plan::group_of_item;
 

@@ -22,7 +22,7 @@ use maud::Markup;
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Plan, PlanItem, PlanNotes, ScanRef, StorageTotals, Verdict};
-use trimtab_policy::internal::advice::UnsecuredHolds;
+use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 

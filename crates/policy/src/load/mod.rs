@@ -3,7 +3,7 @@
 //! A broker applies all of its policies to a loaded topic. [`may_load`] allows a load only if everything that is set is
 //! known to be harmless, or has effects that reach no kept data. Scans, actions and undo all call it.
 
-pub(crate) mod advice;
+pub mod advice;
 mod causes;
 mod check;
 mod effects;

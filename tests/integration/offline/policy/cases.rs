@@ -52,7 +52,7 @@ fn limits(minutes: i64, mib: i64, ttl_s: i64) -> Evidence<Policies> {
     })
 }
 
-fn cursors(all: &[(&str, CursorKind, i64, i64)]) -> Evidence<Vec<Cursor>> {
+pub fn cursors(all: &[(&str, CursorKind, i64, i64)]) -> Evidence<Vec<Cursor>> {
     let cursor = |(name, kind, ledger, entry): &(&str, CursorKind, i64, i64)| Cursor {
         name: (*name).to_owned(),
         kind: *kind,

@@ -20,6 +20,7 @@ macro_rules! properties {
     };
 }
 
+mod advice;
 mod cases;
 mod checked;
 mod due;

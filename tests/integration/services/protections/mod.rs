@@ -14,6 +14,7 @@ mod moments;
 mod names;
 pub(crate) mod nats;
 pub(crate) mod pulsar;
+mod secured;
 mod shares;
 mod stores;
 mod subscribers;

@@ -355,7 +355,7 @@ fn possibly_hidden_reference_keeps_a_ledger() {
     let (state, snapshot) = (tempfile::tempdir().unwrap(), world.finished().file());
     let source = ["--snapshot", snapshot.path().to_str().unwrap(), "--now", "2030-01-01T00:00:00Z"];
     let planned = run(state.path(), &[&["plan", "--kind", "orphan"], &source[..]].concat()).exits(0);
-    assert!(planned.out.contains("pulsar-admin topics unload persistent://t/n/x"), "{}", planned.out);
+    assert!(planned.out.contains("next unloaded persistent://t/n/x"), "{}", planned.out);
     assert!(!planned.out.contains("ZooKeeper access"), "{}", planned.out);
 
     // A failed read is still reported as one.

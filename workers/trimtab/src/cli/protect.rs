@@ -68,14 +68,21 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
 }
 
 /// Prints whether a name matches anything on these targets, and returns the result for each.
-async fn report_match(context: &Context, root: &Process, targets: &[ProcessConfig], subject: &str) -> Vec<(ProcessConfig, NameCheck)> {
+async fn report_match(
+    context: &Context,
+    root: &Process,
+    targets: &[ProcessConfig],
+    subject: &str,
+) -> Vec<(ProcessConfig, NameCheck)> {
     // The credentials are read only now, so that a user without them can still store a protection.
     let check = async |target: &ProcessConfig| match context.global.config_of(target.target()) {
         Ok(mut config) => {
             config.select_system_of(subject);
             (config.clone(), root.for_target(config).check_protected_name(subject).await)
         }
-        Err(e) => (target.clone(), NameCheck::NotChecked(format!("target {}: {}", target.target(), describe_error(&e)))),
+        Err(e) => {
+            (target.clone(), NameCheck::NotChecked(format!("target {}: {}", target.target(), describe_error(&e))))
+        }
     };
     let checks = join_all(targets.iter().map(check)).await;
     let Some(result) = checks.iter().map(|(_, result)| result).min() else { return checks };

@@ -209,3 +209,44 @@ fn find_invalid_key(config: &PolicyConfig, positions: &[usize]) -> String {
 fn whole_seconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    const CONSENT: &str = "[[rules]]\nallow_namespace_load = true\nmatch = ['a/b/*']\n";
+    const KEEP: &str = "[[rules]]\nname = 'keep'\naction = 'keep'\n";
+
+    fn parse(text: &str) -> ProcessConfig {
+        toml::from_str(text).unwrap()
+    }
+
+    #[test]
+    fn rule_that_only_consents_hides_no_later_rule() {
+        let selected = |policy: Policy| policy.rule_for("pulsar", "persistent://a/b/c", false).unwrap().name.clone();
+        let config = parse(&format!("{CONSENT}{KEEP}"));
+        assert_eq!(selected(config.policy().unwrap()), "keep");
+        assert_eq!(selected(Config::from(config).policy().unwrap()), "keep");
+        assert_eq!(selected(parse(&format!("{CONSENT}ttl = '1d'\n{KEEP}")).policy().unwrap()), "rules[0]");
+    }
+
+    #[test]
+    fn load_settings_change_the_hash_only_when_set() {
+        let hash = |text: &str| parse(&format!("{KEEP}{text}")).policy().unwrap().hash().to_owned();
+        assert_eq!(hash(""), hash("allow_namespace_load = false\n[pulsar]\nharmless_settings = []"));
+        let texts = ["", CONSENT, &CONSENT.replace("a/b", "a/c"), "[pulsar]\nharmless_settings = ['x']"];
+        assert_eq!(std::collections::BTreeSet::from(texts.map(hash)).len(), texts.len());
+    }
+
+    #[test]
+    fn partial_consent_and_inexact_setting_are_refused() {
+        let error = |text: &str| parse(text).policy().unwrap_err().0;
+        for glob in ["a/b", "a/b/c", "a/b/c*", "persistent://a/b/*", "a/b/*?subscription=s"] {
+            assert!(error(&CONSENT.replace("a/b/*", glob)).contains(r#"match = ["a/b/*"]"#), "{glob}");
+        }
+        assert!(error(&CONSENT.replace("'a/b/*'", "")).contains("needs match"));
+        assert!(error(&format!("{CONSENT}subscription = ['s']")).contains("subscription"));
+        assert!(error("[pulsar]\nharmless_settings = ['x', '*']").contains("harmless_settings[1]"));
+    }
+}

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use trimtab_events::internal::FromJson;
 use trimtab_events::names::{Pattern, PatternSet};
 use trimtab_events::{PlanItem, Scope};
-use trimtab_policy::internal::advice::UnsecuredHolds;
+use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_runtime::clock::Clock;
 use trimtab_scanner::plan::Spool;
 use trimtab_state::internal::NameCheck;
@@ -54,7 +54,8 @@ pub(super) async fn report(mut config: ProcessConfig, subject: &str, name: &Name
                 if is_partial {
                     print_unchecked(" (some topics could not be read)");
                 } else if unsecured.is_empty() {
-                    let basis = if config.pulsar.scan_calls_brokers() { "" } else { ", given the configured broker defaults" };
+                    let basis =
+                        if config.pulsar.scan_calls_brokers() { "" } else { ", given the configured broker defaults" };
                     println!("The policies of target {target} keep the data too ({}){basis}.", count(topics, "topic"));
                 }
             }
@@ -106,7 +107,8 @@ fn scope_of(path: &str) -> Scope {
         [tenant] if tenant != path => scope.tenant = Some(tenant.to_owned()),
         _ => {
             let paths = [path.to_owned(), format!("public/default/{path}")];
-            scope.include = paths.iter().flat_map(|one| ["", "/**", "-partition-*"].map(|end| one.clone() + end)).collect();
+            scope.include =
+                paths.iter().flat_map(|one| ["", "/**", "-partition-*"].map(|end| one.clone() + end)).collect();
         }
     }
     scope

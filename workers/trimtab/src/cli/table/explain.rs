@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use trimtab_events::internal::FromJson;
 use trimtab_events::{Holder, ImpliedReader, PlanItem, show_ledgers};
-use trimtab_policy::internal::advice::Advice;
+use trimtab_policy::internal::load::advice::Advice;
 use trimtab_runtime::clock::{ago, timestamp};
 use trimtab_scanner::plan::Spool;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use trimtab_events::internal::load::LOAD_EFFECTS;
 use trimtab_events::names::Naming;
 use trimtab_events::{PlanItem, Verdict};
-use trimtab_policy::internal::UNSAFE_LOAD;
-use trimtab_policy::internal::advice::UnsecuredHolds;
+use trimtab_policy::internal::load::UNSAFE_LOAD;
+use trimtab_policy::internal::load::advice::UnsecuredHolds;
 use trimtab_policy::not_evaluated;
 use trimtab_scanner::plan::{DISCARDS, group_of_item};
 

@@ -1,6 +1,6 @@
 //! Prints the protections that Pulsar's own policies do not secure.
 
-use trimtab_policy::internal::advice::UnsecuredHolds;
+use trimtab_policy::internal::load::advice::UnsecuredHolds;
 
 use super::printable;
 

@@ -1,0 +1,63 @@
+//! `protect`, `plan` and the console show what a broker would do by itself.
+
+use serde_json::json;
+
+use super::cli::{Cli, Store};
+use super::console::Console;
+use super::pulsar::ZooKeeper;
+
+const COMMAND: &str = "pulsar-admin namespaces set-retention --time -1 --size -1 acme/legal";
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn unsecured_holds_side_effects_and_refusals_need_no_explain() {
+    let zookeeper = ZooKeeper::start();
+    let mut cluster = zookeeper.create_cluster("secured");
+    let quota = json!({ "destination_storage": { "limitSize": 1, "policy": "consumer_backlog_eviction" } });
+    for (namespace, policies) in [
+        ("legal", json!({})),
+        ("quota", json!({ "backlog_quota_map": quota })),
+        ("vendor", json!({ "vendor_cleanup": true })),
+        ("moved", json!({ "migrated": true })),
+    ] {
+        cluster.seed_namespace(&format!("acme/{namespace}"), policies);
+        for topic in ["a", "b"].map(|name| format!("acme/{namespace}/{name}")) {
+            let first = cluster.seed_topic(&topic, 4);
+            cluster.set_cursor(&topic, first + 2, 0);
+        }
+    }
+    let cli = Cli::new(Store::Sqlite, &cluster.config());
+    let protect = |name| cli.succeed(&["protect", name, "--by", "legal"]).out;
+    for name in ["acme/legal/a", "acme/legal", "*/legal", "acme/l*/b"] {
+        assert_eq!(protect(name).matches(COMMAND).count(), 1, "{name}");
+    }
+    let plan = cli.succeed(&["plan"]).out;
+    for part in [COMMAND, "Side effects of actions", "vendor_cleanup", "migrated", "acme/vendor/a and 1 more"] {
+        assert_eq!(plan.matches(part).count(), 1, "{part}: {plan}");
+    }
+    let console = Console::start(&cli, &["console"]);
+    for (page, part) in [
+        ("/", "marks#unsecured"),
+        ("/", "reason=unsafe-load"),
+        ("/marks", COMMAND),
+        ("/plan", "vendor_cleanup"),
+        ("/plan", "unacknowledged entries"),
+        ("/plan/approve", "unacknowledged entries"),
+    ] {
+        assert!(console.get(page).body.contains(part), "{page}: {part}");
+    }
+    console.stop();
+
+    let forever = json!({ "retentionTimeInMinutes": -1, "retentionSizeInMB": -1 });
+    cluster.seed_namespace("acme/legal", json!({ "retention_policies": forever }));
+    assert!(protect("acme/legal").contains("keep the data too (2 topics)"));
+    assert!(protect("acme").contains("set-backlog-quota"));
+    assert_eq!(cluster.broker_calls("acme/legal/a"), 0);
+}
+
+#[test]
+fn hold_without_a_cluster_is_stored_and_reported_as_unchecked() {
+    let cli = Cli::new(Store::Sqlite, "");
+    assert!(cli.succeed(&["protect", "acme", "--by", "legal"]).out.contains("not checked whether the brokers"));
+    assert!(cli.list_stored("protected").contains("acme"));
+}
