@@ -41,10 +41,13 @@ pub(super) async fn report(mut config: ProcessConfig, subject: &str, name: &Name
              policies{cause}. `trimtab plan` checks that, and prints the commands that secure it."
         );
     };
+    let pattern = Pattern::parse_lenient(subject);
+    // The admin API shows subscriptions only in a woken namespace, and the check of the name wakes none.
+    let plan_sees_more = pattern.subscription().is_some() && config.pulsar.reads_admin_api();
     match name {
         NameCheck::NoMatch => {}
-        NameCheck::NotChecked(_) => print_unchecked(""),
-        NameCheck::Matched => match check(&config, &Pattern::parse_lenient(subject)).await {
+        NameCheck::NotChecked(_) if !plan_sees_more => print_unchecked(""),
+        _ => match check(&config, &pattern).await {
             Err(e) => print_unchecked(&format!(" ({})", printable(&describe_error(&e)))),
             Ok(Checked { topics, unsecured, is_partial }) => {
                 if !unsecured.is_empty() {
@@ -88,7 +91,7 @@ async fn plan(session: &PlanSession, config: &ProcessConfig, pattern: &Pattern) 
     for line in spool.lines()? {
         let item = PlanItem::from_json(&line?)?;
         if item.kind == "topic" && !covered.matching(&item.subject, &[]).is_empty() {
-            checked.topics += 1;
+            checked.topics += u64::from(!item.subject.contains("/__change_events"));
             checked.unsecured.add(&item);
         }
     }
