@@ -220,7 +220,7 @@ impl Console {
         }
         // Executors enforce `max_acts` and `max_bytes` even for an approved plan.
         let bounds = Caps { max_share: 1.0, ..*caps };
-        if let Some(why) = exceeded_limit(head, &index.notes, selection.proposed, index.scan, &bounds) {
+        if let Some(why) = exceeded_limit(head, &index.notes_of(selection), selection.proposed, index.scan, &bounds) {
             return blocker(format!("{why}; or exclude some items"));
         }
         if let PlanDispatcher::Signed { .. } = &self.parts.hands {
@@ -235,7 +235,10 @@ impl Console {
                 return blocker(format!("executors accept no decisions because the last scan is stopped: {why}"));
             }
         }
-        Ok(Obstacles { blocker: None, limit: exceeded_limit(head, &index.notes, selection.proposed, index.scan, caps) })
+        Ok(Obstacles {
+            blocker: None,
+            limit: exceeded_limit(head, &index.notes_of(selection), selection.proposed, index.scan, caps),
+        })
     }
 }
 

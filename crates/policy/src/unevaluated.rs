@@ -8,7 +8,8 @@ use crate::rules::exclude::{TOPIC_POLICIES_UNKNOWN, UNKNOWN};
 pub(crate) const OWNER_UNKNOWN: &str = "owner-unknown";
 pub(crate) const CONSUMERS_UNKNOWN: &str = "consumers-unknown";
 pub(crate) const NEEDS_METADATA: &str = "needs-metadata";
-pub(crate) const NOT_WOKEN: &str = "not-woken";
+/// The reason code of a topic that was not read, because its namespace must not be woken.
+pub const NOT_WOKEN: &str = "not-woken";
 pub(crate) const SEGMENT: &str = "segment";
 
 /// If the reasons of a decision mean that its resource was not evaluated: the cause, and a next step that suits any

@@ -18,6 +18,7 @@ use trimtab_events::{
     Accounting, Candidate, Decision, LedgerCandidate, PlanItem, PlanNotes, ScanRef, ScanReport, Scope, StorageTotals,
     Verdict,
 };
+use trimtab_policy::internal::load::advice::UNSECURED;
 use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::ScanHistory;
@@ -207,7 +208,7 @@ impl Planning<'_> {
         let acts = decision.verdict.acts();
         let notable = matches!(decision.verdict, Verdict::Blocked | Verdict::Report)
             || decision.holder.is_some()
-            || decision.reasons.iter().any(|reason| reason.rule == "unsecured")
+            || decision.reasons.iter().any(|reason| reason.rule == UNSECURED)
             || not_evaluated(&decision.reasons).is_some()
             || protection_of(decision.verdict, &decision.reasons).is_some();
         (acts || notable || self.explain).then(|| PlanItem {

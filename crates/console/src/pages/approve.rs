@@ -50,10 +50,11 @@ pub(crate) async fn approve(
             }
             (storage_figures(index.selected_storage()))
             @for warning in &index.notes.warnings { p class="note warn" { "Warning: " (warning) } }
-            @if index.with_load_effects > 0 {
+            @if let (loads @ 1.., more_ledgers, more_bytes) = totals(selection.side_effects) {
                 p class="note warn" {
-                    (count(index.with_load_effects, "action", "actions")) " of the whole plan can make a broker remove "
-                    "more by its own policies. See the side effects in the list of actions."
+                    (count(loads, "action", "actions")) " can make a broker remove more by its own policies"
+                    @if more_ledgers > 0 { ", including " (terms.amount(more_ledgers, more_bytes)) }
+                    ". See the side effects in the list of actions."
                 }
             }
             @if !index.head.complete {

@@ -21,7 +21,8 @@ const CHUNK_BYTES: u64 = 256 * 1024;
 pub(super) fn file_section(console: &Console, review: &Review) -> Markup {
     let Review { index, selection, file, .. } = review;
     let origin = console.plan_runner.origin.as_deref();
-    let limit = exceeded_limit(&index.head, &index.notes, selection.proposed, index.scan, &console.parts.caps);
+    let limit =
+        exceeded_limit(&index.head, &index.notes_of(selection), selection.proposed, index.scan, &console.parts.caps);
     html! {
         section class="card" {
             h2 { "Plan file" }

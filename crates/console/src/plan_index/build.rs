@@ -64,7 +64,7 @@ impl PlanIndex {
         let text = serde_json::to_string(&head).map_err(index_failure)?;
         all.execute("INSERT INTO plan VALUES (?1, ?2)", params![text, scan.id.to_string()]).map_err(index_failure)?;
         let mut categories = Vec::new();
-        let (mut unsecured, mut with_load_effects) = (UnsecuredHolds::default(), 0);
+        let mut unsecured = UnsecuredHolds::default();
         {
             let mut row = all
                 .prepare(
@@ -84,7 +84,6 @@ impl PlanIndex {
                 let reason = first.map_or("", |reason| reason.rule.as_ref());
                 let category = intern_category(&mut categories, item.verdict.name(), acts, reason);
                 let load_effects = item.reasons.iter().find(|reason| reason.rule == LOAD_EFFECTS);
-                with_load_effects += u64::from(load_effects.is_some());
                 unsecured.add(&item);
                 row.execute(params![
                     id,
@@ -126,7 +125,6 @@ impl PlanIndex {
             scan,
             summary,
             unsecured,
-            with_load_effects,
             shown,
             selected_storage: Mutex::default(),
             categories,

@@ -27,7 +27,7 @@ impl PlanIndex {
 
     /// Items that are left out count as kept, so that `max_share` still refers to everything that was scanned.
     fn head_of(&self, db: &Connection, selection: &Selection) -> rusqlite::Result<PlanDocument> {
-        let (mut plan, mut notes) = (self.head.clone(), self.notes.clone());
+        let (mut plan, mut notes) = (self.head.clone(), self.notes_of(selection));
         let mut query = db.prepare("SELECT kind, verdict FROM left_out CROSS JOIN items USING (id)")?;
         for row in query.query_map([], |row| row.try_into())? {
             let (kind, verdict): (String, String) = row?;

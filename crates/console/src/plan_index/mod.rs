@@ -91,8 +91,6 @@ pub(crate) struct PlanIndex {
     pub(crate) scan: ScanRef,
     pub(crate) summary: Summary,
     pub(crate) unsecured: UnsecuredHolds,
-    /// The number of actions that have [`Item::load_effects`].
-    pub(crate) with_load_effects: u64,
     /// The rendered summary, cached on first use.
     pub(crate) shown: OnceLock<Markup>,
     /// What the selection frees, once a user has changed it.

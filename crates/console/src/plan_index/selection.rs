@@ -3,7 +3,8 @@
 use rusqlite::Connection;
 use sha2::{Digest, Sha256};
 use trimtab_events::internal::FromJson;
-use trimtab_events::{Decision, PlanItem, Proposed, Verdict};
+use trimtab_events::internal::load::LoadEffects;
+use trimtab_events::{Decision, PlanItem, PlanNotes, Proposed, Verdict};
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::Class;
 
@@ -15,6 +16,8 @@ pub(crate) struct Selection {
     /// SHA-256 over the plan's id and every decision in it, hexadecimal.
     pub(crate) digest: String,
     pub(crate) proposed: Proposed,
+    /// The actions whose load has side effects, and the further ledgers that brokers may delete.
+    pub(crate) side_effects: Proposed,
     /// The number of stale subscribers to mark. Marks do not count as actions.
     pub(crate) marks: u64,
     /// The number of excluded items.
@@ -95,7 +98,21 @@ impl PlanIndex {
         let left_out: i64 =
             all.query_row("SELECT count(*) FROM left_out", [], |row| row.get(0)).map_err(index_failure)?;
         let left_out = u64::try_from(left_out).unwrap_or(0);
-        Ok(Selection { digest: hex::encode(digest.finalize()), proposed, marks, left_out, ids })
+        Ok(Selection {
+            digest: hex::encode(digest.finalize()),
+            proposed,
+            side_effects: sum_side_effects(all)?,
+            marks,
+            left_out,
+            ids,
+        })
+    }
+
+    /// The plan's notes, with only the side effects of the selected actions.
+    pub(crate) fn notes_of(&self, selection: &Selection) -> PlanNotes {
+        let mut notes = self.notes.clone();
+        notes.side_effects = Some(Proposed { acts: 0, ..selection.side_effects }).filter(|sum| sum.ledgers > 0);
+        notes
     }
 
     /// Reads one decision and verifies its hash.
@@ -119,6 +136,18 @@ impl PlanIndex {
             )),
         }
     }
+}
+
+fn sum_side_effects(db: &Connection) -> Result<Proposed, Failure> {
+    let sql = "SELECT json FROM items CROSS JOIN bodies USING (id) \
+               WHERE load_effects IS NOT NULL AND id NOT IN (SELECT id FROM left_out)";
+    let (mut query, mut sum) = (db.prepare_cached(sql).map_err(index_failure)?, Proposed::default());
+    for json in query.query_map([], |row| row.get::<_, String>(0)).map_err(index_failure)? {
+        let item = PlanItem::from_json(&json.map_err(index_failure)?).map_err(index_failure)?;
+        let LoadEffects { ledgers, bytes, .. } = LoadEffects::of(&item.reasons);
+        sum = sum.and(Proposed { acts: 1, ledgers, bytes });
+    }
+    Ok(sum)
 }
 
 pub(super) fn hash_decision(decision: &Decision) -> Result<[u8; 32], Failure> {

@@ -88,14 +88,15 @@ impl Advice {
             lines.extend_from_slice(commands);
         }
         if !(self.topic_commands.is_empty() && self.narrowing_commands.is_empty()) {
-            lines.push(RELEASE.to_owned());
+            lines.push(STAYS_AWAKE.to_owned());
         }
         lines
     }
 }
 
-const RELEASE: &str =
-    "# If the namespace has no clients, end with `pulsar-admin namespaces unload`, or a failover loads its topics.";
+/// `namespaces unload` is no remedy: a reader on another broker reconnects and preloads.
+const STAYS_AWAKE: &str =
+    "# After a command about a topic, any failover or unload can load the other topics of the namespace.";
 
 /// The reason for the plan item of a held topic, unless Pulsar's policies keep the held data.
 pub fn describe(topic: &LedgerCandidate, facts: &LoadFacts, policy: &Policy, context: &Context<'_>) -> Option<Reason> {

@@ -23,7 +23,7 @@ pub use self::wake::{consent_warning, is_namespace_held, needs_topics};
 use crate::context::Context;
 use crate::policy::Policy;
 use crate::rules::exclude::{Ruled, reason};
-use crate::unevaluated::NOT_WOKEN;
+pub use crate::unevaluated::NOT_WOKEN;
 use crate::wording::count;
 
 /// The reason code of a topic that is not known to be harmless to load.

@@ -32,7 +32,14 @@ fn unsecured_holds_side_effects_and_refusals_need_no_explain() {
         assert_eq!(protect(name).matches(COMMAND).count(), 1, "{name}");
     }
     let plan = cli.succeed(&["plan"]).out;
-    for part in [COMMAND, "Side effects of actions", "vendor_cleanup", "migrated", "acme/vendor/a and 1 more"] {
+    for part in [
+        COMMAND,
+        "Brokers may delete",
+        "Side effects of actions",
+        "vendor_cleanup",
+        "migrated",
+        "acme/vendor/a and 1 more",
+    ] {
         assert_eq!(plan.matches(part).count(), 1, "{part}: {plan}");
     }
     let console = Console::start(&cli, &["console"]);
@@ -46,6 +53,7 @@ fn unsecured_holds_side_effects_and_refusals_need_no_explain() {
     ] {
         assert!(console.get(page).body.contains(part), "{page}: {part}");
     }
+    assert!(console.get("/plan/approve").body.contains("2 actions can make a broker remove more"));
     console.stop();
 
     let forever = json!({ "retentionTimeInMinutes": -1, "retentionSizeInMB": -1 });

@@ -60,9 +60,12 @@ pub(crate) async fn protect(context: &Context, args: ProtectArgs) -> anyhow::Res
     }
     warn_if_blocked(&deployment).await;
     deployment.shut_down().await?;
+    if checks.iter().any(|(config, _)| super::planning::wakes_namespaces(config)) {
+        super::signals::stop_on_signals(context.stop.clone())?;
+    }
     for (mut config, name) in checks {
         args.bus.apply(&mut config);
-        secured::report(config, args.subject.as_deref().unwrap_or_default(), &name).await;
+        secured::report(context, config, args.subject.as_deref().unwrap_or_default(), &name).await;
     }
     Ok(Exit::Done)
 }

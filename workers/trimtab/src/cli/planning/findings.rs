@@ -1,11 +1,12 @@
 //! The result of planning one target, and the parts of it that `plan` and a dry run both print.
 
-use trimtab_events::{Accounting, PlanNotes};
+use trimtab_events::{Accounting, PlanNotes, ScanReport};
 use trimtab_scanner::has_read_errors;
 use trimtab_scanner::plan::{Backlogs, PlanSummary};
 use trimtab_state::scans::{check_caps, check_ledger_ids};
 
 use crate::cli::table::{self, Groups};
+use crate::cli::text::count;
 use crate::config::{ProcessConfig, System};
 
 /// The result of a scan, without its items.
@@ -39,6 +40,10 @@ impl Findings {
         let over_limit = self.exceeded_limit(config).is_some();
         println!("{}", table::headline(&self.planned.report, has_findings, over_limit, config.system));
         table::print_planned_storage(self.notes.storage.as_ref());
+        if let Some(more) = self.notes.side_effects {
+            let (ledgers, size) = (count(more.ledgers, "more ledger"), table::size(more.bytes));
+            println!("Brokers may delete {ledgers} ({size}) by their own policies. That counts towards the limits.");
+        }
     }
 
     pub(crate) fn print_groups(&self, system: System) {
@@ -68,7 +73,9 @@ impl Findings {
 
     /// The check that `apply` makes, with the configured limits. It only informs here.
     pub(crate) fn exceeded_limit(&self, config: &ProcessConfig) -> Option<String> {
+        let proposed = self.planned.report.proposed.and(self.notes.side_effects.unwrap_or_default());
+        let at_most = ScanReport { proposed, ..self.planned.report.clone() };
         check_ledger_ids(&self.planned.problems)
-            .or_else(|| check_caps(&self.planned.report, self.planned.user_topics, None, &config.caps))
+            .or_else(|| check_caps(&at_most, self.planned.user_topics, None, &config.caps))
     }
 }

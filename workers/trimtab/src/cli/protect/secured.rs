@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use trimtab_events::internal::FromJson;
 use trimtab_events::names::{Pattern, PatternSet};
 use trimtab_events::{PlanItem, Scope};
-use trimtab_policy::internal::load::advice::UnsecuredHolds;
+use trimtab_policy::internal::load::advice::{Advice, UnsecuredHolds};
+use trimtab_policy::not_evaluated;
 use trimtab_runtime::clock::Clock;
 use trimtab_scanner::plan::Spool;
 use trimtab_state::internal::NameCheck;
 use trimtab_target_api::internal::response_timeout;
 
+use crate::cli::Context;
 use crate::cli::planning::{PlanSession, ScanRequest, connect, open_evidence_log};
+use crate::cli::signals::unless_stopped;
 use crate::cli::table::{print_unsecured, printable};
 use crate::cli::text::{count, describe_error};
 use crate::config::{ProcessConfig, System};
@@ -29,7 +32,7 @@ struct Checked {
 }
 
 /// Prints the result for one target. The protection must be stored already.
-pub(super) async fn report(mut config: ProcessConfig, subject: &str, name: &NameCheck) {
+pub(super) async fn report(context: &Context, mut config: ProcessConfig, subject: &str, name: &NameCheck) {
     if !matches!(config.system, System::Pulsar | System::Bookkeeper) || !config.system.accepts_name(subject) {
         return;
     }
@@ -47,7 +50,7 @@ pub(super) async fn report(mut config: ProcessConfig, subject: &str, name: &Name
     match name {
         NameCheck::NoMatch => {}
         NameCheck::NotChecked(_) if !plan_sees_more => print_unchecked(""),
-        _ => match check(&config, &pattern).await {
+        _ => match check(context, &config, &pattern).await {
             Err(e) => print_unchecked(&format!(" ({})", printable(&describe_error(&e)))),
             Ok(Checked { topics, unsecured, is_partial }) => {
                 if !unsecured.is_empty() {
@@ -66,15 +69,27 @@ pub(super) async fn report(mut config: ProcessConfig, subject: &str, name: &Name
     }
 }
 
-async fn check(config: &ProcessConfig, pattern: &Pattern) -> anyhow::Result<Checked> {
-    let (session, limit) = (PlanSession::open(config, false).await?, response_timeout(TIME_LIMIT));
-    let checked = tokio::time::timeout(limit, plan(&session, config, pattern)).await;
+async fn check(context: &Context, config: &ProcessConfig, pattern: &Pattern) -> anyhow::Result<Checked> {
+    let (stop, limit) = (context.stop.child_token(), response_timeout(TIME_LIMIT));
+    let session = PlanSession::open(std::slice::from_ref(config), false, &stop).await?;
+    let checked = {
+        let mut planning = Box::pin(plan(&session, config, pattern));
+        match tokio::time::timeout(limit, &mut planning).await {
+            Ok(checked) => checked,
+            Err(_) => {
+                // A stopped scan releases what it woke; a dropped one cannot.
+                stop.cancel();
+                planning.await.map_err(|_| anyhow::anyhow!("that takes more than {} s", limit.as_secs()))
+            }
+        }
+    };
     session.close().await;
-    checked.ok().with_context(|| format!("that takes more than {} s", limit.as_secs()))?
+    checked
 }
 
 async fn plan(session: &PlanSession, config: &ProcessConfig, pattern: &Pattern) -> anyhow::Result<Checked> {
-    let live = connect(config, open_evidence_log(std::slice::from_ref(config))?.as_ref()).await?;
+    let evidence_log = open_evidence_log(std::slice::from_ref(config))?;
+    let live = unless_stopped(&session.stop, connect(config, evidence_log.as_ref())).await?;
     let (mut spool, mut checked) = (Spool::new()?, Checked::default());
     let request = ScanRequest {
         config,
@@ -92,6 +107,7 @@ async fn plan(session: &PlanSession, config: &ProcessConfig, pattern: &Pattern) 
         let item = PlanItem::from_json(&line?)?;
         if item.kind == "topic" && !covered.matching(&item.subject, &[]).is_empty() {
             checked.topics += u64::from(!item.subject.contains("/__change_events"));
+            checked.is_partial |= not_evaluated(&item.reasons).is_some() && Advice::of(&item.reasons).is_none();
             checked.unsecured.add(&item);
         }
     }

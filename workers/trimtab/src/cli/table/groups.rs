@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use trimtab_events::internal::load::LOAD_EFFECTS;
 use trimtab_events::names::Naming;
 use trimtab_events::{PlanItem, Verdict};
-use trimtab_policy::internal::load::UNSAFE_LOAD;
 use trimtab_policy::internal::load::advice::UnsecuredHolds;
+use trimtab_policy::internal::load::{NOT_WOKEN, UNSAFE_LOAD};
 use trimtab_policy::not_evaluated;
 use trimtab_scanner::plan::{DISCARDS, group_of_item};
 
@@ -65,7 +65,7 @@ impl Listing {
     }
 }
 
-/// The actions that would load a topic unsafely. They share one reason code, but each cause has its own next step.
+/// The topics that are unsafe to load or read. Each cause has its own next step.
 #[derive(Debug, Default)]
 struct RefusedLoads {
     /// The first subject and the number of further ones, by cause.
@@ -91,7 +91,7 @@ impl RefusedLoads {
         for (cause, (first, more)) in &self.causes {
             listing.add(&if *more > 0 { format!("{first} and {more} more") } else { first.clone() }, cause);
         }
-        listing.print(&format!("Report only ({UNSAFE_LOAD})"));
+        listing.print("Report only, because loading is not known to be harmless");
     }
 }
 
@@ -110,7 +110,7 @@ impl Groups {
         }
         self.purges_stream |= purges_stream(item.verdict, &item.subject);
         let evaluated = not_evaluated(&item.reasons).is_none();
-        if let Some(reason) = item.reasons.first().filter(|reason| reason.rule == UNSAFE_LOAD) {
+        if let Some(reason) = item.reasons.first().filter(|reason| [UNSAFE_LOAD, NOT_WOKEN].contains(&&*reason.rule)) {
             self.refused_loads.add(&item.subject, &reason.says);
         } else if let Some(reason) = item.reasons.first().filter(|_| evaluated && item.verdict == Verdict::Report) {
             let first = || (0, printable(&format!("{}: {}", item.subject, reason.says)));
