@@ -103,7 +103,7 @@ fn check_prefix(decision: &Decision, topic: &LedgerCandidate) -> Result<(), Viol
     if takes_last && !matches!(topic.last, LastLedger::Closed { .. }) {
         return violation("the decision frees the last ledger, which is open or unknown".into());
     }
-    if topic.terminated && !filled.is_empty() && filled == decision.ledgers {
+    if takes_last && topic.terminated {
         return violation("the decision frees the last ledger of a terminated topic".into());
     }
     Ok(())

@@ -128,13 +128,12 @@ pub fn freed(
     now_ms: i64,
 ) -> Vec<i64> {
     let total = after.bytes();
-    // Loading drops an empty or lost last ledger first, which makes its predecessor the last.
-    let kept_last = after.ledgers.last().filter(|_| topic.terminated).map(|ledger| ledger.id);
     let mut to_delete: i64 = 0;
     let mut ids = Vec::new();
     for ledger in &after.ledgers {
         let held = first_kept.is_some_and(|first| ledger.id >= first);
-        if held || ledger.open || kept_last == Some(ledger.id) {
+        // A terminated topic gets no new ledger, so its last one stays current, even if loading drops it as empty.
+        if held || ledger.open || (topic.terminated && ledger.last) {
             break;
         }
         to_delete = to_delete.saturating_add(ledger.bytes);

@@ -123,7 +123,7 @@ impl Topic<'_> {
     /// Returns the longest prefix of the list in which every ledger may be deleted.
     fn freed(&self, cursors: &[Cursor], ttl_s: Option<i64>) -> Vec<i64> {
         let may_delete = |row: &Row| {
-            let final_of_terminated = self.terminated && self.rows.last().is_some_and(|last| last.id == row.id);
+            let final_of_terminated = self.terminated && row.last;
             let held = cursors.iter().any(|cursor| match ttl_s {
                 Some(ttl) => holds_after_expiry(cursor, &self.rows, row, ttl, self.now_ms),
                 None => holds(cursor, row),

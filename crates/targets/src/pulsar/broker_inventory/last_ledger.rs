@@ -37,10 +37,6 @@ pub(super) fn from_totals(topic: &StoredTopic, totals: &OfflineTotals) -> LastLe
     if entries < 0 || bytes < 0 || positions.any(|at| at.ledger == last.id && at.entry >= entries) {
         return unknown("the broker reports a size that contradicts the topic's metadata; scan again");
     }
-    // The rules expect the previous ledger to stay as the final one, but Pulsar 5.0 frees it.
-    if entries == 0 && topic.list.terminated && !before.is_empty() {
-        return unknown("which ledger a trim keeps, because the topic was terminated on an empty one");
-    }
     // A broker that fails to open the ledger may report it as empty too, so the rules must not rely on that.
     let closed_ms = topic.unloaded_ms().filter(|_| entries > 0).map_or(LedgerTime::Omitted, LedgerTime::At).stored();
     LastLedger::Closed { entries, bytes, closed_ms }
