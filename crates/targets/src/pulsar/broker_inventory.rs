@@ -100,6 +100,10 @@ impl BrokerInventory {
                 let why = format!("the migration is in phase {}; retry when it has ended", status["phase"]);
                 Err(TargetError::new(Class::Refused, what, why))
             }
+            Ok(Some(status)) if status["phase"] == "COMPLETED" => {
+                self.ledger_ids.note_migration();
+                Ok(())
+            }
             Err(e) if e.class() == Class::Transient => Err(e),
             // Older brokers cannot migrate. A tenant admin may not ask, and its actions fail during a migration.
             _ => Ok(()),

@@ -1,5 +1,6 @@
 //! A ledger id counter that a metadata migration has restarted.
 
+use serde_json::{Value, json};
 use trimtab_events::LEDGER_IDS_BEHIND;
 use trimtab_tests::mock_broker::{MockBroker, MockLedger};
 use trimtab_tests::now_ms;
@@ -68,4 +69,67 @@ fn healthy_counter_lets_all_actions_run() {
         assert_eq!(ledger_ids(&broker, number)[0], before[&topic(number)].ledger_ids()[3]);
     }
     assert!(stored_topics(&broker).values().all(|topic| !topic.is_loaded));
+}
+
+const DAY_MS: i64 = 86_400_000;
+
+/// The fields of a metadata node with these ages.
+fn node(created_ms: i64, modified_ms: i64, mut content: Value) -> Value {
+    let date = |age_ms| json!(jiff::Timestamp::from_millisecond(now_ms() - age_ms).unwrap().to_string());
+    content["modificationDate"] = date(modified_ms);
+    (content["version"], content["creationDate"]) = (json!(1), date(created_ms));
+    content
+}
+
+fn cursor(ledger: i64, properties: Value) -> Value {
+    let at = json!({ "ledgerId": ledger, "entryId": -1 });
+    node(DAY_MS, DAY_MS, json!({ "cursorsLedgerId": -1, "markDelete": at, "properties": properties }))
+}
+
+fn open_change_events(broker: &MockBroker, id: i64, age_ms: i64, properties: Value) {
+    let content = json!({ "ledgers": [{ "ledgerId": id }], "cursors": { "__compaction": cursor(id, properties) } });
+    broker.answer("/__change_events/internal-info", 200, node(DAY_MS, age_ms, content));
+}
+
+#[test]
+fn low_id_of_another_topic_prevents_the_first_action() {
+    let (broker, cli) = start(2);
+    cli.plan(&[]);
+    open_change_events(&broker, 7, 0, json!({}));
+    assert_eq!(outcome(&cli.apply(&[]), &subject(0)), "skipped/ledger-ids");
+    assert!(cli.expect_exit(3, &["run", "--apply"]).err.contains(LEDGER_IDS_BEHIND));
+    assert_eq!(broker.count_requests("/trim"), 0);
+}
+
+#[test]
+fn low_id_that_may_be_old_stops_nothing() {
+    for (age_ms, properties) in [(DAY_MS / 2, json!({})), (0, json!({ "CompactedTopicLedger": 6 }))] {
+        let (broker, cli) = start(1);
+        open_change_events(&broker, 7, age_ms, properties);
+        cli.plan(&[]);
+        cli.apply(&[]).exits(0);
+    }
+}
+
+#[test]
+fn migrated_topic_with_a_backlog_is_loaded_only_after_a_high_id_was_seen() {
+    for (phase, created_ms) in [("COMPLETED", 60 * DAY_MS - 1000), ("NOT_STARTED", DAY_MS)] {
+        let (broker, cli) = start(1);
+        broker.answer("/migration/status", 200, json!({ "phase": phase }));
+        let closed = |id| json!({ "ledgerId": id, "entries": 10, "size": 1000, "timestamp": now_ms() - 60 * DAY_MS });
+        let content = json!({
+            "ledgers": [closed(1000), closed(1001), closed(1002), { "ledgerId": 1003 }],
+            "cursors": { "billing": cursor(1001, json!({})) },
+        });
+        broker.answer("/t0/internal-info", 200, node(created_ms, created_ms, content));
+        // The fixed metadata would never show the trim.
+        broker.fail("/trim", 412, 1);
+        cli.plan(&[]);
+        assert_eq!(outcome(&cli.apply(&[]), &subject(0)), "skipped/ledger-ids", "{phase}");
+        assert_eq!(broker.count_requests("/trim"), 0);
+
+        open_change_events(&broker, 2000, 0, json!({}));
+        let applied = cli.apply(&[]);
+        assert_eq!(broker.count_requests("/trim"), 1, "{applied:?}");
+    }
 }

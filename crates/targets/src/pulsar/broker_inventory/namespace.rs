@@ -22,7 +22,7 @@ pub(in crate::pulsar) struct ListedNamespace {
     admin: Arc<Admin>,
     pub(super) name: String,
     /// The partitions of a topic are together and in index order.
-    pub(super) topics: Vec<TopicName>,
+    pub(in crate::pulsar) topics: Vec<TopicName>,
     /// The listed names that are not topic names of this namespace.
     pub(super) invalid: Vec<String>,
     /// The full names of the partitioned topics.
