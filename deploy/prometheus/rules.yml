@@ -38,6 +38,14 @@ groups:
           description: "Keep its state directory, which has a copy of them. `trimtab status` gives the cause."
           runbook_url: docs/runbook.md#trimtabprotectionsunverified
 
+      - alert: TrimtabTargetStopped
+        expr: max by (job, target) (trimtab_target_stopped) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "An action on {{ $labels.job }} had an effect that its plan did not list"
+          description: "Data may be lost. No action starts until an operator confirms. `trimtab status` names the change."
+          runbook_url: docs/runbook.md#trimtabtargetstopped
+
       - alert: TrimtabFreedMoreThanPredicted
         expr: sum by (job) (increase(trimtab_outcomes_beyond_total[15m])) > 0
         labels: { severity: critical }

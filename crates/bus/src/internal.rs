@@ -1,6 +1,7 @@
 //! Items that trimtab's crates share. They are unsupported and can change in any release.
 
-/// The bucket of the documents that describe the stored protections. It cannot be listed.
+/// The bucket of the documents that describe the stored protections, and of the stopped targets.
+/// It cannot be listed.
 ///
 /// On NATS it shares the stream of the protections, so both have the same permissions and are lost and restored
 /// together.

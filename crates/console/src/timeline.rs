@@ -200,6 +200,10 @@ fn steps(terms: Terms, record: &Record, file: &str, intended_ms: Option<i64>) ->
             ];
             vec![step(*at_ms, "approved", says, facts(body, &more), Vec::new())]
         }
+        RecordKind::Confirm if body["scan"].is_null() => {
+            let says = format!("{} confirmed the unplanned change: {}", text(&body["by"]), text(&body["why"]));
+            vec![step(*at_ms, "confirmed", says, Vec::new(), Vec::new())]
+        }
         RecordKind::Confirm => vec![step(
             *at_ms,
             "confirmed",

@@ -7,7 +7,7 @@ pub mod v1;
 
 use serde_json::Value;
 
-use crate::{Decision, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState};
+use crate::{Decision, LedgerCandidate, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState};
 
 /// The reason code for a possible reference in a cursor ledger. A scan stores it as unknown references, so a worker
 /// that does not know the code also keeps the ledger. It is not a code of
@@ -37,4 +37,4 @@ macro_rules! impl_from_json {
     )+};
 }
 
-impl_from_json!(Decision, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState);
+impl_from_json!(Decision, LedgerCandidate, Outcome, PlanDocument, PlanItem, SubscriberCandidate, TopicState);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::Policy;
 pub use crate::consent::{Consent, LoadSettings};
+pub use crate::unplanned::{Change, Circumstances, Comparison, compare_topic};
 
 /// Makes a full scan warn of each topic in a topic policies file that it did not see. The hash does not change.
 pub fn expect_topics(mut policy: Policy, topics: BTreeSet<String>) -> Policy {

@@ -44,6 +44,7 @@ mod storage;
 mod stored_protections;
 mod subscribers;
 mod unevaluated;
+mod unplanned;
 mod wording;
 
 pub use accounting::account;

@@ -3,6 +3,8 @@
 pub mod clock;
 mod compat;
 pub mod config;
+#[doc(hidden)]
+pub mod internal;
 pub mod journal;
 pub mod metrics;
 pub mod openmetrics;

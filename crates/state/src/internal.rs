@@ -25,3 +25,4 @@ pub use self::name_check::{NameCheck, check_name};
 pub use self::restore::{Accepted, Imported};
 pub use self::worker::{PausedWorker, Precondition};
 pub use crate::scans::progress::scan_stop;
+pub use crate::scans::stops::{Stop, Stops};

@@ -9,6 +9,7 @@ mod limits;
 pub(crate) mod progress;
 mod revisits;
 mod shards;
+pub(crate) mod stops;
 mod summary;
 mod tally;
 #[cfg(test)]

@@ -38,6 +38,15 @@ tests:
         exp_alerts: [{ exp_labels: { severity: critical, job: a, instance: i } }]
       - { eval_time: 35m, alertname: TrimtabProtectionsUnverified, exp_alerts: [] }
 
+  - name: an unplanned change stops a target until it is confirmed
+    interval: 1m
+    input_series:
+      - { series: 'trimtab_target_stopped{job="a", instance="i", target="east"}', values: '0x10 1x60 0x20' }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: TrimtabTargetStopped, exp_alerts: [] }
+      - { eval_time: 70m, alertname: TrimtabTargetStopped, exp_alerts: [{ exp_labels: { severity: critical, job: a, target: east } }] }
+      - { eval_time: 75m, alertname: TrimtabTargetStopped, exp_alerts: [] }
+
   - name: an action frees more than predicted
     interval: 1m
     input_series:

@@ -8,10 +8,12 @@ use tokio::time::{Instant, sleep};
 use trimtab_bus::{Bus, BusOptions, InProcess};
 use trimtab_events::{Body, Event, Evidence, Loaded, Partition, Trace, key_of};
 use trimtab_runtime::sign::Signer;
+use trimtab_state::internal::Stops;
 use trimtab_state::scans::Scans;
 
 use crate::backends::force_publish;
 use crate::cluster::{DAY, End, MINUTE, subject};
+use crate::invariant::Invariant;
 use crate::process::TARGET;
 use crate::protections;
 use crate::target::SHARDS;
@@ -239,6 +241,7 @@ pub(crate) async fn approve_stopped_scans(world: World) {
     let scans = Scans::new(world.store.clone());
     loop {
         sleep(Duration::from_secs(1200)).await;
+        resume_target(&world, Stops(&scans)).await;
         let closed = |(scan, history): (&String, &GateHistory)| {
             history.last().is_some_and(|(_, closed)| *closed).then(|| scan.parse().ok()).flatten()
         };
@@ -252,6 +255,20 @@ pub(crate) async fn approve_stopped_scans(world: World) {
             if confirmed.is_ok() {
                 state.gates.entry(scan.to_string()).or_default().push((now, false));
             }
+        }
+    }
+}
+
+/// Confirms the unplanned changes. The simulated broker makes none, so each must be the work of the topic's owner.
+async fn resume_target(world: &World, stops: Stops<'_>) {
+    for stop in stops.all().await.expect("the in-memory store does not fail") {
+        stops.confirm(std::slice::from_ref(&stop)).await.expect("the in-memory store does not fail");
+        let mut state = world.lock();
+        state.log_line("operator", format_args!("resumes after {}: {}", stop.subject, stop.found));
+        let versions = state.topics.get(&stop.subject).into_iter().flat_map(|versions| versions.since(0));
+        let policies: Vec<_> = versions.map(|topic| topic.map(|topic| &topic.policies)).collect();
+        if policies.windows(2).all(|pair| pair[0] == pair[1]) {
+            state.record_violation(Invariant::DueWorkIsDone, format!("without a cause, {stop}"));
         }
     }
 }

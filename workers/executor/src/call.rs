@@ -1,7 +1,8 @@
 //! Calls the target to execute an action, then reads the metadata again.
 
 use tracing::{Instrument, info, info_span, warn};
-use trimtab_events::{Candidate, Decision, Status, SubscriberCandidate, TopicState, show_ledgers};
+use trimtab_events::{Candidate, Decision, LedgerSet, Status, SubscriberCandidate, TopicState, Verdict, show_ledgers};
+use trimtab_policy::internal::Circumstances;
 use trimtab_policy::measure_storage;
 use trimtab_runtime::worker::Failure;
 use trimtab_target_api::internal::last_check::LastCheck;
@@ -10,7 +11,7 @@ use trimtab_target_api::{Effect, Permit};
 use crate::audit_log::EvidenceRecorder;
 use crate::conclusion::Conclusion;
 use crate::executor::Executor;
-use crate::verify::{freed_ledgers, state_if_deleted, state_of, verify_action};
+use crate::verify::{excess_reason, freed_ledgers, state_if_deleted, state_of, verify_action};
 
 impl Executor {
     /// Executes the action and verifies it. If the target cannot be read afterwards, the intent stays open and is
@@ -71,6 +72,25 @@ impl Executor {
         };
         let mut conclusion = verify_action(decision, before, result, after);
         let (gone, _) = freed_ledgers(conclusion.before.as_ref(), conclusion.after.as_ref());
+        let may_have_acted = conclusion.status != Status::Skipped || last_check.has_sent();
+        match (seen.topic(), &observed) {
+            (Some(topic), Ok(after)) if may_have_acted => {
+                let had_clients = last_check.had_clients() || conclusion.reasons.iter().any(|why| why.rule == "online");
+                let circumstances = Circumstances { had_clients, unloaded: conclusion.unloaded, ..Default::default() };
+                let after = after.as_ref().and_then(Candidate::topic);
+                conclusion.reasons.extend(self.review_topic(decision, topic, after, circumstances).await);
+            }
+            (Some(_), _) => {}
+            (None, Ok(None)) if decision.verdict == Verdict::DeleteOrphan && conclusion.status == Status::Failed => {
+                self.target_stop.raise(decision, "the ledger may be in use, and could not be restored".to_owned());
+            }
+            // A Hedwig hub or NATS server deletes data at any time, so no deletion can be attributed to the action.
+            (None, _) => {
+                let predicted = LedgerSet::new(&decision.ledgers);
+                let excess: Vec<i64> = gone.iter().copied().filter(|id| !predicted.contains(*id)).collect();
+                conclusion.reasons.extend((!excess.is_empty()).then(|| excess_reason(&excess)));
+            }
+        }
         if self.parts.inventory.has_bookies() && (conclusion.status != Status::Skipped || !gone.is_empty()) {
             let observed = observed.ok().flatten();
             conclusion.storage = Some(measure_storage(decision, seen, observed.as_ref(), &gone, replication));

@@ -99,6 +99,9 @@ impl Executor {
                 "this executor is in dry-run mode; start it with --apply to execute actions",
             ));
         };
+        if let Some(refusal) = self.target_stop.refusal().await? {
+            return Ok(Conclusion::skipped(refusal.rule, refusal.says));
+        }
         let early_ms = decision.not_before_ms.saturating_sub(self.now_ms());
         if let Ok(early) = u64::try_from(early_ms).map(Duration::from_millis)
             && early > Duration::ZERO

@@ -17,6 +17,7 @@ use trimtab_target_api::{Act, Inventory, Mode};
 
 use crate::intents::Intents;
 use crate::namespaces::Namespaces;
+use crate::stop::TargetStop;
 
 /// The dependencies and settings of an [`Executor`].
 pub struct ExecutorParts {
@@ -56,6 +57,7 @@ pub struct Executor {
     pub(crate) cluster: Option<String>,
     pub(crate) intents: Intents,
     pub(crate) namespaces: Arc<Namespaces>,
+    pub(crate) target_stop: TargetStop,
     /// The last write to the audit log failed, so the executor pauses before it takes the next decision.
     pub(crate) audit_log_failed: AtomicBool,
     /// Cancels the actions that have changed nothing.
@@ -80,6 +82,7 @@ impl Executor {
         let source = source("executor", &parts.instance);
         Ok(Executor {
             namespaces: Namespaces::new(parts.act.clone(), &parts.activity),
+            target_stop: TargetStop::new(parts.scans.clone(), parts.target.clone()),
             source,
             cluster,
             parts,

@@ -8,6 +8,7 @@ use crate::Executor;
 pub use crate::last_check::{LoadCheck, Protections};
 pub use crate::load::{TopicFacts, skipped};
 pub use crate::namespaces::Namespaces;
+pub use crate::stop::is_stop;
 
 /// Makes `stop` cancel the actions that have changed nothing. One without an intent ends with `Failure::Later`.
 pub fn cancelled_by(executor: Executor, stop: CancellationToken) -> Executor {

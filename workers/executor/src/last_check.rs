@@ -17,6 +17,7 @@ use crate::conclusion::EXPIRED;
 use crate::executor::Executor;
 use crate::load::{TopicFacts, forbids_preloading};
 use crate::revalidate::{decide_again, with_protections};
+use crate::stop::TargetStop;
 
 /// The delays before a failed read of the store is repeated. They are short, because a subscriber may be locked out.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(400)];
@@ -97,6 +98,7 @@ impl Check for StoreCheck {
 pub(crate) struct ActionCheck {
     protections: Protections,
     scans: Scans,
+    target_stop: TargetStop,
     caps: Caps,
     decision: Decision,
     facts: Option<TopicFacts>,
@@ -123,7 +125,8 @@ impl Executor {
         revalidated: Option<(Candidate, i64)>,
     ) -> ActionCheck {
         let (protections, scans) = (self.protections(decision), self.parts.scans.clone());
-        ActionCheck { protections, scans, caps: self.parts.caps, decision: decision.clone(), facts, revalidated }
+        let (target_stop, caps) = (self.target_stop.clone(), self.parts.caps);
+        ActionCheck { protections, scans, target_stop, caps, decision: decision.clone(), facts, revalidated }
     }
 }
 
@@ -177,6 +180,9 @@ impl ActionCheck {
 impl Check for ActionCheck {
     fn check<'a>(&'a self, next: NextRequest<'a>) -> BoxFuture<'a, Result<(), Skipped>> {
         async move {
+            if !next.sent.any_change() {
+                read_store(|| self.target_stop.refusal()).await?.map_or(Ok(()), Err)?;
+            }
             let (gate, policy) = read_store(|| self.read()).await?;
             self.check_protections(&policy, next.purpose)?;
             if let Some(why) = gate.as_ref().and_then(Gate::closed).filter(|_| !mutant!(IgnoreClosedGate)) {

@@ -9,7 +9,8 @@
 //! 5. `audit_log.rs` records the intent, in the format of `records.rs`.
 //! 6. `call.rs` calls the target, whose transport runs `last_check.rs` before each request. For a mark, `mark.rs`
 //!    starts the grace period instead.
-//! 7. `verify.rs` compares the metadata before and after, and returns the type in `conclusion.rs`.
+//! 7. `verify.rs` compares the metadata before and after, and returns the type in `conclusion.rs`. `stop.rs` stops the
+//!    target if it has lost more than the decision lists.
 //! 8. `outcome.rs` records the outcome and publishes it to the audit worker.
 //!
 //! `resume.rs` verifies interrupted actions, and `retry.rs` lets a plan be applied again. `executor.rs` holds the
@@ -38,6 +39,7 @@ mod resume;
 pub mod retention;
 mod retry;
 mod revalidate;
+mod stop;
 mod verify;
 mod worker;
 

@@ -17,10 +17,11 @@ impl Executor {
     pub(crate) async fn finish_action(
         &self,
         decision: &Decision,
-        conclusion: Conclusion,
+        mut conclusion: Conclusion,
         started_ms: i64,
         out: &Publisher,
     ) -> Result<Outcome, Failure> {
+        self.target_stop.save(decision, &mut conclusion).await?;
         let outcome = self.build_outcome(decision, conclusion, started_ms);
         self.record_outcome(decision, &outcome).await?;
         self.publish_outcome(&outcome, out).await?;

@@ -7,7 +7,7 @@
 use serde::Serialize;
 use serde_json::Value;
 use trimtab_events::internal::FromJson;
-use trimtab_events::{Candidate, Decision, Outcome, ScanRef, TopicState};
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Log, Outcome, ScanRef, SubscriberCandidate, TopicState};
 
 /// Identifies an action. The same decision in a later scan is a different action.
 pub(crate) fn action_key(decision: &Decision) -> String {
@@ -39,11 +39,18 @@ pub(crate) struct EvidenceBody {
 pub(crate) struct StoredIntent {
     pub(crate) decision: Option<Decision>,
     pub(crate) before: Option<TopicState>,
+    /// The Pulsar topic on which the decision was revalidated.
+    pub(crate) topic: Option<LedgerCandidate>,
 }
 
 impl StoredIntent {
     pub(crate) fn read(body: &Value) -> StoredIntent {
+        let topic = match SubscriberCandidate::from_json_value(&body["evidence"]) {
+            Ok(SubscriberCandidate { log: Log::Pulsar(topic), .. }) => Some(*topic),
+            _ => LedgerCandidate::from_json_value(&body["evidence"]).ok(),
+        };
         StoredIntent {
+            topic,
             decision: Decision::from_json_value(&body["decision"]).ok(),
             before: TopicState::from_json_value(&body["before"]).ok(),
         }

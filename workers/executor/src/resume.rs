@@ -1,7 +1,8 @@
 //! Verifies actions that were interrupted between their intent and their outcome.
 
 use tokio_util::sync::CancellationToken;
-use trimtab_events::{Loaded, Outcome, Status};
+use trimtab_events::{Candidate, Loaded, Outcome, Status, Verdict};
+use trimtab_policy::internal::Circumstances;
 use trimtab_runtime::worker::{Failure, Publisher};
 use trimtab_target_api::internal::last_check::LastCheck;
 use trimtab_target_api::{Class, Permit};
@@ -34,7 +35,7 @@ impl Executor {
     /// Derives the outcome of one interrupted action from the target's current metadata.
     pub(crate) async fn close_open_intent(&self, key: &str, out: &Publisher) -> Result<Outcome, Failure> {
         let missing = || Failure::new(Class::Bug, format!("the audit log has no readable intent for action {key}"));
-        let Some(StoredIntent { decision, before }) = self.read_open_intent(key).await? else {
+        let Some(StoredIntent { decision, before, topic }) = self.read_open_intent(key).await? else {
             // The action's task was cancelled while its outcome was being written.
             let outcome = self.read_last_outcome(key).await?.ok_or_else(missing)?;
             self.publish_outcome(&outcome, out).await?;
@@ -51,14 +52,14 @@ impl Executor {
             let conclusion = Conclusion { status: Status::Pending, before, ..Conclusion::skipped("restart", says) };
             return self.finish_action(&decision, conclusion, decision.decided_ms, out).await;
         }
-        let seen = self.parts.inventory.observe(&decision.subject).await?;
+        let mut seen = self.parts.inventory.observe(&decision.subject).await?;
         let after = seen.as_ref().map(|seen| state_of(&decision, seen)).or_else(|| state_if_deleted(&decision));
         let status = status_after_restart(&decision, before.as_ref(), after.as_ref());
         let mut reasons = vec![reason("restart", VERIFIED_LATER)];
         if after.is_none() {
             reasons.push(reason("verify", GONE));
         }
-        let mut unloaded = false;
+        let (mut unloaded, mut had_clients) = (false, false);
         if let (Some(seen), Some(permit), None) = (&seen, Permit::for_mode(self.parts.mode), refusal) {
             let tidy = async {
                 let facts = match access.as_ref().zip(seen.topic().filter(|topic| topic.loaded != Loaded::No)) {
@@ -69,8 +70,10 @@ impl Executor {
                 };
                 let check = LoadCheck(seen.topic().map(|topic| (self.protections(&decision), topic.clone(), facts)));
                 // A signal does not cancel a clean-up.
-                let (_, permit) = LastCheck::attach(&permit, check, CancellationToken::new());
-                self.parts.act.tidy(&decision, seen, &permit).await
+                let (last_check, permit) = LastCheck::attach(&permit, check, CancellationToken::new());
+                let effect = self.parts.act.tidy(&decision, seen, &permit).await;
+                had_clients = last_check.had_clients();
+                effect
             };
             match tidy.await {
                 Ok(effect) => {
@@ -79,6 +82,17 @@ impl Executor {
                 }
                 Err(e) => reasons.push(reason("call", format!("cannot clean up after the interrupted action: {e}"))),
             }
+        }
+        if let Some(topic) = topic.filter(|_| decision.verdict != Verdict::Mark) {
+            // The unload has stored the cursors. A retry would no longer learn of the clients, so an error is no failure.
+            let mut is_current = false;
+            if unloaded && let Ok(stored) = self.parts.inventory.observe(&decision.subject).await {
+                (seen, is_current) = (stored, true);
+            }
+            let circumstances =
+                Circumstances { had_clients, unloaded: is_current, interrupted: true, ..Default::default() };
+            let current = seen.as_ref().and_then(Candidate::topic);
+            reasons.extend(self.review_topic(&decision, &topic, current, circumstances).await);
         }
         let conclusion = Conclusion { status, reasons, before, after, unloaded, freed_bytes: None, storage: None };
         self.finish_action(&decision, conclusion, decision.decided_ms, out).await

@@ -1,7 +1,7 @@
 //! Compares a decision with the target's metadata before and after its action.
 
 use trimtab_events::{
-    Candidate, Decision, LedgerSet, Position, Status, TopicState, Verdict, show_ledgers, split_subscriber,
+    Candidate, Decision, LedgerSet, Position, Reason, Status, TopicState, Verdict, show_ledgers, split_subscriber,
 };
 use trimtab_runtime::metrics::BEYOND_RULE;
 use trimtab_target_api::{Class, TargetError};
@@ -67,6 +67,11 @@ pub(crate) fn freed_ledgers(before: Option<&TopicState>, after: Option<&TopicSta
     (gone, bytes)
 }
 
+/// The reason for ledgers with data that are gone although the decision does not list them.
+pub(crate) fn excess_reason(ids: &[i64]) -> Reason {
+    reason(BEYOND_RULE, format!("the action freed ledgers that were not predicted: {}", show_ledgers(ids)))
+}
+
 /// Derives the result of an action from the call's response and the metadata before and after it.
 pub(crate) fn verify_action(
     decision: &Decision,
@@ -93,16 +98,6 @@ pub(crate) fn verify_action(
             true
         }
     };
-    let (gone, _) = freed_ledgers(Some(&before), after.as_ref());
-    let (predicted, dropped) = (LedgerSet::new(&decision.ledgers), LedgerSet::new(&decision.dropped_by_load));
-    let unpredicted: Vec<i64> =
-        gone.iter().copied().filter(|id| !predicted.contains(*id) && !dropped.contains(*id)).collect();
-    if !unpredicted.is_empty() {
-        reasons.push(reason(
-            BEYOND_RULE,
-            format!("the action freed ledgers that were not predicted: {}", show_ledgers(&unpredicted)),
-        ));
-    }
     let shown = after.as_ref().is_some_and(|after| shows_effect(decision, aim, after));
     let status = match (shown, failed, pending) {
         _ if skipped => Status::Skipped,

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 use trimtab_bus::{Bus, Role};
+use trimtab_runtime::internal::TARGET_STOPPED;
 use trimtab_runtime::metrics;
+use trimtab_state::internal::Stops;
 use trimtab_state::scans::Scans;
 
 pub(crate) use self::disks::poll_disks;
@@ -58,6 +60,17 @@ impl GaugePoller {
                 stopped.set(f64::from(u8::from(is_stopped)), &[]);
             }
         }
+    }
+}
+
+/// Updates the gauge of a stopped target forever. The process must be permitted to read the protections.
+pub(crate) async fn poll_stop(scans: Scans, target: String, label: Option<String>) {
+    let gauge = TARGET_STOPPED.gauge().for_target(label.as_deref());
+    loop {
+        if let Ok(stop) = Stops(&scans).latest(&target).await {
+            gauge.set(f64::from(u8::from(stop.is_some())), &[]);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use trimtab_bus::Role;
 use trimtab_events::{Status, Verdict};
 use trimtab_target_api::Skipped;
-use trimtab_target_api::internal::last_check::CANCELLED;
+use trimtab_target_api::internal::last_check::{CANCELLED, STOPPED};
 
 use super::{Declaration, Kind, Label, Values};
+use crate::internal::TARGET_STOPPED;
 
 /// Declares a static for each metric, and the list [`ALL`].
 macro_rules! declare {
@@ -23,7 +24,7 @@ macro_rules! declare {
             };
         )*
         /// All metrics, in the order of the documentation.
-        pub static ALL: &[&Declaration] = &[$(&$id),*];
+        pub static ALL: &[&Declaration] = &[$(&$id,)* &TARGET_STOPPED];
     };
 }
 
@@ -36,7 +37,7 @@ const LOG_DIR: Values = Values::Few("the path of a log directory");
 const STATUSES: [Status; 4] = [Status::Done, Status::Pending, Status::Skipped, Status::Failed];
 
 /// The reason codes of skipped actions. Any code that is not listed counts as `other`.
-pub(super) const SKIP_REASONS: [&str; 21] = [
+pub(super) const SKIP_REASONS: [&str; 22] = [
     "changed",
     Skipped::UNCONFIRMED,
     Skipped::PRELOAD,
@@ -57,6 +58,7 @@ pub(super) const SKIP_REASONS: [&str; 21] = [
     "repeated",
     "clock",
     CANCELLED,
+    STOPPED,
     "other",
 ];
 
@@ -167,6 +169,7 @@ impl Declaration {
             &SCAN_COMPLETE,
             &SCAN_INTERVAL,
             &SCAN_STOPPED,
+            &TARGET_STOPPED,
             &SCAN_SEEN,
             &SCAN_PROPOSED,
             &SCAN_ACTS,

@@ -16,6 +16,9 @@ use crate::{Class, Effect, Permit, Result, Skipped, TargetError};
 /// Reason code: the process was stopped before the action changed anything.
 pub const CANCELLED: &str = "cancelled";
 
+/// Reason code: the target is stopped until an operator confirms an unplanned change.
+pub const STOPPED: &str = "stopped";
+
 /// What a request does.
 #[derive(Debug, Clone, Copy)]
 pub enum Purpose<'a> {
@@ -85,6 +88,7 @@ impl From<Withheld> for TargetError {
 struct State {
     sent: Sent,
     refusal: Option<Skipped>,
+    had_clients: bool,
 }
 
 /// The last check of one action. After one refusal, it refuses every further request.
@@ -150,7 +154,13 @@ impl LastCheck {
         self.refusal().is_some() && !self.has_sent()
     }
 
-    fn has_sent(&self) -> bool {
+    /// Whether the target has called [`note_clients`].
+    pub fn had_clients(&self) -> bool {
+        self.state().had_clients
+    }
+
+    /// Whether the server may have executed a request of the action.
+    pub fn has_sent(&self) -> bool {
         self.state().sent.anything()
     }
 
@@ -196,6 +206,13 @@ pub async fn pass(
 pub fn note_not_executed(permit: &Permit, purpose: Purpose<'_>) {
     if let Some(last) = &permit.0 {
         *last.state().sent.count_of(purpose) -= 1;
+    }
+}
+
+/// Notes that a client has used the resource during the action, and so can have changed it too.
+pub fn note_clients(permit: &Permit) {
+    if let Some(last) = &permit.0 {
+        last.state().had_clients = true;
     }
 }
 

@@ -13,7 +13,7 @@ use super::names::TopicName;
 use super::source::Source;
 use super::text::counted;
 use crate::outgoing::Checked;
-use trimtab_target_api::internal::last_check::has_refused;
+use trimtab_target_api::internal::last_check::{has_refused, note_clients};
 use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Permit, Result, TargetError};
 
@@ -77,7 +77,7 @@ impl<'a> Visit<'a> {
         }
         if self.load == Load::Possible {
             // The unload would load the topic first, which a new protection forbids.
-            let result = unload_if_idle(admin, name, Checked::prepare(self.permit)).await;
+            let result = unload_for(Some(self.permit), admin, name, Checked::prepare(self.permit)).await;
             if !has_refused(self.permit) {
                 return result;
             }
@@ -86,7 +86,7 @@ impl<'a> Visit<'a> {
                 return result;
             }
         }
-        unload_if_idle(admin, name, Checked::No).await
+        unload_for(Some(self.permit), admin, name, Checked::No).await
     }
 }
 
@@ -120,7 +120,7 @@ pub(super) async fn trim_and_wait(
         {
             if retry == Retry::Reload && started.elapsed() > RELOAD_AFTER && is_acknowledged(admin, name, last).await {
                 wait_for_cursor_ledgers(admin, name).await;
-                if unload_if_idle(admin, name, Checked::No).await.0 {
+                if unload_for(Some(visit.permit), admin, name, Checked::No).await.0 {
                     visit.load = Load::No;
                 }
                 (retry, wait) = (Retry::Repeat, times.look_every);
@@ -139,8 +139,23 @@ async fn is_acknowledged(admin: &Admin, name: &TopicName, ledger: &LedgerInfo) -
 
 /// Unloads a topic unless a client is connected. Returns whether it was unloaded, and otherwise the reason.
 pub(super) async fn unload_if_idle(admin: &Admin, name: &TopicName, checked: Checked<'_>) -> (bool, Option<String>) {
+    unload_for(None, admin, name, checked).await
+}
+
+/// As [`unload_if_idle`]. Reports any client since the load to the verification of `action`.
+async fn unload_for(
+    action: Option<&Permit>,
+    admin: &Admin,
+    name: &TopicName,
+    checked: Checked<'_>,
+) -> (bool, Option<String>) {
     let unloaded = async {
         let mut connected = admin.topic_stats(name, checked).await?;
+        if let Some(permit) =
+            action.filter(|_| connected.delivered > 0 || connected.producers + connected.consumers > 0)
+        {
+            note_clients(permit);
+        }
         if connected.delivered > 0 && connected.producers + connected.consumers == 0 {
             wait_for_cursor_ledgers(admin, name).await;
             connected = admin.topic_stats(name, Checked::No).await?;

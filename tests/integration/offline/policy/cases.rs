@@ -373,7 +373,7 @@ fn only_a_clock_that_is_ahead_frees_more() {
 #[test]
 fn topic_that_was_terminated_on_an_empty_ledger_loses_its_last_data() {
     let list = [ledger(10, 10, MIB, 60 * DAY), ledger(11, 10, MIB, 10 * DAY), last(12)];
-    let rule = Rule { matches: vec!["t/**".to_owned()], retention_s: Some(30 * 86_400), ..Rule::default() };
+    let rule = Rule { retention_s: Some(30 * 86_400), ..Rule::default() };
     let policy = Policy::new(PolicyConfig { rules: vec![rule], ..PolicyConfig::default() }, "test").unwrap();
     for end in [closed(0, 0, DAY), closed(10, MIB, DAY), LastLedger::Missing, LastLedger::omitted()] {
         let topic = LedgerCandidate { terminated: true, ..topic(&list, end) };

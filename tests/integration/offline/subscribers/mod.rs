@@ -8,3 +8,4 @@ mod jetstream;
 mod jetstream_responses;
 mod reports;
 mod retention;
+mod unplanned;

@@ -14,6 +14,7 @@ mod pulsar;
 mod recorder;
 mod scanner;
 mod scans;
+mod stop;
 mod systems;
 mod zookeeper;
 

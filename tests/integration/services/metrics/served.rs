@@ -95,6 +95,7 @@ fn prometheus_values_match_the_audit_log() {
     wait_for(r#"trimtab_outcomes_total{status="failed"}"#, 0.0);
     wait_for(r#"sum(trimtab_events_handled_total{role="executor",result="done"})"#, 2.0);
     wait_for("trimtab_scan_stopped", 0.0);
+    wait_for("trimtab_target_stopped", 0.0);
     wait_for("min(trimtab_check)", 1.0);
     wait_for("count(trimtab_queue_depth)", 4.0);
     let age = "time() - trimtab_scan_last_complete_timestamp_seconds";

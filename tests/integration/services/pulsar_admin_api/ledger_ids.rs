@@ -107,7 +107,7 @@ fn low_id_that_may_be_old_stops_nothing() {
         let (broker, cli) = start(1);
         open_change_events(&broker, 7, age_ms, properties);
         cli.plan(&[]);
-        cli.apply(&[]).exits(0);
+        let _ = cli.apply(&[]).exits(0);
     }
 }
 

@@ -5,4 +5,5 @@ mod commands;
 pub(crate) mod fixture;
 mod ledger_ids;
 mod requests;
+mod stop;
 mod waking;

@@ -9,6 +9,7 @@ use tracing::Instrument;
 use trimtab_events::{Decision, Outcome, PlanDocument, Status, StorageTotals, show_ledgers};
 use trimtab_executor::Executor;
 use trimtab_executor::apply::{execute, plan_span};
+use trimtab_executor::internal::is_stop;
 use trimtab_runtime::clock::{Clock, timestamp};
 use trimtab_runtime::sign::{Signer, Trusted};
 use trimtab_runtime::worker::{Failure, Publisher};
@@ -149,6 +150,8 @@ struct Totals {
     ledgers: u64,
     bytes: i64,
     storage: StorageTotals,
+    /// Why the target is stopped.
+    stop: Option<String>,
 }
 
 impl Totals {
@@ -160,6 +163,9 @@ impl Totals {
             Status::Failed => self.failed += 1,
         }
         self.cancelled += u64::from(outcome.reasons.iter().any(|reason| reason.rule == CANCELLED));
+        if let Some(stop) = outcome.reasons.iter().find(|reason| is_stop(reason)) {
+            self.stop = Some(table::printable(&stop.says));
+        }
         self.ledgers += outcome.freed.len() as u64;
         self.bytes += outcome.freed_bytes;
         self.storage.merge(&outcome.storage());
@@ -196,6 +202,10 @@ impl Totals {
         if left > 0 {
             let planned = count(self.planned, "planned action");
             eprintln!("interrupted: {left} of {planned} did not run; apply the plan again to continue");
+        }
+        if let Some(stop) = &self.stop {
+            eprintln!("{stop}");
+            return Exit::Stopped;
         }
         match (self.done, self.planned - self.done) {
             (_, 0) => Exit::Done,

@@ -157,7 +157,7 @@ pub enum Command {
     Recover(RecoverArgs),
     /// Request a scan from the running scanners, over NATS
     Scan(ScanArgs),
-    /// Approve a scan that exceeded a safety limit
+    /// Approve a scan that exceeded a safety limit, or resume a stopped target
     Confirm(ConfirmArgs),
     /// Protect a resource from all actions, or list, remove, export or restore protections
     Protect(ProtectArgs),

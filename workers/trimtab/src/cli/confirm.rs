@@ -1,34 +1,68 @@
-//! `confirm`: approves a scan that exceeded a safety limit.
+//! `confirm`: approves a scan that exceeded a safety limit, or resumes a target that an unplanned change has stopped.
 
-use trimtab_runtime::journal::{Entry, RecordKind};
+use serde_json::{Value, json};
+use trimtab_runtime::journal::{Entry, Journal, RecordKind};
+use trimtab_state::internal::Stops;
+use trimtab_state::scans::{Gate, Scans};
+use uuid::Uuid;
 
 use super::args::ConfirmArgs;
 use super::process::Process;
+use super::table::printable;
 use super::text::count;
-use super::{Context, Exit, runtime};
+use super::{Context, Exit, Usage, runtime};
 
 pub(crate) async fn confirm(context: &Context, args: ConfirmArgs) -> anyhow::Result<Exit> {
     let mut config = context.global.process_config()?;
     args.bus.apply(&mut config);
-    let process = Process::open(config, runtime::instance_name()).await?;
+    let process = Process::open_store(config, runtime::StoreAccess::Shared).await?;
     let journal = runtime::open_audit_log(&process.config, "confirm", process.clock.clone())?;
-    let Some(stopped) = process.scans.gate(args.scan).await? else {
+    let exit = match process.scans.gate(args.scan).await? {
+        Some(gate) => confirm_scan(&process.scans, &journal, &gate, &args.by).await,
+        None => resume_target(Stops(&process.scans), &journal, args.scan, &args.by).await,
+    };
+    process.shut_down().await;
+    exit
+}
+
+fn entry(id: Uuid, subject: &str, body: Value) -> Entry {
+    Entry { kind: RecordKind::Confirm, id: id.to_string(), subject: subject.to_owned(), trace_id: String::new(), body }
+}
+
+async fn confirm_scan(scans: &Scans, journal: &Journal, stopped: &Gate, by: &str) -> anyhow::Result<Exit> {
+    let scan = stopped.scan.id;
+    journal.write(entry(scan, "", json!({ "scan": scan, "by": by, "why": stopped.stopped }))).await?;
+    let gate = scans.confirm(stopped, by).await?;
+    println!("Confirmed: {} of scan {scan} may be executed.", count(gate.proposed.acts, "action"));
+    Ok(Exit::Done)
+}
+
+async fn resume_target(stops: Stops<'_>, journal: &Journal, id: Uuid, by: &str) -> anyhow::Result<Exit> {
+    let reviewed = stops.through(id).await?;
+    let Some(target) = reviewed.first().map(|stop| &stop.target) else {
         anyhow::bail!(
-            "cannot confirm scan {}: the store has no finished scan with this ID; check the ID and --nats",
-            args.scan
+            "cannot confirm {id}: the store has no finished scan with this ID, and no such action has stopped a \
+             target; check the ID with `trimtab status`, and --nats or --state-dir"
         );
     };
-    let body = serde_json::json!({ "scan": args.scan, "by": args.by, "why": stopped.stopped });
-    let entry = Entry {
-        kind: RecordKind::Confirm,
-        id: args.scan.to_string(),
-        subject: String::new(),
-        trace_id: String::new(),
-        body,
-    };
-    journal.write(entry).await?;
-    let gate = process.scans.confirm(&stopped, &args.by).await?;
-    println!("Confirmed: {} of scan {} may be executed.", count(gate.proposed.acts, "action"), args.scan);
-    process.shut_down().await;
+    if by.trim().is_empty() {
+        anyhow::bail!(Usage("--by is empty; give the name for the audit log".to_owned()));
+    }
+    for stop in &reviewed {
+        let body = json!({ "target": target, "by": by, "why": stop.found });
+        journal.write(entry(stop.decision, &stop.subject, body)).await?;
+    }
+    stops.confirm(&reviewed).await?;
+    for stop in &reviewed {
+        println!("Confirmed for {}: {}.", printable(&stop.subject), printable(&stop.found));
+    }
+    if let Some(later) = stops.latest(target).await? {
+        eprintln!("{}", printable(&later.to_string()));
+        return Ok(Exit::Stopped);
+    }
+    println!(
+        "Actions on target {} may start again. Apply the plan again, or wait for the next scan.",
+        printable(target)
+    );
     Ok(Exit::Done)
 }

@@ -10,7 +10,7 @@ mod problems;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use trimtab_state::internal::{Blocked, Guard};
+use trimtab_state::internal::{Blocked, Guard, Stops};
 use trimtab_state::scans::Scans;
 
 use self::last_scan::TargetStatus;
@@ -48,7 +48,9 @@ pub(crate) async fn status(context: &Context, args: StatusArgs) -> anyhow::Resul
     }
     Ok(match report.problems.as_slice() {
         [] => Exit::Done,
-        problems if problems.iter().any(|problem| problem.kind == Kind::ScanStopped) => Exit::Stopped,
+        problems if problems.iter().any(|problem| matches!(problem.kind, Kind::ScanStopped | Kind::TargetStopped)) => {
+            Exit::Stopped
+        }
         _ => Exit::Partial,
     })
 }
@@ -61,11 +63,13 @@ async fn read_report(
     let backends = runtime::open_for_reading(config).await?;
     let scans = Scans::new(backends.store.clone());
     let guard = open_guard(config, backends.store.clone(), runtime::StoreAccess::ReadOnly);
-    let (mut pipeline, scanned, mut found) = tokio::join!(
+    let (mut pipeline, scanned, stopped, mut found) = tokio::join!(
         Pipeline::read(&backends, Patience::Thorough),
         scans.scanned_targets(),
+        stopped_targets(&scans, selected),
         protection_problems(&guard, sections)
     );
+    found.extend(stopped);
     let mut active: BTreeSet<String> = selected.iter().cloned().collect();
     let mut shown = active.clone();
     if selected.is_empty() {
@@ -88,6 +92,17 @@ async fn read_report(
     pipeline.retain_targets(selected);
     let (notes, problems) = found.into_iter().partition(|problem| problem.kind == Kind::IdleRole);
     Ok(Report { store: runtime::describe_store(config)?, pipeline, targets, dead_letters, problems, notes })
+}
+
+async fn stopped_targets(scans: &Scans, selected: &[String]) -> Vec<Problem> {
+    match Stops(scans).all().await {
+        Ok(stops) => stops
+            .iter()
+            .filter(|stop| selected.is_empty() || selected.contains(&stop.target))
+            .map(|stop| Problem::new(Kind::TargetStopped, Some(&stop.target), &stop.to_string()))
+            .collect(),
+        Err(error) => vec![Problem::unknown("the list of stopped targets", error)],
+    }
 }
 
 /// What would block an action of this state directory. Running workers report their own through their checks.

@@ -15,7 +15,7 @@ use trimtab_runtime::metrics::*;
 use trimtab_state::disks::Disks;
 use trimtab_state::scans::Scans;
 
-use super::{GaugePoller, poll_disks};
+use super::{GaugePoller, poll_disks, poll_stop};
 use crate::http::Check;
 
 /// Creates the instruments through the code that owns them, and gives each a value.
@@ -58,6 +58,8 @@ async fn use_every_instrument() {
     };
     // The paused clock advances only after the first round has finished.
     tokio::time::timeout(Duration::from_secs(1), poller.run()).await.unwrap_err();
+    let stop = poll_stop(Scans::new(store.clone()), "test".to_owned(), None);
+    tokio::time::timeout(Duration::from_secs(1), stop).await.unwrap_err();
 
     let (disks, clock, mut report) = (Disks::new(store), Clock::fixed(0), DiskReport::default());
     (report.bookie, report.source) = ("bookie:3181".to_owned(), DiskSource::Files);

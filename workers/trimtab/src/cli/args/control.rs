@@ -26,9 +26,9 @@ pub struct ScanArgs {
 /// Arguments of `confirm`.
 #[derive(Debug, Args)]
 pub struct ConfirmArgs {
-    /// ID of the stopped scan
+    /// ID of the stopped scan, or of the action that stopped its target; see `trimtab status`
     pub scan: uuid::Uuid,
-    /// User who approves the scan; written to the audit log
+    /// User who confirms; written to the audit log
     #[arg(long, value_name = "NAME")]
     pub by: String,
     /// The event bus.

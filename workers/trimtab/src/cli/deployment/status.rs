@@ -12,7 +12,7 @@ use trimtab_state::internal::NameCheck;
 use super::{Deployment, ProcessKind, Target};
 use crate::cli::process::Process;
 use crate::config::RunMode;
-use crate::gauges::{GaugePoller, poll_disks};
+use crate::gauges::{GaugePoller, poll_disks, poll_stop};
 use crate::http::{self, Check, NameChecker, Served, TargetHooks};
 
 /// Describes a process for its readiness checks, gauges, webhooks and micro service.
@@ -91,6 +91,9 @@ impl Deployment {
         self.spawn_until_ended(poller.run());
         if !status.store {
             return;
+        }
+        if status.connects {
+            self.spawn_until_ended(poll_stop(target.process.scans.clone(), target.name().to_owned(), label.clone()));
         }
         let (target, connects, scans) = (target.clone(), status.connects, status.scans);
         self.spawn_until_ended(async move {

@@ -3,6 +3,7 @@
 use trimtab_bus::Role;
 use trimtab_events::{Scope, StorageTotals};
 use trimtab_scanner::once::{RunResult, RunStatus};
+use trimtab_state::internal::Stops;
 use trimtab_target_api::internal::last_check::CANCELLED;
 
 use super::{WithStorage, with_notes};
@@ -136,6 +137,12 @@ async fn print_result(
                 eprintln!("{prefix}no outcome was recorded for {missing} of {proposed}; see the log for the cause");
             }
         }
+    }
+    if !matches!(ran, RunResult::Interrupted)
+        && let Some(stop) = Stops(&process.scans).latest(process.config.target()).await?
+    {
+        eprintln!("{}", table::printable(&stop.to_string()));
+        return Ok(Exit::Stopped);
     }
     Ok(match ran.status() {
         RunStatus::Done => Exit::Done,

@@ -16,6 +16,8 @@ use crate::cli::text::count;
 pub(crate) enum Kind {
     /// The store may have lost protections, or has some of an unknown target.
     Protections,
+    /// An action had an unplanned effect.
+    TargetStopped,
     DifferentRules,
     UntrustedKey,
     MissingQueue,
