@@ -132,7 +132,7 @@ mod tests {
             "#,
         )
         .unwrap();
-        let rule = config.rules[0].compile(0).unwrap();
+        let rule = rules::RuleSettings::from(config.rules[0].clone()).compile(0).unwrap();
         assert_eq!((rule.retention_s, rule.retention_bytes, rule.ttl_s), (Some(2_592_000), Some(10 << 30), Some(1)));
         assert_eq!((rule.min_reclaim_bytes, rule.overrides), (1_000_000, true));
     }
