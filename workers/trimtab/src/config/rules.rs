@@ -219,7 +219,9 @@ mod tests {
     const KEEP: &str = "[[rules]]\nname = 'keep'\naction = 'keep'\n";
 
     fn parse(text: &str) -> ProcessConfig {
-        toml::from_str(text).unwrap()
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        ProcessConfig::load(Some(file.path())).unwrap()
     }
 
     #[test]
