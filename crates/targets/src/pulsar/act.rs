@@ -96,9 +96,7 @@ impl PulsarAct {
 
     /// Parses the decision's topic name, and refreshes the brokers that may own the topic.
     async fn resolve_topic(&self, decision: &Decision) -> Result<TopicName> {
-        let name = TopicName::of_subject(&decision.subject).ok_or_else(|| {
-            TargetError::new(Class::Invalid, format!("acting on {:?}", decision.subject), "not a topic name")
-        })?;
+        let name = topic_of_subject(&decision.subject)?;
         self.allow_registered().await?;
         Ok(name)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
-use trimtab_events::{Decision, Expire, Verdict};
+use trimtab_events::{Candidate, Decision, Expire, LedgerCandidate, Loaded, Verdict};
 use trimtab_policy::PolicyConfig;
 use trimtab_target_api::internal::last_check::{Check, LastCheck, NextRequest};
 use trimtab_targets::pulsar::{
@@ -111,6 +111,13 @@ pub(super) async fn expires_trims_and_unloads(server: &Nodes) {
     let broker = broker_with_unstored_acknowledgement(calls.clone());
     action(&broker).act(&decision, &topic, &calls, &permit()).await.unwrap();
     assert_eq!(calls.take(), [EXPIRE, TRIM, STATS, CURSORS, CURSORS, CURSORS, STATS, UNLOAD]);
+
+    // The clean-up after an interrupted move unloads the subscription's topic.
+    let moved = Decision { subject: format!("{}?subscription=s", decision.subject), ..decision.clone() };
+    let loaded = Candidate::Ledger(Box::new(LedgerCandidate { loaded: Loaded::Yes, ..topic.topic().unwrap().clone() }));
+    let broker = mock_broker(calls.clone(), 0, 0);
+    action(&broker).tidy(&moved, &loaded, &permit()).await.unwrap();
+    assert_eq!(calls.take().last().unwrap(), UNLOAD);
 
     // The trim waits for the rate limit, or for a slot, and the protection arrives during that wait.
     for (share, slots) in [(0.0, 1), (1.0, 0)] {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Value, json};
 use trimtab_tests::mock_broker::{MockBroker, MockTopic};
+use trimtab_tests::now_ms;
 
 use crate::protections::cli::{ANY_SHARE, Cli, Store};
 
@@ -38,4 +40,19 @@ pub(super) fn ledger_ids(broker: &MockBroker, number: usize) -> Vec<i64> {
 /// Loading a topic changes this too.
 pub(super) fn stored_topics(broker: &MockBroker) -> BTreeMap<String, MockTopic> {
     broker.state().topics.clone()
+}
+
+pub(super) const DAY_MS: i64 = 86_400_000;
+
+/// The fields of a metadata node with these ages.
+pub(super) fn node(created_ms: i64, modified_ms: i64, mut content: Value) -> Value {
+    let date = |age_ms| json!(jiff::Timestamp::from_millisecond(now_ms() - age_ms).unwrap().to_string());
+    content["modificationDate"] = date(modified_ms);
+    (content["version"], content["creationDate"]) = (json!(1), date(created_ms));
+    content
+}
+
+pub(super) fn cursor(ledger: i64, properties: Value) -> Value {
+    let at = json!({ "ledgerId": ledger, "entryId": -1 });
+    node(DAY_MS, DAY_MS, json!({ "cursorsLedgerId": -1, "markDelete": at, "properties": properties }))
 }

@@ -5,7 +5,7 @@ use trimtab_events::LEDGER_IDS_BEHIND;
 use trimtab_tests::mock_broker::{MockBroker, MockLedger};
 use trimtab_tests::now_ms;
 
-use super::fixture::{edit_topic, ledger_ids, start, stored_topics, subject, topic};
+use super::fixture::{DAY_MS, cursor, edit_topic, ledger_ids, node, start, stored_topics, subject, topic};
 use crate::protections::cli::{actions, outcome};
 
 const TOPICS: usize = 6;
@@ -69,21 +69,6 @@ fn healthy_counter_lets_all_actions_run() {
         assert_eq!(ledger_ids(&broker, number)[0], before[&topic(number)].ledger_ids()[3]);
     }
     assert!(stored_topics(&broker).values().all(|topic| !topic.is_loaded));
-}
-
-const DAY_MS: i64 = 86_400_000;
-
-/// The fields of a metadata node with these ages.
-fn node(created_ms: i64, modified_ms: i64, mut content: Value) -> Value {
-    let date = |age_ms| json!(jiff::Timestamp::from_millisecond(now_ms() - age_ms).unwrap().to_string());
-    content["modificationDate"] = date(modified_ms);
-    (content["version"], content["creationDate"]) = (json!(1), date(created_ms));
-    content
-}
-
-fn cursor(ledger: i64, properties: Value) -> Value {
-    let at = json!({ "ledgerId": ledger, "entryId": -1 });
-    node(DAY_MS, DAY_MS, json!({ "cursorsLedgerId": -1, "markDelete": at, "properties": properties }))
 }
 
 fn open_change_events(broker: &MockBroker, id: i64, age_ms: i64, properties: Value) {

@@ -1,20 +1,24 @@
 //! An unplanned deletion stops the target until an operator confirms it.
 
+use std::sync::{Arc, Mutex};
+
+use serde_json::json;
 use trimtab_bus::SqliteStore;
-use trimtab_tests::mock_broker::MockBroker;
+use trimtab_tests::mock_broker::{MockBroker, ok};
 use trimtab_tests::now_ms;
 use trimtab_tests::trimtab::CommandOutput;
+use wiremock::{Request, ResponseTemplate};
 
-use super::fixture::{edit_topic, start, subject};
+use super::fixture::{DAY_MS, cursor, edit_topic, node, start, subject};
 use crate::nats_cli::shipped::ShippedServer;
 use crate::protections::cli::{Cli, json_lines, outcome};
 
 /// Saves the plan of each topic under its number. The broker has a shorter retention for the first than it reports.
 fn plan_surprise() -> (MockBroker, Cli) {
     let (broker, cli) = start(2);
-    edit_topic(&broker, 0, |topic| topic.ledgers[2].closed_ms = Some(now_ms() - 10 * 86_400_000));
+    edit_topic(&broker, 0, |topic| topic.ledgers[2].closed_ms = Some(now_ms() - 10 * DAY_MS));
     edit_topic(&broker, 0, |topic| topic.modified_ms = now_ms());
-    let policies = serde_json::json!({
+    let policies = json!({
         "replication_clusters": ["mock"],
         "bundles": { "boundaries": ["0x00000000", "0xffffffff"], "numBundles": 1 },
         "retention_policies": { "retentionTimeInMinutes": 30 * 1440, "retentionSizeInMB": -1 },
@@ -67,4 +71,30 @@ fn shipped_users_can_stop_and_resume_a_target() {
     let id = assert_stops(apply, || run("operator", &["status"]));
     let _ = run("operator", &["confirm", &id, "--by", "anna"]).exits(0);
     assert_eq!(outcome(&apply("1").exits(0), &subject(1)), "done");
+}
+
+#[test]
+fn moved_cursor_stops_the_target_only_if_the_broker_reports_no_client() {
+    for (delivered, consumers, exit) in [(0, 0, 3), (10, 0, 0), (0, 1, 0)] {
+        let (broker, cli) = start(1);
+        let closed = |id| json!({ "ledgerId": id, "entries": 10, "size": 1000, "timestamp": now_ms() - 60 * DAY_MS });
+        let content = json!({
+            "ledgers": [closed(1000), closed(1001), { "ledgerId": 1002 }],
+            "cursors": { "billing": cursor(1001, json!({})) },
+        });
+        let stored = Arc::new(Mutex::new(node(61 * DAY_MS, 60 * DAY_MS, content)));
+        let read = stored.clone();
+        broker.on("GET", "/t0/internal-info", move |_: &Request| ok(read.lock().unwrap().clone()));
+        broker.on("POST", "/t0/trim", move |_: &Request| {
+            let mut stored = stored.lock().unwrap();
+            stored["ledgers"].as_array_mut().unwrap().remove(0);
+            stored["cursors"]["billing"]["markDelete"]["entryId"] = json!(4);
+            ResponseTemplate::new(204)
+        });
+        let subscriptions = json!({ "billing": { "consumers": vec![json!({ "consumerName": "c" }); consumers] } });
+        broker.on("GET", "/t0/stats", ok(json!({ "msgOutCounter": delivered, "subscriptions": subscriptions })));
+        cli.plan(&[]);
+        let applied = cli.apply(&[]).exits(exit);
+        assert!(applied.out.contains("moved from 1001:-1 to 1001:4"), "{applied:?}");
+    }
 }
