@@ -43,6 +43,15 @@ pub(super) fn wakes_namespaces(config: &ProcessConfig) -> bool {
     config.system == System::Pulsar && config.pulsar.scan_calls_brokers()
 }
 
+/// What a dry run of these live targets did to them.
+pub(super) fn describe_changes(configs: &[ProcessConfig]) -> &'static str {
+    let consents = |config: &ProcessConfig| config.rules.iter().any(|rule| rule.allow_namespace_load);
+    match configs.iter().any(|config| wakes_namespaces(config) && consents(config)) {
+        true => "No action ran, but brokers may have applied their policies where allow_namespace_load is set.",
+        false => "Nothing was changed.",
+    }
+}
+
 /// What to scan on one target.
 pub(super) struct ScanRequest<'a> {
     pub(super) config: &'a ProcessConfig,

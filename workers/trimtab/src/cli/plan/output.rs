@@ -9,7 +9,7 @@ use serde_json::json;
 use super::command::ApplyCommand;
 use super::target_plan::TargetPlan;
 use crate::cli::args::PlanArgs;
-use crate::cli::planning::{TargetRow, Total, print_target_heading, print_totals};
+use crate::cli::planning::{TargetRow, Total, describe_changes, print_target_heading, print_totals};
 use crate::cli::{Context, Exit};
 use crate::config::{ProcessConfig, System};
 
@@ -36,7 +36,7 @@ pub(super) fn print_result(
     }
     println!();
     if args.out.is_none() {
-        print_unsaved(plans.iter().flatten().any(|plan| plan.findings.groups.has_actions()), args);
+        print_unsaved(plans.iter().flatten().any(|plan| plan.findings.groups.has_actions()), args, configs);
     }
     for ((config, plan), file) in configs.iter().zip(&plans).zip(files) {
         if let (Some(_), Some(file)) = (plan, file) {
@@ -69,21 +69,22 @@ fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -
         (Some(file), _) => println!("Saved the plan. To execute it: {}", ApplyCommand::as_typed(config)?.line(file)?),
         (None, Some(_)) => {
             let scheme = if config.system == System::Hedwig { "hedwig+zk" } else { "zk" };
-            print_unsaved(false, args);
+            print_unsaved(false, args, &[]);
             println!("To plan on a live cluster (reads metadata only): trimtab plan --from {scheme}://HOST:2181");
         }
-        (None, None) => print_unsaved(plan.findings.groups.has_actions(), args),
+        (None, None) => print_unsaved(plan.findings.groups.has_actions(), args, std::slice::from_ref(config)),
     }
     Ok(())
 }
 
-fn print_unsaved(has_actions: bool, args: &PlanArgs) {
+fn print_unsaved(has_actions: bool, args: &PlanArgs, live: &[ProcessConfig]) {
+    let changes = describe_changes(live);
     if has_actions {
-        println!("Nothing was changed. Save the plan with -o FILE, then execute it with `trimtab apply FILE`.");
+        println!("{changes} Save the plan with -o FILE, then execute it with `trimtab apply FILE`.");
     } else if args.explain.is_none() {
-        println!("Nothing was changed. To see the reasons, add --explain.");
+        println!("{changes} To see the reasons, add --explain.");
     } else {
-        println!("Nothing was changed.");
+        println!("{changes}");
     }
 }
 

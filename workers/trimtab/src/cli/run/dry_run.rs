@@ -17,8 +17,6 @@ use crate::cli::signals::unless_stopped;
 use crate::cli::{Context, Exit};
 use crate::config::ProcessConfig;
 
-const NEXT_STEP: &str = "Dry run: nothing was changed. To execute actions, add --apply.";
-
 /// A target and its schedule.
 struct Scheduled<'a> {
     config: &'a ProcessConfig,
@@ -36,6 +34,8 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
     let start = Instant::now();
     let mut targets: Vec<_> = configs.iter().map(|config| Scheduled { config, live: None, due: Some(start) }).collect();
     let mut rows: Vec<TargetRow> = Vec::new();
+    let next_step =
+        format!("Dry run: {} To execute actions, add --apply.", planning::describe_changes(configs).to_lowercase());
     loop {
         // Opened for each round, so that other commands can use the state directory in between.
         let session = unless_stopped(stop, PlanSession::open(configs, true, stop)).await?;
@@ -69,9 +69,9 @@ pub(super) async fn dry_run(context: &Context, configs: &[ProcessConfig], scope:
             (true, false) => {}
             (false, true) => {
                 planning::print_totals(&rows, &total);
-                println!("\n{NEXT_STEP}");
+                println!("\n{next_step}");
             }
-            (false, false) => println!("{NEXT_STEP}"),
+            (false, false) => println!("{next_step}"),
         }
         let Some(next) = targets.iter().filter_map(|target| target.due).min() else { return Ok(total.exit) };
         tokio::select! { () = stop.cancelled() => return Ok(total.exit), () = tokio::time::sleep_until(next) => {} }
