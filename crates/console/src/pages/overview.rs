@@ -13,7 +13,6 @@ use super::{
 };
 use crate::access::User;
 use crate::api::ListQuery;
-use crate::plan_index::PlanIndex;
 use crate::treemap::{Area, squarified};
 use crate::views::{OVERVIEW_ACTIONS, PlanView, Status, SumView};
 
@@ -60,7 +59,7 @@ pub(crate) async fn overview(
             }
         }
         @match &plan {
-            Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, plan, terms))),
+            Some(plan) => (plan.shown.get_or_init(|| plan_summary(base, &PlanView::of(plan), &Vec::from_iter(plan.reported()), terms))),
             None if awaits_plan || planning.since_ms.is_some() => p class="card" data-awaits-plan[awaits_plan] { "The first plan is being created." },
             None if planning.can_look => p class="card" { "There is no plan yet." },
             None => p class="card" { "This console has no metadata source to plan from (see --from)." },
@@ -82,8 +81,7 @@ pub(crate) async fn overview(
     Ok(console.site.page(Some(&user), "/", "Reclaimable storage", query.done.as_deref(), body))
 }
 
-fn plan_summary(base: &str, index: &PlanIndex, terms: Terms) -> Markup {
-    let plan = PlanView::of(index);
+fn plan_summary(base: &str, plan: &PlanView, reported: &[(&str, u64)], terms: Terms) -> Markup {
     let held: Vec<SumView> = {
         let mut held: Vec<SumView> = plan.namespaces.iter().filter(|sum| sum.held_bytes > 0).cloned().collect();
         held.sort_by_key(|sum| std::cmp::Reverse(sum.held_bytes));
@@ -147,10 +145,10 @@ fn plan_summary(base: &str, index: &PlanIndex, terms: Terms) -> Markup {
                     plan.verdicts.iter().filter(|sum| sum.bytes > 0 || sum.held_bytes == 0).cloned().collect();
                 (bars(base, &verdicts, "verdict", Measure::Freed, terms))
             }
-            @if index.reported().next().is_some() {
+            @if !reported.is_empty() {
                 section class="card" {
                     h2 { "Report only" }
-                    @for (reason, items) in index.reported() {
+                    @for &(reason, items) in reported {
                         p {
                             a href={ (base) "/plan?verdict=report&reason=" (percent_encode(reason)) } { (reason) }
                             " · " (count(items, "item", "items"))
@@ -281,7 +279,7 @@ mod tests {
             verdicts: vec![sum("trim"), SumView { items: 1, ..sum(Verdict::Mark.name()) }],
             reasons: vec![sum("retention")],
         };
-        plan_summary("", &plan, Terms::of(system)).into_string()
+        plan_summary("", &plan, &[], Terms::of(system)).into_string()
     }
 
     #[test]
