@@ -50,8 +50,7 @@ impl BrokerState {
         let parts: Vec<&str> = path.strip_prefix("/admin/v2/").unwrap_or_default().split('/').collect();
         let is_about_topic = path.starts_with(LOAD_STATE) || matches!(parts[..], ["persistent", _, _, _, _]);
         if let Some(owner) = self.owner.as_ref().filter(|_| is_about_topic) {
-            return ResponseTemplate::new(307)
-                .insert_header("location", format!("http://{owner}{path}?authoritative=false"));
+            return ResponseTemplate::new(307).insert_header("location", format!("http://{owner}{path}"));
         }
         if let Some(name) = path.strip_prefix(LOAD_STATE) {
             return match self.topics.get(name) {

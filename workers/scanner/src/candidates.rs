@@ -1,6 +1,5 @@
 //! Reads the resources of a shard and selects the candidates that need an action.
 
-use futures::StreamExt;
 use opentelemetry::trace::TraceContextExt;
 use tracing::{Span, info, info_span, warn};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
@@ -76,7 +75,7 @@ impl Scanner {
             };
             let ScanReport { topics, unknown, proposed, .. } = scan.report;
             let context = Context { scan: scan_ref, target: &parts.target, now_ms: self.now_ms() };
-            let (candidate, decisions) = match evaluator.evaluate(item, &mut scan.report, &context).await? {
+            let (candidate, decisions) = match evaluator.evaluate(item, &mut items, &mut scan.report, &context).await? {
                 Ok(Some(evaluated)) => evaluated,
                 Ok(None) => continue,
                 Err(e) => return Ok(Err(e)),

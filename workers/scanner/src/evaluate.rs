@@ -17,7 +17,7 @@ use trimtab_policy::{
 };
 use trimtab_target_api::{Class, Inventory, Item, Reads, TargetError};
 
-use self::loads::Loads;
+use self::loads::{Items, Loads};
 pub(crate) use history::History;
 
 use trimtab_runtime::worker::Failure;
@@ -110,6 +110,7 @@ impl<'a> Evaluator<'a> {
     pub(crate) async fn evaluate(
         &mut self,
         item: Item,
+        rest: &mut Items<'_>,
         report: &mut ScanReport,
         context: &Context<'_>,
     ) -> Result<Result<Option<(Candidate, Vec<Decision>)>, TargetError>, Failure> {
@@ -135,7 +136,7 @@ impl<'a> Evaluator<'a> {
         let policy = &self.policy.effective;
         self.summary.coverage.record(&candidate, policy);
         let mut decisions = decide_any(&candidate, policy, context);
-        let loadable = match self.loads.review(&candidate, &mut decisions, context).await {
+        let loadable = match rest.during(self.loads.review(&candidate, &mut decisions, context)).await {
             Ok(loadable) => loadable,
             Err(e) => return Ok(Err(e)),
         };

@@ -1,6 +1,5 @@
 //! Evaluates all topics, to tell why each ledger on a bookie is kept.
 
-use futures::StreamExt;
 use trimtab_events::{Candidate, Decision, DiskCause, LedgerCandidate, ScanRef, Scope};
 use trimtab_policy::{Context, Policy, decide, ledger_causes, next_step, not_evaluated};
 use trimtab_runtime::worker::Failure;
@@ -52,7 +51,7 @@ pub async fn record_ledger_causes_with(
                     Item::Candidate(ref candidate @ Candidate::Ledger(ref topic)) => {
                         let mut decisions = [decide(topic, &policy.effective, &context)];
                         // A plan reports a failed check.
-                        let _ = loads.review(candidate, &mut decisions, &context).await?;
+                        let _ = items.during(loads.review(candidate, &mut decisions, &context)).await?;
                         if let Some(doubt) = record_topic(topic, &decisions[0], &context, table) {
                             doubtful_topics += 1;
                             example.get_or_insert(doubt);

@@ -10,7 +10,6 @@ mod storage;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use tracing::warn;
 use trimtab_bus::Store;
 use trimtab_events::names::group_of;
@@ -177,7 +176,8 @@ impl Planning<'_> {
             total: StorageTotals::default(),
         };
         while let Some(item) = items.next().await {
-            let evaluated = evaluator.evaluate(item?, &mut planned.report, &context).await.map_err(history_error)?;
+            let evaluated =
+                evaluator.evaluate(item?, &mut items, &mut planned.report, &context).await.map_err(history_error)?;
             let Some((candidate, decisions)) = evaluated? else { continue };
             if let Candidate::Subscriber(log) = &candidate {
                 backlogs.add(log, &decisions, &policy.effective, &context);

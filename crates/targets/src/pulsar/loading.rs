@@ -153,6 +153,25 @@ impl<'a> Reader<'a> {
         }
         let mut namespace = assumed_facts(name, allow_list::of_namespace(&policies), settings);
         let broker = self.broker().await?;
+        if let Some(admin) = self.admin {
+            namespace = with_broker(namespace, broker.as_deref(), admin).await;
+        }
+        // A broker answers no question about the bundles of another cluster's namespace.
+        let LoadPolicies { clusters, allowed_clusters, .. } = &namespace.policies;
+        if namespace
+            .cluster
+            .as_ref()
+            .is_some_and(|local| !clusters.is_empty() && !clusters.contains(local) && !allowed_clusters.contains(local))
+        {
+            let namespace = Arc::new(namespace);
+            return Ok(Some(WakeFacts {
+                namespace,
+                is_awake: false,
+                can_release: false,
+                preloads: None,
+                topics: None,
+            }));
+        }
         let system = SystemBundles::new(layout, name, broker.as_deref());
         let (mut partitions, exposed) = match self.admin.is_some() || system.is_partitioned().await? {
             true => system.change_events().await?,
@@ -161,7 +180,6 @@ impl<'a> Reader<'a> {
         let preloads = shield_one(&mut partitions, exposed, <[_]>::len).first().map(TopicName::subject);
         let (mut is_awake, mut can_release) = (false, true);
         if let Some(admin) = self.admin {
-            namespace = with_broker(namespace, broker.as_deref(), admin).await;
             let boundaries = layout.boundaries(name).await?;
             // Every owner of a bundle reads `__change_events`, whose bundle therefore has an owner too.
             let bundle = partitions.first().and_then(|topic| bundle_of(&boundaries, topic.bundle_hash()));

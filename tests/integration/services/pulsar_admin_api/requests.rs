@@ -59,3 +59,16 @@ fn redirect_is_followed_only_to_a_listed_broker() {
     assert_eq!(owner.count_requests("/trim"), 2);
     assert_eq!(stored_topics(&first), before);
 }
+
+#[test]
+fn tenant_admin_follows_a_redirect_only_to_the_owner_that_a_lookup_names() {
+    let ((first, cli), owner) = (start(1), start_broker(1));
+    first.state().owner = Some(owner.address());
+    first.answer("/brokers", 403, serde_json::json!({}));
+    cli.expect_exit(4, &["plan"]);
+    assert_eq!(owner.count_requests("/"), 0);
+    first.answer("/__change_events", 200, serde_json::json!({ "httpUrl": owner.url() }));
+    assert_eq!(actions(&cli.plan(&[])).len(), 1);
+    // Another broker would open a reader of its own.
+    assert_eq!(first.count_requests("/t0"), 0);
+}

@@ -53,8 +53,9 @@ fn interrupted_plan_releases_and_the_next_scan_does_so_for_a_killed_one() {
 fn bundle_is_not_unloaded_under_another_brokers_reader() {
     let (broker, cli) = start(1);
     broker.answer("/__change_events/stats", 200, json!({ "subscriptions": { "readers": { "consumers": [{}, {}] } } }));
-    let planned = cli.succeed(&["plan"]);
-    assert!(broker.count_requests("/unload") == 0 && planned.err.contains("cannot release"), "{planned:?}");
+    let args = ["plan", "--config", &cli.config_file()];
+    let (_, planned) = finish(trimtab::start("plan", &cli.state(), &args, trimtab::REAL_TIMEOUTS).unwrap()).unwrap();
+    assert!(broker.count_requests("/unload") == 0 && planned.contains("cannot release"), "{planned:?}");
 }
 
 #[test]

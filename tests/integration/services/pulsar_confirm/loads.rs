@@ -46,7 +46,7 @@ fn effects_must_be_listed_and_count_towards_the_limits() {
 
     let plan = cli.plan(&["--topic", BACKLOG]);
     assert_eq!([&plan["totals"]["proposed"]["bytes"], &plan["side_effects"]["bytes"]], [1000, 2000]);
-    cli.apply(&["--max-bytes", "2999B"]).exits(3);
+    assert_eq!(cli.apply(&["--max-bytes", "2999B"]).code, 3);
     cli.expect_exit(3, &["run", "--apply", "--topic", BACKLOG, "--max-bytes", "2999B"]);
     cli.succeed(&["run", "--apply", "--topic", BACKLOG, "--max-bytes", "3000B"]);
     assert_eq!(cluster.ledger_count(TOPIC), 1);

@@ -1,6 +1,8 @@
 //! Applies the load rules to one pass over a shard: which requests the pass may send, and which actions it proposes.
 
-use futures::stream::BoxStream;
+use std::collections::VecDeque;
+
+use futures::stream::{BoxStream, Fuse, StreamExt};
 use trimtab_events::internal::load::LoadFacts;
 use trimtab_events::{Candidate, Decision, Loaded, Reason, Scope, TopicClass};
 use trimtab_policy::internal::load::{
@@ -24,6 +26,32 @@ pub(crate) struct Loads<'a> {
     pub(crate) warnings: Vec<String>,
     /// The first request that failed.
     pub(crate) failure: Option<TargetError>,
+}
+
+/// The items of a pass.
+pub(crate) struct Items<'a> {
+    stream: Fuse<BoxStream<'a, Result<Item, TargetError>>>,
+    ahead: VecDeque<Result<Item, TargetError>>,
+    /// False for a snapshot, which must not be read into memory.
+    is_live: bool,
+}
+
+impl Items<'_> {
+    pub(crate) async fn next(&mut self) -> Option<Result<Item, TargetError>> {
+        if self.ahead.is_empty() { self.stream.next().await } else { self.ahead.pop_front() }
+    }
+
+    /// Reads on while `requests` runs. The reads in flight hold the rate limits that it waits for.
+    pub(crate) async fn during<T>(&mut self, requests: impl Future<Output = T>) -> T {
+        let mut requests = std::pin::pin!(requests);
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut requests => return result,
+                Some(item) = self.stream.next(), if self.is_live => self.ahead.push_back(item),
+            }
+        }
+    }
 }
 
 /// Releases the namespaces that passes have woken. Call it after their [`Loads`] are dropped.
@@ -62,16 +90,12 @@ impl<'a> Loads<'a> {
         self.stays_asleep.is_some()
     }
 
-    pub(crate) fn scan(
-        &self,
-        shard: &'a str,
-        scope: &'a Scope,
-        reads: ReadsOf<'a>,
-    ) -> BoxStream<'a, Result<Item, TargetError>> {
-        match self.is_partial() {
+    pub(crate) fn scan(&self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> Items<'a> {
+        let stream = match self.is_partial() {
             true => scan_asleep(self.inventory, shard, scope, reads),
             false => self.inventory.scan(shard, scope, reads),
-        }
+        };
+        Items { stream: stream.fuse(), ahead: VecDeque::new(), is_live: !shard.is_empty() }
     }
 
     async fn access(
@@ -90,7 +114,7 @@ impl<'a> Loads<'a> {
     }
 
     /// Withdraws the actions that must not load their topic, and adds the effects of loading to the others. The inner
-    /// error is from the independent check.
+    /// error is from the independent check. Run it through [`Items::during`].
     pub(crate) async fn review(
         &mut self,
         candidate: &Candidate,

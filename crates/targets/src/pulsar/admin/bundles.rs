@@ -28,7 +28,12 @@ impl Admin {
             Err(e) => return Err(e),
         };
         if system_topic.base() == SYSTEM[0] {
-            self.homes.record(&system_topic.namespace, &answer.url, stats["ownerBroker"].as_str());
+            let mut starts = self.urls.clone();
+            if starts.is_empty() {
+                starts.extend(self.registered.lock().await.first().cloned());
+            }
+            let is_redirected = starts.iter().all(|url| url.origin() != answer.url.origin());
+            self.homes.record(&system_topic.namespace, &answer.url, is_redirected, stats["ownerBroker"].as_str());
         }
         Ok(())
     }

@@ -21,8 +21,7 @@ impl Homes {
     }
 
     /// Records the answer to a request about `__change_events`. A proxy or load balancer is no home.
-    pub(super) fn record(&self, namespace: &str, answered: &Url, owner: Option<&str>) {
-        let is_redirected = answered.query_pairs().any(|(name, _)| name == "authoritative");
+    pub(super) fn record(&self, namespace: &str, answered: &Url, is_redirected: bool, owner: Option<&str>) {
         let mut homes = self.lock();
         homes.retain(|name, (_, since)| name != namespace && since.elapsed() < VALID_FOR);
         if is_redirected || owner.is_some_and(|owner| is_address_of(answered, owner)) {

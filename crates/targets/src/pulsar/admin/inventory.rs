@@ -206,19 +206,42 @@ impl Admin {
 
     /// Whether the cluster vouches for the target of a redirect that the known broker at `from` has sent.
     pub(super) async fn is_cluster_member(&self, from: &Url, to: &Url) -> bool {
-        // Only a redirect to the leader or to an owner has this parameter. One to a peer cluster does not add it.
-        if !to.query_pairs().any(|(name, _)| name == "authoritative") {
-            return false;
-        }
         let (what, list) = ("listing the brokers", super::endpoint(from, "brokers"));
         let Ok((answer, _)) = self.send_authenticated(&Method::GET, &list, what, Checked::No).await else {
             return false;
         };
         match self.check_status(&answer, what).and_then(|()| answer.decode::<Vec<String>>(what)) {
             Ok(brokers) => brokers.iter().any(|id| super::homes::is_address_of(to, id)),
-            // A tenant admin may not list brokers, so the redirect is the cluster's only statement about them.
-            Err(_) => matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
+            // A tenant admin may not list brokers. A redirect to a peer cluster neither adds nor changes this parameter.
+            Err(_) if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                let value =
+                    |url: &Url| url.query_pairs().find(|(name, _)| name == "authoritative").map(|(_, v)| v == "true");
+                value(to).is_some_and(|new| value(from) != Some(new)) || self.is_named_by_lookup(from, to).await
+            }
+            Err(_) => false,
         }
+    }
+
+    /// Whether a lookup at `from` names `to` as the owner. Pulsar 5.0 adds no parameter to a redirect to an owner.
+    async fn is_named_by_lookup(&self, from: &Url, to: &Url) -> bool {
+        let after = |prefix| from.path().split_once(prefix).map(|(_, rest)| rest.split('/').collect::<Vec<_>>());
+        let topic = match (
+            after("/v2/persistent/").or(after(LOAD_STATE)).as_deref(),
+            after("/v2/non-persistent/").as_deref(),
+        ) {
+            (Some([tenant, namespace, local, ..]), _) => format!("{tenant}/{namespace}/{local}"),
+            // Only a question about an owned bundle is redirected, so this wakes nothing.
+            (_, Some([tenant, namespace, ..])) => format!("{tenant}/{namespace}/__change_events"),
+            _ => return false,
+        };
+        let (what, url) =
+            ("looking up an owner", super::endpoint(from, &format!("/lookup/v2/topic/persistent/{topic}")));
+        let Ok((answer, _)) = self.send_authenticated(&Method::GET, &url, what, Checked::No).await else {
+            return false;
+        };
+        let owner: Value = answer.decode(what).unwrap_or_default();
+        let named = |key| Url::parse(owner[key].as_str()?).ok();
+        ["httpUrl", "httpUrlTls"].into_iter().filter_map(named).any(|url| url.origin() == to.origin())
     }
 
     /// The error for a 404 that must not be read as "nothing there".

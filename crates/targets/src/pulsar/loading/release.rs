@@ -6,9 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future;
+use futures::future::{self, TryFutureExt};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use serde_json::Value;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use trimtab_events::TopicClass;
 
@@ -20,12 +21,15 @@ use crate::pulsar::names::TopicName;
 use crate::pulsar::policies::bundle_of;
 use crate::pulsar::system_bundles::{NamespaceLayout, SystemBundles};
 use trimtab_target_api::internal::loading::Release;
+use trimtab_target_api::internal::response_timeout;
 use trimtab_target_api::{Class, Result};
 
 /// Topics that are checked concurrently.
 const WINDOW: usize = 16;
-/// A broker opens and closes its reader in the background. These are the pauses between the checks for that.
-const READER_DELAYS_MS: [u64; 5] = [20, 50, 100, 300, 1000];
+/// How long a broker normally takes to close its reader.
+const READER_CLOSES_IN: Duration = Duration::from_secs(1);
+/// How long the last bundle waits for a slow broker's reader or for a compaction.
+const READER_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Namespace<'a> {
     metadata: Metadata<'a>,
@@ -71,15 +75,24 @@ impl Reader<'_> {
                 None => admin.unload_bundle(name, bundle, None).await?,
             }
         }
-        if !namespace.close_other_readers(layout, &last).await? {
-            return Ok(Release::Blocked("another broker or client has __change_events open".to_owned()));
+        if !namespace.has_one_reader(READER_CLOSES_IN).await? {
+            namespace.close_other_readers(layout, &last).await?;
         }
         if let Some(obstacle) = namespace.obstacle(&last, &topics).await? {
             return Ok(obstacle);
         }
         // The owner keeps its reader if it has got another bundle meanwhile.
-        if layout.owned_bundles(name).await?.iter().any(|bundle| *bundle != last) {
+        let is_shared = || layout.owned_bundles(name).map_ok(|all| all.iter().any(|bundle| *bundle != last));
+        if is_shared().await? {
             return Ok(Release::InUse);
+        }
+        if !namespace.has_one_reader(Duration::ZERO).await? {
+            if !namespace.has_one_reader(response_timeout(READER_TIMEOUT)).await? {
+                return Ok(Release::Blocked("another broker or client has __change_events open".to_owned()));
+            }
+            if namespace.obstacle(&last, &topics).await?.is_some() || is_shared().await? {
+                return Ok(Release::InUse);
+            }
         }
         admin.unload_bundle(name, &last, None).await.map(|()| Release::Done)
     }
@@ -150,45 +163,49 @@ impl Namespace<'_> {
         }
     }
 
-    /// Waits briefly until only the owner reads `__change_events`. A reader that is still connecting would preload too.
-    async fn has_one_reader(&self) -> Result<bool> {
-        let mut delays = READER_DELAYS_MS.into_iter();
+    /// Waits until only the owner has `__change_events` open.
+    async fn has_one_reader(&self, timeout: Duration) -> Result<bool> {
+        let (started, mut has_probed) = (Instant::now(), false);
         loop {
-            match (self.clients(self.change_events).await?, delays.next()) {
-                (Some((0, 1)), _) => return Ok(true),
-                (_, Some(delay)) => tokio::time::sleep(Duration::from_millis(delay)).await,
-                // The brokers do not use the topic.
-                (clients, None) => return Ok(clients.is_none_or(|clients| clients == (0, 0))),
+            match self.clients(self.change_events).await?.unwrap_or_default() {
+                // A reader that is still connecting would preload too. Any request about a topic waits for it.
+                (0, 0) if !std::mem::replace(&mut has_probed, true) => {
+                    let path = format!("persistent/{}/trimtab-probe/partitions", self.name);
+                    let probed = self.admin.find::<Value>(&path, "waiting for the topic policies").await;
+                    probed.err().filter(|e| e.class() == Class::Transient).map_or(Ok(()), Err)?;
+                }
+                (0, 0 | 1) => return Ok(true),
+                // A broker keeps its writer for minutes.
+                (1.., _) => return Ok(false),
+                _ if started.elapsed() >= timeout || self.wanted.is_cancelled() => return Ok(false),
+                _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         }
     }
 
     /// A broker without bundles keeps its reader until it has owned and lost one, so each broker in turn gets one.
-    async fn close_other_readers(&self, layout: &impl NamespaceLayout, last: &str) -> Result<bool> {
-        if self.has_one_reader().await? {
-            return Ok(true);
-        }
+    async fn close_other_readers(&self, layout: &impl NamespaceLayout, last: &str) -> Result<()> {
         // A lookup of a non-persistent topic assigns its bundle, and neither needs nor creates the topic.
         let elsewhere = (0..1000).find_map(|number| {
             let topic = format!("{}/trimtab-{number}", self.name);
             let bundle = bundle_of(&self.boundaries, crc32fast::hash(format!("non-persistent://{topic}").as_bytes()))?;
             (bundle != last).then_some((format!("/lookup/v2/topic/non-persistent/{topic}"), bundle))
         });
-        let Some((lookup, bundle)) = elsewhere else { return Ok(false) };
+        let Some((lookup, bundle)) = elsewhere else { return Ok(()) };
         let topics = layout.topics(self.name).await?;
         for broker in self.admin.list_brokers().await? {
             if layout.is_owned(self.name, &bundle).await? {
-                return Ok(false);
+                return Ok(());
             }
             self.admin.unload_bundle(self.name, &bundle, Some(&broker)).await?;
             self.admin.find::<Value>(&lookup, &format!("assigning {}/{bundle}", self.name)).await?;
             if self.obstacle(&bundle, &topics).await?.is_some() {
-                return Ok(false);
+                return Ok(());
             }
             self.admin.unload_bundle(self.name, &bundle, None).await?;
         }
         // A broker that had no reader has begun to open one, which it closes once it is connected.
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        self.has_one_reader().await
+        tokio::time::sleep(READER_CLOSES_IN).await;
+        Ok(())
     }
 }
