@@ -1,6 +1,7 @@
 //! `protect`, `plan` and the console show what a broker would do by itself.
 
 use serde_json::json;
+use trimtab_tests::trimtab::run;
 
 use super::cli::{Cli, Store};
 use super::console::Console;
@@ -31,7 +32,7 @@ fn unsecured_holds_side_effects_and_refusals_need_no_explain() {
     for name in ["acme/legal/a", "acme/legal", "*/legal", "acme/l*/b"] {
         assert_eq!(protect(name).matches(COMMAND).count(), 1, "{name}");
     }
-    let plan = cli.succeed(&["plan"]).out;
+    let plan = run(&cli.state(), &["plan", "--config", &cli.config_file()]).exits(0).out;
     for part in [
         COMMAND,
         "Brokers may delete",
