@@ -2,7 +2,7 @@
 
 use tracing::warn;
 use trimtab_events::internal::load::{LoadEffects, WakeFacts};
-use trimtab_events::{Candidate, CursorKind, Decision, LedgerCandidate, Status, is_abridgement, show_ledgers};
+use trimtab_events::{Candidate, Decision, LedgerCandidate, Status, is_abridgement, show_ledgers};
 use trimtab_policy::internal::load::with_more_exclusions;
 use trimtab_policy::{Context, PROTECTED, Policy, check_any, decide_any, mutant, protection_of};
 use trimtab_runtime::worker::Failure;
@@ -60,10 +60,6 @@ impl Executor {
         let scoped = self.with_scope(&policy, decision).await?;
         let wake = facts.as_ref().map(|facts| facts.wake.clone());
         let guard = |topic: &LedgerCandidate| forbids_preloading(topic, wake.as_ref(), &scoped, &context);
-        let mut cursors = seen.topic().and_then(|topic| topic.cursors.present()).into_iter().flatten();
-        let dedup_hold = cursors
-            .find(|cursor| cursor.kind == CursorKind::Dedup)
-            .and_then(|cursor| scoped.protection(&parts.target, seen.subject(), Some(&cursor.name), context.now_ms));
         let record = EvidenceRecorder { journal: &parts.journal, decision };
         let (last_check, permit) =
             LastCheck::attach(permit, self.action_check(decision, facts.clone(), None), self.stop.clone());
@@ -79,10 +75,6 @@ impl Executor {
                 ));
             }
         };
-        if let Some(hold) = dedup_hold.filter(|_| !seen.topic().is_some_and(LedgerCandidate::has_dedup_cursor)) {
-            let says = format!("deduplication is disabled, so loading the topic deletes its cursor: {}", hold.says);
-            return Ok(Err(Conclusion::skipped(PROTECTED, says).into()));
-        }
         let revalidated = match &confirmation.refusal {
             Some(refusal) => Err(Conclusion::skipped(refusal.rule, &refusal.says).into()),
             None if confirmation.answers.is_null() => unconfirmed,

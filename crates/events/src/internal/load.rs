@@ -145,6 +145,8 @@ pub struct OwnPolicies {
     pub local: LoadPolicies,
     /// For all clusters.
     pub global: LoadPolicies,
+    /// Deduplication is disabled, so loading deletes a `pulsar.dedup` cursor, which the candidate omits.
+    pub drops_dedup_cursor: bool,
 }
 
 /// The policies of every level for one topic.

@@ -30,7 +30,7 @@ pub fn check_load(
     if topic.loaded == Loaded::Yes || decision.verdict == Verdict::Mark {
         return Ok(());
     }
-    let OwnPolicies { local, global } = &own.cloned().unwrap_or_default();
+    let OwnPolicies { local, global, .. } = &own.cloned().unwrap_or_default();
     for level in [local, global, &namespace.policies, &namespace.broker] {
         let unknown = level.unclassified.iter().find(|name| !policy.is_harmless(name)).or(level.shadows.first());
         unknown.map_or(Ok(()), |name| Err(Violation(format!("{name} is not known to be harmless"))))?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trimtab_events::internal::load::{LoadEffects, LoadFacts};
+use trimtab_events::internal::load::{Basis, LoadEffects, LoadFacts};
 use trimtab_events::{Cursor, CursorKind, LastLedger, LedgerCandidate, Reason, Verdict};
 
 use super::causes::{self, Cause};
@@ -50,6 +50,7 @@ pub(super) fn predict(
     let mut prediction =
         Prediction { load, facts, policy, context, after, effects: nothing.clone(), first_kept: i64::MAX };
     causes::cursors(topic).iter().try_for_each(|cursor| prediction.add_cursor(cursor))?;
+    prediction.add_dedup_cursor()?;
     prediction.add_ledgers()?;
     Ok(if prediction.effects == nothing { LoadEffects::default() } else { prediction.effects })
 }
@@ -118,6 +119,19 @@ impl Prediction<'_> {
             }
         }
         self.first_kept = self.first_kept.min(first.max(self.first_after_action(cursor, &backlog)));
+        Ok(())
+    }
+
+    /// Only a broker knows whether deduplication is enabled.
+    fn add_dedup_cursor(&mut self) -> Result<(), Ruled> {
+        const NAME: &str = "pulsar.dedup";
+        let is_unknown = self.load.topic.has_dedup_cursor() && self.facts.namespace.basis == Basis::Assumed;
+        if is_unknown || self.load.own.is_some_and(|own| own.drops_dedup_cursor) {
+            if let Some(kept) = self.kept(Some(NAME)).filter(Kept::is_everything) {
+                return Err(exposed(kept.threat(Cause::Deduplication, Some(NAME))));
+            }
+            self.effects.deleted_cursors.insert(NAME.to_owned());
+        }
         Ok(())
     }
 

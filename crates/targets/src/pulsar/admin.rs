@@ -7,6 +7,7 @@
 
 mod auth;
 mod bundles;
+mod compaction;
 mod homes;
 pub(super) mod inventory;
 mod known_hosts;

@@ -16,7 +16,7 @@ use super::allow_list;
 use super::assemble::remove_dedup_cursor;
 use super::broker_settings::BrokerSettings;
 use super::change_events::Contents;
-use super::loading::{assumed_facts, with_broker};
+use super::loading::{add_local_policies, assumed_facts, with_broker};
 use super::names::TopicName;
 use super::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use super::preload::Prepared;
@@ -167,9 +167,15 @@ impl Check<'_> {
             let why = format!("the policies of {} cannot be decoded; check the namespace", self.name.namespace);
             return Err(unconfirmed(why));
         };
-        let assumed = assumed_facts(&self.name.namespace, allow_list::of_namespace(&namespace), &settings);
+        let mut assumed = assumed_facts(&self.name.namespace, allow_list::of_namespace(&namespace), &settings);
+        if let Source::Store(store) = &self.act.source {
+            add_local_policies(store, &mut assumed).await?;
+        }
         let namespace = Arc::new(with_broker(assumed, self.broker.as_deref(), &self.act.admin).await);
-        self.result.load = Some(LoadFacts { namespace, own: Some(own) });
+        self.result.load = Some(LoadFacts {
+            namespace,
+            own: Some(OwnPolicies { drops_dedup_cursor: self.answers.deduplication == Some(false), ..own }),
+        });
         let Answers { differences, unanswered, .. } = &self.answers;
         self.result.differences = [&changed_policies(read, &effective)[..], differences, unanswered].concat();
         if self.answers.deduplication == Some(false) {

@@ -2,16 +2,17 @@
 
 mod release;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{self, BoxFuture, FutureExt};
 use futures::stream::{BoxStream, TryStreamExt};
 use serde_json::Value;
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use trimtab_events::internal::load::{Basis, LoadPolicies, NamespaceFacts, Neighbour, OwnPolicies, WakeFacts};
-use trimtab_events::{Candidate, LedgerCandidate, Scope, TopicClass};
+use trimtab_events::{Candidate, LedgerCandidate, Scope, Seen, TopicClass};
 
 use super::broker_settings::BrokerSettings;
 use super::cache::TtlCache;
@@ -37,12 +38,28 @@ pub(super) struct LoadCaches {
     topics: TtlCache<Arc<[Neighbour]>>,
     stored: TtlCache<(Contents, Arc<StoredPolicies>)>,
     broker: TtlCache<Option<Arc<BrokerSettings>>>,
+    /// The topics from which a scan has left out a deduplication cursor, with the version that it read.
+    dropped_dedup: Mutex<HashMap<String, Seen>>,
+}
+
+impl LoadCaches {
+    /// Removes the cursor that a broker deletes on loading, and remembers that for the plan.
+    pub(super) async fn drop_dedup_cursor(&self, topic: &mut LedgerCandidate) {
+        super::assemble::remove_dedup_cursor(topic);
+        self.dropped_dedup.lock().await.insert(topic.subject.clone(), topic.seen);
+    }
 }
 
 impl Default for LoadCaches {
     fn default() -> LoadCaches {
         let topics = TtlCache::valid_for(TOPICS_VALID_FOR);
-        LoadCaches { namespaces: TtlCache::new(), topics, stored: TtlCache::new(), broker: TtlCache::new() }
+        LoadCaches {
+            namespaces: TtlCache::new(),
+            topics,
+            stored: TtlCache::new(),
+            broker: TtlCache::new(),
+            dropped_dedup: Mutex::default(),
+        }
     }
 }
 
@@ -55,6 +72,21 @@ pub(super) fn assumed_facts(name: &str, policies: LoadPolicies, settings: &Setti
         ..LoadPolicies::stock_broker()
     };
     NamespaceFacts { name: name.to_owned(), cluster: None, release: None, basis: Basis::Assumed, broker, policies }
+}
+
+/// Adds the policies that are stored for this cluster only, such as `migrated`. A broker's answer includes them.
+pub(super) async fn add_local_policies(store: &PulsarInventory, facts: &mut NamespaceFacts) -> Result<()> {
+    if let Some((value, _)) = store.stores().get(&format!("/admin/local-policies/{}", facts.name)).await? {
+        add_unclassified(&mut facts.policies, &value);
+    }
+    Ok(())
+}
+
+pub(super) fn add_unclassified(policies: &mut LoadPolicies, local: &[u8]) {
+    policies
+        .unclassified
+        .extend(allow_list::of_namespace(&serde_json::from_slice(local).unwrap_or_default()).unclassified);
+    policies.unclassified.dedup();
 }
 
 /// `assumed` with what a broker has reported, or refused to.
@@ -152,6 +184,9 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let mut namespace = assumed_facts(name, allow_list::of_namespace(&policies), settings);
+        if let Metadata::Store(store) = self.metadata {
+            add_local_policies(store, &mut namespace).await?;
+        }
         let broker = self.broker().await?;
         if let Some(admin) = self.admin {
             namespace = with_broker(namespace, broker.as_deref(), admin).await;
@@ -224,6 +259,11 @@ impl<'a> Reader<'a> {
     }
 
     async fn own_policies(self, topic: &LedgerCandidate) -> Result<Option<OwnPolicies>> {
+        let drops_dedup_cursor = self.caches.dropped_dedup.lock().await.get(&topic.subject) == Some(&topic.seen);
+        Ok(self.own_levels(topic).await?.map(|own| OwnPolicies { drops_dedup_cursor, ..own }))
+    }
+
+    async fn own_levels(self, topic: &LedgerCandidate) -> Result<Option<OwnPolicies>> {
         let name = TopicName::of_subject(&topic.subject).ok_or_else(|| {
             TargetError::new(Class::Invalid, format!("reading {}", topic.subject), "not a topic name")
         })?;

@@ -127,7 +127,7 @@ impl TopicPolicies {
     }
 
     /// A local policy takes precedence over a global one.
-    pub(crate) fn of(OwnPolicies { local, global }: &OwnPolicies) -> TopicPolicies {
+    pub(crate) fn of(OwnPolicies { local, global, .. }: &OwnPolicies) -> TopicPolicies {
         let level = |&LoadPolicies { retention, ttl_s, subscription_expiration_minutes, .. }: &LoadPolicies| {
             TopicPolicies { retention, ttl_s, subscription_expiration_minutes }
         };

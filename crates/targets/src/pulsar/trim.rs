@@ -156,6 +156,10 @@ async fn unload_for(
         {
             note_clients(permit);
         }
+        if connected.subscriptions.contains_key(super::change_events::COMPACTION_CURSOR) {
+            admin.wait_for_compaction(name).await?;
+            connected = admin.topic_stats(name, Checked::No).await?;
+        }
         if connected.delivered > 0 && connected.producers + connected.consumers == 0 {
             wait_for_cursor_ledgers(admin, name).await;
             connected = admin.topic_stats(name, Checked::No).await?;

@@ -32,7 +32,7 @@ fn facts(levels: [Option<bool>; 4]) -> LoadFacts {
     let [broker, policies, local, global] = levels.map(level);
     let (name, cluster) = ("t/n".to_owned(), Some("east".to_owned()));
     let namespace = NamespaceFacts { name, cluster, release: Some((5, 0)), basis: Basis::Read, broker, policies };
-    LoadFacts { namespace: Arc::new(namespace), own: Some(OwnPolicies { local, global }) }
+    LoadFacts { namespace: Arc::new(namespace), own: Some(OwnPolicies { local, global, drops_dedup_cursor: false }) }
 }
 
 fn subscribed_topic() -> LedgerCandidate {

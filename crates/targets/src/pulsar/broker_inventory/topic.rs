@@ -131,7 +131,7 @@ impl BrokerInventory {
         if matches!(topic.loaded, Loaded::No | Loaded::LeftOver) && topic.has_dedup_cursor() {
             match self.admin.deduplicates(name).await {
                 Ok(true) => {}
-                Ok(false) => assemble::remove_dedup_cursor(&mut topic),
+                Ok(false) => self.loads.drop_dedup_cursor(&mut topic).await,
                 Err(e) => namespace.record_failure(e),
             }
         }

@@ -9,7 +9,7 @@ use trimtab_events::internal::v1::Gap;
 use trimtab_events::{Cursor, CursorKind, LedgerCandidate, Loaded, TopicClass};
 
 use super::{NamespaceScan, PulsarInventory, topic_item};
-use crate::pulsar::assemble::{apply_broker_cursors, remove_dedup_cursor};
+use crate::pulsar::assemble::apply_broker_cursors;
 use crate::pulsar::policies::{self, TopicLevel, TopicPolicies};
 use crate::pulsar::system_bundles::SystemBundles;
 use crate::pulsar::{Admin, BrokerCursor, TopicName};
@@ -123,7 +123,7 @@ impl PulsarInventory {
             && scan.answered(self.prepare_once(ask, scan).await).is_some()
             && scan.answered(admin.deduplicates(name).await) == Some(false)
         {
-            remove_dedup_cursor(&mut topic);
+            self.loads.drop_dedup_cursor(&mut topic).await;
         }
         Ok(Some(topic))
     }

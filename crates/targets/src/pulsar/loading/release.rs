@@ -28,7 +28,7 @@ use trimtab_target_api::{Class, Result};
 const WINDOW: usize = 16;
 /// How long a broker normally takes to close its reader.
 const READER_CLOSES_IN: Duration = Duration::from_secs(1);
-/// How long the last bundle waits for a slow broker's reader or for a compaction.
+/// How long the last bundle waits for a slow broker's reader.
 const READER_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Namespace<'a> {
@@ -74,6 +74,9 @@ impl Reader<'_> {
                 Some(obstacle) => return Ok(obstacle),
                 None => admin.unload_bundle(name, bundle, None).await?,
             }
+        }
+        if !admin.finish_compaction(change_events).await? {
+            return Ok(Release::Blocked("the compaction of __change_events has not finished".to_owned()));
         }
         if !namespace.has_one_reader(READER_CLOSES_IN).await? {
             namespace.close_other_readers(layout, &last).await?;
@@ -149,7 +152,7 @@ impl Namespace<'_> {
             },
         };
         if is_loaded && topic.class == TopicClass::System {
-            let is_open = self.clients(&topic).await? != Some((0, 0));
+            let is_open = self.clients(&topic).await? != Some((0, 0)) || !self.admin.finish_compaction(&topic).await?;
             return Ok(is_open.then(|| Release::Blocked(format!("a broker still has {} open", topic.subject()))));
         }
         Ok(is_loaded.then_some(Release::InUse))

@@ -16,7 +16,7 @@ use crate::pulsar::allow_list;
 use crate::pulsar::assemble::{self, Namespace, Settings};
 use crate::pulsar::change_events::{COMPACTION_CURSOR, Contents, is_change_events};
 use crate::pulsar::last_ledgers::LastLedgers;
-use crate::pulsar::loading::add_stored;
+use crate::pulsar::loading::{add_stored, add_unclassified};
 use crate::pulsar::names::{self, SegmentName, TopicName};
 use crate::pulsar::policies::{self, NamespacePolicies, TopicLevel, TopicPolicies};
 use crate::pulsar::scope::ScopeFilter;
@@ -126,6 +126,9 @@ impl<'f> Assembler<'f> {
             }
             Place::LocalPolicies(shard) => {
                 self.enter_namespace(shard, emit)?;
+                if let Some(policies) = self.shared.lock().namespaces.get_mut(shard) {
+                    add_unclassified(policies, node.value);
+                }
                 self.facts.boundaries =
                     policies::boundaries(node.value).map_or_else(Evidence::Unknown, Evidence::Present);
             }
