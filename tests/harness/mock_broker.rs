@@ -149,13 +149,17 @@ pub fn topic_call(path: &str) -> Option<(&str, &str)> {
 }
 
 fn is_confirmation(request: &Request) -> bool {
-    let parts = ["/configuration/runtime", "/internal-info", "/__change_events/", "/v2/namespaces/"];
+    let parts = ["/configuration/runtime", "/internal-info", "/__change_events/", "/v2/namespaces/", "/v2/brokers"];
     parts.iter().any(|part| request.url.path().contains(part))
 }
 
 /// Reports default settings, and knows nothing else.
 pub fn answer_confirmation(request: &Request) -> ResponseTemplate {
-    if request.url.path().ends_with("/runtime") { ok(json!({})) } else { ResponseTemplate::new(404) }
+    match request.url.path().rsplit('/').next() {
+        Some("runtime") => ok(json!({})),
+        Some("brokers") => ok(json!([])),
+        _ => ResponseTemplate::new(404),
+    }
 }
 
 /// The statistics of a topic without producers and consumers.

@@ -42,7 +42,7 @@ pub enum Fate {
     Nothing,
     /// It must not be touched: it has no policies or a legacy name, is a shadow, or is loaded by a broker.
     Skip,
-    /// An operator must review it: a partition without its partitioned topic.
+    /// An operator must review it: a partition without its partitioned topic, or a replicated topic.
     Report,
 }
 
@@ -118,7 +118,7 @@ pub const TOPICS: &[Topic] = &[
     topic("compact/t", Trim(4), &[]),
     topic("txn/t", Trim(1), &["s"]),
     topic("schema/t", Trim(3), &[]),
-    topic("repl/t", Trim(2), &[]),
+    topic("repl/t", Report, &[]),
     topic("offload/t", Trim(4), &[]),
     topic("delayed/t", Keep, &[]),
     // edge cases

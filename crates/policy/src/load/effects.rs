@@ -130,6 +130,7 @@ impl Prediction<'_> {
             if let Some(kept) = self.kept(Some(NAME)).filter(Kept::is_everything) {
                 return Err(exposed(kept.threat(Cause::Deduplication, Some(NAME))));
             }
+            self.effects.moved_cursors.remove(NAME);
             self.effects.deleted_cursors.insert(NAME.to_owned());
         }
         Ok(())

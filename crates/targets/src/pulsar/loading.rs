@@ -220,6 +220,7 @@ impl<'a> Reader<'a> {
             let bundle = partitions.first().and_then(|topic| bundle_of(&boundaries, topic.bundle_hash()));
             let is_owned = match bundle {
                 _ if layout.uses_extensible_load_manager().await? => Ok(true),
+                _ if partitions.len() > 1 => layout.owned_bundles(name).await.map(|all| !all.is_empty()),
                 Some(bundle) => layout.is_owned(name, &bundle).await,
                 None => Ok(false),
             };

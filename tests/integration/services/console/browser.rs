@@ -71,7 +71,7 @@ async fn seeded_console() -> Fixture {
     let scan = ScanRef { id: Uuid::now_v7(), fence: 1 };
     fixture.scans.lead("pulsar", &Leader { scan, ended: true, at_ms: NOW_MS }).await.unwrap();
     let stopped = Some("51.0 % of the bytes seen would be acted on, more than max_share (50.0 %)".to_owned());
-    let proposed = Proposed { acts: 78, ledgers: 241, bytes: 6_498_040 };
+    let proposed = Proposed { acts: 77, ledgers: 239, bytes: 6_477_400 };
     let gate = trimtab_state::scans::Gate { scan, proposed, stopped, confirmed_by: None, incomplete: false };
     fixture.scans.approve(&gate).await.unwrap();
     fixture.bus.publish_bytes(trimtab_bus::Role::Scanner, b"{".to_vec()).await.unwrap();

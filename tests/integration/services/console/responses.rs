@@ -132,7 +132,9 @@ async fn totals_match_the_plan() {
     let expected = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/data/pulsar/expected.jsonl")).unwrap();
     let acting = expected.lines().filter(|line| {
         let line: Value = serde_json::from_str(line).unwrap();
-        ["trim", "expire-then-trim", "start-clock"].contains(&line["verdict"].as_str().unwrap_or_default())
+        // A broker would trim the replicated topic, which is only reported.
+        line["topic"] != "persistent://acme/repl/t"
+            && ["trim", "expire-then-trim", "start-clock"].contains(&line["verdict"].as_str().unwrap_or_default())
     });
     assert_eq!(plan["total"]["items"].as_u64().unwrap(), acting.count() as u64);
     let page = fixture.get("/").await;

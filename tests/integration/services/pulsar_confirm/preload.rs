@@ -29,15 +29,14 @@ fn seed(zookeeper: &ZooKeeper, chroot: &str, topics: &[&String]) -> (Cluster, Cl
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn protected_bundle_is_assigned_first_or_the_action_is_refused() {
+fn fuller_bundle_is_assigned_first_or_the_action_is_refused() {
     let zookeeper = ZooKeeper::start();
     for side in 0..2 {
         let (due, held, other) = (topic_in(side, "due"), topic_in(side, "held"), topic_in(1 - side, "other"));
         let subject = format!("persistent://{due}");
 
         let (cluster, cli) = seed(&zookeeper, &format!("one-{side}"), &[&due, &held]);
-        cli.protect(&held);
-        cli.plan(&[]);
+        cli.plan(&["--topic", &due]);
         assert_eq!(outcome(&cli.apply(&[]), &subject), "done");
         let first = cluster.requests("/stats").remove(0).replace("/admin/v2/persistent/", "").replace("/stats", "");
         assert!(first.contains("__change_events") && bundle(&first) == side, "{first}");
@@ -46,9 +45,9 @@ fn protected_bundle_is_assigned_first_or_the_action_is_refused() {
         let (mut cluster, cli) = seed(&zookeeper, &format!("both-{side}"), &[&due, &held, &other]);
         cli.protect(&held);
         cli.plan(&["--exclude", &other]);
-        assert_eq!(outcome(&cli.apply(&[]), &subject), "skipped/preload");
+        assert_eq!(outcome(&cli.apply(&[]), &subject), "skipped/unsafe-load");
         cluster.seed_topic("shop/orders/__change_events-partition-0", 1);
-        cli.expect_exit(4, &["plan", "--ask-brokers"]);
+        cli.expect_exit(4, &["plan", "--ask-brokers", "--detailed-exitcode"]);
         assert_eq!(cluster.requests("/persistent/"), [""; 0]);
 
         // Bundles that have an owner are not preloaded.
@@ -60,10 +59,10 @@ fn protected_bundle_is_assigned_first_or_the_action_is_refused() {
 
 /// A topic that is due, and a neighbour without ledgers to trim in the bundle that cannot be shielded.
 fn seed_with_neighbour(zookeeper: &ZooKeeper, chroot: &str) -> (Cluster, Cli, [String; 2]) {
-    let (due, held, neighbour) = (topic_in(0, "due"), topic_in(0, "held"), topic_in(1, "neighbour"));
-    let (mut cluster, cli) = seed(zookeeper, chroot, &[&due, &held]);
+    let (due, young, neighbour) = (topic_in(0, "due"), topic_in(0, "young"), topic_in(1, "neighbour"));
+    let (mut cluster, cli) = seed(zookeeper, chroot, &[&due]);
     cluster.seed_topic(&neighbour, 1);
-    cli.protect(&held);
+    cluster.seed_topic(&young, 1);
     (cluster, cli, [format!("persistent://{due}"), neighbour])
 }
 

@@ -138,6 +138,7 @@ impl<'a> Loads<'a> {
         };
         let own = match self.is_partial() || (topic.loaded == Loaded::Yes && !checks_hold) {
             true => None,
+            false if loading.address().is_none() => loading.own_policies(topic).await?,
             false => loading.own_policies(topic).await.unwrap_or_else(|e| {
                 self.failure.get_or_insert(e);
                 None

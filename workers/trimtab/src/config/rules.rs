@@ -219,9 +219,13 @@ mod tests {
     const KEEP: &str = "[[rules]]\nname = 'keep'\naction = 'keep'\n";
 
     fn parse(text: &str) -> ProcessConfig {
+        load(text).unwrap()
+    }
+
+    fn load(text: &str) -> Result<ProcessConfig, crate::config::ConfigError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        ProcessConfig::load(Some(file.path())).unwrap()
+        ProcessConfig::load(Some(file.path()))
     }
 
     #[test]
@@ -243,7 +247,7 @@ mod tests {
 
     #[test]
     fn partial_consent_and_inexact_setting_are_refused() {
-        let error = |text: &str| parse(text).policy().unwrap_err().0;
+        let error = |text: &str| load(text).and_then(|config| config.policy()).unwrap_err().0;
         for glob in ["a/b", "a/b/c", "a/b/c*", "persistent://a/b/*", "a/b/*?subscription=s"] {
             assert!(error(&CONSENT.replace("a/b/*", glob)).contains(r#"match = ["a/b/*"]"#), "{glob}");
         }
