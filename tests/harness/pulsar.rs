@@ -439,6 +439,12 @@ impl PulsarRig {
         http::request(method, &url, token.as_deref(), json)
     }
 
+    /// Like [`PulsarRig::rest`], for a request that must succeed. A null body is not sent.
+    pub fn admin(&self, method: &str, path: &str, body: serde_json::Value) -> Result<Reply> {
+        let body = (!body.is_null()).then(|| body.to_string());
+        self.rest(method, path, body.as_deref())?.ok().with_context(|| format!("{method} {path}"))
+    }
+
     /// Like [`PulsarRig::rest`], as `role`; needs [`Builder::tokens`].
     pub fn rest_as(&self, role: &str, method: &str, path: &str, json: Option<&str>) -> Result<Reply> {
         let url = format!("{}/admin/v2/{path}", self.web());

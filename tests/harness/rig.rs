@@ -1,14 +1,15 @@
 //! Starts a rig for manual inspection and stops it when stdin closes, or installs what the rigs need.
 //!
-//! `cargo run -p trimtab-tests --bin rig -- pulsar|mess|stock|hedwig|nats|install`
+//! `cargo run -p trimtab-tests --bin rig -- pulsar|mess|stock|twins|hedwig|nats|install`
 
 use anyhow::{Result, bail};
 use trimtab_tests::cache;
 use trimtab_tests::hedwig::{HedwigRig, Part};
 use trimtab_tests::nats::NatsRig;
-use trimtab_tests::pulsar::PulsarRig;
+use trimtab_tests::pulsar::{PulsarRig, Version};
 use trimtab_tests::seeded_cluster::SeededCluster;
 use trimtab_tests::stock::StockCluster;
+use trimtab_tests::stock::twins::{self, Clusters};
 
 fn main() -> Result<()> {
     let command = std::env::args().nth(1).unwrap_or_default();
@@ -20,6 +21,7 @@ fn main() -> Result<()> {
             show_pulsar(&cluster.rig)
         }
         "stock" => show_pulsar(&StockCluster::start(PulsarRig::builder().two_brokers())?.rig),
+        "twins" => show_pulsar(&Clusters::start(Version::selected()?, &twins::table())?.east.rig),
         "hedwig" => {
             let rig = HedwigRig::builder().start()?;
             println!("ZK={}\nHUB1={}\nHUB2={}", rig.zk(), rig.hub(Part::Hub1), rig.hub(Part::Hub2));
@@ -32,7 +34,7 @@ fn main() -> Result<()> {
             wait_for_eof()
         }
         "install" => install(),
-        _ => bail!("usage: rig pulsar|mess|stock|hedwig|nats|install"),
+        _ => bail!("usage: rig pulsar|mess|stock|twins|hedwig|nats|install"),
     }
 }
 
@@ -62,7 +64,7 @@ fn run_jobs<const N: usize>(jobs: [fn() -> Result<()>; N]) -> Result<()> {
     })
 }
 
-/// One job, because Maven's local repository does not support concurrent writers. Only one of the two seeds
+/// One job, because Maven's local repository does not support concurrent writers. Only one of the seeds
 /// still needs a download.
 fn install_java_systems() -> Result<()> {
     trimtab_tests::pulsar::install()?;
@@ -71,6 +73,7 @@ fn install_java_systems() -> Result<()> {
     trimtab_tests::hedwig::install()?;
     trimtab_tests::kafka::classpath()?;
     run_jobs([|| StockCluster::seeded().map(drop), || SeededCluster::seeded().map(drop)])?;
+    Clusters::seeded(Version::V5_0, &twins::table())?;
     trimtab_tests::class_archive::build_recorded()
 }
 

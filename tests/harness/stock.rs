@@ -2,6 +2,7 @@
 
 mod listing;
 mod seed;
+pub mod twins;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -61,7 +62,10 @@ impl StockCluster {
     }
 
     fn boot(builder: Builder) -> Result<Self> {
-        let version = Version::selected()?;
+        Self::boot_release(builder, Version::selected()?)
+    }
+
+    fn boot_release(builder: Builder, version: Version) -> Result<Self> {
         let rig = builder.stock(version).start()?;
         Ok(Self { client: rig.stock_client()?, rig, version, local_root: "" })
     }
@@ -81,8 +85,7 @@ impl StockCluster {
 
     /// Sends an admin request that must succeed. `path` follows `/admin/v2/`; a null body is not sent.
     pub fn admin(&self, method: &str, path: &str, body: Value) -> Result<Reply> {
-        let body = (!body.is_null()).then(|| body.to_string());
-        self.rig.rest(method, path, body.as_deref())?.ok().with_context(|| format!("{method} {path}"))
+        self.rig.admin(method, path, body)
     }
 
     /// Loads an unused topic on each of the two brokers, and waits until both are deleted as inactive. By then the

@@ -156,6 +156,14 @@ impl Running {
         self.signal(Signal::TERM);
     }
 
+    /// Sends SIGKILL.
+    ///
+    /// # Panics
+    /// If the signal cannot be sent.
+    pub fn kill9(&self) {
+        self.signal(Signal::KILL);
+    }
+
     /// Freezes it (SIGSTOP) until [`Running::thaw`].
     ///
     /// # Panics

@@ -12,10 +12,19 @@ use crate::process::Spec;
 use crate::{cache, class_archive};
 
 impl PulsarRig {
+    /// The cluster's name: [`CLUSTER`], unless the setting `clusterName` overrides it.
+    pub fn name(&self) -> &str {
+        self.settings.get("clusterName").map_or(CLUSTER, String::as_str)
+    }
+
+    /// The addresses, as the admin API takes them for a cluster.
+    pub(crate) fn addresses(&self) -> serde_json::Value {
+        serde_json::json!({ "serviceUrl": self.web(), "brokerServiceUrl": self.service() })
+    }
+
     /// Updates the cluster's metadata with this rig's addresses, because the ports change after a restore.
     pub(crate) fn announce_cluster(&self) -> Result<()> {
-        let json = serde_json::json!({ "serviceUrl": self.web(), "brokerServiceUrl": self.service() });
-        self.rest("POST", &format!("clusters/{CLUSTER}"), Some(&json.to_string()))?
+        self.rest("POST", &format!("clusters/{}", self.name()), Some(&self.addresses().to_string()))?
             .ok()
             .context("updating the cluster's addresses")?;
         Ok(())
@@ -95,7 +104,7 @@ impl PulsarRig {
         let store = format!("zk:{}", self.zk());
         let args = [
             "--cluster",
-            CLUSTER,
+            self.name(),
             "--metadata-store",
             &store,
             "--configuration-metadata-store",

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::StockCluster;
 
-/// Everything in the tenant `shop`, except system topics.
+/// Everything in one tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
     /// Topics by `namespace/topic`, and segments by `namespace/segment/topic/id`.
     pub topics: BTreeMap<String, Topic>,
-    /// The nodes that define schemas, partitioned topics and scalable topics, in Base64.
+    /// The nodes that define namespaces, schemas, partitioned topics and scalable topics, in Base64.
     pub definitions: BTreeMap<String, String>,
 }
 
@@ -23,6 +25,8 @@ pub struct Topic {
     pub ledgers: BTreeMap<i64, Ledger>,
     /// Unacknowledged messages by subscription.
     pub backlogs: BTreeMap<String, i64>,
+    /// The stored ledger and entry of each cursor.
+    pub positions: BTreeMap<String, (i64, i64)>,
 }
 
 /// A ledger as BookKeeper's metadata describes it.
@@ -54,18 +58,35 @@ impl Topic {
         };
         Some(Self {
             ledgers: topic["ledgers"].as_array()?.iter().map(ledger).collect::<Option<_>>()?,
+            positions: serde_json::from_value(topic["positions"].clone()).ok()?,
             backlogs: serde_json::from_value(topic["backlogs"].clone()).ok()?,
         })
     }
 }
 
 impl StockCluster {
-    /// Lists the tenant.
-    pub fn list(&mut self) -> Result<Listing> {
-        let mut listing = Listing { topics: self.read_topics("")?, definitions: BTreeMap::new() };
-        for tree in ["/schemas/shop", "/admin/partitioned-topics/shop", "/topics/shop"] {
-            listing.definitions.extend(self.read_nodes(tree)?);
+    /// Lists a tenant with its system topics.
+    pub fn list_tenant(&mut self, tenant: &str) -> Result<Listing> {
+        let mut listing = Listing { topics: self.read_topics(tenant, "")?, definitions: BTreeMap::new() };
+        for tree in ["/schemas", "/admin/partitioned-topics", "/admin/policies", "/topics"] {
+            listing.definitions.extend(self.read_nodes(&format!("{tree}/{tenant}"))?);
         }
+        Ok(listing)
+    }
+
+    /// The owner's web address for each `tenant/namespace/range` in a tenant or namespace that has an owner.
+    pub fn owners(&mut self, scope: &str) -> Result<BTreeMap<String, String>> {
+        let parse = |(path, node): (String, String)| {
+            let owner: Value = serde_json::from_slice(&STANDARD.decode(node)?)?;
+            let url = owner["httpUrl"].as_str().with_context(|| format!("{path} has no httpUrl"))?;
+            Ok((path.replacen("/namespace/", "", 1), url.to_owned()))
+        };
+        self.read_nodes(&format!("/namespace/{scope}"))?.into_iter().map(parse).collect()
+    }
+
+    /// Lists the tenant `shop` without its system topics.
+    pub fn list(&mut self) -> Result<Listing> {
+        let mut listing = self.list_tenant("shop")?;
         listing.topics.retain(|name, _| !name.contains("/__"));
         listing.definitions.retain(|path, _| !path.contains("/__"));
         Ok(listing)
@@ -74,11 +95,11 @@ impl StockCluster {
     /// Reads one `namespace/topic`, which may be a system topic.
     pub fn topic(&mut self, name: &str) -> Result<Topic> {
         let path = format!("/{}", name.replace('/', "/persistent/"));
-        self.read_topics(&path)?.remove(name).with_context(|| format!("shop/{name} does not exist"))
+        self.read_topics("shop", &path)?.remove(name).with_context(|| format!("shop/{name} does not exist"))
     }
 
-    fn read_topics(&mut self, below: &str) -> Result<BTreeMap<String, Topic>> {
-        let root = format!("{}/managed-ledgers/shop", self.local_root);
+    fn read_topics(&mut self, tenant: &str, below: &str) -> Result<BTreeMap<String, Topic>> {
+        let root = format!("{}/managed-ledgers/{tenant}", self.local_root);
         let found: BTreeMap<String, Value> = serde_json::from_str(&self.client.run(&format!("topics {root}{below}"))?)?;
         let parse = |(path, topic): (String, Value)| {
             let name = path[root.len() + 1..].replace("/persistent/", "/");

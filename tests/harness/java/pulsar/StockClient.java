@@ -7,10 +7,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
+import java.util.concurrent.CompletableFuture;
 import org.apache.bookkeeper.meta.LedgerMetadataSerDe;
 import org.apache.bookkeeper.mledger.proto.ManagedCursorInfo;
 import org.apache.bookkeeper.mledger.proto.ManagedLedgerInfo;
 import org.apache.pulsar.client.admin.PulsarAdmin;
+import org.apache.pulsar.client.api.Consumer;
 import org.apache.pulsar.client.api.PulsarClient;
 import org.apache.pulsar.client.api.Schema;
 import org.apache.zookeeper.CreateMode;
@@ -22,9 +24,11 @@ import org.apache.zookeeper.ZooKeeper;
 /**
  * Seeds and lists a cluster with stock settings. The arguments and the line protocol are those of RigClient.
  *
- *   produce TOPIC COUNT          publishes with a schema, one entry per message
+ *   produce TOPIC,... COUNT      publishes to each topic with a schema, one entry per message
+ *   attach TOPIC                 connects a consumer, which stays
+ *   disconnected TOPIC           whether that consumer has ever lost its connection
  *   shadow WEB TOPIC SOURCE      creates a shadow topic, partitioned like its source
- *   topics PATH                  JSON: the ledgers and backlogs of every managed ledger at or below PATH
+ *   topics PATH                  JSON: the ledgers and cursors of every managed ledger at or below PATH
  *   nodes PATH                   JSON: the value of every non-empty node at or below PATH
  *   get PATH    put PATH [BASE64]    copy FROM TO    remove PATH          the last two are recursive
  *
@@ -35,6 +39,7 @@ public final class StockClient {
     public record Ledger(long id, long entries, long bytes, boolean open) { }
 
     private final ObjectMapper json = new ObjectMapper();
+    private final Map<String, Consumer<String>> consumers = new TreeMap<>();
     private final String service;
     private final ZooKeeper zk;
     private PulsarClient pulsar;
@@ -51,7 +56,14 @@ public final class StockClient {
 
     private String run(String[] words) throws Exception {
         switch (words[0]) {
-            case "produce" -> produce(words[1], Integer.parseInt(words[2]));
+            case "produce" -> produce(words[1].split(","), Integer.parseInt(words[2]));
+            case "attach" -> consumers.put(words[1],
+                    pulsar().newConsumer(Schema.STRING).topic(words[1]).subscriptionName("attached").subscribe());
+            case "disconnected" -> {
+                // The answer arrives after any earlier notice that the broker closed the consumer.
+                consumers.get(words[1]).getLastMessageIds();
+                return String.valueOf(consumers.get(words[1]).getLastDisconnectedTimestamp() != 0);
+            }
             case "shadow" -> {
                 try (PulsarAdmin admin = PulsarAdmin.builder().serviceHttpUrl(words[1]).build()) {
                     admin.topics().createShadowTopic(words[2], words[3]);
@@ -82,16 +94,25 @@ public final class StockClient {
         return "";
     }
 
-    private void produce(String topic, int count) throws Exception {
+    private PulsarClient pulsar() throws Exception {
         if (pulsar == null) {
             pulsar = PulsarClient.builder().serviceUrl(service).build();
         }
-        try (var producer = pulsar.newProducer(Schema.STRING).topic(topic).enableBatching(false).create()) {
-            for (int i = 0; i < count; i++) {
-                producer.sendAsync("message " + i);
-            }
-            producer.flush();
+        return pulsar;
+    }
+
+    private void produce(String[] topics, int count) throws Exception {
+        List<CompletableFuture<Void>> runs = new ArrayList<>();
+        for (String topic : topics) {
+            var builder = pulsar().newProducer(Schema.STRING).topic(topic).enableBatching(false);
+            runs.add(builder.createAsync().thenCompose(producer -> {
+                for (int i = 0; i < count; i++) {
+                    producer.sendAsync("message " + i);
+                }
+                return producer.flushAsync().thenCompose(flushed -> producer.closeAsync());
+            }));
         }
+        runs.forEach(CompletableFuture::join);
     }
 
     private void put(String path, byte[] value) throws Exception {
@@ -133,10 +154,16 @@ public final class StockClient {
                 ledgers.add(ledger(info.getLedgerInfoAt(i).getLedgerId()));
             }
             Map<String, Long> backlogs = new TreeMap<>();
+            Map<String, List<Long>> positions = new TreeMap<>();
             // '0' follows '/', so the range holds the children.
-            nodes.subMap(path + "/", path + "0").forEach((cursor, value) ->
-                    backlogs.put(cursor.substring(path.length() + 1), backlog(value, ledgers)));
-            topics.put(path, Map.of("ledgers", ledgers, "backlogs", backlogs));
+            nodes.subMap(path + "/", path + "0").forEach((child, value) -> {
+                ManagedCursorInfo cursor = new ManagedCursorInfo();
+                cursor.parseFrom(value);
+                String name = child.substring(path.length() + 1);
+                backlogs.put(name, backlog(cursor, ledgers));
+                positions.put(name, List.of(cursor.getMarkDeleteLedgerId(), cursor.getMarkDeleteEntryId()));
+            });
+            topics.put(path, Map.of("ledgers", ledgers, "backlogs", backlogs, "positions", positions));
         }
         return topics;
     }
@@ -152,9 +179,7 @@ public final class StockClient {
     }
 
     /** The entries after the stored position. It is exact if the topic is not loaded. */
-    private static long backlog(byte[] node, List<Ledger> ledgers) {
-        ManagedCursorInfo cursor = new ManagedCursorInfo();
-        cursor.parseFrom(node);
+    private static long backlog(ManagedCursorInfo cursor, List<Ledger> ledgers) {
         long at = cursor.getMarkDeleteLedgerId();
         return ledgers.stream().filter(ledger -> ledger.id() >= at)
                 .mapToLong(ledger -> ledger.entries() - (ledger.id() == at ? cursor.getMarkDeleteEntryId() + 1 : 0)).sum();

@@ -56,7 +56,7 @@ fn predict(was: &Topic, action: &Decision) -> Topic {
     topic
 }
 
-fn describe(topic: &Topic) -> String {
+pub fn describe(topic: &Topic) -> String {
     let entries: BTreeMap<_, _> = topic.ledgers.iter().map(|(id, ledger)| (id, ledger.entries)).collect();
     format!("(entries {entries:?}, backlogs {:?}, open {})", topic.backlogs, topic.is_open())
 }

@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::Value;
 use tempfile::TempDir;
 use trimtab_events::{Decision, Outcome, Status};
-use trimtab_tests::trimtab::{CommandOutput, run};
+use trimtab_tests::trimtab::{CommandOutput, Running, run, spawn};
 
 /// A state directory, and the options that select a cluster.
 pub struct Cli {
@@ -40,12 +40,20 @@ impl Cli {
     }
 
     pub fn run(&self, args: &[&str]) -> CommandOutput {
+        self.spawn(args).wait()
+    }
+
+    pub fn spawn(&self, args: &[&str]) -> Running {
         let options = self.options.iter().map(String::as_str);
-        run(self.state.path(), &args.iter().copied().chain(options).collect::<Vec<_>>())
+        spawn(self.state.path(), &args.iter().copied().chain(options).collect::<Vec<_>>(), &[])
     }
 
     pub fn protect(&self, topic: &str) {
-        let _ = run(self.state.path(), &["protect", &subject(topic), "--by", "legal"]).exits(0);
+        self.protect_name(&subject(topic));
+    }
+
+    pub fn protect_name(&self, name: &str) {
+        let _ = run(self.state.path(), &["protect", name, "--by", "legal"]).exits(0);
     }
 
     pub fn plan(&self, args: &[&str]) -> Plan {

@@ -4,3 +4,4 @@ mod comparison;
 mod extended;
 pub(crate) mod fixture;
 mod scenario;
+mod twins;
