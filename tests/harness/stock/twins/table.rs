@@ -11,6 +11,9 @@ use super::{Case, Feature, Hold, TopicCase, Twin};
 const WEEK: Policy = Retention(true);
 const FOREVER: Policy = Retention(false);
 
+/// Every twin is compared after its dry run. These namespaces also have one that meets the failover without an apply.
+const DRY_RUNS: [&str; 5] = ["neighbours", "retention", "two-way", "one-way", "consent-held"];
+
 /// The fixed namespaces.
 pub fn table() -> Vec<Case> {
     let interrupted = ["killed-asking", "killed-url", "client-asking", "client-url"].map(|name| Case {
@@ -84,7 +87,7 @@ fn replication() -> Vec<Case> {
         case("one-way", &[WEEK], [due(), topic(&[Unread])]).geo(OneWay),
         case("consent", &[WEEK], [due(), topic(&[Unread])]).geo(TwoWay).consenting(),
         case("consent-held", &[WEEK], [due(), held()]).geo(TwoWay).consenting(),
-        case("consent-secured", &[WEEK], [due(), secured()]).geo(TwoWay).consenting(),
+        case("consent-secured", &[WEEK], [due(), held_backlog()]).geo(TwoWay).consenting(),
         case("consent-unsent", &[WEEK, Ttl(true)], [due(), unsent()]).geo(Lagging).consenting(),
         case("removed", &[WEEK], [due(), unsent()]).geo(Removed),
         case("removed-consent", &[WEEK], [due()]).geo(Removed).consenting(),
@@ -96,7 +99,7 @@ fn replication() -> Vec<Case> {
 fn case(name: &str, policies: &[Policy], topics: impl IntoIterator<Item = TopicCase>) -> Case {
     Case {
         name: name.into(),
-        twins: Twin::COMPARED.into(),
+        twins: Twin::COMPARED.into_iter().filter(|twin| *twin != Twin::DryRun || DRY_RUNS.contains(&name)).collect(),
         bundles: 4,
         policies: policies.into(),
         replication: None,

@@ -40,7 +40,14 @@ impl Cli {
     }
 
     pub fn run(&self, args: &[&str]) -> CommandOutput {
-        self.spawn(args).wait()
+        let ended = self.spawn(args).wait();
+        // Warnings often explain a check that fails later.
+        ended
+            .err
+            .lines()
+            .filter(|line| !line.contains(r#""level":"INFO""#))
+            .for_each(|line| eprintln!("trimtab: {line}"));
+        ended
     }
 
     pub fn spawn(&self, args: &[&str]) -> Running {
@@ -69,12 +76,16 @@ impl Cli {
 
     /// Applies a plan. Every action must have an outcome, and the exit code must be 0 only if all are done.
     pub fn apply(&self, plan: &Plan) -> Outcomes {
-        let ended = self.run(&["apply", &plan.file, "--max-share", "1", "--output", "json"]);
-        let outcomes = ended.out.lines().map(|line| serde_json::from_str::<Outcome>(line).expect(line));
-        let outcomes: Outcomes = outcomes.map(|outcome| (topic_of(&outcome.subject), outcome)).collect();
+        let (outcomes, ended) = self.try_apply(plan);
         assert!(outcomes.keys().eq(plan.actions.keys()), "planned {:?}: {ended:?}", plan.actions.keys());
         assert_eq!(ended.code == 0, outcomes.values().all(|outcome| outcome.status == Status::Done), "{ended:?}");
         outcomes
+    }
+
+    pub fn try_apply(&self, plan: &Plan) -> (Outcomes, CommandOutput) {
+        let ended = self.run(&["apply", &plan.file, "--max-share", "1", "--output", "json"]);
+        let outcomes = ended.out.lines().map(|line| serde_json::from_str::<Outcome>(line).expect(line));
+        (outcomes.map(|outcome| (topic_of(&outcome.subject), outcome)).collect(), ended)
     }
 
     /// The audit records of one subject.

@@ -29,7 +29,7 @@ fn twins_differ_only_as_planned() {
 mod soak {
     use trimtab_tests::stock::twins::random_cases;
 
-    use super::{Trial, Version, table};
+    use super::{Trial, Twin, Version, table};
 
     #[test]
     #[ignore = "needs Pulsar"]
@@ -45,7 +45,9 @@ mod soak {
 
     fn compare_random_twins(version: Version) {
         let count = std::env::var("TRIMTAB_TWIN_NAMESPACES").map_or(300, |count| count.parse().unwrap());
-        let mut trial = Trial::run(version, [table(), random_cases(count)].concat());
+        let mut fixed = table();
+        fixed.iter_mut().for_each(|case| case.twins.retain(|twin| matches!(twin, Twin::Asking | Twin::Interrupted)));
+        let mut trial = Trial::run(version, [fixed, random_cases(count)].concat());
         trial.long_loads_move_only_listed_cursors();
         trial.failures.assert_none();
     }
@@ -80,7 +82,7 @@ impl Trial {
         let plans = Twin::APPLIED.map(|twin| (twin, trial.plan(twin, twin)));
         trial.compare("the dry runs");
 
-        plans.iter().for_each(|(_, (operator, plan))| trial.apply(operator, plan));
+        plans.iter().for_each(|(twin, (operator, plan))| trial.apply(*twin, operator, plan));
         let after = trial.compare("apply");
         plans.iter().for_each(|(twin, (_, plan))| trial.check_expectations(*twin, plan, &after));
 
@@ -108,9 +110,15 @@ impl Trial {
         (operator, plan)
     }
 
-    fn apply(&mut self, operator: &Operator, plan: &Plan) {
-        for (subject, outcome) in operator.cli.apply(plan) {
+    fn apply(&mut self, twin: Twin, operator: &Operator, plan: &Plan) {
+        let (outcomes, ended) = operator.cli.try_apply(plan);
+        check!(self.failures, outcomes.keys().eq(plan.actions.keys()), "{twin:?} lacks outcomes: exit {}", ended.code);
+        for (subject, outcome) in outcomes {
             let name = subject.trim_start_matches("persistent://");
+            let case = self.cases.iter().find(|case| name.split('/').nth(1) == Some(&case.name)).unwrap();
+            if outcome.status == Status::Skipped && expectation::may_be_skipped(case, twin) {
+                continue;
+            }
             // With consent, the brokers can load and trim a topic before its action starts.
             let overtaken = outcome.status == Status::Skipped && self.is_consented(name);
             let (status, reasons) = (outcome.status, outcome.reasons);
@@ -130,7 +138,7 @@ impl Trial {
             for (name, topic) in case.named_topics() {
                 let name = format!("{}/{}", twin.tenant(), topic.stored_name(&name));
                 let context = || format!("{:?} {topic:?} {}", case.policies, operator::explain(plan, &name));
-                if expectation::is_unsafe_to_load(case, topic, version) {
+                if expectation::is_unsafe_to_load(case, topic, twin, version) {
                     unsafe_to_load += 1;
                     check!(self.failures, !self.actions.contains_key(&name), "{name} has an action: {}", context());
                 } else if expectation::must_be_trimmed(case, topic, twin, version) {

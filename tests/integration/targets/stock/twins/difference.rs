@@ -44,7 +44,7 @@ impl Stored {
         self.in_east(name).is_some()
     }
 
-    /// The topics whose messages or backlogs differ from those of the control twin.
+    /// The topics whose messages or backlogs differ from those of the first twin.
     pub fn unequal_twins(&self, cases: &[Case]) -> Vec<String> {
         let shape = |cluster, twin: Twin, name: &str| {
             let topic = self.topics.get(&(cluster, format!("{}/{name}", twin.tenant())))?;
@@ -54,9 +54,9 @@ impl Stored {
         let mut found = Vec::new();
         for (case, twin) in compared(cases) {
             for name in case.named_topics().map(|(name, topic)| topic.stored_name(&name)) {
-                let [is, control] = [twin, Twin::Control].map(|twin| CLUSTERS.map(|side| shape(side, twin, &name)));
-                if is != control || is[0].as_ref().is_none_or(|(entries, _)| *entries != [10, 10, 5]) {
-                    found.push(format!("{}/{name} is {is:?}, and the control {control:?}", twin.tenant()));
+                let [is, first] = [twin, case.twins[0]].map(|twin| CLUSTERS.map(|side| shape(side, twin, &name)));
+                if is != first || is[0].as_ref().is_none_or(|(entries, _)| *entries != [10, 10, 5]) {
+                    found.push(format!("{}/{name} is {is:?}, and its twin {first:?}", twin.tenant()));
                 }
             }
         }

@@ -6,7 +6,7 @@ use trimtab_tests::pulsar::Version;
 use trimtab_tests::stock::twins::{Case, Cursor, Feature, Hold, Policy, Replication, TopicCase, Twin};
 
 /// Whether no action may load the topic. A short load can miss a periodic check, so no difference need show this.
-pub fn is_unsafe_to_load(case: &Case, topic: &TopicCase, version: Version) -> bool {
+pub fn is_unsafe_to_load(case: &Case, topic: &TopicCase, source: Twin, version: Version) -> bool {
     let hold_is_exposed = match topic.hold {
         Some(Hold::Backlog("consumed")) => may_apply(case, topic, Policy::Inactivity(true)),
         Some(Hold::Backlog("behind")) => {
@@ -22,7 +22,9 @@ pub fn is_unsafe_to_load(case: &Case, topic: &TopicCase, version: Version) -> bo
         || case.replication.is_some() && !case.consent
         || case.is_replicated() && !consent_may_apply(case)
         || case.replication == Some(Replication::MovedAway)
-        || case.policies.iter().any(|policy| matches!(policy, Policy::UnknownField | Policy::Migrated))
+        || case.policies.contains(&Policy::Migrated)
+        // A broker neither applies nor shows a field that it does not know.
+        || case.policies.contains(&Policy::UnknownField) && source != Twin::Url
         || matches!(topic.feature, Some(Feature::Shadowed | Feature::Replicated))
 }
 
@@ -39,8 +41,16 @@ pub fn must_be_trimmed(case: &Case, topic: &TopicCase, source: Twin, version: Ve
         _ => true,
     };
     let lacks_compaction_cursor = sets(Policy::Compaction) && topic.feature != Some(Feature::Compacted);
+    let has_own_lag = find(&topic.local, Policy::OffloadLagDays(0)).is_some();
+    let is_supported = !lacks_compaction_cursor && !has_own_lag;
     let consent_is_certain = case.topics.iter().all(|topic| topic.hold.is_none() || is_secured(case, topic));
-    is_due && is_free && is_visible && !lacks_compaction_cursor && (!case.consent || consent_is_certain)
+    is_due && is_free && is_visible && is_supported && (!case.consent || consent_is_certain)
+}
+
+/// Whether `apply` may skip a planned action. Only a broker knows its cluster's name and whether it deduplicates.
+pub fn may_be_skipped(case: &Case, source: Twin) -> bool {
+    source == Twin::Metadata
+        && (case.replication == Some(Replication::MovedAway) || case.policies.contains(&Policy::FormerDeduplication))
 }
 
 /// Whether a replicated namespace has consent, and no hold that its brokers would certainly break.
@@ -57,8 +67,9 @@ pub fn consent_may_apply(case: &Case) -> bool {
 }
 
 fn is_secured(case: &Case, topic: &TopicCase) -> bool {
-    let keeps = [Policy::Retention(false), Policy::Inactivity(false)];
-    topic.local == keeps && topic.global == keeps && case.policies == [Policy::Retention(true)]
+    topic.hold == Some(Hold::Backlog("behind"))
+        && !has_topic_policies(case)
+        && case.policies == [Policy::Retention(true)]
 }
 
 fn has_topic_policies(case: &Case) -> bool {
