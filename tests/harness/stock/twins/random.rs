@@ -72,6 +72,10 @@ impl Generator {
                 level.extend(self.maybe(6, &[Policy::Compaction, Policy::Deduplication]));
             }
         }
+        // An expiry reads messages, which the rig's offloader cannot do.
+        if offloads && [&case.policies, &topic.local, &topic.global].iter().any(|it| it.contains(&Policy::Ttl(true))) {
+            topic.feature = None;
+        }
         topic.hold = if matches!(case.replication, Some(Lagging | Removed)) && self.chance(25) {
             Some(Hold::Backlog("pulsar.repl.west"))
         } else if topic.cursors.contains(&Cursor::Behind) && self.chance(35) {

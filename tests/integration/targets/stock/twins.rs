@@ -11,7 +11,7 @@ use std::time::Instant;
 use serde_json::Value::Null;
 use trimtab_events::{Decision, Status};
 use trimtab_tests::pulsar::{Part, Version};
-use trimtab_tests::stock::twins::{Case, Clusters, Twin, table};
+use trimtab_tests::stock::twins::{Case, Clusters, Feature, Twin, table};
 
 use self::difference::Stored;
 use self::operator::Operator;
@@ -123,7 +123,14 @@ impl Trial {
             let overtaken = outcome.status == Status::Skipped && self.is_consented(name);
             let (status, reasons) = (outcome.status, outcome.reasons);
             check!(self.failures, status == Status::Done || overtaken, "{name} is {status:?}: {reasons:?}");
-            self.actions.insert(name.into(), plan.actions[&subject].clone());
+            let mut action = plan.actions[&subject].clone();
+            let is_offloaded =
+                case.named_topics().any(|(local, it)| name.ends_with(&local) && it.feature == Some(Feature::Offloaded));
+            if twin == Twin::Url && is_offloaded {
+                // The admin API does not show the bookie copies that are due, so a plan cannot list them.
+                action.offloaded_copies = self.before.in_east(name).unwrap().data().into_keys().take(2).collect();
+            }
+            self.actions.insert(name.into(), action);
         }
     }
 
@@ -166,7 +173,7 @@ impl Trial {
     /// An action rarely meets a check that runs once a minute. This keeps its topic loaded through all checks.
     fn long_loads_move_only_listed_cursors(&mut self) {
         let (east, stored) = (self.clusters.east.rig.web(), Stored::read(&mut self.clusters));
-        for name in self.actions.keys().filter(|name| !self.is_consented(name) && stored.has(name)) {
+        for name in self.actions.keys().filter(|name| !self.is_consented(name) && stored.in_east(name).is_some()) {
             // Assigns the bundle without preloading it.
             let events =
                 format!("{east}/lookup/v2/topic/persistent/{}/__change_events", name.rsplit_once('/').unwrap().0);

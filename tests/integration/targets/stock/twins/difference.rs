@@ -40,10 +40,6 @@ impl Stored {
         stored
     }
 
-    pub fn has(&self, name: &str) -> bool {
-        self.in_east(name).is_some()
-    }
-
     /// The topics whose messages or backlogs differ from those of the first twin.
     pub fn unequal_twins(&self, cases: &[Case]) -> Vec<String> {
         let shape = |cluster, twin: Twin, name: &str| {
@@ -63,7 +59,7 @@ impl Stored {
         found
     }
 
-    fn in_east(&self, name: &str) -> Option<&Topic> {
+    pub fn in_east(&self, name: &str) -> Option<&Topic> {
         self.topics.get(&(EAST, name.into()))
     }
 }
@@ -147,7 +143,8 @@ pub fn unlisted_cursor_changes(before: &Stored, after: &Stored, name: &str, acti
         let may_go = effects.deleted_cursors.contains(cursor);
         match has {
             None => is.is_none() && effects.deletes_topic || may_go && (expires || is_bounded(*had)),
-            Some(has) if expires => has == 0,
+            // The broker's own move can interrupt an expiry.
+            Some(has) if expires => has == 0 || effects.moved_cursors.contains(cursor),
             Some(has) => has == *had || (may_go || effects.moved_cursors.contains(cursor)) && is_bounded(had - has),
         }
     };
