@@ -4,7 +4,7 @@ use super::Replication::{Lagging, MovedAway, OneWay, Removed, TwoWay};
 use super::{Case, Cursor, Feature, Hold, Policy, TopicCase, Twin};
 use crate::random::SeededRng;
 
-/// Generates namespaces that get a plan applied. Seeding is slow, so only every tenth has a control and a dry-run twin.
+/// Generates namespaces with a control twin and one that gets a plan applied. Every tenth also has a dry-run twin.
 pub fn random_cases(count: usize) -> Vec<Case> {
     let mut generator = Generator(SeededRng::new());
     (0..count).map(|index| generator.case(index)).collect()
@@ -26,7 +26,11 @@ impl Generator {
         let replication = self.maybe(18, &[TwoWay, TwoWay, Lagging, Lagging, OneWay, Removed, Removed, MovedAway]);
         let mut case = Case {
             name: format!("n{index:04}"),
-            twins: if index.is_multiple_of(10) { vec![Twin::Control, Twin::DryRun, source] } else { vec![source] },
+            twins: if index.is_multiple_of(10) {
+                vec![Twin::Control, Twin::DryRun, source]
+            } else {
+                vec![Twin::Control, source]
+            },
             bundles: 1 + self.0.below(4),
             policies: self.policies(70, 85),
             replication,

@@ -46,7 +46,9 @@ mod soak {
     fn compare_random_twins(version: Version) {
         let count = std::env::var("TRIMTAB_TWIN_NAMESPACES").map_or(300, |count| count.parse().unwrap());
         let mut fixed = table();
-        fixed.iter_mut().for_each(|case| case.twins.retain(|twin| matches!(twin, Twin::Asking | Twin::Interrupted)));
+        fixed.iter_mut().for_each(|case| {
+            case.twins.retain(|twin| matches!(twin, Twin::Control | Twin::Asking | Twin::Interrupted))
+        });
         let mut trial = Trial::run(version, [fixed, random_cases(count)].concat());
         trial.long_loads_move_only_listed_cursors();
         trial.failures.assert_none();

@@ -143,8 +143,8 @@ pub fn unlisted_cursor_changes(before: &Stored, after: &Stored, name: &str, acti
         let may_go = effects.deleted_cursors.contains(cursor);
         match has {
             None => is.is_none() && effects.deletes_topic || may_go && (expires || is_bounded(*had)),
-            // The broker's own move can interrupt an expiry.
-            Some(has) if expires => has == 0 || effects.moved_cursors.contains(cursor),
+            // All messages are past the TTL, but an expiry stops before the last ledger of a terminated topic.
+            Some(has) if expires => has <= *had,
             Some(has) => has == *had || (may_go || effects.moved_cursors.contains(cursor)) && is_bounded(had - has),
         }
     };

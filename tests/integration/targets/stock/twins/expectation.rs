@@ -33,7 +33,7 @@ pub fn must_be_trimmed(case: &Case, topic: &TopicCase, source: Twin, version: Ve
     let sets = |policy| [&topic.local, &topic.global, &case.policies].iter().any(|level| level.contains(&policy));
     let retention = effective(case, topic, Policy::Retention(true));
     let is_due = retention != Some(Policy::Retention(false)) && !topic.cursors.contains(&Cursor::Unread);
-    let is_free = topic.hold.is_none_or(|hold| hold == Hold::Backlog("behind") && !sets(Policy::Inactivity(true)));
+    let is_free = matches!(topic.hold, None | Some(Hold::Backlog("behind")));
     let is_visible = match source {
         Twin::Metadata => !has_topic_policies(case) && !sets(Policy::FormerDeduplication),
         // The admin API of Pulsar 4 does not show the last ledger, which only a retention time certainly keeps.
@@ -42,7 +42,7 @@ pub fn must_be_trimmed(case: &Case, topic: &TopicCase, source: Twin, version: Ve
     };
     let lacks_compaction_cursor = sets(Policy::Compaction) && topic.feature != Some(Feature::Compacted);
     let has_own_lag = find(&topic.local, Policy::OffloadLagDays(0)).is_some();
-    let is_supported = !lacks_compaction_cursor && !has_own_lag;
+    let is_supported = !lacks_compaction_cursor && !has_own_lag && !sets(Policy::Inactivity(true));
     // Through a URL, only a request that wakes the namespace shows whether a held subscription is replicated.
     let consent_is_certain =
         case.topics.iter().all(|topic| topic.hold.is_none() || source != Twin::Url && is_secured(case, topic));
