@@ -68,8 +68,14 @@ impl StockCluster {
     /// Lists a tenant with its system topics.
     pub fn list_tenant(&mut self, tenant: &str) -> Result<Listing> {
         let mut listing = Listing { topics: self.read_topics(tenant, "")?, definitions: BTreeMap::new() };
-        for tree in ["/schemas", "/admin/partitioned-topics", "/admin/policies", "/topics"] {
+        for tree in ["/schemas", "/admin/partitioned-topics", "/topics"] {
             listing.definitions.extend(self.read_nodes(&format!("{tree}/{tenant}"))?);
+        }
+        for (path, node) in self.read_nodes(&format!("/admin/policies/{tenant}"))? {
+            let mut policies: BTreeMap<String, Value> = serde_json::from_slice(&STANDARD.decode(node)?)?;
+            // A release can split a bundle. The broker then writes the policies again, without null and unknown fields.
+            policies.retain(|name, value| name != "bundles" && name != "purge_on_load" && !value.is_null());
+            listing.definitions.insert(path, STANDARD.encode(serde_json::to_vec(&policies)?));
         }
         Ok(listing)
     }

@@ -159,6 +159,16 @@ impl From<TargetError> for Unanswered {
 
 type Answered<T> = std::result::Result<T, Unanswered>;
 
+/// A request's method and its JSON body, which may be empty.
+struct Verb {
+    method: Method,
+    body: String,
+}
+
+impl Verb {
+    const GET: Verb = Verb { method: Method::GET, body: String::new() };
+}
+
 impl Admin {
     /// Creates a client without connecting.
     ///
@@ -257,7 +267,7 @@ impl Admin {
     /// Sends one request to one broker, within its limits and after any back-off. Also returns the redirect target.
     async fn send(
         &self,
-        method: &Method,
+        verb: &Verb,
         url: &Url,
         token: Option<&str>,
         what: &str,
@@ -272,17 +282,17 @@ impl Admin {
         broker.calls.pace.acquire().await;
         let span = info_span!(
             "call",
-            otel.name = %method,
+            otel.name = %verb.method,
             otel.kind = "client",
             otel.status_code = field::Empty,
-            http.request.method = %method,
+            http.request.method = %verb.method,
             http.response.status_code = field::Empty,
             server.address = url.host_str(),
             server.port = url.port_or_known_default().map(i64::from),
             url.path = url.path(),
         );
         let own_time = broker.clock.lock().await.filter(|time| time.age() < CLOCK_VALID_FOR);
-        let request = outgoing::http(checked, own_time.or(self.server_time().await), self.request(method, url, token));
+        let request = outgoing::http(checked, own_time.or(self.server_time().await), self.request(verb, url, token));
         let (response, started) = Box::pin(request).instrument(span.clone()).await.map_err(TargetError::from)?;
         let sent = self.read_response(response, url, token, what).instrument(span.clone()).await;
         if let Ok((answer, _)) = &sent {
@@ -309,13 +319,13 @@ impl Admin {
         *self.clock.lock().await
     }
 
-    fn request(&self, method: &Method, url: &Url, token: Option<&str>) -> reqwest::RequestBuilder {
-        let mut request = self.http.request(method.clone(), url.clone());
+    fn request(&self, verb: &Verb, url: &Url, token: Option<&str>) -> reqwest::RequestBuilder {
+        let mut request = self.http.request(verb.method.clone(), url.clone());
         if let Some(token) = token {
             request = request.bearer_auth(token);
         }
-        if !matches!(*method, Method::GET | Method::HEAD) {
-            request = request.header("content-type", "application/json").body("");
+        if !matches!(verb.method, Method::GET | Method::HEAD) {
+            request = request.header("content-type", "application/json").body(verb.body.clone());
         }
         request
     }
@@ -356,6 +366,10 @@ impl Admin {
 
     /// Sends a request and follows its redirects.
     async fn call(&self, method: Method, path: &str, what: &str, checked: Checked<'_>) -> Result<Answer> {
+        self.call_with(&Verb { method, body: String::new() }, path, what, checked).await
+    }
+
+    async fn call_with(&self, verb: &Verb, path: &str, what: &str, checked: Checked<'_>) -> Result<Answer> {
         let mut urls = self.urls.clone();
         if urls.is_empty() {
             urls.clone_from(&*self.registered.lock().await);
@@ -372,11 +386,11 @@ impl Admin {
             }
             None => (urls.remove(0), path.to_owned()),
         };
-        let mut tried = self.call_from(&first, &method, &first_path, what, checked).await;
+        let mut tried = self.call_from(&first, verb, &first_path, what, checked).await;
         for other in urls {
             // Fail over only if nothing was sent: a request without a response may have been executed.
             match &tried {
-                Err(e) if e.unsent => tried = self.call_from(&other, &method, path, what, checked).await,
+                Err(e) if e.unsent => tried = self.call_from(&other, verb, path, what, checked).await,
                 _ => break,
             }
         }
@@ -389,14 +403,14 @@ impl Admin {
     async fn call_from(
         &self,
         base: &Url,
-        method: &Method,
+        verb: &Verb,
         path: &str,
         what: &str,
         checked: Checked<'_>,
     ) -> Answered<Answer> {
         let mut url = endpoint(base, path);
         for _ in 0..=MAX_REDIRECTS {
-            let (answer, redirect) = self.send_authenticated(method, &url, what, checked).await?;
+            let (answer, redirect) = self.send_authenticated(verb, &url, what, checked).await?;
             let Some(to) = redirect else { return Ok(answer) };
             let is_known = may_follow(&url, &to, &self.allowed.lock().await.current());
             if !is_known && self.discovers_brokers && Box::pin(self.is_cluster_member(&url, &to)).await {
@@ -447,7 +461,7 @@ impl Admin {
     pub(super) async fn runtime_report(&self, url: &str) -> Result<RuntimeReport> {
         let what = format!("reading the settings of {url}");
         let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, what.clone(), e))?;
-        let asked = self.call_from(&base, &Method::GET, "brokers/configuration/runtime", &what, Checked::No).await;
+        let asked = self.call_from(&base, &Verb::GET, "brokers/configuration/runtime", &what, Checked::No).await;
         let answer = asked.map_err(|e| e.error)?;
         self.check_status(&answer, &what)?;
         let settings = serde_json::from_slice(&answer.body).map_err(|e| TargetError::new(Class::Invalid, what, e))?;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use reqwest::{Method, StatusCode, Url};
 
 use super::reason::reason_of;
-use super::{Admin, Answer, Answered, Unanswered, endpoint};
+use super::{Admin, Answer, Answered, Unanswered, Verb, endpoint};
 use crate::outgoing::Checked;
 use crate::pulsar::auth::plaintext_refusal;
 use trimtab_target_api::{Class, Result, TargetError};
@@ -26,7 +26,7 @@ impl Admin {
     /// Sends one request. After a 401, which executes nothing, it is repeated once if another token is available.
     pub(super) async fn send_authenticated(
         &self,
-        method: &Method,
+        verb: &Verb,
         url: &Url,
         what: &str,
         checked: Checked<'_>,
@@ -36,21 +36,21 @@ impl Admin {
             return Err(Unanswered { error: TargetError::new(Class::Refused, what, why), unsent: true });
         }
         let token = self.credentials.token().await?;
-        let sent = self.send(method, url, token.as_deref(), what, checked).await?;
+        let sent = self.send(verb, url, token.as_deref(), what, checked).await?;
         if sent.0.status != StatusCode::UNAUTHORIZED {
             return Ok(sent);
         }
         self.saw_unauthorized.store(true, Ordering::Relaxed);
         let probe = endpoint(url, VERSION);
         if self.credentials.uses_issuer() && probe != *url {
-            let probed = self.send(&Method::GET, &probe, token.as_deref(), what, Checked::No).await;
+            let probed = self.send(&Verb::GET, &probe, token.as_deref(), what, Checked::No).await;
             if probed.is_ok_and(|(answer, _)| answer.status.is_success()) {
                 return Ok(sent);
             }
         }
         match self.credentials.token_after(token.as_deref()).await? {
             renewed if renewed == token => Ok(sent),
-            renewed => self.send(method, url, renewed.as_deref(), what, checked).await,
+            renewed => self.send(verb, url, renewed.as_deref(), what, checked).await,
         }
     }
 
@@ -84,7 +84,7 @@ impl Admin {
     pub(in crate::pulsar) async fn version(&self, url: &str) -> Result<String> {
         let what = format!("reading the version of {url}");
         let base = Url::parse(url).map_err(|e| TargetError::new(Class::Invalid, &what, e))?;
-        let answer = self.call_from(&base, &Method::GET, VERSION, &what, Checked::No).await.map_err(|e| e.error)?;
+        let answer = self.call_from(&base, &Verb::GET, VERSION, &what, Checked::No).await.map_err(|e| e.error)?;
         self.check_status(&answer, &what)?;
         Ok(String::from_utf8_lossy(&answer.body).trim().trim_matches('"').chars().take(60).collect())
     }

@@ -3,8 +3,8 @@
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
-use super::Admin;
 use super::homes::is_address_of;
+use super::{Admin, Verb};
 use crate::outgoing::Checked;
 use crate::pulsar::names::{SYSTEM, TopicName, percent};
 use trimtab_target_api::{Class, Result};
@@ -61,6 +61,15 @@ impl Admin {
         let query = next.map(|broker| format!("?destinationBroker={}", percent(broker))).unwrap_or_default();
         let path = format!("namespaces/{namespace}/{bundle}/unload{query}");
         self.expect_success(Method::PUT, &path, format!("unloading {namespace}/{bundle}"), Checked::No).await.map(drop)
+    }
+
+    /// Splits `bundle` so that `topic` has one to itself. The owner keeps all parts and its clients. Needs a superuser.
+    pub(in crate::pulsar) async fn isolate_topic(&self, topic: &TopicName, bundle: &str) -> Result<()> {
+        let (namespace, hash) = (&topic.namespace, u64::from(topic.bundle_hash()));
+        let path = format!("namespaces/{namespace}/{bundle}/split?splitAlgorithmName=specified_positions_divide");
+        let verb = Verb { method: Method::PUT, body: format!("[{hash},{}]", hash + 1) };
+        let what = format!("splitting {namespace}/{bundle}");
+        self.check_status(&self.call_with(&verb, &path, &what, Checked::No).await?, &what)
     }
 
     /// The ids of the running brokers. Needs a superuser.

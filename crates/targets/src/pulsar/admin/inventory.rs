@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::auth::VERSION;
 use super::queries::parse_release;
 use super::reason::reason_of;
-use super::{Admin, Answer};
+use super::{Admin, Answer, Verb};
 use crate::outgoing::Checked;
 use crate::pulsar::names::{TopicName, percent};
 use trimtab_target_api::{Class, Result, TargetError};
@@ -59,7 +59,7 @@ impl Admin {
             // Boxed, because the futures of an action nest deeply enough to exhaust a thread's stack.
             let answer = match broker {
                 Some(broker) => {
-                    Box::pin(self.call_from(broker, &Method::GET, path, what, checked)).await.map_err(|e| e.error)?
+                    Box::pin(self.call_from(broker, &Verb::GET, path, what, checked)).await.map_err(|e| e.error)?
                 }
                 None => Box::pin(self.call(Method::GET, path, what, checked)).await?,
             };
@@ -207,7 +207,7 @@ impl Admin {
     /// Whether the cluster vouches for the target of a redirect that the known broker at `from` has sent.
     pub(super) async fn is_cluster_member(&self, from: &Url, to: &Url) -> bool {
         let (what, list) = ("listing the brokers", super::endpoint(from, "brokers"));
-        let Ok((answer, _)) = self.send_authenticated(&Method::GET, &list, what, Checked::No).await else {
+        let Ok((answer, _)) = self.send_authenticated(&Verb::GET, &list, what, Checked::No).await else {
             return false;
         };
         match self.check_status(&answer, what).and_then(|()| answer.decode::<Vec<String>>(what)) {
@@ -236,7 +236,7 @@ impl Admin {
         };
         let (what, url) =
             ("looking up an owner", super::endpoint(from, &format!("/lookup/v2/topic/persistent/{topic}")));
-        let Ok((answer, _)) = self.send_authenticated(&Method::GET, &url, what, Checked::No).await else {
+        let Ok((answer, _)) = self.send_authenticated(&Verb::GET, &url, what, Checked::No).await else {
             return false;
         };
         let owner: Value = answer.decode(what).unwrap_or_default();

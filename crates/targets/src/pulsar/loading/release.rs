@@ -1,7 +1,8 @@
 //! Leaves a namespace without owners again.
 //!
 //! A client of a system topic reconnects when its bundle is unloaded, and that lookup preloads the bundle. So the bundle
-//! of `__change_events` goes last, and only when its owner has the last reader.
+//! of `__change_events` goes last, and only when its owner has the last reader. Even that reader reconnects if the
+//! unload is slow, so the topic first gets a bundle to itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +32,18 @@ const READER_CLOSES_IN: Duration = Duration::from_secs(1);
 /// How long the last bundle waits for a slow broker's reader.
 const READER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A reader first reconnects after 100 ms, less up to 10 %. An unload closes it only at its end.
+const READER_RECONNECTS_IN: Duration = Duration::from_millis(90);
+/// One pass splits, one unloads, and the others repeat an unload that the reader has undone.
+const MAX_PASSES: usize = 20;
+
+/// The result of one pass over a namespace's bundles.
+enum Pass {
+    Ended(Release),
+    /// The owners are changing. They must be read again after this time.
+    RepeatAfter(Duration),
+}
+
 struct Namespace<'a> {
     metadata: Metadata<'a>,
     admin: &'a Admin,
@@ -42,68 +55,95 @@ struct Namespace<'a> {
 
 impl Reader<'_> {
     pub(super) async fn release(self, name: &str, wanted: &CancellationToken) -> Result<Release> {
-        match self.metadata {
-            Metadata::Store(store) => self.release_in(store.stores(), name, wanted).await,
-            Metadata::Brokers(brokers) => self.release_in(&brokers.list_namespace(name).await?, name, wanted).await,
+        for _ in 0..MAX_PASSES {
+            let pass = match self.metadata {
+                Metadata::Store(store) => self.release_in(store.stores(), name, wanted).await,
+                Metadata::Brokers(brokers) => self.release_in(&brokers.list_namespace(name).await?, name, wanted).await,
+            };
+            match pass? {
+                Pass::Ended(release) => return Ok(release),
+                Pass::RepeatAfter(pause) => tokio::time::sleep(pause.min(READER_TIMEOUT)).await,
+            }
         }
+        Ok(Release::Blocked("the bundle of __change_events could not be split, or keeps getting an owner".to_owned()))
     }
 
-    async fn release_in(
-        self,
-        layout: &impl NamespaceLayout,
-        name: &str,
-        wanted: &CancellationToken,
-    ) -> Result<Release> {
+    async fn release_in(self, layout: &impl NamespaceLayout, name: &str, wanted: &CancellationToken) -> Result<Pass> {
         let mut owned = layout.owned_bundles(name).await?;
-        let Some(admin) = self.admin.filter(|_| !owned.is_empty()) else { return Ok(Release::Done) };
+        let Some(admin) = self.admin.filter(|_| !owned.is_empty()) else { return Ok(Pass::Ended(Release::Done)) };
         let (broker, boundaries) = (self.broker().await?, layout.boundaries(name).await?);
         let (partitions, _) = SystemBundles::new(layout, name, broker.as_deref()).change_events().await?;
         let clusters = layout.policies(name).await?["replication_clusters"].as_array().map_or(0, Vec::len);
         let ([change_events], 0..=1) = (&partitions[..], clusters) else {
-            return Ok(Release::Blocked("__change_events is partitioned or replicated".to_owned()));
+            return Ok(Pass::Ended(Release::Blocked("__change_events is partitioned or replicated".to_owned())));
         };
         let namespace = Namespace { metadata: self.metadata, admin, name, boundaries, change_events, wanted };
         let Some(last) = namespace.bundle_of(change_events) else {
-            return Ok(Release::Blocked("the bundle boundaries are unknown".to_owned()));
+            return Ok(Pass::Ended(Release::Blocked("the bundle boundaries are unknown".to_owned())));
         };
+        let current =
+            namespace.boundaries.iter().filter_map(|start| bundle_of(&namespace.boundaries, *start)).collect();
+        // A broker gives up a split bundle in the background.
+        if !owned.is_subset(&current) {
+            return Ok(Pass::RepeatAfter(READER_CLOSES_IN));
+        }
         owned.remove(&last);
         admin.assign_bundle(change_events).await?;
         let topics = layout.topics(name).await?;
         for bundle in &owned {
             match namespace.obstacle(bundle, &topics).await? {
-                Some(obstacle) => return Ok(obstacle),
+                Some(obstacle) => return Ok(Pass::Ended(obstacle)),
                 None => admin.unload_bundle(name, bundle, None).await?,
             }
         }
         if !admin.finish_compaction(change_events).await? {
-            return Ok(Release::Blocked("the compaction of __change_events has not finished".to_owned()));
+            return Ok(Pass::Ended(Release::Blocked("the compaction of __change_events has not finished".to_owned())));
         }
         if !namespace.has_one_reader(READER_CLOSES_IN).await? {
             namespace.close_other_readers(layout, &last).await?;
         }
         if let Some(obstacle) = namespace.obstacle(&last, &topics).await? {
-            return Ok(obstacle);
+            return Ok(Pass::Ended(obstacle));
         }
         // The owner keeps its reader if it has got another bundle meanwhile.
         let is_shared = || layout.owned_bundles(name).map_ok(|all| all.iter().any(|bundle| *bundle != last));
         if is_shared().await? {
-            return Ok(Release::InUse);
+            return Ok(Pass::Ended(Release::InUse));
         }
         if !namespace.has_one_reader(Duration::ZERO).await? {
             if !namespace.has_one_reader(response_timeout(READER_TIMEOUT)).await? {
-                return Ok(Release::Blocked("another broker or client has __change_events open".to_owned()));
+                return Ok(Pass::Ended(Release::Blocked(
+                    "another broker or client has __change_events open".to_owned(),
+                )));
             }
             if namespace.obstacle(&last, &topics).await?.is_some() || is_shared().await? {
-                return Ok(Release::InUse);
+                return Ok(Pass::Ended(Release::InUse));
             }
         }
-        admin.unload_bundle(name, &last, None).await.map(|()| Release::Done)
+        namespace.unload_last(&last, &topics).await
     }
 }
 
 impl Namespace<'_> {
     fn bundle_of(&self, topic: &TopicName) -> Option<String> {
         bundle_of(&self.boundaries, topic.bundle_hash())
+    }
+
+    /// Unloads the bundle of `__change_events`, or splits it if its reader could preload another topic.
+    async fn unload_last(&self, last: &str, topics: &[TopicName]) -> Result<Pass> {
+        let is_neighbour =
+            |topic: &TopicName| topic != self.change_events && self.bundle_of(topic).as_deref() == Some(last);
+        let started = Instant::now();
+        if topics.iter().any(is_neighbour)
+            && self.clients(self.change_events).await?.is_some_and(|(_, readers)| readers > 0)
+        {
+            self.admin.isolate_topic(self.change_events, last).await?;
+            return Ok(Pass::RepeatAfter(started.elapsed()));
+        }
+        self.admin.unload_bundle(self.name, last, None).await?;
+        let took = started.elapsed();
+        // A lookup is about as slow as the unload was.
+        Ok(if took < READER_RECONNECTS_IN { Pass::Ended(Release::Done) } else { Pass::RepeatAfter(took * 3) })
     }
 
     /// Why an owned bundle must not be unloaded now.
