@@ -155,11 +155,7 @@ fn is_confirmation(request: &Request) -> bool {
 
 /// Reports default settings, and knows nothing else.
 pub fn answer_confirmation(request: &Request) -> ResponseTemplate {
-    match request.url.path().rsplit('/').next() {
-        Some("runtime") => ok(json!({})),
-        Some("brokers") => ok(json!([])),
-        _ => ResponseTemplate::new(404),
-    }
+    if request.url.path().ends_with("/runtime") { ok(json!({})) } else { ResponseTemplate::new(404) }
 }
 
 /// The statistics of a topic without producers and consumers.

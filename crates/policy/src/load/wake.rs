@@ -74,7 +74,7 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
         )),
         Some(danger) => refuse(format!(
             "{name} is idle and could not be released again, so the next failover could load {danger}; use a superuser, \
-             a broker's own address and a writable store, or retry while clients use the namespace"
+             retry while clients use the namespace, or see docs/pulsar-loading.md#releasing-a-namespace"
         )),
     }
 }

@@ -50,7 +50,7 @@ pub struct BrokerInventory {
     /// The defaults for settings that the role may not read.
     pub(super) configured: Settings,
     matches: FilterMatches,
-    namespaces: TtlCache<Arc<ListedNamespace>>,
+    pub(super) namespaces: TtlCache<Arc<ListedNamespace>>,
     /// The namespaces whose `__change_events` was assigned a moment ago.
     pub(super) assigned: TtlCache<()>,
     settings: TtlCache<Option<Arc<BrokerSettings>>>,

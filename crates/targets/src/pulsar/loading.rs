@@ -214,7 +214,7 @@ impl<'a> Reader<'a> {
         };
         let preloads = shield_one(&mut partitions, exposed, <[_]>::len).first().map(TopicName::subject);
         let (mut is_awake, mut can_release) = (false, true);
-        if let Some(admin) = self.admin {
+        if self.admin.is_some() {
             let boundaries = layout.boundaries(name).await?;
             // Every owner of a bundle reads `__change_events`, whose bundle therefore has an owner too.
             let bundle = partitions.first().and_then(|topic| bundle_of(&boundaries, topic.bundle_hash()));
@@ -228,12 +228,10 @@ impl<'a> Reader<'a> {
             let is_owned =
                 is_owned.map(Some).or_else(|e| if e.class() == Class::Transient { Err(e) } else { Ok(None) })?;
             is_awake = is_owned == Some(true);
-            // Closing a further broker's reader takes a second bundle.
             can_release = broker.is_some()
                 && is_owned.is_some()
                 && partitions.len() == 1
-                && (is_awake || !layout.has_scalable_topics(name).await?)
-                && (is_awake || boundaries.len() != 2 || !admin.may_spread_requests().await);
+                && (is_awake || !layout.has_scalable_topics(name).await?);
         }
         Ok(Some(WakeFacts { namespace: Arc::new(namespace), is_awake, can_release, preloads, topics: None }))
     }
@@ -307,7 +305,11 @@ impl<'a> Reader<'a> {
         self.caches.stored.remove(namespace).await;
         match self.metadata {
             Metadata::Store(store) => store.has_no_events.remove(namespace).await,
-            Metadata::Brokers(brokers) => brokers.assigned.remove(namespace).await,
+            Metadata::Brokers(brokers) => {
+                brokers.assigned.remove(namespace).await;
+                // A release can change the bundles.
+                brokers.namespaces.remove(namespace).await;
+            }
         }
     }
 }

@@ -3,7 +3,6 @@
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
-use super::homes::is_address_of;
 use super::{Admin, Verb};
 use crate::outgoing::Checked;
 use crate::pulsar::names::{SYSTEM, TopicName, percent};
@@ -75,12 +74,5 @@ impl Admin {
     /// The ids of the running brokers. Needs a superuser.
     pub(in crate::pulsar) async fn list_brokers(&self) -> Result<Vec<String>> {
         Ok(self.find::<Option<_>>("brokers", "listing the brokers").await?.flatten().unwrap_or_default())
-    }
-
-    /// Whether a proxy or load balancer may spread requests over several brokers.
-    pub(in crate::pulsar) async fn may_spread_requests(&self) -> bool {
-        let is_listed = |brokers: &[String], url| brokers.iter().any(|id| is_address_of(url, id));
-        let is_direct = |all: Vec<String>| all.len() <= 1 || self.urls.iter().all(|url| is_listed(&all, url));
-        !self.urls.is_empty() && !self.list_brokers().await.is_ok_and(is_direct)
     }
 }

@@ -110,6 +110,10 @@ impl Reader<'_> {
         if is_shared().await? {
             return Ok(Pass::Ended(Release::InUse));
         }
+        // The split also protects the neighbours if the bundle cannot be unloaded.
+        if let Some(pass) = namespace.isolate_change_events(&last, &topics).await? {
+            return Ok(pass);
+        }
         if !namespace.has_one_reader(Duration::ZERO).await? {
             if !namespace.has_one_reader(response_timeout(READER_TIMEOUT)).await? {
                 return Ok(Pass::Ended(Release::Blocked(
@@ -120,7 +124,7 @@ impl Reader<'_> {
                 return Ok(Pass::Ended(Release::InUse));
             }
         }
-        namespace.unload_last(&last, &topics).await
+        namespace.unload_last(&last).await
     }
 }
 
@@ -129,8 +133,8 @@ impl Namespace<'_> {
         bundle_of(&self.boundaries, topic.bundle_hash())
     }
 
-    /// Unloads the bundle of `__change_events`, or splits it if its reader could preload another topic.
-    async fn unload_last(&self, last: &str, topics: &[TopicName]) -> Result<Pass> {
+    /// Splits the bundle of `__change_events` if a reader could preload another topic in it.
+    async fn isolate_change_events(&self, last: &str, topics: &[TopicName]) -> Result<Option<Pass>> {
         let is_neighbour =
             |topic: &TopicName| topic != self.change_events && self.bundle_of(topic).as_deref() == Some(last);
         let started = Instant::now();
@@ -138,8 +142,13 @@ impl Namespace<'_> {
             && self.clients(self.change_events).await?.is_some_and(|(_, readers)| readers > 0)
         {
             self.admin.isolate_topic(self.change_events, last).await?;
-            return Ok(Pass::RepeatAfter(started.elapsed()));
+            return Ok(Some(Pass::RepeatAfter(started.elapsed())));
         }
+        Ok(None)
+    }
+
+    async fn unload_last(&self, last: &str) -> Result<Pass> {
+        let started = Instant::now();
         self.admin.unload_bundle(self.name, last, None).await?;
         let took = started.elapsed();
         // A lookup is about as slow as the unload was.
