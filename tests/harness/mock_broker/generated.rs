@@ -26,8 +26,10 @@ pub struct BrokerState {
     pub brokers: Vec<String>,
     /// The `host:port` that requests about a topic are redirected to.
     pub owner: Option<String>,
-    /// The namespaces whose only bundle has an owner.
+    /// The namespaces in which the bundle of `__change_events` has an owner. No other bundle gets one.
     pub awake: BTreeSet<String>,
+    /// The namespaces in which `__change_events` has its own bundle. The others have only one.
+    split: BTreeSet<String>,
     namespaces: BTreeSet<String>,
 }
 
@@ -62,10 +64,16 @@ impl BrokerState {
             self.awake.insert(format!("{tenant}/{namespace}"));
         }
         match parts[..] {
-            ["non-persistent", tenant, namespace, _] if self.awake.contains(&format!("{tenant}/{namespace}")) => {
+            ["non-persistent", tenant, namespace, bundle]
+                if self.is_owned(&format!("{tenant}/{namespace}"), bundle) =>
+            {
                 ok(json!([]))
             }
             ["non-persistent", _, _, _] => ResponseTemplate::new(204),
+            ["namespaces", tenant, namespace, _, "split"] => {
+                self.split.insert(format!("{tenant}/{namespace}"));
+                ResponseTemplate::new(204)
+            }
             ["namespaces", tenant, namespace, _, "unload"] => {
                 self.awake.remove(&format!("{tenant}/{namespace}"));
                 ResponseTemplate::new(204)
@@ -90,9 +98,9 @@ impl BrokerState {
             {
                 not_found("Namespace does not exist")
             }
-            ["namespaces", _, _] => ok(json!({
+            ["namespaces", tenant, namespace] => ok(json!({
                 "replication_clusters": ["mock"],
-                "bundles": { "boundaries": ["0x00000000", "0xffffffff"], "numBundles": 1 },
+                "bundles": { "boundaries": self.boundaries(&format!("{tenant}/{namespace}")) },
                 "retention_policies": { "retentionTimeInMinutes": RETENTION_MINUTES, "retentionSizeInMB": -1 },
             })),
             ["persistent", tenant, namespace] => {
@@ -109,6 +117,17 @@ impl BrokerState {
             }
             _ => error_page(404),
         }
+    }
+
+    fn boundaries(&self, namespace: &str) -> Vec<String> {
+        let hash = crc32fast::hash(format!("persistent://{namespace}/{CHANGE_EVENTS}").as_bytes());
+        let all = if self.split.contains(namespace) { vec![0, hash, hash + 1, u32::MAX] } else { vec![0, u32::MAX] };
+        all.iter().map(|boundary| format!("{boundary:#010x}")).collect()
+    }
+
+    fn is_owned(&self, namespace: &str, bundle: &str) -> bool {
+        let start = &self.boundaries(namespace)[usize::from(self.split.contains(namespace))];
+        self.awake.contains(namespace) && bundle.starts_with(start)
     }
 
     fn answer_for_topic(&mut self, method: &str, name: &str, resource: &str) -> ResponseTemplate {

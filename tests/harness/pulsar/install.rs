@@ -34,7 +34,7 @@ impl PulsarRig {
         self.write(
             "log4j2.xml",
             r#"<Configuration status="WARN">
-  <Appenders><Console name="out"><PatternLayout pattern="%d %p %c{1} %m%notEmpty{ %X}%n"/></Console></Appenders>
+  <Appenders><Console name="out" target="SYSTEM_ERR"><PatternLayout pattern="%d %p %c{1} %m%notEmpty{ %X}%n"/></Console></Appenders>
   <Loggers><Root level="${sys:rig.level:-info}"><AppenderRef ref="out"/></Root></Loggers>
 </Configuration>
 "#,

@@ -9,6 +9,9 @@ use serde_json::Value;
 
 use super::StockCluster;
 
+/// Two fields that a broker copies from the local policies, and the unknown field of the twins, which it drops.
+const REWRITTEN_BY_SPLIT: [&str; 3] = ["bundles", "migrated", "purge_on_load"];
+
 /// Everything in one tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
@@ -73,8 +76,10 @@ impl StockCluster {
         }
         for (path, node) in self.read_nodes(&format!("/admin/policies/{tenant}"))? {
             let mut policies: BTreeMap<String, Value> = serde_json::from_slice(&STANDARD.decode(node)?)?;
-            // A release can split a bundle. The broker then writes the policies again, without null and unknown fields.
-            policies.retain(|name, value| name != "bundles" && name != "purge_on_load" && !value.is_null());
+            // A release can split a bundle. The broker then stores the policies as its admin API shows them.
+            policies.retain(|name, value| !value.is_null() && !REWRITTEN_BY_SPLIT.contains(&name.as_str()));
+            policies.entry("is_allow_auto_update_schema".into()).or_insert(true.into());
+
             listing.definitions.insert(path, STANDARD.encode(serde_json::to_vec(&policies)?));
         }
         Ok(listing)

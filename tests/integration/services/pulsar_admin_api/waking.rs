@@ -12,9 +12,13 @@ use crate::protections::cli::{actions, verdict};
 fn commands_release_only_what_they_woke_and_no_client_uses() {
     let (broker, cli) = start(2);
     for command in [&["plan"][..], &["run"], &["run", "--apply"]] {
-        let before = broker.count_requests("0xffffffff/unload");
+        let before = broker.paths("/namespaces/shop/orders/0x").len();
         cli.succeed(command);
-        assert!(broker.state().awake.is_empty() && broker.count_requests("0xffffffff/unload") > before, "{command:?}");
+        assert!(
+            broker.state().awake.is_empty() && broker.paths("/namespaces/shop/orders/0x").len() > before,
+            "{command:?}"
+        );
+        assert_eq!((broker.paths("/split").len(), broker.count_requests("0x00000000_0xffffffff/unload")), (1, 0));
     }
     for has_client in [false, true] {
         let (broker, cli) = start(2);
@@ -47,6 +51,15 @@ fn interrupted_plan_releases_and_the_next_scan_does_so_for_a_killed_one() {
         }
         assert!(broker.state().awake.is_empty(), "killed: {is_killed}");
     }
+}
+
+#[test]
+fn bundle_with_user_topics_stays_owned_if_it_cannot_be_split() {
+    let (broker, cli) = start(1);
+    broker.answer("/split", 412, json!({ "reason": "refused" }));
+    let args = ["plan", "--config", &cli.config_file()];
+    let (_, planned) = finish(trimtab::start("plan", &cli.state(), &args, &[]).unwrap()).unwrap();
+    assert!(broker.count_requests("/unload") == 0 && planned.contains("cannot release"), "{planned:?}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use serde_json::Value::Null;
+use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Decision, Status};
 use trimtab_tests::pulsar::{Part, Version};
 use trimtab_tests::stock::twins::{Case, Clusters, Feature, Twin, table};
@@ -63,6 +64,8 @@ struct Trial {
     actions: BTreeMap<String, Decision>,
     /// The replicated namespaces for which a plan has announced that brokers may apply their own policies.
     consented: BTreeSet<String>,
+    /// The namespaces in which a broker has deleted the topic of an action. Its writer then prevents a release.
+    unreleasable: BTreeSet<String>,
     /// The differences that an earlier step has reported.
     reported: BTreeSet<String>,
     failures: Failures,
@@ -74,8 +77,8 @@ impl Trial {
         let started = Instant::now();
         let mut clusters = Clusters::start(version, &cases).unwrap();
         let before = Stored::read(&mut clusters);
-        let (actions, consented, reported, failures) = Default::default();
-        let mut trial = Self { clusters, cases, before, actions, consented, reported, failures, started };
+        let (actions, consented, unreleasable, reported, failures) = Default::default();
+        let mut trial = Self { clusters, cases, before, actions, consented, unreleasable, reported, failures, started };
         trial.report("seeding", trial.before.unequal_twins(&trial.cases));
 
         for source in Twin::APPLIED {
@@ -123,8 +126,11 @@ impl Trial {
             }
             // With consent, the brokers can load and trim a topic before its action starts.
             let overtaken = outcome.status == Status::Skipped && self.is_consented(name);
+            // A listed deletion of the topic fails the trim. The comparison still requires that the ledgers are gone.
+            let deleted =
+                outcome.status == Status::Failed && LoadEffects::of(&plan.actions[&subject].reasons).deletes_topic;
             let (status, reasons) = (outcome.status, outcome.reasons);
-            check!(self.failures, status == Status::Done || overtaken, "{name} is {status:?}: {reasons:?}");
+            check!(self.failures, status == Status::Done || overtaken || deleted, "{name} is {status:?}: {reasons:?}");
             let mut action = plan.actions[&subject].clone();
             let is_offloaded =
                 case.named_topics().any(|(local, it)| name.ends_with(&local) && it.feature == Some(Feature::Offloaded));
@@ -136,9 +142,8 @@ impl Trial {
         }
     }
 
-    /// `name` is a topic or bundle.
     fn is_consented(&self, name: &str) -> bool {
-        self.consented.contains(name.rsplit_once('/').unwrap().0)
+        self.consented.contains(namespace_of(name))
     }
 
     fn check_expectations(&mut self, twin: Twin, plan: &Plan, after: &Stored) {
@@ -177,8 +182,7 @@ impl Trial {
         let (east, stored) = (self.clusters.east.rig.web(), Stored::read(&mut self.clusters));
         for name in self.actions.keys().filter(|name| !self.is_consented(name) && stored.in_east(name).is_some()) {
             // Assigns the bundle without preloading it.
-            let events =
-                format!("{east}/lookup/v2/topic/persistent/{}/__change_events", name.rsplit_once('/').unwrap().0);
+            let events = format!("{east}/lookup/v2/topic/persistent/{}/__change_events", namespace_of(name));
             trimtab_tests::http::request("GET", &events, None, None).unwrap().ok().unwrap();
             self.clusters.east.admin("GET", &format!("persistent/{name}/stats"), Null).unwrap();
         }
@@ -199,6 +203,8 @@ impl Trial {
 
     fn compare(&mut self, step: &str) -> Stored {
         let after = Stored::read(&mut self.clusters);
+        let deleted = self.actions.keys().filter(|name| after.in_east(name).is_none());
+        self.unreleasable.extend(deleted.map(|name| namespace_of(name).to_owned()));
         let mut found = difference::unlisted(&self.before, &after, &self.actions, &self.consented);
         found.extend(difference::lost_holds(&self.before, &after, &self.cases));
         found.extend(difference::opened_replicated(&self.before, &after, &self.cases, &self.consented));
@@ -211,8 +217,10 @@ impl Trial {
     fn check_owners(&mut self, step: &str, twin: Twin) {
         let owners = self.clusters.both().map(|cluster| cluster.owners(&twin.tenant()).unwrap());
         for (cluster, owners) in difference::CLUSTERS.into_iter().zip(owners) {
-            let bundles = owners.keys().filter(|bundle| !self.is_consented(bundle));
-            let found = bundles.map(|bundle| format!("{cluster}: {} has an owner", bundle.rsplit_once('/').unwrap().0));
+            let bundles = owners
+                .keys()
+                .filter(|bundle| !self.is_consented(bundle) && !self.unreleasable.contains(namespace_of(bundle)));
+            let found = bundles.map(|bundle| format!("{cluster}: {} has an owner", namespace_of(bundle)));
             self.report(step, found.collect());
         }
     }
@@ -223,4 +231,8 @@ impl Trial {
             self.reported.insert(difference);
         }
     }
+}
+
+fn namespace_of(topic_or_bundle: &str) -> &str {
+    topic_or_bundle.rsplit_once('/').unwrap().0
 }
