@@ -18,13 +18,7 @@ pub(super) fn unclassified<'a>(facts: &'a LoadFacts, policy: &Policy) -> Vec<&'a
     levels.flat_map(|level| &level.unclassified).map(String::as_str).filter(|name| !policy.is_harmless(name)).collect()
 }
 
-pub(super) fn check_topic(
-    topic: &LedgerCandidate,
-    facts: &LoadFacts,
-    policy: &Policy,
-    context: &Context<'_>,
-) -> Result<(), Ruled> {
-    let names = unclassified(facts, policy);
+pub(super) fn require_none(names: &[&str]) -> Result<(), Ruled> {
     if !names.is_empty() {
         return refuse(format!(
             "loading the topic is not known to be harmless with {} set; unset that, or list it in \
@@ -32,6 +26,16 @@ pub(super) fn check_topic(
             names.join(", ")
         ));
     }
+    Ok(())
+}
+
+pub(super) fn check_topic(
+    topic: &LedgerCandidate,
+    facts: &LoadFacts,
+    policy: &Policy,
+    context: &Context<'_>,
+) -> Result<(), Ruled> {
+    require_none(&unclassified(facts, policy))?;
     // A plan that asks no broker may assume that there are no topic policies, because the executor reads them.
     if (facts.own.is_none() && facts.namespace.basis != Basis::Assumed) || topic.cursors.unknown().is_some() {
         return refuse("the topic's policies or cursors are unknown; check access with `trimtab doctor`".to_owned());

@@ -47,6 +47,11 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
              loading; add {local} to them, or exclude the namespace"
         ));
     }
+    // A release can make the broker rewrite these policies, which would copy `migrated` to other clusters.
+    if !wake.is_awake {
+        let names = namespace.policies.unclassified.iter().map(String::as_str);
+        super::unmodelled::require_none(&Vec::from_iter(names.filter(|name| !policy.is_harmless(name))))?;
+    }
     let exposure = match &wake.preloads {
         _ if namespace.is_replicated() => Some(format!("{name} is replicated ({})", clusters.join(", "))),
         Some(_) => Some(format!("{name} is idle, and opening its partitioned __change_events can preload topics")),

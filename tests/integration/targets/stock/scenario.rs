@@ -11,13 +11,17 @@ use trimtab_tests::stock::{Listing, StockCluster};
 use super::comparison::{check_difference, freed_bytes};
 use super::fixture::{Cli, Failures, Plan, check, is_skipped, topic_of};
 
-/// Applies the namespace's subscription expiration without a week of scans.
+/// Applies the namespace's subscription expiration without a week of scans, and accepts preloading.
 const RULES: &str = r#"
 [[rules]]
 match = ["shop/expiration/**"]
 subscription = ["*"]
 trust = "field"
 grace = "0s"
+
+[[rules]]
+match = ["shop/shielded/*", "shop/refused/*"]
+allow_namespace_load = true
 "#;
 
 #[test]
@@ -49,7 +53,9 @@ fn check_plans(after_apply: fn(&mut StockCluster)) {
     }
     scenario.compare_with_executed_actions(&[]);
 
-    let preloaded = scenario.apply_with_protections();
+    scenario.apply_with_protections();
+    scenario.compare_with_executed_actions(&[]);
+    let preloaded = scenario.apply_with_preloading();
     after_apply(&mut scenario.cluster);
     scenario.compare_with_executed_actions(&preloaded);
 
@@ -150,22 +156,35 @@ impl Scenario {
         check!(self.failures, document["complete"] == true, "the orphan scan is incomplete: {}", document["problems"]);
     }
 
-    /// Returns the topics that the audit log names as preloaded.
-    fn apply_with_protections(&mut self) -> Vec<String> {
+    fn apply_with_protections(&mut self) {
         let cli = self.asking_cli();
         self.before.topics.keys().filter(|topic| role(topic) == "held").for_each(|topic| cli.protect(topic));
         let plan = cli.plan(&["--tenant", "shop", "--exclude", "shop/*/excluded-*"]);
-        for topic in self.before.topics.keys().filter(|topic| !is_moved(topic)) {
-            let due = matches!(role(topic), "due" | "expired" | "stale") && !self.executed.contains_key(topic);
+        for topic in self.before.topics.keys() {
+            // A partitioned `__change_events` cannot be released, so it is not opened beside a hold.
+            let is_refused = topic.starts_with("shielded/") || topic.starts_with("refused/");
+            let due = !is_refused
+                && !is_moved(topic)
+                && matches!(role(topic), "due" | "expired" | "stale")
+                && !self.executed.contains_key(topic);
             check!(self.failures, plan.actions.contains_key(topic) == due, "{topic} must be planned: {due}");
         }
+        assert_eq!(self.apply(&cli, &plan), [""; 0]);
+    }
+
+    /// Without the holds. Which topics are preloaded is a race, and the comparison requires a record of each.
+    fn apply_with_preloading(&mut self) -> Vec<String> {
+        let cli = self.asking_cli();
+        let plan = cli.plan(&["--namespace", "shop/shielded"]);
+        assert_eq!(plan.actions.len(), 4, "{}", plan.document);
+        self.apply(&cli, &plan)
+    }
+
+    /// Returns the topics that the audit log names as preloaded.
+    fn apply(&mut self, cli: &Cli, plan: &Plan) -> Vec<String> {
         let mut preloaded = Vec::new();
-        for (topic, outcome) in cli.apply(&plan) {
-            let as_expected = if topic.starts_with("refused/") {
-                is_skipped(&outcome, "preload", "shop/refused/")
-            } else if is_moved(&topic) {
-                is_skipped(&outcome, "unconfirmed", "replication clusters")
-            } else if topic.contains("due-preloaded") && is_skipped(&outcome, "changed", "") {
+        for (topic, outcome) in cli.apply(plan) {
+            let as_expected = if topic.starts_with("shielded/") && is_skipped(&outcome, "changed", "") {
                 // Another action had it preloaded just then. The next plan must finish what is left of this one.
                 self.executed.insert(topic.clone(), plan.actions[&topic].clone());
                 let next = cli.plan(&["--topic", &outcome.subject]);
@@ -180,9 +199,6 @@ impl Scenario {
             preloaded
                 .extend(records.iter().filter_map(|it| it["body"]["evidence"]["preloaded"].as_str()).map(topic_of));
         }
-        // Whether these two are preloaded is a race inside the cluster. If so, the comparison requires the record.
-        let unavoidable = |topic: &String| role(topic) == "bystander" || topic.contains("due-preloaded");
-        check!(self.failures, preloaded.iter().all(unavoidable), "preloaded: {preloaded:?}");
         println!("preloaded: {preloaded:?}");
         preloaded
     }
