@@ -18,6 +18,7 @@ use trimtab_events::{
     Verdict,
 };
 use trimtab_policy::internal::load::advice::UNSECURED;
+use trimtab_policy::internal::load::is_held;
 use trimtab_policy::{Context, Coverage, Policy, not_evaluated, protection_of};
 use trimtab_runtime::worker::Failure;
 use trimtab_state::activity::ScanHistory;
@@ -159,7 +160,9 @@ impl Planning<'_> {
         let scan = planned.report.scan;
         let context = Context { scan, target: self.target, now_ms: self.now_ms };
         let reads = |topic: &LedgerCandidate| {
-            let wanted = policy.reads(topic, scan, self.target, self.now_ms);
+            let mut wanted = policy.reads(topic, scan, self.target, self.now_ms);
+            // What secures a hold depends on the cursors.
+            wanted.cursors |= topic.cursors.is_not_read() && is_held(topic, &policy.effective, &context);
             if self.explain { Reads { subscribers: wanted.subscribers, ..Reads::ALL } } else { wanted }
         };
         let history = self.watch.map(|(watch, record)| History::on_demand(watch, shard, record));

@@ -22,7 +22,7 @@ pub(super) fn unsecured_section(console: &Console) -> Markup {
                     (script(&namespace.advice))
                 }
                 @for line in holds.remainder() { p { (line) "." } }
-                p class="quiet small" { "Each topic's plan item has its steps, and any that spare its neighbours." }
+                p class="quiet small" { "Each topic's plan item also has commands that limit these policies to that topic. Save them first." }
             }
         }
         @if console.terms.accepts_name("persistent://tenant") {

@@ -72,13 +72,13 @@ impl Advice {
     /// The commands in their order, with the notes and explanations as shell comments.
     pub fn script(&self) -> Vec<String> {
         let steps = [
-            ("These load no topic, and keep the data of the whole namespace:", &self.namespace_commands),
+            ("The next commands load no topic, and keep the data of the whole namespace:", &self.namespace_commands),
             (
-                "Topic policies override the namespace. These wake it, so first secure its other protections:",
+                "Topic policies override the namespace. The next commands wake it, so first secure its other protections:",
                 &self.topic_commands,
             ),
             (
-                "Optional: once this is done for every protected topic, the namespace can get its old policies back:",
+                "Optional: run the next commands for every protected topic; only then restore the namespace:",
                 &self.narrowing_commands,
             ),
         ];
@@ -131,12 +131,20 @@ fn add_new(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) {
 }
 
 fn describe_danger(found: &[Threat]) -> String {
-    let mut causes = Vec::new();
-    add_new(&mut causes, found.iter().map(|threat| threat.cause.to_string()));
-    let is_unknown = found.iter().all(|one| matches!(one.cause, Cause::UnknownPolicies | Cause::UnknownSettings));
-    match is_unknown {
-        true => format!("whether a broker keeps the protected data depends on {}", causes.join("; ")),
-        false => format!("once any client loads the topic, protected data can be lost to {}", causes.join("; ")),
+    let [known, unknown] = [false, true].map(|wanted| {
+        let is_unknown = |cause: &Cause| matches!(cause, Cause::UnknownPolicies | Cause::UnknownSettings);
+        let mut causes = Vec::new();
+        add_new(
+            &mut causes,
+            found.iter().filter(|one| is_unknown(&one.cause) == wanted).map(|one| one.cause.to_string()),
+        );
+        causes.join("; ")
+    });
+    let loss = format!("once any client loads the topic, protected data can be lost to {known}");
+    match (known.is_empty(), unknown.is_empty()) {
+        (true, _) => format!("whether a broker keeps the protected data depends on {unknown}"),
+        (false, true) => loss,
+        (false, false) => format!("{loss}. That also depends on {unknown}"),
     }
 }
 
@@ -180,7 +188,7 @@ fn add_commands(advice: &mut Advice, settings: &BTreeSet<Setting>, topic: &str, 
 fn note(cause: Cause, facts: &LoadFacts, policy: &Policy) -> Option<String> {
     let names = unclassified(facts, policy).join(", ");
     let text = match cause {
-        Cause::Replication => "A replicated subscription follows its consumers in other clusters; stop those.",
+        Cause::Replication => "If a protected subscription is replicated, stop its consumers in other clusters.",
         Cause::RemovedCluster => "List the cursor's cluster among the replication clusters again before any load.",
         Cause::LocalClusterRemoved => "List this cluster among the replication clusters again before any load.",
         Cause::Shadow => "Give the namespaces of the source and of all its shadow topics infinite retention.",
@@ -188,7 +196,7 @@ fn note(cause: Cause, facts: &LoadFacts, policy: &Policy) -> Option<String> {
             "Topic policies would override the namespace, and reading them can load the topic in every cluster."
         }
         Cause::UnknownPolicies => {
-            "Topic policies would override the namespace, and were not read; see docs/protections.md."
+            "Topic policies were not read, and may already secure it; plan with --ask-brokers (docs/protections.md)."
         }
         Cause::UnknownSettings if names.is_empty() => "Plan as a superuser, so that the brokers' settings are read.",
         Cause::UnknownSettings => &format!("Unset {names}, or list what deletes nothing in pulsar.harmless_settings."),

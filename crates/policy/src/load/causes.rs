@@ -38,9 +38,21 @@ pub enum Cause {
     UnknownSettings,
 }
 
+impl Cause {
+    /// Whether a cursor of this kind moves by processing its backlog, which loses nothing.
+    pub(super) fn is_progress(self, kind: Option<CursorKind>) -> bool {
+        matches!(
+            (self, kind),
+            (Cause::Compaction | Cause::Deduplication, _) | (Cause::Replication, Some(CursorKind::Replicator))
+        )
+    }
+}
+
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Cause::Retention(Retention { minutes, mib: ..0 }) => write!(f, "the retention of {minutes} min"),
+            Cause::Retention(Retention { minutes: ..0, mib }) => write!(f, "the retention of {mib} MiB"),
             Cause::Retention(Retention { minutes, mib }) => write!(f, "the retention of {minutes} min and {mib} MiB"),
             Cause::Ttl(seconds) => write!(f, "the TTL of {seconds} s"),
             Cause::SizeQuota(bytes) => write!(f, "the evicting backlog quota of {bytes} bytes"),

@@ -112,7 +112,7 @@ impl Prediction<'_> {
             } else {
                 continue;
             }
-            if !matches!(cause, Cause::Compaction | Cause::Deduplication) {
+            if !cause.is_progress(Some(cursor.kind)) {
                 let add = |sum: i64, one: &Ledger| (!one.open).then(|| sum.saturating_add(one.entries));
                 let entries = backlog[..touched].iter().try_fold(0, add);
                 self.effects.entries = self.effects.entries.zip(entries).map(|(most, own)| most.max(own));
@@ -206,7 +206,7 @@ impl Prediction<'_> {
 /// The effects in words.
 pub fn describe(effects: &LoadEffects) -> String {
     let list = |verb: &str, names: &BTreeSet<String>| {
-        let quoted: Vec<_> = names.iter().map(|name| format!("{name:?}")).collect();
+        let quoted: Vec<_> = names.iter().map(|name| format!("the cursor {name:?}")).collect();
         (!names.is_empty()).then(|| format!("{verb} {}", quoted.join(", ")))
     };
     let parts = [

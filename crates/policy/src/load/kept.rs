@@ -82,10 +82,7 @@ impl Kept {
                     || (mib >= 0 && (self.age_s > 0 || mib.saturating_mul(1 << 20) < self.bytes))
             }
             Cause::Ttl(seconds) | Cause::AgeQuota(seconds) => self.bytes > 0 || seconds < self.age_s,
-            // These readers move by processing their backlog.
-            Cause::Compaction | Cause::Deduplication => false,
-            Cause::Replication => kind != Some(CursorKind::Replicator),
-            _ => true,
+            _ => !cause.is_progress(kind),
         }
     }
 

@@ -75,7 +75,8 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
     match topics.iter().find_map(danger) {
         None => Ok(()),
         Some(danger) if namespace.is_replicated() => refuse(format!(
-            "{name} is replicated, so any request can load {danger}; secure that data with Pulsar's own policies first"
+            "{name} is replicated, so any request can load {danger}; secure that data in Pulsar first. If that \
+             takes infinite retention for the namespace, nothing in it can be reclaimed until the data may go"
         )),
         Some(danger) => refuse(format!(
             "{name} is idle and could not be released again, so the next failover could load {danger}; use a superuser, \

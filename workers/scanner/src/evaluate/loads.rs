@@ -153,7 +153,9 @@ impl<'a> Loads<'a> {
         }
         if let (true, [decision]) = (checks_hold, decisions) {
             let facts = LoadFacts { namespace: access.facts.namespace, own };
-            decision.reasons.extend(describe_threats(topic, &facts, policy, context));
+            let says = "the Pulsar policies that this scan knows keep the protected data too".to_owned();
+            let secured = Reason { rule: "secured".into(), says, inputs: [].into() };
+            decision.reasons.push(describe_threats(topic, &facts, policy, context).unwrap_or(secured));
         }
         Ok(checked)
     }

@@ -65,6 +65,9 @@ fn print_only_plan(
 }
 
 fn print_next_step(plan: &TargetPlan, args: &PlanArgs, config: &ProcessConfig) -> anyhow::Result<()> {
+    if args.out.is_some() && args.snapshot.is_none() && crate::cli::planning::wakes_namespaces(config) {
+        println!("{}", describe_changes(std::slice::from_ref(config)));
+    }
     match (&args.out, &args.snapshot) {
         (Some(file), _) => println!("Saved the plan. To execute it: {}", ApplyCommand::as_typed(config)?.line(file)?),
         (None, Some(_)) => {

@@ -105,7 +105,10 @@ impl Process {
         }
         let check = async {
             anyhow::ensure!(config.system.accepts_name(subject), "the name belongs to another system");
-            anyhow::ensure!(target_for(config.system).is_configured(&config), "no address is configured");
+            anyhow::ensure!(
+                target_for(config.system).is_configured(&config),
+                "no address is configured; give one with --config FILE"
+            );
             let inventory = runtime::connect_target(&config, None).await?.inventory;
             // If this fails, the protection stays bound to the address, and the next executor adds the fingerprint.
             if let Ok(fingerprint) = inventory.fingerprint().await {

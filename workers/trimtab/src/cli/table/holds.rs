@@ -14,5 +14,5 @@ pub(crate) fn print_unsecured(holds: &UnsecuredHolds) {
         namespace.advice.script().iter().for_each(|line| println!("    {}", printable(line)));
     }
     holds.remainder().iter().for_each(|line| println!("  {}", printable(line)));
-    println!("  `trimtab plan --explain TOPIC` shows the steps for one topic, and any that spare its neighbours.");
+    println!("  First save `trimtab plan --explain TOPIC`: its optional commands limit the change to that topic.");
 }
