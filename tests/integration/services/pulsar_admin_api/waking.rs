@@ -56,7 +56,7 @@ fn interrupted_plan_releases_and_the_next_scan_does_so_for_a_killed_one() {
 #[test]
 fn bundle_with_user_topics_stays_owned_if_it_cannot_be_split() {
     let (broker, cli) = start(1);
-    broker.answer("/split", 412, json!({ "reason": "refused" }));
+    broker.fail("/split", 412, u64::MAX);
     let args = ["plan", "--config", &cli.config_file()];
     let (_, planned) = finish(trimtab::start("plan", &cli.state(), &args, &[]).unwrap()).unwrap();
     assert!(broker.count_requests("/unload") == 0 && planned.contains("cannot release"), "{planned:?}");
