@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trimtab_events::internal::load::{Basis, LoadEffects, LoadFacts};
+use trimtab_events::internal::load::{LoadEffects, LoadFacts};
 use trimtab_events::{Cursor, CursorKind, LastLedger, LedgerCandidate, Reason, Verdict};
 
 use super::causes::{self, Cause};
@@ -122,11 +122,10 @@ impl Prediction<'_> {
         Ok(())
     }
 
-    /// Only a broker knows whether deduplication is enabled.
+    /// The cursor goes if deduplication is disabled at any level, even an overridden one.
     fn add_dedup_cursor(&mut self) -> Result<(), Ruled> {
         const NAME: &str = "pulsar.dedup";
-        let is_unknown = self.load.topic.has_dedup_cursor() && self.facts.namespace.basis == Basis::Assumed;
-        if is_unknown || self.load.own.is_some_and(|own| own.drops_dedup_cursor) {
+        if self.load.topic.has_dedup_cursor() || self.load.own.is_some_and(|own| own.drops_dedup_cursor) {
             if let Some(kept) = self.kept(Some(NAME)).filter(Kept::is_everything) {
                 return Err(exposed(kept.threat(Cause::Deduplication, Some(NAME))));
             }
