@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use trimtab_events::Decision;
 use trimtab_events::internal::load::LoadEffects;
 use trimtab_tests::stock::Topic;
-use trimtab_tests::stock::twins::{Case, Clusters, Feature, Hold, Replication, Twin};
+use trimtab_tests::stock::twins::{Case, Clusters, Feature, Hold, Policy, Replication, Twin};
 
 use crate::stock::comparison::describe;
 
@@ -177,8 +177,14 @@ pub fn lost_holds(before: &Stored, after: &Stored, cases: &[Case]) -> Vec<String
                     copy.ledgers.retain(|id, _| !before.topics[&(CLUSTERS[1], name.clone())].ledgers.contains_key(id));
                     copy
                 });
+                // Without a retention, west deletes what it has received, so the delivery leaves no trace.
+                let is_traceless = case.consent
+                    && case.is_replicated()
+                    && !case.policies.iter().any(|it| matches!(it, Policy::Retention(_)));
                 has == Some(was.backlogs[cursor])
-                    || has.is_some() && cursor.starts_with("pulsar.repl.") && copy.as_ref().is_some_and(is_delivered)
+                    || has.is_some()
+                        && cursor.starts_with("pulsar.repl.")
+                        && (is_traceless || copy.as_ref().is_some_and(is_delivered))
             };
             let keeps_messages = |is: &Topic| was.data().keys().all(|id| is.ledgers.contains_key(id));
             let is_readable = |is: &Topic| {
