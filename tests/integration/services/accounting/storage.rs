@@ -79,6 +79,8 @@ pub(super) fn apply_reports_what_was_freed_and_not_the_plan(cluster: &mut Cluste
     cluster.set_trim_result("t/n/partly", &offloaded_list(&[Copies::Tiered, Copies::Both], 12));
     let cli = cluster.cli(Store::Sqlite, "");
     assert_eq!(figures(&cli.plan(&[])), json!([0, 4 * 2 * REPLICA, 0]));
+    // A tenant admin would not wake an idle namespace with a hold.
+    cluster.put("/namespace/t/n/0x00000000_0xffffffff", b"{}");
     cli.protect("persistent://t/n/protected");
     let out = text(&cli, &["apply", &cli.path("plan.json")]).exits(4).out;
     let freed = "Storage freed: logical 0 B, bookies about 3.0 KiB (1000 B before replication), tiered storage none.";
