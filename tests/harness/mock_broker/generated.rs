@@ -60,6 +60,9 @@ impl BrokerState {
                 _ => not_found(&format!("Topic not found persistent://{name}")),
             };
         }
+        if path.starts_with("/lookup/v2/topic/non-persistent/") {
+            return ok(json!({}));
+        }
         if let ["persistent", tenant, namespace, _, _] = parts[..] {
             self.awake.insert(format!("{tenant}/{namespace}"));
         }
@@ -74,8 +77,11 @@ impl BrokerState {
                 self.split.insert(format!("{tenant}/{namespace}"));
                 ResponseTemplate::new(204)
             }
-            ["namespaces", tenant, namespace, _, "unload"] => {
-                self.awake.remove(&format!("{tenant}/{namespace}"));
+            ["namespaces", tenant, namespace, bundle, "unload"] => {
+                let namespace = format!("{tenant}/{namespace}");
+                if self.is_owned(&namespace, bundle) {
+                    self.awake.remove(&namespace);
+                }
                 ResponseTemplate::new(204)
             }
             ["persistent", _, _, CHANGE_EVENTS, "stats"] => {

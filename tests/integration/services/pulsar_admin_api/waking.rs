@@ -68,7 +68,7 @@ fn bundle_is_not_unloaded_under_another_brokers_reader() {
     broker.answer("/__change_events/stats", 200, json!({ "subscriptions": { "readers": { "consumers": [{}, {}] } } }));
     let args = ["plan", "--config", &cli.config_file()];
     let (_, planned) = finish(trimtab::start("plan", &cli.state(), &args, trimtab::REAL_TIMEOUTS).unwrap()).unwrap();
-    assert!(broker.count_requests("/unload") == 0 && planned.contains("cannot release"), "{planned:?}");
+    assert!(!broker.state().awake.is_empty() && planned.contains("has __change_events open"), "{planned:?}");
 }
 
 #[test]

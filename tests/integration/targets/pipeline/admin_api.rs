@@ -80,8 +80,12 @@ pub(super) fn admin_api_plan_matches_zookeeper_or_reports_the_gap(fixture: &Fixt
         // The split depends on the brokers' load reports, so it is not asserted.
         println!("system topics loaded on {broker}: {}", loaded.len());
     }
-    // The metrics do show loaded topics: a broker opens this one to read the policies of a namespace's topics.
-    assert!(loaded_now.iter().any(|loaded| loaded.contains(&full_name("bulk/__change_events"))), "{loaded_now:?}");
+    let events = full_name("bulk/__change_events");
+    assert!(loaded_now.iter().all(|loaded| !loaded.contains(&events)), "not released: {loaded_now:?}");
+    // The metrics do show a loaded topic.
+    let stats = format!("{}/admin/v2/{}/stats", brokers[0], events.replace("://", "/"));
+    request("GET", &stats, None, None).unwrap().ok().unwrap();
+    assert!(brokers.iter().any(|broker| loaded_topics(broker).contains(&events)));
 
     let (mut same_actions, mut same_without_action) = (0, 0);
     let (mut gaps, mut wrong) = (BTreeMap::<&str, Vec<&str>>::new(), Vec::new());

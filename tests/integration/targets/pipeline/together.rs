@@ -17,7 +17,7 @@ fn entry_points_on_a_shared_cluster() {
         single_process::plans_and_stopped_runs_change_nothing(fixture),
         single_process::asking_brokers_gives_the_same_plan_and_loads_no_topic(fixture),
     ]);
-    // This one is read-only too, but assigns every bundle.
+    // This one is read-only too, but leaves one namespace awake.
     run_in_order(subtests![admin_api::admin_api_plan_matches_zookeeper_or_reports_the_gap(
         fixture,
         &[fixture.rig.web()]
