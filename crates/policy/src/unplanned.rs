@@ -9,6 +9,7 @@ use trimtab_events::{
 
 use crate::config::Action;
 use crate::context::Context;
+use crate::load::causes;
 use crate::pinned::{expiry_ttl, pin_cursors};
 use crate::policy::Policy;
 use crate::rules::cursors::{old_enough, passed, slowest};
@@ -123,10 +124,6 @@ struct Topic<'a> {
     context: &'a Context<'a>,
 }
 
-fn cursors_of(topic: &LedgerCandidate) -> &[Cursor] {
-    topic.cursors.present().map_or(&[], Vec::as_slice)
-}
-
 /// Whether the broker advances the cursor as part of its work, without a local client.
 fn advances_by_itself(cursor: &Cursor) -> bool {
     match cursor.kind {
@@ -142,10 +139,10 @@ impl Topic<'_> {
             found.incomplete = true;
             return None;
         }
-        let current: HashMap<_, _> = cursors_of(self.after).iter().map(|cursor| (&cursor.name, cursor)).collect();
+        let current: HashMap<_, _> = causes::cursors(self.after).iter().map(|cursor| (&cursor.name, cursor)).collect();
         let expiring = self.expiring_subscriptions();
         // The deduplication cursor holds nothing that a reader needs, and a load deletes it if it is unused.
-        let cursors = cursors_of(self.before).iter().filter(|cursor| cursor.kind != CursorKind::Dedup);
+        let cursors = causes::cursors(self.before).iter().filter(|cursor| cursor.kind != CursorKind::Dedup);
         let positions = cursors.filter_map(|old| match current.get(&old.name) {
             Some(new) => self.compare_positions(old, new, expiring.contains(&old.name), found),
             None => self.judge_deletion(old, found),

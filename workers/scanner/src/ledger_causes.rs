@@ -26,8 +26,7 @@ pub async fn record_ledger_causes(
     record_ledger_causes_with(inventory, Wakes::of_scan(None), policy, target, now_ms, table).await
 }
 
-/// As [`record_ledger_causes`], beside other processes that wake namespaces. Unsupported outside trimtab.
-#[doc(hidden)]
+/// As [`record_ledger_causes`], beside other processes that wake namespaces.
 pub async fn record_ledger_causes_with(
     inventory: &dyn Inventory,
     wakes: Wakes,

@@ -22,6 +22,8 @@ mod due;
 mod evaluate;
 mod finish;
 pub mod follow;
+#[doc(hidden)]
+pub mod internal;
 mod lease;
 mod ledger_causes;
 pub mod once;
@@ -33,5 +35,5 @@ pub mod triggers;
 mod worker;
 
 pub use evaluate::has_read_errors;
-pub use ledger_causes::{record_ledger_causes, record_ledger_causes_with};
+pub use ledger_causes::record_ledger_causes;
 pub use scanner::{Scanner, ScannerParts};

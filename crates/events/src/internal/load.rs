@@ -9,6 +9,8 @@ use crate::{LedgerCandidate, Reason, Retention};
 
 /// The reason code that carries [`LoadEffects`] in a decision.
 pub const LOAD_EFFECTS: &str = "load-effects";
+/// The name of the deduplication cursor.
+pub const DEDUP_CURSOR: &str = "pulsar.dedup";
 
 /// The policies of one level that matter when a topic is loaded. `None` or empty means that the level does not set one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -105,6 +107,14 @@ pub struct NamespaceFacts {
 }
 
 impl NamespaceFacts {
+    /// The name of the local cluster, if the namespace is known to list only others.
+    pub fn omitted_local_cluster(&self) -> Option<&String> {
+        let LoadPolicies { clusters, allowed_clusters, .. } = &self.policies;
+        let is_listed =
+            |name: &String| clusters.is_empty() || clusters.contains(name) || allowed_clusters.contains(name);
+        self.cluster.as_ref().filter(|local| !is_listed(local))
+    }
+
     /// Whether opening any topic of the namespace starts a replicator.
     pub fn is_replicated(&self) -> bool {
         match &self.cluster {

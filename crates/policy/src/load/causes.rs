@@ -100,7 +100,7 @@ pub(super) fn retentions(facts: &LoadFacts) -> Vec<Retention> {
     all
 }
 
-pub(super) fn cursors(topic: &LedgerCandidate) -> &[Cursor] {
+pub(crate) fn cursors(topic: &LedgerCandidate) -> &[Cursor] {
     topic.cursors.present().map_or(&[], Vec::as_slice)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trimtab_events::internal::load::{LoadEffects, LoadFacts};
+use trimtab_events::internal::load::{DEDUP_CURSOR, LoadEffects, LoadFacts};
 use trimtab_events::{Cursor, CursorKind, LastLedger, LedgerCandidate, Reason, Verdict};
 
 use super::causes::{self, Cause};
@@ -124,13 +124,12 @@ impl Prediction<'_> {
 
     /// The cursor goes if deduplication is disabled at any level, even an overridden one.
     fn add_dedup_cursor(&mut self) -> Result<(), Ruled> {
-        const NAME: &str = "pulsar.dedup";
         if self.load.topic.has_dedup_cursor() || self.load.own.is_some_and(|own| own.drops_dedup_cursor) {
-            if let Some(kept) = self.kept(Some(NAME)).filter(Kept::is_everything) {
-                return Err(exposed(kept.threat(Cause::Deduplication, Some(NAME))));
+            if let Some(kept) = self.kept(Some(DEDUP_CURSOR)).filter(Kept::is_everything) {
+                return Err(exposed(kept.threat(Cause::Deduplication, Some(DEDUP_CURSOR))));
             }
-            self.effects.moved_cursors.remove(NAME);
-            self.effects.deleted_cursors.insert(NAME.to_owned());
+            self.effects.moved_cursors.remove(DEDUP_CURSOR);
+            self.effects.deleted_cursors.insert(DEDUP_CURSOR.to_owned());
         }
         Ok(())
     }

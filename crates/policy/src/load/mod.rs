@@ -4,7 +4,7 @@
 //! known to be harmless, or has effects that reach no kept data. Scans, actions and undo all call it.
 
 pub mod advice;
-mod causes;
+pub(crate) mod causes;
 mod check;
 mod effects;
 mod kept;

@@ -2,7 +2,7 @@
 
 use trimtab_events::internal::load::{LoadFacts, Neighbour, WakeFacts};
 
-use super::causes::{has_shadow, omits_local_cluster};
+use super::causes::has_shadow;
 use super::{refuse, threats};
 use crate::context::Context;
 use crate::policy::Policy;
@@ -39,9 +39,7 @@ pub fn needs_topics(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) ->
 pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) -> Result<(), Ruled> {
     let namespace = &wake.namespace;
     let (name, clusters) = (&namespace.name, &namespace.policies.clusters);
-    if let Some(local) = &namespace.cluster
-        && omits_local_cluster(&LoadFacts { namespace: namespace.clone(), own: None })
-    {
+    if let Some(local) = namespace.omitted_local_cluster() {
         return refuse(format!(
             "{name} has the replication clusters {clusters:?}, and a broker of any other cluster deletes its topics on \
              loading; add {local} to them, or exclude the namespace"

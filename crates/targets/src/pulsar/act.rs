@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use serde::{Deserialize, Serialize};
+use trimtab_events::internal::load::DEDUP_CURSOR;
 use trimtab_events::{Candidate, Decision, Loaded, Position, Seen, Verdict};
 
 use super::admin::Admin;
-use super::assemble::DEDUP_CURSOR;
 use super::binary::Binary;
 use super::broker_inventory::BrokerInventory;
 use super::broker_settings::BrokerSettings;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use trimtab_events::internal::load::DEDUP_CURSOR;
 use trimtab_events::internal::v1::{Delayed, Gap};
 use trimtab_events::{
     Cursor, CursorDetail, CursorKind, Evidence, LastLedger, LedgerCandidate, Loaded, Partition, Retention, TopicClass,
@@ -215,8 +216,6 @@ pub(super) fn apply_broker_cursors(topic: &mut LedgerCandidate, reported: &HashM
         cursor.lower_bound = false;
     }
 }
-
-pub(super) const DEDUP_CURSOR: &str = "pulsar.dedup";
 
 /// Removes the cursor that a broker deletes on loading because deduplication is disabled.
 pub(super) fn remove_dedup_cursor(topic: &mut LedgerCandidate) {

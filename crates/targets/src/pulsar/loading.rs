@@ -192,12 +192,7 @@ impl<'a> Reader<'a> {
             namespace = with_broker(namespace, broker.as_deref(), admin).await;
         }
         // A broker answers no question about the bundles of another cluster's namespace.
-        let LoadPolicies { clusters, allowed_clusters, .. } = &namespace.policies;
-        if namespace
-            .cluster
-            .as_ref()
-            .is_some_and(|local| !clusters.is_empty() && !clusters.contains(local) && !allowed_clusters.contains(local))
-        {
+        if namespace.omitted_local_cluster().is_some() {
             let namespace = Arc::new(namespace);
             return Ok(Some(WakeFacts {
                 namespace,

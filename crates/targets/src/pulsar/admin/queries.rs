@@ -78,11 +78,11 @@ impl Admin {
     pub async fn topic_policies(&self, name: &TopicName) -> Result<TopicPolicies> {
         let subscription_expiration_minutes = match self.topic_policy(name, EXPIRATION).await {
             Err(e) if self.lacks_expiration(&e).await => None,
-            answer => answer?.0,
+            answer => answer?,
         };
-        let (retention, _) = self.topic_policy(name, "retention").await?;
+        let retention = self.topic_policy(name, "retention").await?;
         let retention = retention.map(|RawRetention { minutes, mib }| Retention { minutes, mib });
-        let (ttl_s, _) = self.topic_policy(name, "messageTTL").await?;
+        let ttl_s = self.topic_policy(name, "messageTTL").await?;
         Ok(TopicPolicies { retention, ttl_s, subscription_expiration_minutes })
     }
 
@@ -152,7 +152,7 @@ impl Admin {
     /// Whether a broker would deduplicate the topic's messages.
     pub(crate) async fn deduplicates(&self, name: &TopicName) -> Result<bool> {
         const POLICY: &str = "deduplicationEnabled";
-        let enabled = match self.topic_policy(name, POLICY).await?.0 {
+        let enabled = match self.topic_policy(name, POLICY).await? {
             None => self.scoped_policy(name, POLICY, "?applied=true").await?.0,
             own => own,
         };
@@ -169,10 +169,10 @@ impl Admin {
         self.release.get("", read).await.ok().flatten()
     }
 
-    async fn topic_policy<T: DeserializeOwned>(&self, name: &TopicName, policy: &str) -> Result<(Option<T>, String)> {
+    async fn topic_policy<T: DeserializeOwned>(&self, name: &TopicName, policy: &str) -> Result<Option<T>> {
         // `applied=true` leaves out the global policy, so each scope is requested.
-        match self.scoped_policy(name, policy, "").await? {
-            (None, _) => self.scoped_policy(name, policy, "?isGlobal=true").await,
+        match self.scoped_policy(name, policy, "").await?.0 {
+            None => Ok(self.scoped_policy(name, policy, "?isGlobal=true").await?.0),
             local => Ok(local),
         }
     }

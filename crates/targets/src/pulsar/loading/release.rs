@@ -141,9 +141,7 @@ impl Namespace<'_> {
         if topics.iter().any(is_neighbour)
             && self.clients(self.change_events).await?.is_some_and(|(_, readers)| readers > 0)
         {
-            if let Err(e) = self.admin.isolate_topic(self.change_events, last).await {
-                return Ok(Some(Pass::Ended(Release::Blocked(e.to_string()))));
-            }
+            self.admin.isolate_topic(self.change_events, last).await?;
             tracing::info!(namespace = self.name, bundle = last, "split a bundle to give __change_events its own");
             return Ok(Some(Pass::RepeatAfter(started.elapsed())));
         }

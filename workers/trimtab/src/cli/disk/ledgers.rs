@@ -8,7 +8,7 @@ use trimtab_events::{Verdict, ledger_of_subject, split_subscriber};
 use trimtab_policy::Policy;
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::journal::{self, RecordKind};
-use trimtab_scanner::record_ledger_causes_with;
+use trimtab_scanner::internal::record_ledger_causes_with;
 use trimtab_state::internal::wakes::Wakes;
 use trimtab_target_api::ledger_table::LedgerTable;
 use trimtab_target_api::{Class, TargetError};

@@ -62,7 +62,7 @@ fn addresses(config: &ProcessConfig) -> BTreeSet<String> {
 impl Process {
     /// Whether a scan makes brokers load topics, and so must wait for the guard as an action does.
     pub(super) fn scan_loads_topics(&self) -> bool {
-        self.config.system == System::Pulsar && self.config.pulsar.scan_calls_brokers()
+        crate::cli::planning::wakes_namespaces(&self.config)
     }
 
     pub(super) fn store_for_scans(&self) -> Arc<dyn Store> {

@@ -40,7 +40,7 @@ pub(super) async fn report(context: &Context, mut config: ProcessConfig, subject
     let target = config.target();
     let print_unchecked = |cause: &str| {
         println!(
-            "It was not checked whether the brokers of target {target} would delete the data by their own \
+            "trimtab has not checked whether the brokers of target {target} would delete the data by their own \
              policies{cause}. `trimtab plan` checks that, and prints the commands that secure it."
         );
     };
