@@ -30,7 +30,12 @@ impl<T: Clone> TtlCache<T> {
     }
 
     /// Returns the recent value, or computes it while other callers wait. Errors are not cached.
-    pub(super) async fn get(&self, key: &str, compute: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(super) fn get(&self, key: &str, compute: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
+        // Each level below would hold a copy of the future, and nested caches would overflow the stack.
+        self.get_or_compute(key, Box::pin(compute))
+    }
+
+    async fn get_or_compute(&self, key: &str, compute: impl Future<Output = Result<T>>) -> Result<T> {
         let entry = {
             let mut entries = self.0.lock().await;
             entries.retain(|_, entry| match entry.get() {

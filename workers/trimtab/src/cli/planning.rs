@@ -108,7 +108,8 @@ impl PlanSession {
             spool.iter_mut().for_each(|spool| spool.push(&item));
         };
         let scan = ScanRef { id: Uuid::now_v7(), fence: 0 };
-        let planning = process.while_store_answers(planner.plan_with_notes(scan, scope, now_ms, explain, &mut each));
+        let planning =
+            process.while_store_answers(Box::pin(planner.plan_with_notes(scan, scope, now_ms, explain, &mut each)));
         let planning = unless_stopped(&self.stop, planning);
         let planned = match progress {
             Some(progress) => progress.show_during(planning).await,
