@@ -67,12 +67,15 @@ pub struct LoadSettings {
     pub consents: Vec<Consent>,
     /// `pulsar.harmless_settings`.
     pub harmless: BTreeSet<String>,
+    /// `pulsar.assume_no_shadow_topics`.
+    pub assumes_no_shadows: bool,
 }
 
 impl LoadSettings {
     /// The input of the policy hash, or `None` if nothing is set.
     pub(crate) fn fingerprint(&self) -> Option<String> {
         let mut words: Vec<&str> = self.harmless.iter().map(String::as_str).collect();
+        words.extend(self.assumes_no_shadows.then_some("no shadow topics"));
         for Consent { rule, .. } in &self.consents {
             words.extend(["\n", rule.target.as_deref().unwrap_or("*")]);
             words.extend(rule.topics.iter().map(String::as_str));

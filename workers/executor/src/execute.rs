@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tracing::warn;
+use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Candidate, Decision, Outcome, Status, Verdict};
 use trimtab_policy::{mutant, reinstate_orphan};
 use trimtab_runtime::worker::{Failure, Publisher};
@@ -52,7 +53,8 @@ impl Executor {
                 let conclusion = self.attempt_action(origin, decision, reserved.is_some(), out).await?;
                 let outcome = self.finish_action(decision, conclusion, started, out).await?;
                 if let Some(bytes) = reserved.filter(|_| !has_reservation(&outcome)) {
-                    self.release_reservation(decision, bytes).await;
+                    let effects = LoadEffects::of(&decision.reasons).bytes;
+                    self.release_reservation(decision, bytes.saturating_add(effects)).await;
                 }
                 Ok(outcome)
             }
@@ -153,7 +155,7 @@ impl Executor {
             parts.activity.set_undo_deadline(deadline_ms).await?;
         }
         let records = parts.activity.record_action(&revalidated, &seen).await?;
-        let bytes = budget_of(&revalidated);
+        let bytes = budget_of(&decision, &revalidated);
         if !is_reserved && !parts.scans.reserve(decision.scan.id, bytes, &parts.caps).await? {
             parts.activity.withdraw_action(records).await;
             let says = "the action would exceed max_acts or max_bytes for its scan";

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use trimtab_events::{Candidate, Decision, LedgerCandidate, ScanRef};
+use trimtab_policy::internal::load::may_load;
 use trimtab_policy::{Context, PROTECTED, Policy, forbids_loading, mutant};
 use trimtab_runtime::clock::Clock;
 use trimtab_runtime::worker::Failure;
@@ -15,7 +16,7 @@ use trimtab_target_api::{Class, Skipped};
 
 use crate::conclusion::EXPIRED;
 use crate::executor::Executor;
-use crate::load::{TopicFacts, forbids_preloading};
+use crate::load::{TopicFacts, forbids_preloading, skipped};
 use crate::revalidate::{decide_again, with_protections};
 use crate::stop::TargetStop;
 
@@ -148,6 +149,9 @@ impl ActionCheck {
                     );
                     return Err(refusal(Skipped::PRELOAD, says));
                 }
+            }
+            if let Some(wake) = wake {
+                may_load(wake, None, policy, &self.protections.context(now)).map_err(skipped)?;
             }
         }
         let Some((seen, at_ms)) = &self.revalidated else { return Ok(()) };

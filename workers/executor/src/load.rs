@@ -28,9 +28,10 @@ pub fn skipped((_, why): Ruled) -> Skipped {
     Skipped { rule: if why.rule == PROTECTED { PROTECTED } else { UNSAFE_LOAD }, says: why.says, alive: false }
 }
 
-/// The bytes that count towards `max_bytes`.
-pub(crate) fn budget_of(decision: &Decision) -> u64 {
-    u64::try_from(decision.bytes).unwrap_or(0).saturating_add(LoadEffects::of(&decision.reasons).bytes)
+/// The bytes that count towards `max_bytes`. They include the planned effects, which a later attempt may release.
+pub(crate) fn budget_of(planned: &Decision, revalidated: &Decision) -> u64 {
+    let effects = LoadEffects::of(&planned.reasons).bytes.max(LoadEffects::of(&revalidated.reasons).bytes);
+    u64::try_from(revalidated.bytes).unwrap_or(0).saturating_add(effects)
 }
 
 /// Why a topic must not be preloaded. The target checks that it has no policies of its own.

@@ -157,6 +157,8 @@ pub struct OwnPolicies {
     pub global: LoadPolicies,
     /// Deduplication is disabled, so loading deletes a `pulsar.dedup` cursor, which the candidate omits.
     pub drops_dedup_cursor: bool,
+    /// These come from the `--topic-policies` file, which lacks policies such as quotas.
+    pub is_from_file: bool,
 }
 
 /// The policies of every level for one topic.
@@ -185,6 +187,9 @@ pub struct LoadEffects {
     pub bytes: u64,
     /// The topic may be deleted, with its schema and policies.
     pub deletes_topic: bool,
+    /// The bookie copies of offloaded ledgers may be deleted. The admin API does not show which of them are due.
+    #[serde(default)]
+    pub deletes_bookie_copies: bool,
 }
 
 impl LoadEffects {
@@ -212,5 +217,6 @@ impl LoadEffects {
             && self.deleted_cursors.is_subset(&listed.deleted_cursors)
             && self.through_ledger <= listed.through_ledger
             && (listed.deletes_topic || !self.deletes_topic)
+            && (listed.deletes_bookie_copies || !self.deletes_bookie_copies)
     }
 }

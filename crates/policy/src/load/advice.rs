@@ -191,6 +191,7 @@ fn note(cause: Cause, facts: &LoadFacts, policy: &Policy) -> Option<String> {
         Cause::Replication => "If a protected subscription is replicated, stop its consumers in other clusters.",
         Cause::RemovedCluster => "List the cursor's cluster among the replication clusters again before any load.",
         Cause::LocalClusterRemoved => "List this cluster among the replication clusters again before any load.",
+        Cause::Deduplication => "No policy keeps the cursor pulsar.dedup in place; protect the topic instead.",
         Cause::Shadow => "Give the namespaces of the source and of all its shadow topics infinite retention.",
         Cause::UnknownPolicies if facts.namespace.is_replicated() => {
             "Topic policies would override the namespace, and reading them can load the topic in every cluster."

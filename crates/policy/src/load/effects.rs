@@ -13,6 +13,7 @@ use crate::policy::Policy;
 use crate::protections::PROTECTED;
 use crate::rules::cursors::{old_enough, passed};
 use crate::rules::exclude::{Ruled, reason};
+use crate::rules::gaps::unknown_offload;
 use crate::rules::retention::{self, AfterLoad, Ledger};
 use crate::wording::count;
 
@@ -52,6 +53,7 @@ pub(super) fn predict(
     causes::cursors(topic).iter().try_for_each(|cursor| prediction.add_cursor(cursor))?;
     prediction.add_dedup_cursor()?;
     prediction.add_ledgers()?;
+    prediction.add_bookie_copies();
     Ok(if prediction.effects == nothing { LoadEffects::default() } else { prediction.effects })
 }
 
@@ -132,6 +134,14 @@ impl Prediction<'_> {
             self.effects.deleted_cursors.insert(DEDUP_CURSOR.to_owned());
         }
         Ok(())
+    }
+
+    fn add_bookie_copies(&mut self) {
+        let Load { topic, action, .. } = self.load;
+        let list = topic.ledgers.present().map_or(&[][..], Vec::as_slice);
+        let lag_ms = topic.policies.present().map_or(0, |policies| policies.offload_deletion_lag_ms);
+        let freed = action.map_or(&[][..], |action| &action.ledgers);
+        self.effects.deletes_bookie_copies = unknown_offload(list, freed, lag_ms).is_some();
     }
 
     /// The first ledger that a cursor holds after the action's own requests.
@@ -222,6 +232,9 @@ pub fn describe(effects: &LoadEffects) -> String {
                 effects.bytes
             )
         }),
+        effects
+            .deletes_bookie_copies
+            .then(|| "delete the bookie copies of ledgers that stay in tiered storage".to_owned()),
         effects.deletes_topic.then(|| "delete the topic with its schema and policies".to_owned()),
     ];
     let parts: Vec<_> = parts.into_iter().flatten().collect();

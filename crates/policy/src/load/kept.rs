@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trimtab_events::internal::load::LoadFacts;
+use trimtab_events::internal::load::{DEDUP_CURSOR, LoadFacts};
 use trimtab_events::{CursorKind, LastLedger, LedgerCandidate, Reason, Retention};
 
 use super::causes::{self, Cause};
@@ -129,17 +129,26 @@ fn readers(topic: &LedgerCandidate, policy: &Policy, context: &Context<'_>) -> V
     names.map(|name| (name.to_owned(), kind(name), true)).collect()
 }
 
+/// A broker moves or deletes `pulsar.dedup` under any policy. That matters only to a hold that names this cursor.
+fn dedup_threat(topic: &LedgerCandidate, facts: &LoadFacts, policy: &Policy, at: &Context<'_>) -> Option<Threat> {
+    let exists = topic.has_dedup_cursor() || facts.own.as_ref().is_some_and(|own| own.drops_dedup_cursor);
+    let holds = exists.then(|| policy.topic_holds(at.target, topic, at.now_ms))?;
+    let is_named = holds.0.iter().any(|hold| hold.pattern.subscription() == Some(DEDUP_CURSOR));
+    let kept = Kept::of(topic, Some(DEDUP_CURSOR), policy, at).filter(|_| is_named)?;
+    Some(kept.threat(Cause::Deduplication, Some(DEDUP_CURSOR)))
+}
+
 /// How a broker can remove kept data if any client loads the topic, now or later. Empty if the data is secured.
 pub fn threats(topic: &LedgerCandidate, facts: &LoadFacts, policy: &Policy, context: &Context<'_>) -> Vec<Threat> {
     let readers = readers(topic, policy, context);
     let of_ledgers = Kept::of(topic, None, policy, context);
     let of_cursors: Vec<_> =
         readers.iter().filter_map(|one| Some((one, Kept::of(topic, Some(&one.0), policy, context)?))).collect();
+    let mut all = Vec::from_iter(dedup_threat(topic, facts, policy, context));
     let Some(strongest) = of_cursors.iter().map(|(_, kept)| kept).chain(&of_ledgers).max_by_key(|kept| kept.age_s)
     else {
-        return Vec::new();
+        return all;
     };
-    let mut all = Vec::new();
     let retentions = causes::retentions(facts);
     if let Some(kept) = &of_ledgers {
         let reaching = retentions.iter().copied().map(Cause::Retention).filter(|one| kept.is_reached_by(*one, None));
@@ -161,7 +170,7 @@ pub fn threats(topic: &LedgerCandidate, facts: &LoadFacts, policy: &Policy, cont
     let others = [
         (causes::omits_local_cluster(facts), Cause::LocalClusterRemoved),
         (causes::has_shadow(topic, facts), Cause::Shadow),
-        (facts.own.is_none(), Cause::UnknownPolicies),
+        (facts.own.as_ref().is_none_or(|own| own.is_from_file), Cause::UnknownPolicies),
         (!unclassified(facts, policy).is_empty(), Cause::UnknownSettings),
     ];
     all.extend(others.into_iter().filter(|(applies, _)| *applies).map(|(_, cause)| strongest.threat(cause, None)));

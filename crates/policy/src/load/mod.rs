@@ -19,7 +19,7 @@ pub use self::causes::Cause;
 pub use self::check::check_load;
 pub use self::effects::describe as describe_effects;
 pub use self::kept::{Threat, is_held, threats};
-pub use self::wake::{consent_warning, is_namespace_held, needs_topics};
+pub use self::wake::{consent_warning, exposes_all_topics, is_namespace_held, needs_topics};
 use crate::context::Context;
 use crate::policy::Policy;
 use crate::rules::exclude::{Ruled, reason};

@@ -27,13 +27,17 @@ pub fn is_namespace_held(namespace: &str, policy: &Policy, context: &Context<'_>
     policy.protection(context.target, &format!("persistent://{namespace}/\0 \0"), None, context.now_ms).is_some()
 }
 
-/// Whether the decision depends on [`WakeFacts::topics`].
-pub fn needs_topics(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) -> bool {
-    let exposes_all = match wake.namespace.is_replicated() {
+/// Whether a request about one topic can make brokers load the others, at once or at the next failover.
+pub fn exposes_all_topics(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) -> bool {
+    match wake.namespace.is_replicated() {
         true => policy.consents_to_load(context.target, &wake.namespace.name),
         false => !wake.is_awake && !wake.can_release,
-    };
-    exposes_all && policy.keeps_anything()
+    }
+}
+
+/// Whether the decision depends on [`WakeFacts::topics`].
+pub fn needs_topics(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) -> bool {
+    exposes_all_topics(wake, policy, context) && policy.keeps_anything()
 }
 
 pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Context<'_>) -> Result<(), Ruled> {
@@ -70,7 +74,14 @@ pub(super) fn check_namespace(wake: &WakeFacts, policy: &Policy, context: &Conte
         let found = threats(topic, &facts, policy, context).first().map(ToString::to_string);
         Some(format!("{}, where {}", topic.subject, found.or_else(shadow)?))
     };
+    let hides_shadows =
+        !policy.load.assumes_no_shadows && topics.iter().any(|one| one.topic.cursors.unknown().is_some());
     match topics.iter().find_map(danger) {
+        None if namespace.is_replicated() && hides_shadows => refuse(format!(
+            "{name} is replicated, so any request can load a shadow topic, which can delete kept data in another \
+             namespace. Only the metadata store shows shadow topics in time; use --from zk://, or set \
+             pulsar.assume_no_shadow_topics = true if the cluster has none"
+        )),
         None => Ok(()),
         Some(danger) if namespace.is_replicated() => refuse(format!(
             "{name} is replicated, so any request can load {danger}; secure that data in Pulsar first. If that \

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
-use trimtab_bus::{MemoryStore, Store, wall_clock_ms};
+use trimtab_bus::{MemoryStore, wall_clock_ms};
 use trimtab_events::internal::load::WakeFacts;
-use trimtab_policy::internal::load::{is_held, may_load, needs_topics};
+use trimtab_policy::internal::load::{exposes_all_topics, is_held, may_load, needs_topics};
 use trimtab_policy::rules::exclude::Ruled;
 use trimtab_policy::{Context, Policy};
 use trimtab_runtime::worker::Failure;
-use trimtab_target_api::TargetError;
 use trimtab_target_api::internal::loading::{Loading, Release};
+use trimtab_target_api::{Class, TargetError};
 
 pub use self::claim::Claim;
 pub(crate) use self::record::KEY_PREFIX;
@@ -44,21 +44,22 @@ pub struct Access {
 
 /// The woken namespaces of one cluster.
 #[derive(Clone)]
-pub struct Wakes(Record);
+pub struct Wakes {
+    record: Record,
+    /// Has the stored protections.
+    activity: Option<Activity>,
+}
 
 impl Wakes {
     /// Uses the store of `activity`.
     pub fn of(activity: &Activity) -> Wakes {
-        Wakes::new(activity.store.clone(), activity.target())
+        Wakes { record: Record::new(activity.store.clone(), activity.target()), activity: Some(activity.clone()) }
     }
 
     /// Uses the store of a scan's history, or memory if there is none.
     pub fn of_scan(history: Option<&ScanHistory>) -> Wakes {
-        history.map_or_else(|| Wakes::new(Arc::new(MemoryStore::default()), "local"), |one| Wakes::of(&one.activity))
-    }
-
-    fn new(store: Arc<dyn Store>, cluster: &str) -> Wakes {
-        Wakes(Record::new(store, cluster))
+        let in_memory = || Wakes { record: Record::new(Arc::new(MemoryStore::default()), "local"), activity: None };
+        history.map_or_else(in_memory, |one| Wakes::of(&one.activity))
     }
 
     /// Decides whether a namespace may be woken, and claims it if so. `held` is an earlier claim on it. `None` if the
@@ -76,11 +77,11 @@ impl Wakes {
     ) -> Result<Option<Access>, TargetError> {
         let address = loading.address().filter(|_| held.is_none());
         // Read before and after the owners, because another process can release or wake the namespace in between.
-        let was_recorded = address.is_some() && self.0.may_have(name).await;
+        let was_recorded = address.is_some() && self.record.may_have(name).await;
         let Some(mut facts) = loading.namespace(name).await? else { return Ok(None) };
         let mut claim = held;
         if let Some(address) = address.filter(|_| !facts.namespace.is_replicated())
-            && (was_recorded || !facts.is_awake || self.0.may_have(name).await)
+            && (was_recorded || !facts.is_awake || self.record.may_have(name).await)
         {
             match self.claim(name, facts.can_release.then_some(address)).await {
                 Ok(new) => claim = Some(Arc::new(new)),
@@ -94,6 +95,10 @@ impl Wakes {
                 facts.is_awake = loading.namespace(name).await?.is_some_and(|fresh| fresh.is_awake);
             }
         }
+        // With a claim on an awake namespace, a concurrent action may be waking it.
+        if claim.is_none() || !facts.is_awake {
+            loading.set_woken(name, claim.is_some() && facts.can_release).await;
+        }
         if needs_topics(&facts, policy, context) {
             let mut topics = loading.topics(name).await?;
             // An awake namespace can show whether topic policies secure its holds.
@@ -105,13 +110,22 @@ impl Wakes {
             }
             facts.topics = Some(topics);
         }
-        Ok(Some(Access { refusal: may_load(&facts, None, policy, context).err(), facts, claim }))
+        let mut refusal = may_load(&facts, None, policy, context).err();
+        // A scan has read the protections at its start, which can be hours ago.
+        if let Some(activity) = self.activity.as_ref().filter(|_| refusal.is_none() && loading.address().is_some())
+            && exposes_all_topics(&facts, policy, context)
+        {
+            let unread = |e| TargetError::new(Class::Transient, format!("reading the protections of {name}"), e);
+            let current = policy.with_stored(activity.load_protections().await.map_err(unread)?);
+            refusal = may_load(&facts, None, &current, context).err();
+        }
+        Ok(Some(Access { refusal, facts, claim }))
     }
 
     /// Adds a user of the namespace, and waits for the end of a release that is in progress.
     async fn claim(&self, name: &str, address: Option<String>) -> Result<Claim, Failure> {
-        let claim = Claim::new(&self.0, name);
-        let add = self.0.update(name, |entry| {
+        let claim = Claim::new(&self.record, name);
+        let add = self.record.update(name, |entry| {
             entry.users.push(claim.holder());
             entry.addresses.extend(address.clone());
             (entry.attempts, entry.retry_ms) = (0, 0);
@@ -120,7 +134,7 @@ impl Wakes {
         let mut is_releasing = add.await?;
         while is_releasing {
             tokio::time::sleep(POLL_INTERVAL).await;
-            is_releasing = self.0.entry(name).await?.releaser.is_some();
+            is_releasing = self.record.entry(name).await?.releaser.is_some();
         }
         Ok(claim)
     }
@@ -130,7 +144,7 @@ impl Wakes {
     pub async fn release_unused(&self, loading: &dyn Loading) {
         let Some(address) = loading.address() else { return };
         let all = async {
-            for (name, entry) in self.0.prune().await? {
+            for (name, entry) in self.record.prune().await? {
                 if entry.is_due(&address) {
                     self.release(loading, &name, &address).await?;
                 }
@@ -143,8 +157,9 @@ impl Wakes {
     }
 
     async fn release(&self, loading: &dyn Loading, name: &str, address: &str) -> Result<(), Failure> {
-        let claim = Claim::new(&self.0, name);
-        let begin = self.0.update(name, |entry| entry.is_due(address).then(|| entry.releaser = Some(claim.holder())));
+        let claim = Claim::new(&self.record, name);
+        let begin =
+            self.record.update(name, |entry| entry.is_due(address).then(|| entry.releaser = Some(claim.holder())));
         if begin.await?.is_none() {
             return Ok(());
         }
@@ -152,7 +167,7 @@ impl Wakes {
         let watch = async {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                if !self.0.entry(name).await.is_ok_and(|entry| entry.users.is_empty()) {
+                if !self.record.entry(name).await.is_ok_and(|entry| entry.users.is_empty()) {
                     wanted.cancel();
                 }
             }
@@ -167,7 +182,7 @@ impl Wakes {
             ),
             result => debug!(namespace = name, ?result, "tried to release a namespace"),
         }
-        let end = self.0.update(name, |entry| {
+        let end = self.record.update(name, |entry| {
             entry.releaser = None;
             let last = RETRY_MINUTES.last().filter(|_| result != Release::InUse);
             match RETRY_MINUTES.get(entry.attempts).or(last).filter(|_| result != Release::Done) {

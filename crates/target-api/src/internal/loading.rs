@@ -41,6 +41,11 @@ pub trait Loading: Send + Sync {
     /// Drops what is cached about a namespace's owners, which another process may have released.
     fn forget<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, ()>;
 
+    /// Says whether the next requests wake an idle namespace that will be released. Only then may they split its bundles.
+    fn set_woken<'a>(&'a self, _namespace: &'a str, _is_woken: bool) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Unloads the namespace's bundles unless that disconnects a client or preloads a topic. Stops early once `wanted`
     /// is cancelled.
     fn release<'a>(&'a self, namespace: &'a str, wanted: &'a CancellationToken) -> BoxFuture<'a, Result<Release>>;

@@ -1,8 +1,9 @@
 //! Reads the facts that decide a load, from either live source.
 
+mod isolate;
 mod release;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,10 @@ pub(super) struct LoadCaches {
     broker: TtlCache<Option<Arc<BrokerSettings>>>,
     /// The topics from which a scan has left out a deduplication cursor, with the version that it read.
     dropped_dedup: Mutex<HashMap<String, Seen>>,
+    /// See [`Loading::set_woken`].
+    woken: Mutex<HashSet<String>>,
+    /// The system topics whose bundles were checked for neighbours.
+    isolated: TtlCache<()>,
 }
 
 impl LoadCaches {
@@ -59,6 +64,8 @@ impl Default for LoadCaches {
             stored: TtlCache::new(),
             broker: TtlCache::new(),
             dropped_dedup: Mutex::default(),
+            woken: Mutex::default(),
+            isolated: TtlCache::valid_for(TOPICS_VALID_FOR),
         }
     }
 }
@@ -102,12 +109,16 @@ pub(super) async fn with_broker(
 }
 
 /// A topic's own policies as far as the metadata or the `--topic-policies` file shows them.
-pub(super) fn recorded_policies(topic: &LedgerCandidate, stored: &StoredPolicies) -> Option<OwnPolicies> {
+pub(super) fn recorded_policies(
+    topic: &LedgerCandidate,
+    stored: &StoredPolicies,
+    is_from_file: bool,
+) -> Option<OwnPolicies> {
     let policies = topic.policies.present().filter(|policies| policies.topic_level_unknown.is_none())?;
     let TopicPolicies { retention, ttl_s, subscription_expiration_minutes } = TopicPolicies::within(policies);
     let local = LoadPolicies { retention, ttl_s, subscription_expiration_minutes, ..LoadPolicies::default() };
     let found = TopicName::of_subject(&topic.subject).and_then(|name| stored.get(&name.base_subject()).cloned());
-    found.or(Some(OwnPolicies { local, ..OwnPolicies::default() }))
+    found.or(Some(OwnPolicies { local, is_from_file, ..OwnPolicies::default() }))
 }
 
 /// The user topics of a scan.
@@ -126,7 +137,7 @@ enum Metadata<'a> {
 }
 
 #[derive(Clone, Copy)]
-struct Reader<'a> {
+pub(super) struct Reader<'a> {
     metadata: Metadata<'a>,
     /// `None` if no broker may be asked.
     admin: Option<&'a Admin>,
@@ -246,7 +257,7 @@ impl<'a> Reader<'a> {
                 }
                 Metadata::Brokers(_) => None,
             };
-            let own = |topic: &LedgerCandidate| recorded_policies(topic, &stored.as_ref()?.1).map(Box::new);
+            let own = |topic: &LedgerCandidate| recorded_policies(topic, &stored.as_ref()?.1, false).map(Box::new);
             Ok(topics.into_iter().map(|topic| Neighbour { own: own(&topic), topic }).collect())
         };
         self.caches.topics.get(namespace, read).await
@@ -265,12 +276,13 @@ impl<'a> Reader<'a> {
             Metadata::Store(store) => {
                 let (contents, stored) = self.stored(store, &name.namespace).await?;
                 let Some(admin) = self.admin.filter(|_| contents != Contents::Empty) else {
-                    return Ok(recorded_policies(topic, &stored));
+                    return Ok(recorded_policies(topic, &stored, contents != Contents::Empty));
                 };
                 let broker = self.broker().await?;
                 let system = SystemBundles::new(store.stores(), &name.namespace, broker.as_deref());
                 let assign = async {
                     let partitions = system.assign_change_events(admin).await?;
+                    self.isolate_if_woken(&partitions).await;
                     Ok(matches!(&partitions[..], [only] if contents == Contents::Open && admin.is_empty(only).await))
                 };
                 if store.has_no_events.get(&name.namespace, assign).await? && stored.is_empty() {
@@ -292,6 +304,15 @@ impl<'a> Reader<'a> {
         match self.metadata {
             Metadata::Store(store) => store.scan_shard(shard, scope, reads, false),
             Metadata::Brokers(brokers) => brokers.scan_names(shard, scope),
+        }
+    }
+
+    async fn set_woken(self, namespace: &str, is_woken: bool) {
+        let mut woken = self.caches.woken.lock().await;
+        if is_woken {
+            woken.insert(namespace.to_owned());
+        } else {
+            woken.remove(namespace);
         }
     }
 
@@ -317,19 +338,19 @@ pub(super) fn add_stored(all: &mut StoredPolicies, subject: String, is_local: bo
 }
 
 impl PulsarInventory {
-    fn reader(&self) -> Reader<'_> {
+    pub(super) fn reader(&self) -> Reader<'_> {
         Reader { metadata: Metadata::Store(self), admin: self.asked_brokers(), caches: &self.loads }
     }
 }
 
 impl BrokerInventory {
-    fn reader(&self) -> Reader<'_> {
+    pub(super) fn reader(&self) -> Reader<'_> {
         Reader { metadata: Metadata::Brokers(self), admin: Some(&self.admin), caches: &self.loads }
     }
 }
 
 impl PulsarAct {
-    fn reader(&self) -> Reader<'_> {
+    pub(super) fn reader(&self) -> Reader<'_> {
         match &self.source {
             Source::Store(store) => Reader { admin: Some(&self.admin), ..store.reader() },
             Source::Brokers(brokers) => brokers.reader(),
@@ -370,6 +391,10 @@ macro_rules! impl_loading {
                     $(self.$cache.remove(namespace).await;)?
                     self.reader().forget(namespace).await;
                 })
+            }
+
+            fn set_woken<'a>(&'a self, namespace: &'a str, is_woken: bool) -> BoxFuture<'a, ()> {
+                self.reader().set_woken(namespace, is_woken).boxed()
             }
 
             fn release<'a>(&'a self, name: &'a str, wanted: &'a CancellationToken) -> BoxFuture<'a, Result<Release>> {

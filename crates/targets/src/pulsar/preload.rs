@@ -19,6 +19,7 @@ use super::trim;
 use crate::outgoing::Checked;
 use crate::{LoadGuard, Permit, Record};
 use trimtab_target_api::internal::last_check::Purpose;
+use trimtab_target_api::internal::loading::Loading;
 use trimtab_target_api::{Class, Result, TargetError};
 
 /// Preloading counts as finished after this time without a newly loaded topic.
@@ -81,11 +82,13 @@ impl PulsarAct {
             if !before.is_empty() {
                 record.record(json!({ "may_be_preloaded": before })).await?;
             }
-            let permit = permit.filter(|_| !before.is_empty());
+            // In a replicated namespace, the remote cluster loads topics that `before` does not list.
+            let is_replicated = self.namespace(namespace).await?.is_some_and(|facts| facts.namespace.is_replicated());
+            let permit = permit.filter(|_| is_replicated || !before.is_empty());
             let checked = permit.map_or(Checked::No, |permit| Checked::By(permit, Purpose::Preload(&before)));
             let (mut assigned, mut may_preload) = (Ok(()), false);
-            for topic in system_topics {
-                assigned = self.admin.assign_bundle_checked(&topic, checked).await;
+            for topic in &system_topics {
+                assigned = self.admin.assign_bundle_checked(topic, checked).await;
                 // A request that timed out may have started the preloading too.
                 may_preload |= !matches!(&assigned, Err(e) if e.class() == Class::Refused);
                 if assigned.is_err() {
@@ -95,7 +98,9 @@ impl PulsarAct {
             if may_preload {
                 side_effects.extend(self.unload_neighbours(at_risk, &states, record).await?);
             }
-            assigned.map(|()| Prepared::Ready { change_events })
+            assigned?;
+            self.reader().isolate_if_woken(&system_topics).await;
+            Ok(Prepared::Ready { change_events })
         };
         self.prepared.get(namespace, prepare).await
     }

@@ -18,9 +18,11 @@ const DRY_RUNS: [&str; 5] = ["neighbours", "retention", "two-way", "one-way", "c
 pub fn table() -> Vec<Case> {
     let interrupted = ["killed-asking", "killed-url", "client-asking", "client-url"].map(|name| Case {
         twins: vec![Twin::Interrupted],
+        bundles: 1,
         ..case(name, &[WEEK], [due().local(&[MaxProducers]), due()])
     });
-    [stored_data(), backlogs(), replication(), interrupted.into()].concat()
+    let surprise = Case { twins: vec![Twin::Interrupted], ..case("surprise", &[WEEK], [topic(&[Behind]), due()]) };
+    [stored_data(), backlogs(), replication(), interrupted.into(), vec![surprise]].concat()
 }
 
 fn stored_data() -> Vec<Case> {

@@ -32,7 +32,7 @@ fn facts(levels: [Option<bool>; 4]) -> LoadFacts {
     let [broker, policies, local, global] = levels.map(level);
     let (name, cluster) = ("t/n".to_owned(), Some("east".to_owned()));
     let namespace = NamespaceFacts { name, cluster, release: Some((5, 0)), basis: Basis::Read, broker, policies };
-    LoadFacts { namespace: Arc::new(namespace), own: Some(OwnPolicies { local, global, drops_dedup_cursor: false }) }
+    LoadFacts { namespace: Arc::new(namespace), own: Some(OwnPolicies { local, global, ..OwnPolicies::default() }) }
 }
 
 fn subscribed_topic() -> LedgerCandidate {
@@ -121,4 +121,13 @@ fn shell_reads_the_name_of_the_partitioned_topic() {
         let words = Command::new("bash").args(["-c", &format!("printf '|%s' {command}")]).output().unwrap().stdout;
         assert!(words.ends_with(format!("|--global|{name}").as_bytes()), "{command}");
     }
+}
+
+#[test]
+fn hold_on_the_deduplication_cursor_cannot_be_secured() {
+    let topic =
+        LedgerCandidate { cursors: cursors(&[("pulsar.dedup", CursorKind::Dedup, 1, 0)]), ..subscribed_topic() };
+    let advice = |suffix| advise(&topic, &facts([Some(false); 4]), &hold(&format!("{}{suffix}", topic.subject)));
+    assert!(advice("?subscription=pulsar.dedup").notes.concat().contains("protect the topic instead"));
+    assert_eq!(advice(""), Advice::default());
 }

@@ -38,7 +38,7 @@ fn facts(
         NamespaceFacts { name: "t/ns".into(), cluster: None, release: None, basis: Basis::Read, broker, policies };
     let wake =
         WakeFacts { namespace: Arc::new(namespace), is_awake: true, can_release: true, preloads: None, topics: None };
-    (wake, OwnPolicies { local, global, drops_dedup_cursor: false })
+    (wake, OwnPolicies { local, global, ..OwnPolicies::default() })
 }
 
 fn holding_first_cursor(topic: &LedgerCandidate) -> Policy {

@@ -68,6 +68,14 @@ impl Console {
         self.submit_form("/protect", &[("form", form_field(&page, "form")), ("subject", name), ("until", "")]);
     }
 
+    /// Leaves the plan's first action out of the approval.
+    pub(crate) fn exclude_first_action(&self) {
+        let id = self.get("/api/v1/plan/items?acts=true").json().unwrap()["items"][0]["id"].to_string();
+        let page = self.get("/plan").body;
+        let [form, plan] = ["form", "plan"].map(|name| (name, form_field(&page, name)));
+        self.submit_form("/plan/choose", &[form, plan, ("shown", &id)]);
+    }
+
     /// Shuts the process down, which completes the actions in flight.
     pub(crate) fn stop(mut self) {
         assert!(self.process.stop().unwrap().success(), "{}", self.process.tail());

@@ -2,11 +2,14 @@
 
 use serde_json::json;
 use trimtab_tests::interruptions::{finish, interrupt};
+use trimtab_tests::mock_broker::MockBroker;
 use trimtab_tests::proxy::Proxy;
 use trimtab_tests::trimtab;
 
 use super::fixture::{edit_topic, start, subject, topic};
-use crate::protections::cli::{actions, verdict};
+use crate::protections::cli::{ANY_SHARE, actions, verdict};
+
+const NO_SHADOWS: &str = "assume_no_shadow_topics = true";
 
 #[test]
 fn commands_release_only_what_they_woke_and_no_client_uses() {
@@ -27,7 +30,13 @@ fn commands_release_only_what_they_woke_and_no_client_uses() {
             false => drop(broker.state().awake.insert("shop/orders".into())),
         }
         cli.plan(&[]);
-        assert_eq!(broker.count_requests("/unload"), 0);
+        let used = format!("{:#010x}", crc32fast::hash(subject(1).as_bytes()));
+        for path in broker.paths("/unload") {
+            let (start, end) = path.rsplit('/').nth(1).and_then(|bundle| bundle.split_once('_')).unwrap();
+            assert!(has_client && !(start..end).contains(&&*used), "{path}");
+        }
+        assert!(!broker.state().awake.is_empty());
+        assert!(has_client || broker.paths("/split").is_empty());
     }
 }
 
@@ -42,6 +51,7 @@ fn interrupted_plan_releases_and_the_next_scan_does_so_for_a_killed_one() {
         let mut plan = trimtab::start("plan", &cli.state(), &["plan", "--config", &cli.config_file()], &[]).unwrap();
         let _held = held.wait();
         assert!(!broker.state().awake.is_empty());
+        assert_eq!(broker.paths("/split").len(), 1, "a failover would preload the topic");
         if is_killed {
             drop(plan);
             cli.plan(&["--namespace", "zoo/other"]);
@@ -93,5 +103,57 @@ fn namespace_stays_asleep_if_it_is_replicated_held_or_cannot_be_released() {
         assert_eq!((verdict(&plan, &subject(0)), actions(&plan).len()), (expected, 0), "{case}");
         cli.succeed(&["run", "--apply"]);
         assert_eq!(broker.paths("/persistent/shop/orders/"), [""; 0], "{case}");
+    }
+}
+
+/// The configuration for a broker at `address` whose namespace is replicated with consent.
+fn consent(broker: &MockBroker, address: &str, settings: &str) -> String {
+    broker.seed_topic("shop/orders/__change_events", 1);
+    broker.answer("/namespaces/shop/orders", 200, json!({ "replication_clusters": ["mock", "west"] }));
+    let rule = "[[rules]]\nmatch = ['shop/orders/*']\nallow_namespace_load = true";
+    format!("[pulsar]\nmetadata = 'http://{address}'\n{settings}\n{ANY_SHARE}\n{rule}")
+}
+
+#[test]
+fn consent_needs_shadow_topics_ruled_out() {
+    let (broker, cli) = start(1);
+    cli.configure(&consent(&broker, &broker.address(), ""));
+    let plan = cli.plan(&[]);
+    assert_eq!(broker.paths("/persistent/shop/orders/"), [""; 0]);
+    assert!(plan.to_string().contains(NO_SHADOWS), "{plan}");
+
+    cli.configure(&consent(&broker, &broker.address(), NO_SHADOWS));
+    assert_eq!(verdict(&cli.plan(&[]), &subject(0)).0, "trim");
+    let text = trimtab::run(&cli.state(), &["plan", "--config", &cli.config_file()]).out;
+    assert!(text.contains("brokers may have applied their policies"), "{text}");
+}
+
+#[test]
+fn hold_that_is_stored_during_a_scan_overrides_consent() {
+    let (broker, cli) = start(2);
+    let proxy = Proxy::plain(&broker.address()).unwrap();
+    cli.configure(&consent(&broker, proxy.address(), NO_SHADOWS));
+    let held = proxy.hold_request(&["/namespaces/shop/orders "]);
+    let plan = trimtab::start("plan", &cli.state(), &["plan", "--config", &cli.config_file()], trimtab::REAL_TIMEOUTS);
+    let held = held.wait();
+    cli.protect(&topic(1));
+    held.release();
+    assert_eq!(finish(plan.unwrap()).unwrap().0, Some(0));
+    assert_eq!(broker.paths("/persistent/shop/orders/"), [""; 0]);
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn protect_stores_the_hold_and_releases_if_its_check_gets_no_answer() {
+        let (broker, cli) = start(1);
+        let proxy = Proxy::plain(&broker.address()).unwrap();
+        cli.configure(&format!("[pulsar]\nmetadata = 'http://{}'", proxy.address()));
+        let _held = proxy.hold_request(&["t0/internal-info"]);
+        let args = ["protect", &topic(0), "--by", "anna", "--config", &cli.config_file()];
+        let text = trimtab::spawn(&cli.state(), &args, trimtab::REAL_TIMEOUTS).wait().exits(0).out;
+        assert!(text.contains("takes more than 15 s") && broker.state().awake.is_empty(), "{text}");
+        assert_eq!(verdict(&cli.plan(&[]), &subject(0)), ("keep", "protected"));
     }
 }

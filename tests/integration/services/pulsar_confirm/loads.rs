@@ -1,6 +1,7 @@
 //! What a broker does by itself to a loaded topic is refused or listed.
 
 use serde_json::{Value, json};
+use trimtab_tests::proxy::Proxy;
 
 use super::{BACKLOG, CONSENT, CONSUMED, seed};
 use crate::protections::cli::{Cli, outcome, verdict};
@@ -90,4 +91,53 @@ fn replicated_namespace_needs_consent_and_secured_holds() {
     assert!(cli.plan(&["--topic", CONSUMED])["warnings"].to_string().contains("all its clusters"));
     assert_eq!(outcome(&cli.apply(&[]), CONSUMED), "done");
     assert!(cluster.requests("/persistent/")[0].contains("__change_events"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn hold_on_a_neighbour_stops_an_action_that_is_about_to_wake_a_replicated_namespace() {
+    let zookeeper = ZooKeeper::start();
+    let (cluster, cli) = seed_with(&zookeeper, "late", json!({ "replication_clusters": ["east", "west"] }));
+    cluster.answer("/runtime", 403, json!({}));
+    let address = cluster.admin_url().replace("http://", "");
+    let proxy = Proxy::plain(&address).unwrap();
+    cli.configure(&(cluster.config().replace(&address, proxy.address()) + CONSENT));
+    cli.plan(&["--topic", CONSUMED]);
+    let held = proxy.hold_request(&["/namespaces/shop/orders "]);
+    std::thread::scope(|scope| {
+        let applied = scope.spawn(|| cli.apply(&[]));
+        let held = held.wait();
+        cli.protect(TOPIC);
+        held.release();
+        assert_eq!(outcome(&applied.join().unwrap(), CONSUMED), "skipped/unsafe-load");
+    });
+    assert_eq!(cluster.requests("/persistent/"), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn topic_policies_file_secures_no_hold() {
+    let zookeeper = ZooKeeper::start();
+    let (mut cluster, cli) = seed_with(&zookeeper, "file", json!({}));
+    cli.protect(&format!("{BACKLOG}?subscription=billing"));
+    std::fs::write(cli.path("policies.json"), "{}").unwrap();
+    let is_secured = || cli.plan(&["--topic-policies", &cli.path("policies.json")]).to_string().contains("\"secured\"");
+    assert!(is_secured(), "the namespace has no topic policies");
+    cluster.seed_topic("shop/orders/__change_events", 1);
+    assert!(!is_secured());
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn skipped_retry_returns_the_budget_of_its_effects() {
+    let zookeeper = ZooKeeper::start();
+    let (cluster, cli) = seed_with(&zookeeper, "budget", quota());
+    cli.plan(&["--topic", BACKLOG]);
+    let apply = || outcome(&cli.apply(&["--max-bytes", "3000B"]), BACKLOG);
+    cluster.reject_next_trim(TOPIC);
+    assert!(apply().starts_with("failed"));
+    cluster.seed_namespace("shop/orders", json!({ "purge_on_load": true }));
+    assert_eq!(apply(), "skipped/unsafe-load");
+    cluster.seed_namespace("shop/orders", quota());
+    assert_eq!(apply(), "done");
 }

@@ -12,7 +12,7 @@ use serde_json::Value::Null;
 use trimtab_events::internal::load::LoadEffects;
 use trimtab_events::{Decision, Status};
 use trimtab_tests::pulsar::{Part, Version};
-use trimtab_tests::stock::twins::{Case, Clusters, Feature, Twin, table};
+use trimtab_tests::stock::twins::{Case, Clusters, Twin, table};
 
 use self::difference::Stored;
 use self::operator::Operator;
@@ -93,7 +93,10 @@ impl Trial {
 
         trial.move_bundles();
         trial.clusters.fail_over().unwrap();
-        trial.clusters.pass_periodic_checks(|it| interrupted::check_scans(&mut it.east, &mut trial.failures)).unwrap();
+        trial
+            .clusters
+            .pass_periodic_checks(|it| interrupted::check_commands(&mut it.east, &mut trial.failures))
+            .unwrap();
         trial.compare("a bundle move, a failover and the periodic checks");
         trial
     }
@@ -131,14 +134,7 @@ impl Trial {
                 outcome.status == Status::Failed && LoadEffects::of(&plan.actions[&subject].reasons).deletes_topic;
             let (status, reasons) = (outcome.status, outcome.reasons);
             check!(self.failures, status == Status::Done || overtaken || deleted, "{name} is {status:?}: {reasons:?}");
-            let mut action = plan.actions[&subject].clone();
-            let is_offloaded =
-                case.named_topics().any(|(local, it)| name.ends_with(&local) && it.feature == Some(Feature::Offloaded));
-            if twin == Twin::Url && is_offloaded {
-                // The admin API does not show the bookie copies that are due, so a plan cannot list them.
-                action.offloaded_copies = self.before.in_east(name).unwrap().data().into_keys().take(2).collect();
-            }
-            self.actions.insert(name.into(), action);
+            self.actions.insert(name.into(), plan.actions[&subject].clone());
         }
     }
 

@@ -79,6 +79,9 @@ pub(crate) struct PulsarSettings {
     /// Names of broker settings and policy fields that trimtab cannot classify, and that you have verified to remove no
     /// data when a topic is loaded. Any other such name makes the topics that it applies to report-only.
     pub(crate) harmless_settings: Vec<String>,
+    /// State that the cluster has no shadow topics. A rule's `allow_namespace_load` needs this for a replicated
+    /// namespace that is read through a broker's URL.
+    pub(crate) assume_no_shadow_topics: bool,
     /// Address of the configuration store (the brokers' `configurationMetadataStoreUrl`), if it is separate from
     /// `metadata`.
     pub(crate) configuration_metadata: Option<Address>,
@@ -123,6 +126,7 @@ impl Default for PulsarSettings {
             topic_policies_file: None,
             ask_brokers: false,
             harmless_settings: Vec::new(),
+            assume_no_shadow_topics: false,
             configuration_metadata: None,
             bookkeeper_metadata: None,
             oauth2: None,

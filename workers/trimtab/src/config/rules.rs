@@ -192,7 +192,11 @@ impl ProcessConfig {
             Consent::new(rule).map_err(|e| Invalid::at(format!("rules[{at}].allow_namespace_load"), e.to_string()))
         };
         let consents = rules.iter().enumerate().filter(|(at, _)| self.rules[*at].allow_namespace_load).map(consent);
-        Ok(LoadSettings { consents: consents.collect::<Result<_, _>>()?, harmless: names.iter().cloned().collect() })
+        Ok(LoadSettings {
+            consents: consents.collect::<Result<_, _>>()?,
+            harmless: names.iter().cloned().collect(),
+            assumes_no_shadows: self.pulsar.assume_no_shadow_topics,
+        })
     }
 }
 

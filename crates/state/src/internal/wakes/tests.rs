@@ -76,14 +76,14 @@ async fn namespace_is_released_once_after_its_last_user() {
     assert_eq!(releases(&wakes, &target).await, 0);
     drop(second);
     assert_eq!([releases(&wakes, &target).await, releases(&wakes, &target).await], [1, 1]);
-    assert!(!wakes.0.may_have(NAME).await);
+    assert!(!wakes.record.may_have(NAME).await);
 }
 
 #[tokio::test]
 async fn claim_of_another_host_counts_until_it_expires() {
     let (wakes, target, _claim) = start(Some(Release::Done)).await;
     for (until_ms, expected) in [(i64::MAX, 0), (0, 1)] {
-        let moved = wakes.0.update(NAME, |entry| {
+        let moved = wakes.record.update(NAME, |entry| {
             let user = &mut entry.users[0];
             (user.process, user.pid_space, user.pid, user.until_ms) = (uuid::Uuid::nil(), None, 0, until_ms);
         });
@@ -101,7 +101,7 @@ async fn new_user_cancels_a_release_and_waits_for_its_end() {
         assert_eq!(target.releases.load(Ordering::Relaxed), 1);
     };
     tokio::join!(wakes.release_unused(&target), enter);
-    assert!(wakes.0.entry(NAME).await.unwrap().is_due(ADDRESS));
+    assert!(wakes.record.entry(NAME).await.unwrap().is_due(ADDRESS));
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ async fn only_a_namespace_that_stays_in_use_is_given_up() {
         let (wakes, target, _) = start(Some(result)).await;
         assert_eq!([releases(&wakes, &target).await, releases(&wakes, &target).await], [1, 1]);
         for _ in 1..8 {
-            wakes.0.update(NAME, |entry| entry.retry_ms = 0).await.unwrap();
+            wakes.record.update(NAME, |entry| entry.retry_ms = 0).await.unwrap();
             wakes.release_unused(&target).await;
         }
         assert_eq!(releases(&wakes, &target).await, attempts);

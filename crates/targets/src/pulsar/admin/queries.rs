@@ -141,7 +141,7 @@ impl Admin {
         if let Some((major, minor)) = self.release().await.filter(|release| *release > NEWEST_RELEASE) {
             local.unclassified.push(format!("topic-policies-{major}.{minor}"));
         }
-        Ok((OwnPolicies { local, global, drops_dedup_cursor: false }, owner))
+        Ok((OwnPolicies { local, global, ..OwnPolicies::default() }, owner))
     }
 
     /// Brokers before 4.2 may lack this policy. A 404 from a newer one comes from a proxy, or the topic is missing.

@@ -86,7 +86,7 @@ impl BrokerInventory {
 
     /// A recent listing, which the reads of a burst of actions share.
     pub(in crate::pulsar) async fn namespace(&self, name: &str) -> Result<Arc<ListedNamespace>> {
-        self.namespaces.get(name, async { Box::pin(self.list_namespace(name)).await.map(Arc::new) }).await
+        self.namespaces.get(name, async { self.list_namespace(name).await.map(Arc::new) }).await
     }
 
     /// Assigns the bundles of `__change_events`, which any request about a topic makes the broker open. Call it before
@@ -98,14 +98,16 @@ impl BrokerInventory {
         };
         let prepared = namespace.prepared.get_or_try_init(first).await?.as_ref().map_err(TargetError::clone)?;
         // A bundle can lose its owner during a long scan.
-        self.assigned.get(&namespace.name, Box::pin(async { self.assign(namespace).await.map(drop) })).await?;
+        self.assigned.get(&namespace.name, async { self.assign(namespace).await.map(drop) }).await?;
         Ok(prepared)
     }
 
     /// Returns the partitions of `__change_events`.
     async fn assign(&self, namespace: &ListedNamespace) -> Result<Vec<TopicName>> {
         let system = SystemBundles::new(namespace, &namespace.name, namespace.broker.as_deref());
-        system.assign_change_events(&self.admin).await
+        let partitions = system.assign_change_events(&self.admin).await?;
+        self.reader().isolate_if_woken(&partitions).await;
+        Ok(partitions)
     }
 
     async fn prepare_first(&self, namespace: &ListedNamespace) -> Result<Prepared> {
@@ -184,7 +186,7 @@ impl ListedNamespace {
         if name.class != TopicClass::User || !prepared.may_have_topic_policies {
             return TopicLevel::Known(Arc::default());
         }
-        match self.topic_policies.get(name.base(), Box::pin(self.admin.topic_policies(name))).await {
+        match self.topic_policies.get(name.base(), self.admin.topic_policies(name)).await {
             Ok(own) => TopicLevel::Known(Arc::new([(name.base_subject(), own)].into())),
             Err(e) => {
                 let level = TopicLevel::Unknown(format!("asking a broker failed: {e}"));

@@ -18,7 +18,7 @@ use super::{Metadata, Reader};
 use crate::outgoing::Checked;
 use crate::pulsar::Admin;
 use crate::pulsar::admin::inventory::LoadState;
-use crate::pulsar::names::TopicName;
+use crate::pulsar::names::{SYSTEM, TopicName};
 use crate::pulsar::policies::bundle_of;
 use crate::pulsar::system_bundles::{NamespaceLayout, SystemBundles};
 use trimtab_target_api::internal::loading::Release;
@@ -30,7 +30,7 @@ const WINDOW: usize = 16;
 /// How long a broker normally takes to close its reader.
 const READER_CLOSES_IN: Duration = Duration::from_secs(1);
 /// How long the last bundle waits for a slow broker's reader.
-const READER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const READER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A reader first reconnects after 100 ms, less up to 10 %. An unload closes it only at its end.
 const READER_RECONNECTS_IN: Duration = Duration::from_millis(90);
@@ -44,13 +44,12 @@ enum Pass {
     RepeatAfter(Duration),
 }
 
-struct Namespace<'a> {
-    metadata: Metadata<'a>,
-    admin: &'a Admin,
-    name: &'a str,
-    boundaries: Vec<u32>,
-    change_events: &'a TopicName,
-    wanted: &'a CancellationToken,
+pub(super) struct Namespace<'a> {
+    pub(super) metadata: Metadata<'a>,
+    pub(super) admin: &'a Admin,
+    pub(super) name: &'a str,
+    pub(super) boundaries: Vec<u32>,
+    pub(super) wanted: &'a CancellationToken,
 }
 
 impl Reader<'_> {
@@ -77,7 +76,7 @@ impl Reader<'_> {
         let ([change_events], 0..=1) = (&partitions[..], clusters) else {
             return Ok(Pass::Ended(Release::Blocked("__change_events is partitioned or replicated".to_owned())));
         };
-        let namespace = Namespace { metadata: self.metadata, admin, name, boundaries, change_events, wanted };
+        let namespace = Namespace { metadata: self.metadata, admin, name, boundaries, wanted };
         let Some(last) = namespace.bundle_of(change_events) else {
             return Ok(Pass::Ended(Release::Blocked("the bundle boundaries are unknown".to_owned())));
         };
@@ -99,7 +98,7 @@ impl Reader<'_> {
         if !admin.finish_compaction(change_events).await? {
             return Ok(Pass::Ended(Release::Blocked("the compaction of __change_events has not finished".to_owned())));
         }
-        if !namespace.has_one_reader(READER_CLOSES_IN).await? {
+        if !namespace.has_one_reader(change_events, READER_CLOSES_IN).await? {
             namespace.close_other_readers(layout, &last).await?;
         }
         if let Some(obstacle) = namespace.obstacle(&last, &topics).await? {
@@ -110,12 +109,12 @@ impl Reader<'_> {
         if is_shared().await? {
             return Ok(Pass::Ended(Release::InUse));
         }
-        // The split also protects the neighbours if the bundle cannot be unloaded.
-        if let Some(pass) = namespace.isolate_change_events(&last, &topics).await? {
-            return Ok(pass);
+        // The process that woke the namespace may have failed to split it.
+        if namespace.isolate(change_events, &topics).await? {
+            return Ok(Pass::RepeatAfter(Duration::ZERO));
         }
-        if !namespace.has_one_reader(Duration::ZERO).await? {
-            if !namespace.has_one_reader(response_timeout(READER_TIMEOUT)).await? {
+        if !namespace.has_one_reader(change_events, Duration::ZERO).await? {
+            if !namespace.has_one_reader(change_events, response_timeout(READER_TIMEOUT)).await? {
                 return Ok(Pass::Ended(Release::Blocked(
                     "another broker or client has __change_events open".to_owned(),
                 )));
@@ -129,23 +128,8 @@ impl Reader<'_> {
 }
 
 impl Namespace<'_> {
-    fn bundle_of(&self, topic: &TopicName) -> Option<String> {
+    pub(super) fn bundle_of(&self, topic: &TopicName) -> Option<String> {
         bundle_of(&self.boundaries, topic.bundle_hash())
-    }
-
-    /// Splits the bundle of `__change_events` if a reader could preload another topic in it.
-    async fn isolate_change_events(&self, last: &str, topics: &[TopicName]) -> Result<Option<Pass>> {
-        let is_neighbour =
-            |topic: &TopicName| topic != self.change_events && self.bundle_of(topic).as_deref() == Some(last);
-        let started = Instant::now();
-        if topics.iter().any(is_neighbour)
-            && self.clients(self.change_events).await?.is_some_and(|(_, readers)| readers > 0)
-        {
-            self.admin.isolate_topic(self.change_events, last).await?;
-            tracing::info!(namespace = self.name, bundle = last, "split a bundle to give __change_events its own");
-            return Ok(Some(Pass::RepeatAfter(started.elapsed())));
-        }
-        Ok(None)
     }
 
     async fn unload_last(&self, last: &str) -> Result<Pass> {
@@ -159,16 +143,15 @@ impl Namespace<'_> {
     /// Why an owned bundle must not be unloaded now.
     async fn obstacle(&self, bundle: &str, topics: &[TopicName]) -> Result<Option<Release>> {
         let is_member = |topic: &&TopicName| self.bundle_of(topic).as_deref() == Some(bundle);
-        let members: Vec<_> =
-            topics.iter().filter(is_member).filter(|one| *one != self.change_events).cloned().collect();
+        let members: Vec<_> = topics.iter().filter(is_member).filter(|one| one.local != SYSTEM[0]).cloned().collect();
         let check = async {
             let checks = stream::iter(members).map(|topic| self.topic_obstacle(bundle, topic)).buffer_unordered(WINDOW);
             if let Some(obstacle) = checks.try_filter_map(future::ok).try_next().await? {
                 return Ok(Some(obstacle));
             }
             let known: BTreeSet<String> = topics.iter().map(TopicName::subject).collect();
-            let has_new =
-                self.list().await?.iter().any(|one| !known.contains(one) && *one != self.change_events.subject());
+            let change_events = format!("persistent://{}/{}", self.name, SYSTEM[0]);
+            let has_new = self.list().await?.iter().any(|one| !known.contains(one) && *one != change_events);
             let is_used = has_new || self.admin.non_persistent_topics(self.name, bundle).await? > Some(0);
             Ok(is_used.then_some(Release::InUse))
         };
@@ -216,17 +199,23 @@ impl Namespace<'_> {
         }
     }
 
+    /// The producers and consumers of `__change_events`, with a reader that is still connecting.
+    pub(super) async fn connected_clients(&self, change_events: &TopicName) -> Result<(usize, usize)> {
+        if let Some(clients) = self.clients(change_events).await?.filter(|clients| *clients != (0, 0)) {
+            return Ok(clients);
+        }
+        // Any request about a topic waits for the reader.
+        let path = format!("persistent/{}/trimtab-probe/partitions", self.name);
+        let probed = self.admin.find::<Value>(&path, "waiting for the topic policies").await;
+        probed.err().filter(|e| e.class() == Class::Transient).map_or(Ok(()), Err)?;
+        Ok(self.clients(change_events).await?.unwrap_or_default())
+    }
+
     /// Waits until only the owner has `__change_events` open.
-    async fn has_one_reader(&self, timeout: Duration) -> Result<bool> {
-        let (started, mut has_probed) = (Instant::now(), false);
+    async fn has_one_reader(&self, change_events: &TopicName, timeout: Duration) -> Result<bool> {
+        let started = Instant::now();
         loop {
-            match self.clients(self.change_events).await?.unwrap_or_default() {
-                // A reader that is still connecting would preload too. Any request about a topic waits for it.
-                (0, 0) if !std::mem::replace(&mut has_probed, true) => {
-                    let path = format!("persistent/{}/trimtab-probe/partitions", self.name);
-                    let probed = self.admin.find::<Value>(&path, "waiting for the topic policies").await;
-                    probed.err().filter(|e| e.class() == Class::Transient).map_or(Ok(()), Err)?;
-                }
+            match self.connected_clients(change_events).await? {
                 (0, 0 | 1) => return Ok(true),
                 // A broker keeps its writer for minutes.
                 (1.., _) => return Ok(false),

@@ -31,6 +31,12 @@ impl SharedPolicies {
     }
 }
 
+impl Snapshot {
+    fn recorded_policies(&self, topic: &LedgerCandidate) -> Option<OwnPolicies> {
+        recorded_policies(topic, &self.policies.lock().topics, self.settings.topic_policies.is_some())
+    }
+}
+
 impl Loading for Snapshot {
     fn address(&self) -> Option<String> {
         None
@@ -48,14 +54,14 @@ impl Loading for Snapshot {
         async move {
             let scope = Scope { namespace: Some(namespace.to_owned()), ..Scope::default() };
             let topics = user_topics(self.scan("", &scope, &|_| Reads::ALL)).await?;
-            let own = |topic: &LedgerCandidate| recorded_policies(topic, &self.policies.lock().topics).map(Box::new);
+            let own = |topic: &LedgerCandidate| self.recorded_policies(topic).map(Box::new);
             Ok(topics.into_iter().map(|topic| Neighbour { own: own(&topic), topic }).collect())
         }
         .boxed()
     }
 
     fn own_policies<'a>(&'a self, topic: &'a LedgerCandidate) -> BoxFuture<'a, Result<Option<OwnPolicies>>> {
-        future::ok(recorded_policies(topic, &self.policies.lock().topics)).boxed()
+        future::ok(self.recorded_policies(topic)).boxed()
     }
 
     fn scan_asleep<'a>(&'a self, shard: &'a str, scope: &'a Scope, reads: ReadsOf<'a>) -> BoxStream<'a, Result<Item>> {

@@ -122,6 +122,9 @@ fn ledgers_match(was: &Topic, is: &Topic, action: &Decision, effects: &LoadEffec
             true
         } else if action.offloaded_copies.contains(id) {
             is.ledgers.contains_key(id) && !has.contains_key(id)
+        } else if effects.deletes_bookie_copies && !has.contains_key(id) && had.keys().take(2).any(|one| one == id) {
+            // The seeding offloads the first two ledgers.
+            is.ledgers.contains_key(id)
         } else {
             has.get(id) == had.get(id)
         }

@@ -21,6 +21,8 @@ impl Operator {
         };
         let mut scope = vec!["--tenant".into(), twin.tenant()];
         let mut config = "[limits]\nbroker_rate = 0\nmetadata_rate = 0\n".to_owned();
+        // No replicated namespace has a shadow topic or its source.
+        config += "[pulsar]\nassume_no_shadow_topics = true\n";
         let mut add_rule = |glob: &str, setting: &str| config += &format!("[[rules]]\nmatch = ['{glob}']\n{setting}\n");
         for case in cases.iter().filter(|case| case.twins.contains(&twin)) {
             for (name, topic) in case.named_topics() {
