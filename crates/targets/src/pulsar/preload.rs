@@ -83,7 +83,8 @@ impl PulsarAct {
                 record.record(json!({ "may_be_preloaded": before })).await?;
             }
             // In a replicated namespace, the remote cluster loads topics that `before` does not list.
-            let is_replicated = self.namespace(namespace).await?.is_some_and(|facts| facts.namespace.is_replicated());
+            let is_replicated = permit.is_some()
+                && self.namespace(namespace).await?.is_some_and(|facts| facts.namespace.is_replicated());
             let permit = permit.filter(|_| is_replicated || !before.is_empty());
             let checked = permit.map_or(Checked::No, |permit| Checked::By(permit, Purpose::Preload(&before)));
             let (mut assigned, mut may_preload) = (Ok(()), false);

@@ -35,7 +35,11 @@ impl Reader<'_> {
             broker.is_some_and(|all| all.get("transactionBufferSegmentedSnapshotEnabled") == Some("true"));
         match self.metadata {
             _ if !has_segments && SYSTEM[2..].contains(&topic.base()) => Ok(()),
-            Metadata::Store(store) => self.isolate_in(store.stores(), topic).await.map(drop),
+            Metadata::Store(store) => {
+                // A follower may not show the new owner yet.
+                store.stores().sync_all().await?;
+                self.isolate_in(store.stores(), topic).await.map(drop)
+            }
             Metadata::Brokers(brokers) => {
                 let split = self.isolate_in(&*brokers.namespace(&topic.namespace).await?, topic).await;
                 if !matches!(split, Ok(false)) {
@@ -52,7 +56,13 @@ impl Reader<'_> {
         let Some(admin) = self.admin else { return Ok(false) };
         let boundaries = layout.boundaries(name).await?;
         let namespace = Namespace { metadata: self.metadata, admin, name, boundaries, wanted };
-        namespace.isolate(topic, &layout.topics(name).await?).await
+        match namespace.bundle_of(topic) {
+            // Only an owner can split a bundle.
+            Some(bundle) if layout.is_owned(name, &bundle).await? => {
+                namespace.isolate(topic, &layout.topics(name).await?).await
+            }
+            _ => Ok(false),
+        }
     }
 }
 
